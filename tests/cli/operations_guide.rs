@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_leasehold");
+use crate::support::PROGRAM;
 
 /// The first code block in a language.
 fn code_block(language: &str) -> &'static str {

@@ -13,7 +13,7 @@ use leasehold_stores::backup;
 use leasehold_stores::sled::SledStore;
 use leasehold_test_util::{RunningProcess, send_signal, wait_until};
 
-use crate::support::{program, wait_for_instance};
+use crate::support::{PROGRAM, program, wait_for_instance};
 
 fn run(data: &Path, arguments: &[&str]) -> Command {
     let mut command = program();
@@ -328,7 +328,7 @@ fn fail_write_and_open_again(tables: &str) {
     // Without the trap, the signal XFSZ would kill the process.
     let script = "trap '' XFSZ; ulimit -f 14000; exec \"$@\"";
     let mut limited = Command::new("sh");
-    let program = env!("CARGO_BIN_EXE_leasehold");
+    let program = PROGRAM;
     limited
         .args(["-c", script, "sh", program, "run", "--data"])
         .arg(&data);

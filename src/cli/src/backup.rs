@@ -323,7 +323,8 @@ impl Restore {
             )?;
             record.begin_generation(wall_clock() / MICROS_PER_MILLI);
         }
-        let (identity, catalog) = (record.identity, Catalog::new(record));
+        let identity = record.identity;
+        let catalog = Catalog::new(record);
         let (flag, place) = match etcd.zip(self.etcd.address()) {
             Some(_) if old.is_none() => {
                 return Err(CommandError::with_context(
@@ -498,7 +499,8 @@ impl CopyProgress {
             self.leases.push(Some(entry.clone()));
         }
         if self.keys.is_multiple_of(KEYS_PER_UPDATE) {
-            let (keys, bytes) = (count(self.keys), count(self.bytes));
+            let keys = count(self.keys);
+            let bytes = count(self.bytes);
             self.bar
                 .set_message(format!("revision {revision}: {keys} keys, {bytes} bytes"));
         }

@@ -132,7 +132,8 @@ impl Basis {
 
     /// This cluster with the given settings. The caller must validate the scenario.
     pub(crate) fn with(&self, given: &Settings) -> Result<Self, CommandError> {
-        let (mut settings, mut layer) = (self.settings.clone(), given.clone());
+        let mut settings = self.settings.clone();
+        let mut layer = given.clone();
         let mut state = self.scenario.initial_state.clone();
         if let Some(state) = &mut state {
             let is_flag = |name: &&str| given.origin(name) == Origin::Flag;

@@ -117,11 +117,9 @@ impl DriverArgs {
         let catalog = recovered.machine.catalog();
         let settings = catalog.settings();
         let groups = counted(catalog.tables().group_count(), "lease");
-        let (format, layout, url) = (
-            settings.store.format,
-            settings.store.layout.name(),
-            &context.url,
-        );
+        let format = settings.store.format;
+        let layout = settings.store.layout.name();
+        let url = &context.url;
         print_message(&format!(
             "cluster {cluster}\ndriver for {groups}, {format}, layout {layout}\nlistening on {url}"
         ));

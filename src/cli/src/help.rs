@@ -22,7 +22,8 @@ const MAX_EXAMPLES: usize = 3;
 /// Lists the commands below the headings of [`GROUPS`]. clap has only one heading for commands.
 pub(crate) fn group_commands(program: Command) -> Command {
     let styles = program.get_styles();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let names = program.get_subcommands().map(Command::get_name);
     let width = names.map(str::len).max().unwrap_or(0);
     let mut list = String::new();

@@ -47,7 +47,8 @@ pub(crate) fn outage_table(
             names if names.chars().count() <= MAX_NODES_WIDTH => names,
             names if outage.nodes.len() == 1 => {
                 let (name, half): (Vec<_>, _) = (names.chars().collect(), MAX_NODES_WIDTH / 2);
-                let (start, end) = (&name[..half], &name[name.len() + 1 - half..]);
+                let start = &name[..half];
+                let end = &name[name.len() + 1 - half..];
                 start.iter().chain(&['…']).chain(end).collect()
             }
             _ => format!("{} nodes", outage.nodes.len()),

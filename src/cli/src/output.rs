@@ -437,7 +437,8 @@ pub(crate) fn misread_warning(batches: &str) -> String {
 
 fn wrap(items: impl Iterator<Item = String>, separator: &str) -> String {
     const MAX_WIDTH: usize = 78;
-    let (mut text, mut width) = (String::new(), 0);
+    let mut text = String::new();
+    let mut width = 0;
     for item in items {
         let item_width = item.chars().count();
         if width > 0 {

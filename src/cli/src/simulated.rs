@@ -1,4 +1,4 @@
-//! [`SimulatedCluster`]: the state machine of `leasehold run`. It is the only code that joins the simulator and the daemon.
+//! [`SimulatedCluster`]: the state machine of `leasehold run`. It lets the daemon run a simulated cluster.
 
 use std::sync::Arc;
 use std::time::Duration;

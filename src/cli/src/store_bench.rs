@@ -145,7 +145,8 @@ impl StoreBench {
         let parent = self.dir.as_deref().unwrap_or(Path::new("."));
         let directory = tempfile::TempDir::with_prefix_in("leasehold-bench-", parent);
         let directory = directory.map_err(|error| {
-            let (parent, why) = (parent.display(), error.kind());
+            let parent = parent.display();
+            let why = error.kind();
             CommandError::Failed(format!(
                 "can't create a directory in {parent} ({why}): choose another one with --dir"
             ))

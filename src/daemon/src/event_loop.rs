@@ -437,7 +437,8 @@ impl EventLoop {
         let mut candidates = [self.working_settings, columnar].into_iter().flatten();
         let settings = candidates.find(|settings| *settings != present);
         let settings = settings.ok_or_else(|| DaemonError::Unencodable(reason.to_owned()))?;
-        let (format, layout) = (settings.format, settings.layout.name());
+        let format = settings.format;
+        let layout = settings.layout.name();
         warn!("from now on batches are stored as {format}, layout {layout}: {reason}");
         let values = ClusterSettings {
             store: settings,

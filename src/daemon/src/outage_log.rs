@@ -96,7 +96,8 @@ impl OutageLog {
         } else {
             OutageCause::NoDriver
         };
-        let (timings, rules) = (settings.timings, settings.model.rules());
+        let timings = settings.timings;
+        let rules = settings.model.rules();
         if let Some(mut record) =
             OutageDetector::preview(timings, rules, &leases.batch, status.time)
         {
@@ -134,7 +135,9 @@ impl OutageLog {
 
     fn show(&mut self, record: &Arc<OutageRecord>) {
         let outage = &record.outage;
-        let (number, cause, partitions) = (outage.number, outage.cause.name(), outage.partitions);
+        let number = outage.number;
+        let cause = outage.cause.name();
+        let partitions = outage.partitions;
         let is_new = number > self.progress.number;
         // The end is shown only when it is durable. If the store has failed, the next write ends the process.
         if outage.to_ms.is_some() && self.view.sync_store().is_err() {

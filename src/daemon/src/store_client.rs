@@ -234,7 +234,8 @@ impl StoreClient {
     ) -> Result<(), DaemonError> {
         let threads = Threads::new(Arc::new(post))?;
         if let Some(watcher) = self.watcher.take() {
-            let (post, is_stopping) = (threads.post.clone(), threads.is_stopping.clone());
+            let post = threads.post.clone();
+            let is_stopping = threads.is_stopping.clone();
             threads.spawn(&self.store, move |store| {
                 let result = watcher.run(store, &*post, &is_stopping);
                 result.err().map(StoreEvent::WatchFailed)
@@ -266,7 +267,8 @@ impl StoreClient {
 
     /// Carries out a driver's request. A repeated request is ignored while the first one is pending.
     pub(crate) fn request(&mut self, call: StoreCall) -> Option<Box<CompletedCall>> {
-        let (id, is_deletion) = (call.call_id(), is_deletion(&call.request));
+        let id = call.call_id();
+        let is_deletion = is_deletion(&call.request);
         if self.pending_calls.iter().any(|pending| pending.id == id) {
             return None;
         }
@@ -396,7 +398,8 @@ impl StoreClient {
 
     /// Reads the size row that another process has stored with a batch.
     fn read_size_row(&mut self, update: &LeaseUpdate) -> Option<StoredBatch> {
-        let (key, revision) = (size_key(update.time), update.revision);
+        let key = size_key(update.time);
+        let revision = update.revision;
         let to_event = move |row| StoreEvent::SizeRow(revision, row);
         let row = self.run(to_event, move |store| {
             let entry = store.get(&key, None).ok().flatten()?;
@@ -465,7 +468,8 @@ fn is_deletion(request: &StoreRequest) -> bool {
 }
 
 fn execute_call(store: &dyn Metastorage, call: StoreCall) -> Box<CompletedCall> {
-    let (id, is_deletion) = (call.call_id(), is_deletion(&call.request));
+    let id = call.call_id();
+    let is_deletion = is_deletion(&call.request);
     let (mut write, mut encoded) = (None, None);
     if let StoreRequest::Write(batch) = &call.request {
         let began = now();
@@ -524,7 +528,8 @@ impl Threads {
         store: &OpenStore,
         call: impl FnOnce(&dyn Metastorage) -> Option<StoreEvent> + Send + 'static,
     ) {
-        let (store, post) = (store.store.clone(), self.post.clone());
+        let store = store.store.clone();
+        let post = self.post.clone();
         // Boxed, because tokio's task code is compiled again for each type of closure.
         let task: Box<dyn FnOnce() + Send> = Box::new(move || {
             let result = catch_unwind(AssertUnwindSafe(|| call(&*store)));

@@ -245,7 +245,8 @@ impl ViewUpdater {
         if !shows_stored || self.sync_store() {
             log_event(event);
         }
-        let (view, time) = (&self.view, cluster.time_ms(cluster.now()));
+        let view = &self.view;
+        let time = cluster.time_ms(cluster.now());
         match event {
             DaemonEvent::Driver { driver, event } => self.on_driver_event(time, *driver, event),
             DaemonEvent::NodeUp(node) => {
@@ -434,7 +435,8 @@ impl ViewUpdater {
         if !self.view.has_subscribers() {
             return;
         }
-        let (revision, time) = (update.revision, update.time.physical());
+        let revision = update.revision;
+        let time = update.time.physical();
         let publish = |event: fn(LeaseInfo) -> LiveEvent, lease: &Lease| {
             let lease = lease.clone();
             self.view.publish(event(LeaseInfo {
@@ -478,7 +480,8 @@ impl ViewUpdater {
                 self.view.add_renewal(renewal);
             }
             let row = write.row;
-            let (encode_time, store_time) = (write.encode_time, write.store_time);
+            let encode_time = write.encode_time;
+            let store_time = write.store_time;
             let form = if row.is_delta() { "delta" } else { "snapshot" };
             metrics
                 .stored_bytes
@@ -529,7 +532,8 @@ impl ViewUpdater {
         if !write.is_renewal {
             return None;
         }
-        let (old, new) = (&batch.previous.as_ref()?.batch, &batch.update.batch);
+        let old = &batch.previous.as_ref()?.batch;
+        let new = &batch.update.batch;
         let expiration = earliest_prolonged_expiration(old, new)?.physical();
         let time = write.stored_at.map_or(batch.time, |at| at.cluster_ms);
         let due = expiration.saturating_sub(cluster.cluster_settings().timings.due_within_ms());

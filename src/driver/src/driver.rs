@@ -276,7 +276,8 @@ impl Driver {
     ) {
         self.advance(clocks);
         let tick_ms = self.placement.timings().tick_ms;
-        let (now, now_ms) = (clocks.monotonic, clocks.monotonic / MICROS_PER_MILLI);
+        let now = clocks.monotonic;
+        let now_ms = clocks.monotonic / MICROS_PER_MILLI;
         match input {
             DriverInput::Placement(Input::Start) => {
                 self.review_members(clocks);
@@ -414,11 +415,9 @@ impl Driver {
             }
             self.reconfigure();
             self.update_members();
-            let (draining, changes, format) = (
-                new.members().draining(),
-                new.changes_since(&old),
-                new.settings().store.storage_format(),
-            );
+            let draining = new.members().draining();
+            let changes = new.changes_since(&old);
+            let format = new.settings().store.storage_format();
             let inputs = [
                 (draining != old.members().draining()).then_some(Input::Draining(draining)),
                 (!changes.is_empty()).then_some(Input::Assignments(changes)),
@@ -504,8 +503,10 @@ impl Driver {
 
     /// Passes on the settings of the record. They take effect without an interruption.
     fn reconfigure(&mut self) {
-        let (settings, retention) = (self.catalog.settings(), self.catalog.retention());
-        let (timings, rules) = (self.config.timings(settings), settings.model.rules());
+        let settings = self.catalog.settings();
+        let retention = self.catalog.retention();
+        let timings = self.config.timings(settings);
+        let rules = settings.model.rules();
         self.placement
             .reconfigure(timings, rules, settings.balance, retention);
         self.placement.set_detection(settings.failures.detection_ms);
@@ -565,10 +566,8 @@ impl Driver {
             .values()
             .filter_map(|member| member.status.as_ref());
         let has_statuses = statuses.clone().next().is_some();
-        let (time_ms, added_ms) = (
-            self.cluster_time(clocks.physical) / MICROS_PER_MILLI,
-            self.clock.added_ms,
-        );
+        let time_ms = self.cluster_time(clocks.physical) / MICROS_PER_MILLI;
+        let added_ms = self.clock.added_ms;
         let may_change = !self.placement.role().is_active();
         self.clock.update(
             statuses.filter(|_| is_measured),
@@ -598,7 +597,8 @@ impl Driver {
         out: &mut Vec<DriverOutput>,
     ) {
         let node_of = |endpoint: &Endpoint| Some(endpoint.peer(id)?.node.clone());
-        let (known, mut messages) = (node_of(&self.endpoint), Vec::new());
+        let known = node_of(&self.endpoint);
+        let mut messages = Vec::new();
         self.endpoint
             .receive(clocks.monotonic, id, bytes, &mut messages);
         self.ready.insert(id);
@@ -729,10 +729,8 @@ impl Driver {
     /// Passes the members on. Nodes may know of more nodes than a store that has lost writes.
     fn update_members(&mut self) {
         let members = self.catalog.members();
-        let (nodes, lost) = (
-            members.names(),
-            self.config.known_joins.saturating_sub(members.joins()),
-        );
+        let nodes = members.names();
+        let lost = self.config.known_joins.saturating_sub(members.joins());
         if !self.trusts_store() {
             self.placement.set_members(ClusterProcesses {
                 node_count: if members.has_unknown_nodes {

@@ -294,8 +294,10 @@ impl Election {
         let Some(leadership) = self.leadership() else {
             return;
         };
-        let (ledger, mut tenure) = (&leadership.leases.ledger, leadership.tenure);
-        let (written, stored) = (ledger.revision(), stored.revision);
+        let ledger = &leadership.leases.ledger;
+        let mut tenure = leadership.tenure;
+        let written = ledger.revision();
+        let stored = stored.revision;
         step.emit(DriverEvent::StateLost(format!(
             "the batch of revision {written} is gone, the newest readable one has revision {stored}"
         )));

@@ -178,7 +178,8 @@ impl Leadership {
         step: &mut Step<'_>,
         call: impl FnOnce(&mut OutageDetector, u64, Groups<'_>),
     ) {
-        let (time, assignments) = (step.time_ms(), &*roster.assignments);
+        let time = step.time_ms();
+        let assignments = &*roster.assignments;
         let state = &|group| match self.offers.negotiations.get(&group) {
             _ if !assignments.contains_key(&group) => GroupState::Dropped,
             _ if self.leases.without_candidate.contains(&group) => GroupState::WithoutReplica,
@@ -368,7 +369,8 @@ impl Leadership {
     /// Records the success of a request that had the epoch as its condition.
     pub(crate) fn confirm_epoch(&mut self, sent_at: u64, step: &mut Step<'_>) {
         self.moves.record_store_call(sent_at, step);
-        let (was_waiting, term) = (self.is_waiting(), self.leases.ledger.lost().term);
+        let was_waiting = self.is_waiting();
+        let term = self.leases.ledger.lost().term;
         self.with_ledger(step, |ledger, env| ledger.confirm_epoch(sent_at, env));
         if was_waiting && self.leases.ledger.lost().term != term {
             self.wait_monitor.record_restart(step.now);
@@ -500,7 +502,8 @@ impl Leadership {
 
     /// The renewals of the steady leases. `None` if there are none, or if they have expired on some clock.
     pub(crate) fn renewals(&self, time: HybridTimestamp, timings: &Timings) -> Option<Renewals> {
-        let (expiration, since) = (self.leases.batch().common_expiration(), self.renewed_since);
+        let expiration = self.leases.batch().common_expiration();
+        let since = self.renewed_since;
         let is_valid = expiration.after(time, timings.max_skew_ms);
         (is_valid && self.leases.steady_count() > 0).then_some(Renewals { expiration, since })
     }

@@ -54,7 +54,8 @@ impl LeaseTable {
 
     /// Checks the groups that a committed write has changed, or all if its encoding has chosen another common expiration.
     pub(crate) fn recheck_written(&mut self, write: &BatchWrite, roster: &Roster) {
-        let (changed, common) = (&write.changed, write.batch.common_expiration());
+        let changed = &write.changed;
+        let common = write.batch.common_expiration();
         for group in changed {
             let is_removed =
                 self.batch().get(*group).is_none() && roster.assignments.contains_key(group);
@@ -166,7 +167,8 @@ impl LeaseTable {
     }
 
     fn is_candidate_in_state(&self, row: &Row, holder: HolderState, roster: &Roster) -> bool {
-        let (topology, health) = (&roster.topology, &roster.health);
+        let topology = &roster.topology;
+        let health = &roster.health;
         let (_, name) = self.batch().dictionary().node(row.holder());
         let can_serve =
             |name: &NodeName| topology.id_of(name).is_some_and(|id| health.can_serve(id));

@@ -2,7 +2,8 @@
 //! the metastorage as a request. `leasehold-daemon` runs it on sockets and a real store, and `leasehold-sim` in a
 //! simulated cluster.
 //!
-//! Begin at `ledger/`, the safety rules. `renewal.rs` decides when leases are renewed, and `records/write.rs` stores them.
+//! Begin at `ledger/`, the safety rules. `renewal.rs` decides when leases are renewed, and `records/write.rs`
+//! executes a request on a store, for the code that runs the driver.
 //! [`Driver`] is the whole process. docs/ARCHITECTURE.md lists the other parts, and follows one renewal through them.
 //!
 //! Three modules describe what drivers store. Commands and the simulator read it too:

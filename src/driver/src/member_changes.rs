@@ -89,7 +89,8 @@ impl MemberChanges {
         topology: &Topology,
         placement: &PlacementDriver,
     ) -> Option<MemberStates> {
-        let (old, is_active) = (catalog.members(), placement.role().is_active());
+        let old = catalog.members();
+        let is_active = placement.role().is_active();
         let mut members = Cow::Borrowed(old);
         for node in topology.nodes() {
             match old.get(&node.name) {

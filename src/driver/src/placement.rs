@@ -1,6 +1,6 @@
 //! The placement driver: a state machine that turns inputs into store requests and offers.
 //!
-//! Its state is split by lifetime. A `Step` lasts for one input, and a `Term` while the driver is active. The other parts
+//! Its state is split by lifetime. A `Step` lasts for one input, and a `Leadership` while the driver is active. The other parts
 //! last as long as the process.
 
 use std::sync::Arc;
@@ -126,7 +126,8 @@ impl PlacementDriver {
     /// While the driver is active: its term, and the stored leases with their revision and their time.
     pub fn stored_leases(&self) -> Option<(u64, Revision, HybridTimestamp, &LeaseBatch)> {
         let ledger = &self.election.leadership()?.leases.ledger;
-        let (term, time) = (ledger.lost().term, ledger.own().batch_time);
+        let term = ledger.lost().term;
+        let time = ledger.own().batch_time;
         Some((term, ledger.revision(), time, ledger.stored().batch()))
     }
 
@@ -277,7 +278,8 @@ struct Dispatcher<'a> {
 
 impl Dispatcher<'_> {
     fn handle(&mut self, input: Input) {
-        let (roster, step) = (&mut *self.roster, &mut self.step);
+        let roster = &mut *self.roster;
+        let step = &mut self.step;
         match (input, self.election.leadership_mut()) {
             (Input::Start, _) => step.send(StoreRequest::Read),
             (Input::Tick, _) => self.on_tick(),
@@ -359,7 +361,8 @@ impl Dispatcher<'_> {
 
     fn on_tick(&mut self) {
         self.detect_outages();
-        let (step, is_active) = (&mut self.step, self.election.role().is_active());
+        let step = &mut self.step;
+        let is_active = self.election.role().is_active();
         let max_pause = if step.rules.sends_previous_batch {
             step.timings.tick_ms
         } else {
@@ -427,7 +430,8 @@ impl Dispatcher<'_> {
     }
 
     fn on_node_report(&mut self, report: &NodeReport) {
-        let (roster, step) = (&mut *self.roster, &mut self.step);
+        let roster = &mut *self.roster;
+        let step = &mut self.step;
         let renewals = self.election.leadership_mut().and_then(|leadership| {
             leadership.on_done(report, roster, step);
             leadership.renewals(step.time(), &step.timings)
@@ -461,7 +465,8 @@ impl Dispatcher<'_> {
 
     /// Records what the driver has done since the last tick, and finds the outages that have begun or ended.
     fn detect_outages(&mut self) {
-        let (step, leadership) = (&mut self.step, self.election.leadership());
+        let step = &mut self.step;
+        let leadership = self.election.leadership();
         let unstored_since = leadership.and_then(|leadership| leadership.writer.unstored_since());
         let state = match unstored_since.or(step.store.undecided_since()) {
             Some(since) if step.store.is_refused => (DriverState::RefusedByStore, since),

@@ -171,7 +171,8 @@ impl RenewalPlanner<'_> {
 
     /// Publishes an accepted lease. Replaces one that was declined or is no longer valid.
     fn plan_unaccepted(&mut self, plan: &mut RenewalPlan, row: &Row) {
-        let (group, holder) = (row.group(), self.leases.holder(row));
+        let group = row.group();
+        let holder = self.leases.holder(row);
         let negotiation = self.offers.negotiations.get(&group);
         let negotiation = negotiation.filter(|negotiation| negotiation.offer.start == row.start());
         let answer = negotiation.and_then(|negotiation| negotiation.answer.as_ref());

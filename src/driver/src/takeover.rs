@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn standby_with_an_epoch_from_before_a_restore_does_not_wait_twice() {
-        let (mut standby, timings) = (Takeover::default(), Timings::default());
+        let mut standby = Takeover::default();
+        let timings = Timings::default();
         standby.follow(50, 0);
         standby.heartbeat = 20;
         assert!(!standby.correct_epoch(7, 21), "it has missed a heartbeat");

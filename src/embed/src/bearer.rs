@@ -45,7 +45,8 @@ impl BearerTokens {
 
     /// One token that never changes.
     pub fn fixed(token: &str) -> Self {
-        let (secret, name) = (token.to_owned(), "without a name".to_owned());
+        let secret = token.to_owned();
+        let name = "without a name".to_owned();
         Self(Reloaded::fixed(Arc::new([BearerToken { secret, name }])))
     }
 

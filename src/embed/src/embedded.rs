@@ -187,7 +187,8 @@ impl EmbeddedNode {
             versions: options.versions,
         };
         let client = |timeout| HttpClient::new(options.token.as_ref(), &options.tls, timeout);
-        let (name, address) = (options.name.as_str().into(), options.listen_address);
+        let name = options.name.as_str().into();
+        let address = options.listen_address;
         let (node, handle) = NodeRuntime::new(
             name,
             config,
@@ -261,7 +262,8 @@ impl EmbeddedNode {
     pub async fn find_holder(&self, group: GroupId) -> Result<Option<Route>, NodeError> {
         let followed = self.0.handle.call(|node, _| node.followed_driver());
         let drivers = self.0.drivers.iter().cycle().skip(followed.unwrap_or(0));
-        let (path, mut reason) = (format!("/v1/route/{group}"), String::new());
+        let path = format!("/v1/route/{group}");
+        let mut reason = String::new();
         for driver in drivers.take(self.0.drivers.len()) {
             let body =
                 async { read_body(self.0.client.get(driver, &path).await?, MAX_ROUTE_BYTES).await };

@@ -52,7 +52,8 @@ impl HealthCheck {
     #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
     pub async fn run(self, node: NodeHandle, tls: Tls) {
         let tls = if self.is_https() { tls } else { Tls::default() };
-        let (url, mut was_down) = (format!("{}{}", self.server, self.path), None);
+        let url = format!("{}{}", self.server, self.path);
+        let mut was_down = None;
         loop {
             // A new connection each time shows that the service still accepts them, and occupies none of its threads.
             let check = async {

@@ -4,8 +4,8 @@
 //! Begin at [`EmbeddedNode`], the interface for a program, and [`events`]. `runtime.rs` is the task that runs the node.
 //! [`handle`] gives other threads access to it, and [`statistics`] has the JSON of its HTTP API.
 //!
-//! Drivers and commands use the transport of this crate too: [`sockets`], [`http_client`], [`tls`] and [`bearer`] tokens,
-//! whose files [`reload`] follows.
+//! Drivers and commands use the transport of this crate too: [`sockets`], [`http_client`], [`tls`] and [`bearer`] tokens.
+//! [`reload`] reads certificates and tokens again when their files change.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

@@ -59,7 +59,8 @@ impl<T: Clone + Send + Sync + 'static> Reloaded<T> {
     ) -> Result<Self, CredentialsError> {
         let contents = read(&paths)?;
         let value = Self::fixed(parse(&contents)?);
-        let (shared, mut changes) = (Arc::downgrade(&value.0), ChangeDetector::new(Ok(contents)));
+        let shared = Arc::downgrade(&value.0);
+        let mut changes = ChangeDetector::new(Ok(contents));
         // A pipe can be read only once.
         let are_files = paths.iter().all(|path| path.is_file());
         let poll = move || {

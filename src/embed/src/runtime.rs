@@ -176,7 +176,8 @@ impl NodeRuntime {
     /// before its start.
     #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
     pub(crate) async fn run(mut self) -> Result<(), NodeError> {
-        let (result, handle) = (self.run_until_left().await, self.handle.clone());
+        let result = self.run_until_left().await;
+        let handle = self.handle.clone();
         handle.lock().close("the node has ended");
         let _ = self.turn(&mut handle.lock());
         self.links.clear();
@@ -304,12 +305,10 @@ impl NodeRuntime {
     fn connect(&mut self, driver: usize) {
         let link = &mut self.links[driver];
         link.attempt += 1;
-        let (client, url, attempt, sender) = (
-            self.client.clone(),
-            link.url.clone(),
-            link.attempt,
-            self.sender.clone(),
-        );
+        let client = self.client.clone();
+        let url = link.url.clone();
+        let attempt = link.attempt;
+        let sender = self.sender.clone();
         // The receiver is gone when the node has ended.
         let post = move |event| drop(sender.send((driver, attempt, event)));
         self.tasks.spawn(async move {

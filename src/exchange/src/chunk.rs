@@ -312,13 +312,15 @@ impl Chunk {
         reader.ranged("number of columns", columns..=columns)?;
         let mut left = reader.ranged("number of rows", 0..=MAX_ROWS_PER_PACKET as i64)?;
         for (name, kind) in COLUMNS {
-            let (offset, length) = (reader.offset(), reader.u8("column name")?);
+            let offset = reader.offset();
+            let length = reader.u8("column name")?;
             let found = (
                 reader.take(length.into(), "column name")?,
                 reader.u8("column type")?,
             );
             if found != (name.as_bytes(), kind) {
-                let (other, other_kind) = (found.0.escape_ascii(), found.1);
+                let other = found.0.escape_ascii();
+                let other_kind = found.1;
                 let what = format!(
                     "expected `{name}` of type {kind}, found `{other}` of type {other_kind}"
                 );
@@ -339,9 +341,11 @@ impl Chunk {
         let offset = reader.offset();
         let mut bits = BitReader::at(reader.all_bytes(), offset);
         let mut column = |field| integers::read::<i64>(&mut bits, rows, field);
-        let (zones, objects, partitions) =
-            (column("zone")?, column("object")?, column("partition")?);
-        let (costs, lengths) = (column("cost")?, column("key length")?);
+        let zones = column("zone")?;
+        let objects = column("object")?;
+        let partitions = column("partition")?;
+        let costs = column("cost")?;
+        let lengths = column("key length")?;
         reader.seek(bits.finish_byte("key length")?);
 
         for ((zone, object), partition) in zones.into_iter().zip(objects).zip(partitions) {

@@ -59,7 +59,8 @@ struct UnsentUpdate {
 
 impl DriverConnection {
     pub(crate) fn new(now: u64, config: &ConnectionConfig) -> Self {
-        let (versions, batching) = (config.versions, &config.batching);
+        let versions = config.versions;
+        let batching = &config.batching;
         Self {
             inner: Connection::new(now, versions, batching, config.heartbeat_ms),
             peer: None,
@@ -82,7 +83,8 @@ impl DriverConnection {
         config: &ConnectionConfig,
         messages: &mut Vec<NodeMessage>,
     ) {
-        let (peer, pending_time_request) = (&mut self.peer, &mut self.pending_time_request);
+        let peer = &mut self.peer;
+        let pending_time_request = &mut self.pending_time_request;
         self.inner.receive(now, bytes, |connection, body| {
             let node = peer.as_ref().map(|hello| hello.node.id);
             let message = NodeMessage::read(body, node.unwrap_or(NodeId::from_halves(0, 0)))?;

@@ -77,13 +77,15 @@ impl NodeConnection {
 
     /// Processes received bytes, and appends what the node must process to `events`.
     pub fn receive(&mut self, now: u64, bytes: &[u8], events: &mut Vec<NodeEvent>) {
-        let (replica, hello) = (&mut self.replica, &self.hello);
+        let replica = &mut self.replica;
+        let hello = &self.hello;
         let cluster_time = &mut self.cluster_time;
         self.inner.receive(now, bytes, |connection, body| {
             let mut cancel = |reason| connection.cancel(reason);
             match DriverMessage::read(body, &hello.node)? {
                 DriverMessage::Welcome(welcome) => {
-                    let (version, versions) = (welcome.version, hello.versions);
+                    let version = welcome.version;
+                    let versions = hello.versions;
                     if !versions.contains(version) {
                         cancel(CloseReason::ProtocolError(format!(
                             "the driver chose version {version}, but the node supports {versions}"

@@ -282,8 +282,10 @@ impl PacketReader {
         verify("header", header_checksum.get_u32_le(), checked)?;
         let mut fields = checked;
         fields.advance(MAGIC.len());
-        let (version, kind) = (fields.get_u8(), fields.get_u8());
-        let (size, body_checksum) = (fields.get_u32_le() as usize, fields.get_u32_le());
+        let version = fields.get_u8();
+        let kind = fields.get_u8();
+        let size = fields.get_u32_le() as usize;
+        let body_checksum = fields.get_u32_le();
         check_size(size, self.max_body)?;
         if !self.versions.contains(version) {
             return Err(PacketError::UnsupportedVersion {
@@ -466,7 +468,8 @@ mod tests {
         assert_eq!(read(b"GET / HTTP"), Err(PacketError::Magic(b'G', b'E')));
         let body = vec![0; MAX_BODY + 1];
         let error = encode_packet(1, PacketKind::Leases, &body, &mut Vec::new());
-        let (size, limit) = (body.len() as u64, MAX_BODY);
+        let size = body.len() as u64;
+        let limit = MAX_BODY;
         assert_eq!(error, Err(PacketError::TooLarge { size, limit }));
     }
 

@@ -1,6 +1,6 @@
 //! Protocol bugs that tests can enable, to show that the simulator's checker finds them.
 //!
-//! Each [`Bug`] is a condition at one place in the protocol: search for its name. `src/sim/tests/injected_bugs.rs` enables
+//! Each [`Bug`] is a condition in the code of the protocol: search for its name. `src/sim/tests/injected_bugs.rs` enables
 //! one bug after the other, and expects a violation for each.
 //!
 //! Enabling a bug needs the feature `enable` and debug assertions. In all other builds, and so in every release build,

@@ -347,7 +347,8 @@ mod tests {
 
     #[test]
     fn step_of_the_wall_clock_counts_until_a_later_request_is_answered() {
-        let (mut clock, mut steps) = (clock(), WallClockSteps::default());
+        let mut clock = clock();
+        let mut steps = WallClockSteps::default();
         clock.add_sample(SECOND, BEGIN + SECOND, SECOND, 0);
         assert_eq!(steps.observe(SECOND, BEGIN), None);
         clock.add_unmeasured(

@@ -601,14 +601,14 @@ impl Node {
             return;
         };
         let source = DriverTerm { driver, term };
-        match self.check_driver_clock(source, view) {
-            ClockVerdict::Usable => self.follow(now, source, view, update),
+        match self.compare_clocks(source, view) {
+            ClockVerdict::Usable => self.apply_if_newest(now, source, view, update),
             ClockVerdict::Unknown => {
                 if let Some(link) = open_link(&mut self.links, driver) {
                     link.pending = Some(PendingLeases { update, term });
                 }
             }
-            // The node ignores this driver. When its own leases have expired, it ends this incarnation.
+            // The node ignores this driver. If it serves nothing any more, it ends this incarnation.
             ClockVerdict::Behind { by_ms } => {
                 if self.served_count(now) == 0 {
                     self.failure = Some(format!("cluster time went back by {by_ms} ms"));
@@ -617,9 +617,9 @@ impl Node {
         }
     }
 
-    /// Decides whether the node may judge its leases by the clock of a driver. The first driver whose time is known gives the
-    /// node its clock.
-    fn check_driver_clock(&mut self, source: DriverTerm, view: DriverView) -> ClockVerdict {
+    /// Decides whether the node may judge its leases by the clock of a driver. If this is the first driver whose time is known,
+    /// it first creates `held` with that clock.
+    fn compare_clocks(&mut self, source: DriverTerm, view: DriverView) -> ClockVerdict {
         let Some(start_time) = view.clock.cluster_time(self.started_at) else {
             return ClockVerdict::Unknown;
         };
@@ -645,8 +645,15 @@ impl Node {
         ClockVerdict::Usable
     }
 
-    /// Follows a driver whose clock is usable, if its leases are the newest ones. Applies those that are not stale.
-    fn follow(&mut self, now: u64, source: DriverTerm, view: DriverView, update: LeaseUpdate) {
+    /// Applies the leases of a driver whose clock is usable, except the stale ones, and follows that driver. If the node has
+    /// newer leases, it stops following that driver instead.
+    fn apply_if_newest(
+        &mut self,
+        now: u64,
+        source: DriverTerm,
+        view: DriverView,
+        update: LeaseUpdate,
+    ) {
         let (Some(held), Some(link)) = (&mut self.held, open_link(&mut self.links, source.driver))
         else {
             return;
@@ -663,9 +670,9 @@ impl Node {
         }
         let is_new_source = held.driver != Some(source.driver) || held.term != source;
 
-        // This uses the clock of the previous driver, under which the node has served so far.
-        let (usable, stale) = held.remove_stale(now, source, &update);
-        for lease in stale {
+        // This must come before `follow`: it needs the previous driver, and the clock under which the node has served so far.
+        let (usable, must_stop) = held.enter_term(now, source, &update);
+        for lease in must_stop {
             let stop = StopProlongation::of_stale(lease, &self.incarnation);
             self.outputs.push(NodeOutput::Stop(stop.clone()));
             link.connection.stop_prolongation(now, stop);
@@ -1019,9 +1026,9 @@ impl HeldLeases {
         self.set_welcome(view.welcome);
     }
 
-    /// Enters the term of a newer batch. Returns the batch without its [stale](crate::stale) leases, and those of them that the
+    /// Prepares for a newer batch, which may be of another term. Returns the batch without its [stale](crate::stale) leases, and those of them that the
     /// driver must stop prolonging.
-    fn remove_stale(
+    fn enter_term(
         &mut self,
         now: u64,
         source: DriverTerm,

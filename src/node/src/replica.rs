@@ -205,7 +205,8 @@ impl Replica {
 
     /// Number of the leases under which it may serve. It does not read the rows.
     pub(crate) fn served_count(&self, physical: u64) -> u64 {
-        let (time, batch) = (self.time(physical), self.batch());
+        let time = self.time(physical);
+        let batch = self.batch();
         let on_common = batch
             .holders_on_common()
             .map(|(id, counts)| (id, batch.common_expiration(), counts.on_common));

@@ -161,7 +161,8 @@ mod tests {
 
     #[test]
     fn timed_requests_of_a_group_end_once_at_the_latest_time() {
-        let (mut service, group) = (Service::default(), "table/1/0".parse().unwrap());
+        let mut service = Service::default();
+        let group = "table/1/0".parse().unwrap();
         assert_eq!(
             [5, 9, 7].map(|end| service.extend_request(group, end)),
             [false, true, true]

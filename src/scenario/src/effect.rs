@@ -31,7 +31,8 @@ impl Scenario {
         operation: &Operation,
         names: &ProcessNames,
     ) -> Result<(), ScenarioError> {
-        let (action, rules) = (operation.action, self.rules());
+        let action = operation.action;
+        let rules = self.rules();
         let [target, from, to] = [&operation.target, &operation.from, &operation.to]
             .map(|name| names.select_or_all(name.as_deref()));
         let covers = |selector: ProcessSelector, kind| {

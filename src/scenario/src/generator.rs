@@ -32,9 +32,11 @@ impl Generator {
     /// Draws about uniformly on a logarithmic scale, in integers because floating point may differ between
     /// machines. The result has three significant digits.
     pub(crate) fn log_uniform(&mut self, range: RangeInclusive<u64>) -> u64 {
-        let (low, high) = ((*range.start()).max(1), (*range.end()).max(1));
+        let low = (*range.start()).max(1);
+        let high = (*range.end()).max(1);
         let power = self.rng.random_range(low.ilog2()..=high.ilog2());
-        let (min, max) = (low.max(1 << power), high.min((2 << power) - 1));
+        let min = low.max(1 << power);
+        let max = high.min((2 << power) - 1);
         let value = self.rng.random_range(min..=max);
         let unit = 10_u64.pow(value.ilog10().saturating_sub(2));
         (value / unit * unit).max(low)

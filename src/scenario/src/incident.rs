@@ -103,7 +103,8 @@ impl<'a> Incident<'a> {
 
     /// The store loses the last batch, while leases move or are removed.
     fn lost_renewal(&mut self) {
-        let (age, down) = (self.time(10..=60), self.time(1..=2));
+        let age = self.time(10..=60);
+        let down = self.time(1..=2);
         self.add(RestoreStore, BEGIN, down).age = Some(age);
         let action = self.one_of(&[RemoveNode, RemoveNode, RollingRestart, DrainNode]);
         let node = self.nodes.first().cloned();
@@ -113,7 +114,8 @@ impl<'a> Incident<'a> {
 
     /// Two drivers get commands at once, while one gets no replies. The store loses the record before the last ones.
     pub(crate) fn racing_commands(&mut self) {
-        let (cut, down) = (self.time(20..=60), self.time(1..=2));
+        let cut = self.time(20..=60);
+        let down = self.time(1..=2);
         let lost_at = self.time(0..=150);
         self.link(Action::Drop, ["store", STANDBY], BEGIN, cut)
             .percent = Some(50);
@@ -143,10 +145,11 @@ impl<'a> Incident<'a> {
 
     /// A mistake or a repair of an operator.
     pub(crate) fn operator_work(&mut self) {
-        let (nodes, down, later) = (self.nodes.clone(), self.time(1..=20), self.time(20..=600));
-        let (first, new) = (nodes.first().cloned(), |index| {
-            Some(format!("node{}", nodes.len() + 1 + index))
-        });
+        let nodes = self.nodes.clone();
+        let down = self.time(1..=20);
+        let later = self.time(20..=600);
+        let first = nodes.first().cloned();
+        let new = |index| Some(format!("node{}", nodes.len() + 1 + index));
         match self.generator.rng.random_range(0..4) {
             // A node is replaced while it hangs. A driver restarts before the old process continues.
             0 => {
@@ -170,10 +173,9 @@ impl<'a> Incident<'a> {
             // A rolling update in which each process has a new name.
             _ => {
                 for (index, node) in nodes.iter().enumerate().take(3) {
-                    let (at, action) = (
-                        later / 2 * index as u32,
-                        self.one_of(&[Action::StopNode, Action::StopNode, Action::CrashNode]),
-                    );
+                    let at = later / 2 * index as u32;
+                    let action =
+                        self.one_of(&[Action::StopNode, Action::StopNode, Action::CrashNode]);
                     self.add(Action::AddNode, at, BEGIN).node = new(index);
                     self.add(action, at + down, Duration::from_secs(86_400))
                         .node = Some(node.clone());
@@ -206,7 +208,8 @@ impl<'a> Incident<'a> {
         }
         let affected = self.one_of(&[1, 1, 2, self.nodes.len()]);
         for node in self.nodes.clone().into_iter().take(affected) {
-            let (short, long) = (self.time(90..=105), self.time(10..=200));
+            let short = self.time(90..=105);
+            let long = self.time(10..=200);
             match self.generator.rng.random_range(0..5) {
                 0 => self.link(Partition, [&node, "drivers"], end, long),
                 1 => self.link(Partition, [&node, ACTIVE], BEGIN, end + long),
@@ -225,7 +228,9 @@ impl<'a> Incident<'a> {
 
     /// The active driver crashes. Its successor is paused while the store loses the takeover.
     fn lost_takeover(&mut self) {
-        let (end, pause, down) = (self.time(50..=150), self.time(50..=150), self.time(1..=2));
+        let end = self.time(50..=150);
+        let pause = self.time(50..=150);
+        let down = self.time(1..=2);
         self.add(RestartDriver, BEGIN, end);
         self.add(PauseDriver, end, pause);
         self.add(RestoreStore, end, down).age = Some(end);
@@ -233,7 +238,8 @@ impl<'a> Incident<'a> {
 
     /// All processes restart and the store loses writes, while one node is cut off and keeps running for some time.
     fn power_failure(&mut self) {
-        let (nodes, down) = (self.nodes.clone(), self.time(1..=2));
+        let nodes = self.nodes.clone();
+        let down = self.time(1..=2);
         let restarts = self.generator.is_one_in(2);
         let end = self.time(if restarts { 20..=90 } else { 100..=200 });
         self.link(Partition, [&nodes[0], "drivers"], BEGIN, end);
@@ -250,7 +256,8 @@ impl<'a> Incident<'a> {
 
     /// The active driver keeps running, but can't do its work for longer than any budget.
     fn impaired_driver(&mut self) {
-        let (length, delay) = (self.time(700..=1_000), self.time(60..=200));
+        let length = self.time(700..=1_000);
+        let delay = self.time(60..=200);
         let (action, mut ends) = self.one_of(&[
             (Cut, [ACTIVE, "nodes"]),
             (Partition, [ACTIVE, "nodes"]),
@@ -263,7 +270,8 @@ impl<'a> Incident<'a> {
 
     /// A node and the store are nearly too slow for renewals. Afterwards that node has to take all leases.
     fn slow_node(&mut self) {
-        let (nodes, length) = (self.nodes.clone(), self.time(200..=1_200));
+        let nodes = self.nodes.clone();
+        let length = self.time(200..=1_200);
         let mut ends = [&nodes[0], "drivers"];
         ends.rotate_left(self.one_of(&[0, 1]));
         self.link(SlowLink, ends, BEGIN, length).delay = Some(self.time(35..=50));
@@ -284,7 +292,8 @@ impl<'a> Incident<'a> {
             BlockBatches,
             PauseDriver,
         ]);
-        let (first, second) = (self.time(110..=200), self.time(180..=350));
+        let first = self.time(110..=200);
+        let second = self.time(180..=350);
         if !self.generator.is_one_in(5) {
             let down = self.time(1_200..=2_000);
             self.add(CrashDriver, BEGIN, down).target = Some(STANDBY.to_owned());
@@ -328,14 +337,16 @@ impl<'a> Incident<'a> {
             .generator
             .log_uniform(timings.lease_interval_ms + 4 * timings.max_skew_ms..=3_600_000)
             .cast_signed();
-        let (down, length) = (self.time(10..=400), self.time(400..=1_000));
+        let down = self.time(10..=400);
+        let length = self.time(400..=1_000);
         if self.scenario.cluster.drivers == 1 && !self.generator.is_one_in(4) {
             self.add(WrongClock, BEGIN, Duration::from_secs(86_400))
                 .step_ms = Some(-step_ms);
             self.add(RestartDriver, BEGIN, down);
             return;
         }
-        let (node, sign) = (self.nodes[0].clone(), self.one_of(&[1, -1]));
+        let node = self.nodes[0].clone();
+        let sign = self.one_of(&[1, -1]);
         let target = Some(self.one_of(&[&node, ACTIVE, STANDBY]).to_owned());
         let clock = self.add(WrongClock, BEGIN, length);
         clock.target = target.clone();

@@ -290,7 +290,8 @@ impl Operation {
                 .select(name.as_deref().unwrap_or("all"))
                 .map_err(|error| error.to_string())
         };
-        let (from, to) = (select(&self.from)?.kind(), select(&self.to)?.kind());
+        let from = select(&self.from)?.kind();
+        let to = select(&self.to)?.kind();
         let needed = match select(&self.target)? {
             ProcessSelector::One(Process::Driver(_)) => return Ok(()),
             _ if (self.action.targets_driver() || self.action.is_command())

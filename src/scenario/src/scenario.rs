@@ -303,12 +303,11 @@ impl Scenario {
                 ));
             }
         }
-        let (mut ids, mut seen) = (
-            self.initial_state
-                .iter()
-                .flat_map(|state| holder_ids(&state.leases).into_values()),
-            BTreeSet::new(),
-        );
+        let mut ids = self
+            .initial_state
+            .iter()
+            .flat_map(|state| holder_ids(&state.leases).into_values());
+        let mut seen = BTreeSet::new();
         if let Some(id) = ids.find(|id| !seen.insert(*id)) {
             return invalid(format!("several nodes have the id {id}"));
         }

@@ -232,7 +232,8 @@ impl NetworkSettings {
         let check = |name, time, range| check_time(name, time, range, micros_text);
         check("network-delay", self.max_us, 0..=MAX_DELAY_US)?;
         check("the minimum of network-delay", self.min_us, 0..=self.max_us)?;
-        let (p99, max) = (self.store_p99_us(), self.store_max_us());
+        let p99 = self.store_p99_us();
+        let max = self.store_max_us();
         check("store-latency", max, 0..=MAX_DELAY_US)?;
         check("p99 of store-latency", p99, self.store_us..=max)
     }

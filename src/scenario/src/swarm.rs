@@ -143,7 +143,8 @@ impl Swarm {
     /// times is drawn, it follows the other.
     fn fit_detection_and_delay(&self, scenario: &mut Scenario) {
         let do_nodes_watch = scenario.world_rules().nodes_watch_store;
-        let (network, detection_ms) = (&mut scenario.network, &mut scenario.failures.detection_ms);
+        let network = &mut scenario.network;
+        let detection_ms = &mut scenario.failures.detection_ms;
         match (self.draws("detection"), self.draws("network-delay")) {
             (true, true) if !do_nodes_watch => {
                 *detection_ms = network.max_us.div_ceil(1_000).max(*detection_ms);
@@ -339,7 +340,8 @@ fn shortened(time: u64, timings: &Timings) -> u64 {
 
 fn shorten_drawn_times(scenario: &mut Scenario) {
     let timings = scenario.timings;
-    let (network, failures) = (&mut scenario.network, &mut scenario.failures);
+    let network = &mut scenario.network;
+    let failures = &mut scenario.failures;
     for time in [
         &mut network.min_us,
         &mut network.max_us,
@@ -433,7 +435,8 @@ impl Generator {
         if !is_drawn || is_beyond_assumptions || swarm.single || swarm.without.contains(&action) {
             return Vec::new();
         }
-        let (names, interval_ms) = (scenario.process_names(), scenario.timings.lease_interval_ms);
+        let names = scenario.process_names();
+        let interval_ms = scenario.timings.lease_interval_ms;
         let times: Vec<_> = others.iter().map(|operation| operation.at).collect();
         (0..self.rng.random_range(1..=swarm.max_per_kind))
             .map(|_| {
@@ -558,7 +561,8 @@ impl Generator {
         swarm: &Swarm,
         action: Action,
     ) -> Operation {
-        let (from, until) = (swarm.from.as_millis(), swarm.until.as_millis());
+        let from = swarm.from.as_millis();
+        let until = swarm.until.as_millis();
         let at = self.rng.random_range(from as u64..until as u64);
         let mut operation = Operation::new(Duration::from_millis(at), action);
         let name = |selector| names.name(selector);
@@ -651,7 +655,8 @@ impl Generator {
     }
 
     fn process(&mut self, scenario: &Scenario, with_store: bool) -> Process {
-        let (nodes, drivers) = (scenario.cluster.nodes, scenario.cluster.drivers);
+        let nodes = scenario.cluster.nodes;
+        let drivers = scenario.cluster.drivers;
         let drawn = self
             .rng
             .random_range(0..nodes + drivers + u32::from(with_store));

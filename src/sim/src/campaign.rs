@@ -183,7 +183,9 @@ impl Campaign<'_> {
         let (sender, results) = mpsc::channel();
         thread::scope(|scope| {
             for _ in 0..self.jobs.max(1) {
-                let (sender, next_seed, is_ending) = (sender.clone(), &next_seed, &is_ending);
+                let sender = sender.clone();
+                let next_seed = &next_seed;
+                let is_ending = &is_ending;
                 scope.spawn(move || {
                     while !is_ending.load(Ordering::Relaxed) && !self.stop.load(Ordering::Relaxed) {
                         let seed = next_seed.fetch_add(1, Ordering::Relaxed);

@@ -32,8 +32,8 @@ pub fn evaluate(expectations: &[Expectation], summary: &CampaignSummary) -> Vec<
                 Limit::AtLeast(min) => (0.0, min..=u64::MAX),
                 Limit::AtMost(max) => (100.0, 0..=max),
             };
-            let (measure, percentile) =
-                (expectation.measure, expectation.percentile.unwrap_or(worst));
+            let measure = expectation.measure;
+            let percentile = expectation.percentile.unwrap_or(worst);
             let measured = measured(summary, measure, percentile);
             let is_met = measured.is_some_and(|value| allowed.contains(&value));
             results.push(ExpectationResult {

@@ -2,7 +2,7 @@
 //! that can lose unsynced writes, and checks invariants after each event. The same seed gives the same run.
 //!
 //! Begin at [`Simulation`], which runs a [`cluster::Cluster`]. [`check::Invariant`] lists what is checked, and
-//! `check/fault_table.rs` says for how long each fault may interrupt a partition.
+//! `check/fault_table.rs` with `check/budgets.rs` says for how long each fault may interrupt a partition.
 //!
 //! | module | |
 //! |---|---|

@@ -201,9 +201,8 @@ impl MetricsCollector {
         self.load_window.finish(&mut self.metrics);
         self.metrics.unserved_requests = cluster.unserved_requests();
         self.metrics.expiries = cluster.serving().expiries();
-        let (catalog, is_up) = (cluster.catalog(), |name: &NodeName| {
-            cluster.topology().id_of(name).is_some()
-        });
+        let catalog = cluster.catalog();
+        let is_up = |name: &NodeName| cluster.topology().id_of(name).is_some();
         let groups = catalog
             .groups()
             .filter(|group| catalog.assignment(*group).has_only_minority(is_up));
@@ -288,7 +287,8 @@ impl MetricsCollector {
 
     /// The store sends a batch to watchers.
     fn on_watched_batch(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
-        let (previous, now) = (watched_leases(cluster), cluster.now());
+        let previous = watched_leases(cluster);
+        let now = cluster.now();
         self.lease_gaps
             .on_watched_batch(&previous, update, now, &mut self.metrics.lease_gaps);
         // Expired leases are not renewed. They count as gaps.
@@ -614,7 +614,8 @@ mod tests {
     fn gap_begins_at_expiration_of_a_lease_excluded_from_renewals() {
         let mut leases: Vec<Lease> = Workload::Steady.with_tables(1).leases().collect();
         let end = to_micros(leases[0].expiration);
-        let (mut lease_gaps, mut gaps) = (LeaseGaps::default(), Distribution::default());
+        let mut lease_gaps = LeaseGaps::default();
+        let mut gaps = Distribution::default();
         let mut batch = LeaseBatch::default();
         let mut send =
             |now, leases: &[Lease]| send_batch(&mut lease_gaps, &mut batch, now, leases, &mut gaps);
@@ -652,11 +653,9 @@ mod tests {
 
     #[test]
     fn sum_does_not_depend_on_the_order() {
-        let (a, b, c) = (
-            distribution(0..10),
-            distribution([u64::MAX, 5_000_000]),
-            distribution([]),
-        );
+        let a = distribution(0..10);
+        let b = distribution([u64::MAX, 5_000_000]);
+        let c = distribution([]);
         let sum = |parts: [&Distribution; 3]| {
             let mut sum = Distribution::default();
             for part in parts {

@@ -174,13 +174,15 @@ impl OutageComparison {
 
     /// The recorded outages, and their score.
     pub(crate) fn finish(mut self, cluster: &Cluster) -> (Vec<Outage>, OutageScore) {
-        let (scenario, now) = (cluster.scenario(), cluster.now() / MICROS_PER_MILLI);
+        let scenario = cluster.scenario();
+        let now = cluster.now() / MICROS_PER_MILLI;
         let mut recorded: Vec<_> = self.recorded.into_values().collect();
         // A running instance shows this too, if no driver is left to record it.
         let is_unrecorded = cluster.serving().unserved_count() as u64 == cluster.group_count()
             && recorded.iter().all(|outage| outage.to_ms.is_some());
         if let Some(watched) = cluster.watched_batch().filter(|_| is_unrecorded) {
-            let (batch, number) = (&watched.update.batch, recorded.len() as u64 + 1);
+            let batch = &watched.update.batch;
+            let number = recorded.len() as u64 + 1;
             let record = OutageDetector::preview(scenario.timings, scenario.rules(), batch, now);
             recorded.extend(record.map(|record| Outage {
                 number,

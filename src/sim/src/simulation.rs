@@ -210,7 +210,8 @@ impl Simulation {
         } else {
             0
         };
-        let (id, corruption_seed) = (call.call_id(), call.corruption_seed);
+        let id = call.call_id();
+        let corruption_seed = call.corruption_seed;
         let reply = match (corruption_seed, &call.request) {
             (Some(seed), StoreRequest::Read) => self.read_corrupted(seed),
             _ => records::execute_request(&*self.store, call.request, None),

@@ -63,7 +63,8 @@ impl<W: FnMut(&str)> Transcript<W> {
         {
             return;
         }
-        let (seconds, micros) = (elapsed_us / 1_000_000, elapsed_us % 1_000_000);
+        let seconds = elapsed_us / 1_000_000;
+        let micros = elapsed_us % 1_000_000;
         let process = entry.process.map(|process| cluster.name_of(process));
         let process = process.as_deref().unwrap_or("cluster");
         let text = &entry.text;
@@ -292,7 +293,8 @@ fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
         Input::Answers(answers) => {
             let groups: Vec<_> = answers.iter().map(|answer| answer.group).collect();
             let text = answers.first().map_or(String::new(), |first| {
-                let (node, more) = (describe_node(cluster, first.node), and_more(answers.len()));
+                let node = describe_node(cluster, first.node);
+                let more = and_more(answers.len());
                 format!(
                     "received answer from {node}: {}{more}",
                     describe_answer(first)
@@ -467,7 +469,8 @@ fn tracker_entry(index: usize, event: &TrackerEvent) -> Entry {
         TrackerEvent::Elected { .. } => "ELECTED",
     };
     let lease = event.lease();
-    let (group, start) = (lease.group, format_time(lease.start));
+    let group = lease.group;
+    let start = format_time(lease.start);
     let text = format!(
         "{kind} lease of {group} from {start}, holder {}",
         lease.holder_name

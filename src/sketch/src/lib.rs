@@ -1,7 +1,7 @@
 //! Statistics of the keys that clients request, in bounded memory, and their compact binary encoding. Nodes collect them,
 //! and drivers merge them to find hot keys and split points. Begin at [`statistics`], then read `binary.rs`.
 //!
-//! * [`statistics`]: statistics of all tables, and of one table. The latter are quantiles by weight
+//! * [`statistics`]: the statistics of a node. For each table they have quantiles by weight
 //!   ([`quantiles`]) or a sample of the distinct keys (`distinct`);
 //! * [`sampler`]: collects them from the requests of a window;
 //! * [`encoding`]: encodes the statistics of a node as binary data or as JSON, chunk by chunk;

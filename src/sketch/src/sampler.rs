@@ -100,7 +100,8 @@ mod tests {
 
     /// The keys ascend, so a stage with a wrong scale moves all ranks. Each 20th request has the largest key.
     fn sample(requests: u64, weight: impl Fn(u64) -> u64) -> TableStatistics {
-        let (mut sampler, random) = (KeySampler::default(), &mut SplitMix64::new(1));
+        let mut sampler = KeySampler::default();
+        let random = &mut SplitMix64::new(1);
         for request in 0..requests {
             let key = if request % 20 == 0 { u64::MAX } else { request };
             sampler.add(TABLE, &key.to_be_bytes(), weight(request), random);

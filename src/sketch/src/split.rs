@@ -108,7 +108,8 @@ impl WeightDistribution {
             let rank = f64::from(step) / f64::from(QUANTILE_STEPS);
             if let Ok(Some(key)) = sorted.quantile(rank, Inclusive) {
                 let position = |criteria| sorted.rank(&key, criteria).unwrap_or(0.0);
-                let (begin, end) = (position(Exclusive), position(Inclusive));
+                let begin = position(Exclusive);
+                let end = position(Inclusive);
                 self.add(key, begin, end);
             }
         }

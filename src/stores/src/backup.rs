@@ -342,7 +342,8 @@ impl<R: Read> BackupReader<R> {
         {
             return Err(self.damaged(format!("key `{key}` is not in ascending order")));
         }
-        let (created, modified) = (entry.create_revision, entry.mod_revision);
+        let created = entry.create_revision;
+        let modified = entry.mod_revision;
         if created == 0 {
             return Err(self.damaged(format!("key `{key}` was created at revision 0")));
         }

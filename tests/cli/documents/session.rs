@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use super::comparison::{INTERRUPT, Varying, corrected, matches};
 use super::terminal::TerminalCommand;
+use crate::support::PROGRAM;
 
 /// The ports of the documents without their last digit. `leasehold run` has 7117. Another process may use them, so the
 /// commands get other ones.
@@ -168,7 +169,7 @@ impl Session {
 
     fn start(&self, command: &str) -> TerminalCommand {
         let folder = self.folder.path();
-        let programs = Path::new(env!("CARGO_BIN_EXE_leasehold")).parent().unwrap();
+        let programs = Path::new(PROGRAM).parent().unwrap();
         let path = std::env::var("PATH").unwrap();
         TerminalCommand::start(&self.with_defaults(command), |process| {
             process

@@ -45,7 +45,8 @@ const WITHOUT_SOURCE: &[&str] = &[
 /// Gives the flags of a command their variables. The help has their names, and never their values.
 pub(crate) fn add_variables(command: Command) -> Command {
     let name = command.get_name();
-    let (is_server, has_source) = (SERVERS.contains(&name), !WITHOUT_SOURCE.contains(&name));
+    let is_server = SERVERS.contains(&name);
+    let has_source = !WITHOUT_SOURCE.contains(&name);
     // The credentials of `import` are for a server of Ignite.
     let has_credentials = name != "import";
     command.mut_args(|flag| {

@@ -52,7 +52,8 @@ impl Given {
         if let Some(path) = matches.get_one::<PathBuf>("config") {
             let (file, scenario) = read_config(path, &flags)?;
             if let Some((key, line)) = file.lines.iter().find(|(key, _)| !affects(key, command)) {
-                let (path, name) = (path.display(), key.name);
+                let path = path.display();
+                let name = key.name;
                 return Err(CommandError::Usage(format!(
                     "{path}:{line}: `{name}` has no effect on `leasehold {command}`: remove it"
                 )));

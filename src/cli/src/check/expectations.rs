@@ -45,7 +45,8 @@ pub(crate) fn to_result(results: &[ExpectationResult]) -> Result<(), CommandErro
 /// Warns of expectations that are met, but may say less than was intended.
 pub(crate) fn warn_of_weak_results(results: &[ExpectationResult], summary: &CampaignSummary) {
     for result in results.iter().filter(|result| result.is_met) {
-        let (name, rest) = (name(result), 100.0 - result.percentile);
+        let name = name(result);
+        let rest = 100.0 - result.percentile;
         match (result.measure, result.limit) {
             (Measure::Unserved, Limit::AtMost(_)) if summary.measures.unserved_at_end > 0 => {
                 warn(format!(

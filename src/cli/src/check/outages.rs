@@ -15,7 +15,8 @@ use crate::output::{Table, count, counted, decimal, more_in_json, wrapped_text};
 const MAX_ROWS: usize = 10;
 
 pub(crate) fn to_text(summary: &CampaignSummary) -> String {
-    let (outages, score) = (&summary.measures.outages, &summary.measures.outage_score);
+    let outages = &summary.measures.outages;
+    let score = &summary.measures.outage_score;
     if score.recorded + score.long_periods == 0 {
         return String::new();
     }
@@ -61,7 +62,8 @@ fn describe(score: &OutageScore) -> String {
         );
     }
     if let (all @ 1.., fitting) = score.fitting() {
-        let (fitting, all) = (count(fitting), counted(all, "cause"));
+        let fitting = count(fitting);
+        let all = counted(all, "cause");
         let _ = write!(
             text,
             ". After a single operation, {fitting} of {all} fit it"

@@ -8,8 +8,7 @@ use std::time::Duration;
 use leasehold_driver::catalog::Catalog;
 use leasehold_driver::catalog::rules::Model;
 use leasehold_format::model::ids::NodeName;
-use leasehold_scenario::StoreMajority;
-use leasehold_scenario::{Action, Scenario};
+use leasehold_scenario::{Action, Scenario, StoreMajority};
 use leasehold_sim::campaign::{CampaignSummary, RunResult};
 use leasehold_sim::check::{Invariant, Omission, Violation};
 use leasehold_sim::expectations::ExpectationResult;
@@ -144,14 +143,16 @@ impl ViolationReport {
         let seed = self.result.seed;
         match &self.scenario_file {
             Some(Ok(file)) => {
-                let (file, store) = (file.display(), info.store_flag);
+                let file = file.display();
+                let store = info.store_flag;
                 format!(
                     "leasehold check {file}{}{store} --replay {seed} --trace",
                     info.data_flags
                 )
             }
             _ => {
-                let (arguments, store) = (&info.arguments, info.store_flag);
+                let arguments = &info.arguments;
+                let store = info.store_flag;
                 format!("leasehold check{arguments}{store} --replay {seed} --trace")
             }
         }
@@ -173,7 +174,8 @@ fn last_lines<'a>(
         omitted => (String::new(), omitted),
     };
     for entry in entries.skip(omitted) {
-        let (millis, what) = (entry.elapsed_us / 1_000, &entry.text);
+        let millis = entry.elapsed_us / 1_000;
+        let what = &entry.text;
         let line = format!("{:>5}.{:03} s  {what}", millis / 1_000, millis % 1_000);
         let _ = match line.chars().count() {
             ..=80 => writeln!(text, "{line}"),
@@ -502,7 +504,8 @@ pub(crate) fn save_scenario(
 /// Writes the schedule of a violation as a scenario file in the current directory. Existing files
 /// are kept: the new file gets a number.
 pub(crate) fn save_violation(scenario: &Scenario, result: &RunResult) -> Result<PathBuf, String> {
-    let (seed, invariant) = (result.seed, invariant_name(result));
+    let seed = result.seed;
+    let invariant = invariant_name(result);
     let mut scenario = scenario.clone();
     scenario.expectations.clear();
     scenario.description = format!("seed {seed} violates {invariant}");

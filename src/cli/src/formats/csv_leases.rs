@@ -28,7 +28,8 @@ const NULLS: [&[u8]; 3] = [b"", b"NULL", b"\\N"];
 pub(super) fn parse(bytes: &[u8]) -> Result<LeaseBatch, String> {
     let mut builder = ReaderBuilder::new();
     builder.has_headers(false).flexible(true).trim(Trim::All);
-    let (mut parser, mut header) = (Parser::default(), None);
+    let mut parser = Parser::default();
+    let mut header = None;
     for record in builder.from_reader(bytes).byte_records() {
         let record = record.map_err(|error| error.to_string())?;
         let offset = record

@@ -115,7 +115,8 @@ fn counts(breakdown: &SizeBreakdown) -> [(&'static str, &'static str, usize); 9]
         firsts.filter(|row| row.group().kind() == kind).count()
     };
     let rows_where = |test: fn(&Row) -> bool| rows.iter().filter(|row| test(row)).count();
-    let (nodes, names) = (batch.dictionary().nodes(), batch.dictionary().names());
+    let nodes = batch.dictionary().nodes();
+    let names = batch.dictionary().names();
     let candidates = rows_where(|row| row.candidate().is_some());
     let unaccepted = rows_where(|row| !row.is_accepted());
     let own_expirations = rows_where(|row| row.own_expiration().is_some());
@@ -194,7 +195,8 @@ fn text(payload: &Payload, breakdown: &SizeBreakdown, parts: &[(&str, usize)]) -
             0 => "-".to_owned(),
             leases => decimal(*bytes as f64 / leases as f64, 3),
         });
-    let (facts, sizes) = (table(&["", "number"], facts), sizes.text());
+    let facts = table(&["", "number"], facts);
+    let sizes = sizes.text();
     format!("{format}\n\n{facts}\n{sizes}")
 }
 
@@ -317,7 +319,8 @@ impl DeltaReport {
             ("replaced", number(delta.replaced.len())),
             ("added", number(delta.added.len())),
         ];
-        let (names, nodes) = (delta.new_names.iter(), delta.new_nodes.iter());
+        let names = delta.new_names.iter();
+        let nodes = delta.new_nodes.iter();
         facts.extend(names.map(|name| ("new name", name.to_string())));
         facts.extend(nodes.map(|node| ("new node", node.id.to_string())));
         let facts = facts.into_iter();

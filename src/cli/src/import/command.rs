@@ -200,10 +200,8 @@ fn describe(summary: &Summary, data: &str) -> String {
     let mut line = |name: &str, value: String| text += &format!("{name:16}{value}\n");
     if !summary.has_assumed_holders {
         let span = Duration::from_millis(summary.last_time.saturating_sub(summary.first_time));
-        let (batches, size) = (
-            counted(summary.batches, "batch"),
-            bytes(summary.batch_bytes as f64),
-        );
+        let batches = counted(summary.batches, "batch");
+        let size = bytes(summary.batch_bytes as f64);
         line(
             "imported",
             format!(
@@ -219,14 +217,10 @@ fn describe(summary: &Summary, data: &str) -> String {
             format!("written {time} UTC, {}", summary.format),
         );
     }
-    let (tables, zones) = (
-        counted(summary.tables, "table"),
-        counted(summary.zones, "zone"),
-    );
-    let (leases, nodes) = (
-        count(summary.leases),
-        counted(summary.nodes.len() as u64, "node"),
-    );
+    let tables = counted(summary.tables, "table");
+    let zones = counted(summary.zones, "zone");
+    let leases = count(summary.leases);
+    let nodes = counted(summary.nodes.len() as u64, "node");
     line(
         "leases",
         format!("{leases} of {tables} and {zones}, on {nodes}"),
@@ -291,9 +285,11 @@ fn describe(summary: &Summary, data: &str) -> String {
 
 /// A row for each zone, and one for all tables with the same size.
 fn list_objects(objects: &[ObjectSummary]) -> String {
-    let (mut rows, mut tables) = (Vec::new(), BTreeMap::new());
+    let mut rows = Vec::new();
+    let mut tables = BTreeMap::new();
     for object in objects {
-        let (id, size) = (object.id, [object.partitions, object.replicas]);
+        let id = object.id;
+        let size = [object.partitions, object.replicas];
         match (object.kind, &object.name) {
             (GroupKind::Table, _) => *tables.entry(size).or_insert(0) += 1,
             (GroupKind::Zone, Some(name)) => rows.push((format!("zone {id}: {name:.36}"), size)),

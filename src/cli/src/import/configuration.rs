@@ -26,10 +26,8 @@ pub struct LeaseSettings {
 impl LeaseSettings {
     /// Each field, after its key without the [`UNIT`] and its valid values.
     pub(super) fn fields(&mut self) -> [(&'static str, RangeInclusive<u64>, &mut Option<u64>); 3] {
-        let (intervals, limit) = (
-            SHORT_LEASE_MS..=MAX_LEASE_INTERVAL_MS,
-            "replication.leaseAgreementAcceptanceTimeLimit",
-        );
+        let intervals = SHORT_LEASE_MS..=MAX_LEASE_INTERVAL_MS;
+        let limit = "replication.leaseAgreementAcceptanceTimeLimit";
         [
             (
                 "replication.leaseExpirationInterval",

@@ -104,7 +104,8 @@ impl History {
             .map_or(&batch, |batches| &batches.leases);
         let (cause, prolonged_until) = find_cause(previous, &batch, &mut self.new_groups);
         let naive_bytes = naive_size(&batch) as u64;
-        let (kind, bytes) = ((RecordKind::Full, format), record.len() as u64);
+        let kind = (RecordKind::Full, format);
+        let bytes = record.len() as u64;
         let row = SizeRow::new(self.time, cause, kind, batch.len(), bytes, naive_bytes);
         let row_value = row.encode();
         let row = SizeRow { revision, ..row };
@@ -182,7 +183,8 @@ fn find_cause(
     new: &LeaseBatch,
     new_groups: &mut GroupSet,
 ) -> (WriteCause, Option<HybridTimestamp>) {
-    let (mut cause, mut prolonged_until) = (WriteCause::default(), None);
+    let mut cause = WriteCause::default();
+    let mut prolonged_until = None;
     for pair in old.rows().differences(new.rows(), |_, _| false) {
         match pair {
             (Some(before), Some(after)) if before.start() == after.start() => {

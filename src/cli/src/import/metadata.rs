@@ -74,13 +74,11 @@ pub(crate) fn derive(
         (GroupKind::Table, "tables", "partitions"),
         (GroupKind::Zone, "zones", "zone-partitions"),
     ] {
-        let (count, partitions) = (
-            record.tables.count(kind),
-            record
-                .tables
-                .of_kind(kind)
-                .map(|(_, partitions)| u64::from(partitions)),
-        );
+        let count = record.tables.count(kind);
+        let partitions = record
+            .tables
+            .of_kind(kind)
+            .map(|(_, partitions)| u64::from(partitions));
         settings.set(name, count, Origin::Stored)?;
         if let Some(mean) = partitions.sum::<u64>().checked_div(count) {
             settings.set(size, mean, Origin::Stored)?;

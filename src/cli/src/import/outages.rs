@@ -100,7 +100,9 @@ impl DumpOutages {
 
     fn complete_last(&mut self, assignments: &Assignments) {
         let Some(last) = self.last.take() else { return };
-        let (batch, written_at, timings) = (&last.batch, last.written_at, &self.timings);
+        let batch = &last.batch;
+        let written_at = last.written_at;
+        let timings = &self.timings;
         let previous = self.previous.replace(BatchTimes {
             written_at,
             stored_at: last.stored_at,

@@ -95,7 +95,8 @@ impl RestApi {
         tls: &Tls,
         timeout: Duration,
     ) -> Self {
-        let (mut client, mut secrets) = (HttpClient::new(None, tls, Duration::MAX), Vec::new());
+        let mut client = HttpClient::new(None, tls, Duration::MAX);
+        let mut secrets = Vec::new();
         if let Some((name, password)) = user {
             let encoded = BASE64_STANDARD.encode(format!("{name}:{password}"));
             client.set_basic_credentials(&encoded);

@@ -33,7 +33,8 @@ impl RunningCluster {
     /// Leases that start at `time`. Each goes to the replica with the fewest leases of its zone or table.
     pub(super) fn assume_leases(&self, time: HybridTimestamp) -> Vec<Lease> {
         let expiration = time.plus_millis(self.settings.timings(None).lease_interval_ms);
-        let (mut of_object, mut total) = (BTreeMap::<_, u64>::new(), BTreeMap::<_, u64>::new());
+        let mut of_object = BTreeMap::<_, u64>::new();
+        let mut total = BTreeMap::<_, u64>::new();
         let leases = self.assignments.iter().filter_map(|(group, assignment)| {
             if group.partition() == 0 {
                 of_object.clear();
@@ -86,7 +87,8 @@ impl RunningCluster {
     /// the dump have its replicas. Returns the first difference between both.
     fn match_zones(&mut self, dump: &Assignments) -> Option<String> {
         let mut names = std::mem::take(&mut self.ignite.zone_names);
-        let (mut dumped, mut difference) = (by_replicas(dump), None);
+        let mut dumped = by_replicas(dump);
+        let mut difference = None;
         for (replicas, objects) in by_replicas(&self.assignments) {
             match (
                 &objects[..],

@@ -243,7 +243,8 @@ impl Plan {
     /// The crashes of a node, of availability zones and of the driver, a planned stop and a pause. `all` trials get
     /// the same kinds.
     fn failures(&self, trial: &Trial, all: &[Trial]) -> Result<Vec<Failure>, CommandError> {
-        let (names, node) = (trial.scenario.process_names(), trial.busiest_node());
+        let names = trial.scenario.process_names();
+        let node = trial.busiest_node();
         let mut failures = vec![Failure::Nodes {
             nodes: node.clone(),
         }];
@@ -372,7 +373,8 @@ fn run_tasks(trial: &Trial, name: &str, total: usize, task: &(dyn Fn(usize) + Sy
     let bar = live::progress_bar(&format!("simulated {{pos}} of {total} {name} {{wide_bar}}"));
     bar.set_length(total as u64);
     let _status_line = StatusLineGuard::new(&bar);
-    let (next, last_line) = (AtomicUsize::new(0), Mutex::new(monotonic()));
+    let next = AtomicUsize::new(0);
+    let last_line = Mutex::new(monotonic());
     let work = || {
         while let Some(index) =
             Some(next.fetch_add(1, Ordering::Relaxed)).filter(|index| *index < total)

@@ -114,10 +114,8 @@ fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
         );
     }
     for tick in ticks(height) {
-        let (y, size) = (
-            100.0 - 100.0 * tick / height,
-            bytes(tick).replace(".00", ""),
-        );
+        let y = 100.0 - 100.0 * tick / height;
+        let size = bytes(tick).replace(".00", "");
         let _ = writeln!(
             svg,
             "<line y1='{y:.2}%' y2='{y:.2}%' x2='100%'/><text class='size' x='-8' y='{y:.2}%' dy='4'>{size}</text>"

@@ -81,7 +81,8 @@ impl Report<'_> {
     }
 
     fn margin(&self) -> String {
-        let (margin, timings) = (&self.margin, &self.trial.scenario.timings);
+        let margin = &self.margin;
+        let timings = &self.trial.scenario.timings;
         let mut rows = vec![(
             "  lease interval".to_owned(),
             (timings.lease_interval_ms * MICROS_PER_MILLI) as i64,
@@ -326,7 +327,8 @@ impl Report<'_> {
     }
 
     fn sizes(&self) -> String {
-        let (storage, store) = (&self.storage, &self.trial.scenario.store);
+        let storage = &self.storage;
+        let store = &self.trial.scenario.store;
         let retained = format!("history\nof {}", short_duration(store.retain));
         let rules = self.trial.scenario.rules();
         let size = |size: u64| bytes(size as f64);
@@ -369,7 +371,8 @@ impl Report<'_> {
     }
 
     pub(crate) fn limits(&self) -> String {
-        let (capacity, scenario) = (&self.storage.capacity, &self.trial.scenario);
+        let capacity = &self.storage.capacity;
+        let scenario = &self.trial.scenario;
         let objects = if scenario.cluster.tables == 0 {
             "zones"
         } else {
@@ -382,10 +385,8 @@ impl Report<'_> {
                 bytes(limit.unwrap_or(0) as f64)
             )
         };
-        let (request, quota) = (
-            header("request", capacity.max_request_bytes),
-            header("quota", capacity.quota_bytes),
-        );
+        let request = header("request", capacity.max_request_bytes);
+        let quota = header("quota", capacity.quota_bytes);
         let cell = |crossing: Option<Crossing>| {
             crossing
                 .map(|crossing| self.crossing(crossing))

@@ -156,10 +156,8 @@ fn outages(report: &Report<'_>, all: &[Report<'_>]) -> Vec<Row> {
 }
 
 fn range(OutageRange { best, worst }: OutageRange) -> String {
-    let (shortest, longest) = (
-        best.unserved_us as f64 / 1e6,
-        outage_time(worst.unserved_us),
-    );
+    let shortest = best.unserved_us as f64 / 1e6;
+    let longest = outage_time(worst.unserved_us);
     match (worst.lost, worst.unserved_us) {
         (1.., _) => "no end".to_owned(),
         (0, 0) => "none".to_owned(),

@@ -328,7 +328,8 @@ fn describe_time(
         Source::Instance(_) => "",
         Source::Store(_) => ", the last heartbeat",
     };
-    let (time, revision) = (utc(time), count(revision));
+    let time = utc(time);
+    let revision = count(revision);
     writeln!(out, "cluster time {time} UTC{origin}; revision {revision}")
 }
 
@@ -404,7 +405,8 @@ fn describe_change(name: &str, change: &LeaseInfo, wide: bool) -> String {
         time,
         lease,
     } = change;
-    let (group, holder) = (lease.group, &lease.holder_name);
+    let group = lease.group;
+    let holder = &lease.holder_name;
     let change = format!("{name}  {group}  {holder}  rev {revision}");
     if !wide {
         return format!("{}  {change}", utc_seconds(*time));

@@ -139,7 +139,8 @@ impl Hot {
     }
 
     fn fetch(&self, client: &Client) -> Result<HotResponse, CommandError> {
-        let (top, parts) = (self.top.to_string(), self.parts.to_string());
+        let top = self.top.to_string();
+        let parts = self.parts.to_string();
         let parts = ("parts", &*parts);
         match self.table {
             Some(table) => client
@@ -199,7 +200,8 @@ const MAX_SHORT_KEY_CHARS: usize = 15;
 
 /// Prints the nodes and the tables with the highest cost.
 fn print_all(out: &mut impl Write, hot: &HotTables, wide: bool) -> io::Result<()> {
-    let (when, cost) = (describe_window(hot.window, hot.time), count(hot.cost));
+    let when = describe_window(hot.window, hot.time);
+    let cost = count(hot.cost);
     if hot.tables.is_empty() {
         return writeln!(
             out,
@@ -234,7 +236,8 @@ fn print_all(out: &mut impl Write, hot: &HotTables, wide: bool) -> io::Result<()
 /// Prints the partitions and keys of one table.
 fn print_one(out: &mut impl Write, hot: &HotTableDetails, parts: u64) -> io::Result<()> {
     let table = &hot.table;
-    let (cost, share) = (count(table.cost), percent(table.share));
+    let cost = count(table.cost);
+    let share = percent(table.share);
     let when = describe_window(hot.window, hot.time);
     writeln!(
         out,
@@ -268,10 +271,12 @@ fn print_key_file(
     statistics: &KeyFileStatistics,
     parts: u64,
 ) -> io::Result<()> {
-    let (lines, weight) = (counted(statistics.lines, "key"), count(statistics.weight));
+    let lines = counted(statistics.lines, "key");
+    let weight = count(statistics.weight);
     writeln!(out, "{lines}, total weight {weight}\n")?;
     if statistics.truncated > 0 {
-        let (truncated, limit) = (count(statistics.truncated), count(MAX_KEY_LEN as u64));
+        let truncated = count(statistics.truncated);
+        let limit = count(MAX_KEY_LEN as u64);
         writeln!(
             out,
             "{truncated} keys are longer than {limit} bytes: only their beginnings are compared.\n"

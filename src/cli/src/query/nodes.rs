@@ -99,7 +99,8 @@ struct Change {
 
 impl Nodes {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let (client, json) = (&self.instance.open()?, self.json);
+        let client = &self.instance.open()?;
+        let json = self.json;
         match self.command {
             Some(Command::Drain(change)) => change.run(NodeCommand::Drain, client, json),
             Some(Command::Resume(change)) => change.run(NodeCommand::Resume, client, json),
@@ -177,7 +178,8 @@ impl Change {
             let hint = "The change is stored, and continues when a driver runs";
             CommandError::Failed(format!("{}. {hint}", error.message()))
         };
-        let (started, bar) = (monotonic(), progress_bar("{wide_msg}"));
+        let started = monotonic();
+        let bar = progress_bar("{wide_msg}");
         let _status_line = StatusLineGuard::new(&bar);
         let (mut complete_since, mut has_hinted) = (None, false);
         loop {
@@ -391,10 +393,8 @@ fn print_nodes(out: &mut impl Write, nodes: &[NodeStatus]) -> io::Result<()> {
             writeln!(out, "{text}")?;
         }
         if let Some(kept) = &node.kept {
-            let (leases, groups) = (
-                counted(kept.count, "lease"),
-                list_groups(&kept.groups, kept.count as usize),
-            );
+            let leases = counted(kept.count, "lease");
+            let groups = list_groups(&kept.groups, kept.count as usize);
             writeln!(
                 out,
                 "{} keeps {leases} that no other node can take:\n  {groups}",
@@ -469,7 +469,8 @@ mod tests {
             });
             steps.collect::<String>()
         };
-        let (member, draining) = (MemberState::Member, MemberState::Draining);
+        let member = MemberState::Member;
+        let draining = MemberState::Draining;
         let drain = [
             (0, "up", member, 0),
             (1, "unknown", draining, 0),

@@ -128,7 +128,8 @@ fn print_report(out: &mut impl Write, report: &VerifyReport) -> io::Result<()> {
             ""
         }
     )?;
-    let (first, last) = (report.compacted.saturating_add(1), report.revision);
+    let first = report.compacted.saturating_add(1);
+    let last = report.revision;
     let last_text = count(last);
     match first {
         // The store could not be opened.

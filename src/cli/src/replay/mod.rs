@@ -186,9 +186,12 @@ impl Transfer<'_> {
         bar: &ProgressBar,
     ) -> Result<(), CommandError> {
         let mut signals = Signals::catch().context("can't catch signals")?;
-        let (mut pieces, mut parser) = (read_in_background(file), RowParser::new());
-        let (mut sending, mut fetching) = (JoinSet::new(), JoinSet::new());
-        let (mut ticks, mut fetched_at) = (tokio::time::interval(TICK), Instant::now());
+        let mut pieces = read_in_background(file);
+        let mut parser = RowParser::new();
+        let mut sending = JoinSet::new();
+        let mut fetching = JoinSet::new();
+        let mut ticks = tokio::time::interval(TICK);
+        let mut fetched_at = Instant::now();
         let (mut is_at_end, mut is_stopping, mut is_driver_failing) = (false, false, false);
         loop {
             let is_input_done = is_at_end || self.error.is_some();
@@ -255,8 +258,10 @@ impl Transfer<'_> {
 
     /// Fails if a connected node has no version in common with this command.
     fn set_routes(&mut self, routes: Routes) -> Result<(), CommandError> {
-        let (protocol, level) = (&self.options.protocol, self.options.compression);
-        let (versions, host) = (protocol.versions(SUPPORTED_VERSIONS), protocol.host());
+        let protocol = &self.options.protocol;
+        let level = self.options.compression;
+        let versions = protocol.versions(SUPPORTED_VERSIONS);
+        let host = protocol.host();
         for peer in routes.peers {
             let announced = VersionRange {
                 min: peer.oldest_version,
@@ -365,7 +370,8 @@ impl Transfer<'_> {
             .right("chunks", |node| count(node.sent.packets))
             .right("raw", |node| bytes(node.sent.raw_bytes as f64))
             .right("wire", |node| bytes(node.sent.wire_bytes as f64));
-        let (rows, sent) = (self.writer.counts(), self.sent());
+        let rows = self.writer.counts();
+        let sent = self.sent();
         let hint = match rows.counted {
             0 => "",
             _ => "`leasehold hot --url URL` shows the hot tables and keys of the last 10 s.\n",

@@ -56,10 +56,8 @@ impl RowParser {
                 return Ok(());
             }
             let line = *self.line.get_or_insert(self.csv.line());
-            let (text, ends) = (
-                &mut self.text[self.text_len..],
-                &mut self.ends[self.fields..],
-            );
+            let text = &mut self.text[self.text_len..];
+            let ends = &mut self.ends[self.fields..];
             let (result, read, written, fields) = self.csv.read_record(input, text, ends);
             input = &input[read..];
             self.text_len += written;
@@ -130,7 +128,8 @@ mod tests {
     /// The rows, and then the error if there is one. They must not depend on the size of the pieces.
     fn parse(text: &[u8]) -> Vec<String> {
         let [whole, others @ ..] = [usize::MAX, 4, 5, 7].map(|size| {
-            let (mut parser, mut rows) = (RowParser::new(), Vec::new());
+            let mut parser = RowParser::new();
+            let mut rows = Vec::new();
             let result = text.chunks(size).chain([&[][..]]).try_for_each(|piece| {
                 parser.parse(piece, |table, key, cost| {
                     rows.push(format!("{table} {key} {cost}"));

@@ -185,7 +185,8 @@ impl Start {
 
     /// Starts the simulated cluster.
     pub fn into_cluster(self) -> Recovered<SimulatedCluster> {
-        let (mut scenario, record) = (self.scenario.clone(), self.catalog.record());
+        let mut scenario = self.scenario.clone();
+        let record = self.catalog.record();
         let turns = match self.settings.origin("operation") {
             Origin::Stored => stored::continue_operations(
                 &mut scenario,
@@ -272,7 +273,9 @@ fn continue_record(
     may_resize: bool,
     notes: &mut Vec<String>,
 ) -> Result<(Settings, ClusterRecord), StartError> {
-    let (mut before, mut given, mut record) = (stored::to_layer(old)?, given.clone(), old.clone());
+    let mut before = stored::to_layer(old)?;
+    let mut given = given.clone();
+    let mut record = old.clone();
     before.set("seed", old.seed, Origin::Stored)?;
     given.remove(|key| key.name == "node-names");
     if kind == ClusterKind::Real {
@@ -286,7 +289,8 @@ fn continue_record(
         before.set("replicas", old.replicas, Origin::Stored)?;
     }
     let settings = stored::continue_with(&before, &given)?;
-    let (first, mut scenario) = (before.to_scenario()?, valid_scenario(&settings, kind)?);
+    let first = before.to_scenario()?;
+    let mut scenario = valid_scenario(&settings, kind)?;
     match &resize(&mut record, [&first, &scenario], &given, may_resize)?[..] {
         // The size of the first start continues to fit.
         [] => {
@@ -343,7 +347,8 @@ fn expect_real_nodes(record: &mut ClusterRecord, nodes: Option<u32>, notes: &mut
         ));
         members.min_nodes = nodes;
     }
-    let (expected, known) = (members.count(), members.names().len());
+    let expected = members.count();
+    let known = members.names().len();
     if expected > known && members.joins() > known {
         notes.push(format!("--nodes is {expected}, but the cluster has {known}, so new leases wait after each takeover: \
              run `leasehold init --change-cluster --nodes {known}`"));

@@ -30,7 +30,8 @@ pub(super) fn resize(
             .unwrap_or(0)
     };
     let mut new_value = |name: &str, present: Option<u64>| {
-        let (first, new) = (value(name, before), value(name, after));
+        let first = value(name, before);
+        let new = value(name, after);
         (given.is_given(name) && new != first && Some(new) != present).then(|| {
             stored.push(format!("{name} = {}", present.unwrap_or(first)));
             requested.push(format!("{name} = {new}"));
@@ -73,7 +74,8 @@ pub(super) fn resize(
 
     for name in ["nodes", "replicas", "seed"] {
         new_value(name, None);
-        let (old, new) = (value(name, before), value(name, after));
+        let old = value(name, before);
+        let new = value(name, after);
         if old == new {
             continue;
         }
@@ -110,10 +112,8 @@ fn describe_missing(verb: &str, kind: GroupKind, from: &Objects, to: &Objects) -
     }
     let mut missing = Vec::new();
     if objects > 0 {
-        let (objects, partitions) = (
-            counted(objects, &kind.to_string()),
-            counted(partitions, "partition"),
-        );
+        let objects = counted(objects, &kind.to_string());
+        let partitions = counted(partitions, "partition");
         missing.push(format!("{verb} {objects} with {partitions}"));
     }
     if others > 0 {

@@ -172,7 +172,9 @@ impl PollerContext {
 
     fn publish(&self, snapshot: KeySnapshot) {
         let report = snapshot.load.clone();
-        let (node, window, cost) = (&report.node.name, report.window, report.total());
+        let node = &report.node.name;
+        let window = report.window;
+        let cost = report.total();
         debug!(%node, window, cost, "load");
         if self.errors().remove(node).is_some() {
             info!(%node, "the load of a node is available again");

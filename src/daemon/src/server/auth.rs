@@ -88,7 +88,8 @@ impl Access {
                 name: "a local client".to_owned(),
             };
         }
-        let (mut role, mut names) = (AccessRole::Anonymous, Vec::new());
+        let mut role = AccessRole::Anonymous;
+        let mut names = Vec::new();
         if let Some(certificate) = request.extensions().get::<ClientCertificate>() {
             let named = certificate
                 .organizations
@@ -154,7 +155,8 @@ pub(super) async fn check(
     request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
-    let (method, path) = (request.method(), request.uri().path());
+    let method = request.method();
+    let path = request.uri().path();
     let required = match request.extensions().get::<MatchedPath>() {
         Some(route) => {
             AccessRole::required_for(method.as_str(), route.as_str()).ok_or_else(|| {

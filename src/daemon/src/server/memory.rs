@@ -65,7 +65,8 @@ pub(crate) struct Accounted;
 impl MemoryReservation {
     /// Adjusts the reservation to the size of a finished response.
     fn resize(&mut self, bytes: usize) -> Result<(), ApiError> {
-        let (needed, reserved) = (bytes.min(MAX_RESPONSE_MEMORY), self.0.num_permits());
+        let needed = bytes.min(MAX_RESPONSE_MEMORY);
+        let reserved = self.0.num_permits();
         if let Some(surplus) = reserved.checked_sub(needed) {
             drop(self.0.split(surplus));
             return Ok(());

@@ -45,7 +45,8 @@ pub static DROPPED_LOG_LINES: OnceLock<ErrorCounter> = OnceLock::new();
 
 /// `GET /metrics`
 pub(crate) async fn metrics(State(app): State<App>) -> Result<Response, ApiError> {
-    let (format_sizes, requests) = (app.format_sizes.clone(), app.request_metrics.clone());
+    let format_sizes = app.format_sizes.clone();
+    let requests = app.request_metrics.clone();
     let access = app.access.clone();
     let encode = move |view: &View| {
         respond(&access, |leasehold| {

@@ -282,7 +282,8 @@ async fn requests(
             refused.extend(rows);
         }
     }
-    let (reply, totals) = (ChunkReply::new(chunk.len(), refused), &service.requests);
+    let reply = ChunkReply::new(chunk.len(), refused);
+    let totals = &service.requests;
     totals.served.inc_by(reply.served as u64);
     totals.refused.inc_by(reply.unserved as u64);
     totals.chunks.inc();

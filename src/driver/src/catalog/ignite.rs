@@ -141,7 +141,8 @@ mod tests {
 
     #[test]
     fn detection_range_has_19_of_20_crashes() {
-        let (timers, mut rng) = (IgniteTimers::default(), ChaCha8Rng::seed_from_u64(1));
+        let timers = IgniteTimers::default();
+        let mut rng = ChaCha8Rng::seed_from_u64(1);
         for nodes in [2, 3, 4, 5, 12, 100] {
             let [shortest, longest] = timers.detection_range_ms(nodes, timers.detection_ms(nodes));
             let intervals = (longest - shortest) as f64 / f64::from(timers.ping_interval_ms);

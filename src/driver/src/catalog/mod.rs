@@ -231,7 +231,8 @@ impl Catalog {
         change: &RecordChange,
         is_up: &dyn Fn(&NodeName) -> bool,
     ) -> Result<Self, AdminError> {
-        let (mut record, rules) = (self.record.clone(), self.settings.model.rules());
+        let mut record = self.record.clone();
+        let rules = self.settings.model.rules();
         let zones = record.tables.count(GroupKind::Zone) as usize;
         match change {
             RecordChange::CreateTables { tables, partitions } => {
@@ -283,7 +284,8 @@ impl Catalog {
 
     /// The replicas of a group while each moves to the next node.
     fn moving(&self, group: GroupId) -> Assignment {
-        let (stable, nodes) = (self.assignment(group).stable, self.nodes());
+        let stable = self.assignment(group).stable;
+        let nodes = self.nodes();
         let next = |replica: &AssignedReplica| {
             nodes
                 .iter()
@@ -411,7 +413,8 @@ mod tests {
                 ("node2", MemberState::Removing),
                 ("new", MemberState::Member),
             ] {
-                let (new, name) = (with_state(&old, name, state), name.into());
+                let new = with_state(&old, name, state);
+                let name = name.into();
                 let changes = new.changes_since(&old);
                 assert!((350..600).contains(&changes.len()), "{}", changes.len());
                 for (group, assignment) in changes {
@@ -475,7 +478,8 @@ mod tests {
 
     #[test]
     fn lost_command_is_replaced_by_a_new_generation_but_not_by_a_joining_node() {
-        let (first, mut recreated) = (catalog(), catalog_with(3, 3, 1).record().clone());
+        let first = catalog();
+        let mut recreated = catalog_with(3, 3, 1).record().clone();
         let drained = node(&first, NodeCommand::Drain, "node1", "").unwrap();
         let [joined, both] =
             [&first, &drained].map(|replica| with_state(replica, "new", MemberState::Member));

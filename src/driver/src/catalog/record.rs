@@ -192,7 +192,8 @@ impl ClusterRecord {
 
     /// Gives each leaseholder a replica of its group, unless the group is pinned already.
     pub fn pin_holders(&mut self, leases: &LeaseBatch) {
-        let (placement, pinned) = (self.placement(), Arc::make_mut(&mut self.pinned));
+        let placement = self.placement();
+        let pinned = Arc::make_mut(&mut self.pinned);
         for row in leases.rows() {
             let (group, (_, holder)) = (row.group(), leases.dictionary().node(row.holder()));
             let hashed = placement

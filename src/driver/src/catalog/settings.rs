@@ -45,7 +45,8 @@ impl ClusterSettings {
 
     /// The values that differ from those of `before`, as in a file.
     pub fn changes_since(&self, before: &Self) -> Map<String, Value> {
-        let (before, after) = (json!(before), json!(self));
+        let before = json!(before);
+        let after = json!(self);
         let changed = Self::keys().filter(|key| key.read(&before) != key.read(&after));
         changed
             .filter_map(|key| Some((key.name.to_owned(), key.read(&after)?)))
@@ -65,7 +66,8 @@ impl ClusterSettings {
         self.timings
             .validate_with(rules.restricts_timings)
             .map_err(|error| SettingError(error.to_string()))?;
-        let (begin, end) = (self.balance.begin_percent, self.balance.end_percent);
+        let begin = self.balance.begin_percent;
+        let end = self.balance.end_percent;
         if end >= begin {
             return Err(SettingError(format!(
                 "balance: end_percent = {end} must be below begin_percent = {begin}"

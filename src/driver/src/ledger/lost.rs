@@ -104,7 +104,8 @@ impl LostLeases {
         if env.members.is_none() {
             return;
         }
-        let (time, skew) = (env.clock.now(env.physical), env.timings.max_skew_ms);
+        let time = env.clock.now(env.physical);
+        let skew = env.timings.max_skew_ms;
         self.term = time.packed();
         self.held_until = Some(time);
         // Known leases last longer than the wait if they were imported.

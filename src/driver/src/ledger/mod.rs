@@ -341,7 +341,8 @@ mod tests {
 
     #[test]
     fn lease_has_no_successor_until_it_has_expired_on_every_clock() {
-        let (ledger, timings) = (ledger(), Timings::default());
+        let ledger = ledger();
+        let timings = Timings::default();
         let row = ledger.stored().batch().get(group(0)).unwrap();
         for (ms, is_allowed) in [(4_000, false), (5_499, false), (5_501, true)] {
             let mut draft = ledger.draft(at(ms), at(ms), &timings, Rules::default());
@@ -354,7 +355,8 @@ mod tests {
 
     #[test]
     fn denied_and_expired_leases_are_not_prolonged_even_on_request() {
-        let (mut ledger, timings) = (ledger(), Timings::default());
+        let mut ledger = ledger();
+        let timings = Timings::default();
         for (ms, expected) in [(4_000, [9_000, 5_000]), (5_000, [5_000, 5_000])] {
             let mut draft = ledger.draft(at(ms), at(ms), &timings, Rules::default());
             let rows: Vec<_> = ledger.stored().batch().rows().iter().collect();

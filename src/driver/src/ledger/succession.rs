@@ -173,7 +173,8 @@ impl Draft<'_> {
 
     /// Prolongs `rows`, and the leases on the common expiration that are not `excepted`. Changed leases stay as they are.
     pub(crate) fn prolong(&mut self, rows: &[&Row], excepted: &GroupSet) {
-        let (batch, old) = (self.batch, self.batch.common_expiration());
+        let batch = self.batch;
+        let old = self.batch.common_expiration();
         let others = self
             .unprolongable
             .iter()

@@ -254,7 +254,8 @@ fn best_move(
         let Some((load, to)) = least_loaded(nodes, from, *group, roster) else {
             continue;
         };
-        let (load_left, next_load) = (node.load - cost, load.saturating_add(*cost));
+        let load_left = node.load - cost;
+        let next_load = load.saturating_add(*cost);
         if next_load <= load_left {
             return Some((index, to.clone()));
         }
@@ -275,7 +276,8 @@ fn least_loaded<'a>(
     group: GroupId,
     roster: &'a Roster,
 ) -> Option<(u64, &'a NodeName)> {
-    let (topology, health) = (&roster.topology, &roster.health);
+    let topology = &roster.topology;
+    let health = &roster.health;
     let others = candidates(roster.assignments.get(&group)?, topology).filter(|name| {
         let id = topology.id_of(name);
         let has_wrong_clock = id.is_some_and(|id| health.has_wrong_clock(id));
@@ -297,7 +299,8 @@ fn check_move(planned: PlannedMove, leases: &LeaseTable, roster: &Roster) -> Opt
         && row.is_prolongable()
         && *holder == planned.from
         && is_candidate(&planned.to, assignment, &roster.topology);
-    let (id, name) = (roster.topology.id_of(&planned.to)?, planned.to);
+    let id = roster.topology.id_of(&planned.to)?;
+    let name = planned.to;
     is_possible.then(|| (row.id(), Incarnation { name, id }))
 }
 

@@ -234,7 +234,8 @@ impl Handovers {
                 .push(LeaseId { group, start });
         }
         for (node, leases) in lists {
-            let (leases, sent) = (leases.into(), time);
+            let leases = leases.into();
+            let sent = time;
             out.push(Output::Prepare(node, Prepare { leases, sent }));
         }
     }

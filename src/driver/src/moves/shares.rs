@@ -82,7 +82,8 @@ impl ShareBalancer {
 
     /// The moves of the next wave. Reads no lease while nothing changes.
     pub(crate) fn next_wave(&mut self, input: WaveInput<'_>) -> Vec<Move> {
-        let (batch, roster) = (input.leases.batch(), input.roster);
+        let batch = input.leases.batch();
+        let roster = input.roster;
         let up = roster.topology.nodes().map(|node| node.id);
         let healthy = up.filter(|node| roster.health.can_serve(*node));
         let nodes = [healthy.collect(), input.trusted.to_vec()];
@@ -114,7 +115,8 @@ impl ShareBalancer {
 
     /// Reads only the tables that have changed, unless the trusted nodes have.
     fn even_tables(&mut self, wave: &mut Wave<'_>) {
-        let (batch, trusted) = (wave.input.leases.batch(), wave.input.trusted);
+        let batch = wave.input.leases.batch();
+        let trusted = wave.input.trusted;
         if self.even_tables.trusted != trusted {
             self.even_tables = EvenTables {
                 batch: LeaseBatch::default(),
@@ -144,7 +146,8 @@ impl ShareBalancer {
     }
 
     fn drain(&mut self, input: WaveInput<'_>, shares: &mut Shares) -> Vec<Move> {
-        let (batch, roster) = (input.leases.batch(), input.roster);
+        let batch = input.leases.batch();
+        let roster = input.roster;
         let mut moves = Vec::new();
         if roster.draining.is_empty() {
             return moves;
@@ -268,15 +271,14 @@ impl<'a> Wave<'a> {
 
     /// Plans the moves that make the numbers of all leases even.
     fn even_totals(&mut self) {
-        let (shares, trusted) = (&self.totals.of_holders, self.input.trusted);
+        let shares = &self.totals.of_holders;
+        let trusted = self.input.trusted;
         let Some((max, min)) = self.totals.extremes(trusted) else {
             return;
         };
         // A node that is not trusted gets no leases, but gives up those above the average.
-        let (mut sum, mut nodes) = (
-            trusted.iter().map(|node| shares.of(*node)).sum::<usize>(),
-            trusted.len(),
-        );
+        let mut sum = trusted.iter().map(|node| shares.of(*node)).sum::<usize>();
+        let mut nodes = trusted.len();
         for (node, count) in &shares.counts {
             if trusted.binary_search(node).is_err() && count * nodes > sum {
                 sum += count;
@@ -345,7 +347,8 @@ impl<'a> Wave<'a> {
     fn plan(&mut self, rows: &[Row], only_old: bool, in_all: Rule<'_>, in_table: Rule<'_>) {
         let (input, mut table) = (self.input, None);
         for row in scattered(rows) {
-            let (group, from) = (row.group(), input.leases.holder(row));
+            let group = row.group();
+            let from = input.leases.holder(row);
             if self.moves.len() == MAX_WAVE {
                 return;
             }
@@ -392,7 +395,8 @@ impl<'a> Wave<'a> {
 
     /// The shares of one table.
     fn count(&self, rows: &[Row]) -> PlannedShares {
-        let (input, leases) = (self.input, self.input.leases);
+        let input = self.input;
+        let leases = self.input.leases;
         let shares = rows.first().map(|row| {
             input
                 .handovers

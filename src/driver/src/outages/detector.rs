@@ -236,10 +236,8 @@ impl OutageDetector {
         if let Some(outage) = open.find(|outage| outage.waiting.contains(&group))
             && outage.record.time_of(StepKind::Accepted).is_none()
         {
-            let (text, setting) = (
-                "first node caught up and accepted",
-                Some(StepSetting::CatchUp),
-            );
+            let text = "first node caught up and accepted";
+            let setting = Some(StepSetting::CatchUp);
             let step = self.evidence.step(now, StepKind::Accepted, text, setting);
             outage.record.add_step(step);
         }
@@ -274,7 +272,8 @@ impl OutageDetector {
         else {
             return;
         };
-        let (id, node) = (report.node, self.evidence.node(report.node));
+        let id = report.node;
+        let node = self.evidence.node(report.node);
         let mut recorded_until = node.recorded_until.max(self.recorded_until);
         let min_ms = self.evidence.timings.scaled(MIN_REPORTED_MS);
         if let Some(pause) = report.pause {
@@ -285,8 +284,10 @@ impl OutageDetector {
                 recorded_until = to;
             }
         }
-        let (time, early_stop) = (report.sent.physical(), self.early_stop_ms());
-        let (stored, timings) = (self.batch.common_expiration(), &self.evidence.timings);
+        let time = report.sent.physical();
+        let early_stop = self.early_stop_ms();
+        let stored = self.batch.common_expiration();
+        let timings = &self.evidence.timings;
         let valid_until = report.leases.valid_until(stored, timings.lease_interval_ms);
         let expired_for =
             valid_until.and_then(|until| (time + early_stop).checked_sub(until.physical()));
@@ -353,7 +354,10 @@ impl OutageDetector {
             },
             from,
             at_least: false,
-            steps: vec![(self.evidence).step(from, StepKind::LeaseExpired, text, setting)],
+            steps: vec![
+                self.evidence
+                    .step(from, StepKind::LeaseExpired, text, setting),
+            ],
         };
         self.interrupt(diagnosis, from, holder, held);
         self.publish_changes(from);
@@ -386,7 +390,8 @@ impl OutageDetector {
             if std::mem::take(&mut record.is_preview) {
                 self.evidence.diagnose_preview(&mut record, now);
             }
-            let (text, setting) = ("a driver became active", Some(StepSetting::Takeover));
+            let text = "a driver became active";
+            let setting = Some(StepSetting::Takeover);
             record.add_step(
                 self.evidence
                     .step(now, StepKind::DriverActive, text, setting),
@@ -466,7 +471,8 @@ impl OutageDetector {
         batch: &LeaseBatch,
         now: u64,
     ) -> Option<OutageRecord> {
-        let (assignments, state) = (&Assignments::new(), &|_| GroupState::Other);
+        let assignments = &Assignments::new();
+        let state = &|_| GroupState::Other;
         let mut detector = Self::new(timings);
         detector.rules = rules;
         detector.batch = batch.clone();
@@ -589,9 +595,11 @@ impl OutageDetector {
                 .1
                 .push(row.group());
         }
-        let (last, mut lapses) = (latest.values().max(), BTreeMap::<_, Vec<_>>::new());
+        let last = latest.values().max();
+        let mut lapses = BTreeMap::<_, Vec<_>>::new();
         for ((.., is_given_up), (row, groups)) in similar {
-            let (holder, expiration) = (self.batch.lease(row).holder(), self.expiration(row));
+            let holder = self.batch.lease(row).holder();
+            let expiration = self.expiration(row);
             let stored = row.expiration(self.batch.common_expiration()).physical();
             let lapse = Lapse {
                 at: expiration.saturating_sub(self.early_stop_ms()).min(now),
@@ -607,7 +615,8 @@ impl OutageDetector {
 
     /// The latest expiration of an accepted lease of each holder.
     fn latest_expirations(&self) -> BTreeMap<NodeId, u64> {
-        let (batch, common) = (&self.batch, self.batch.common_expiration());
+        let batch = &self.batch;
+        let common = self.batch.common_expiration();
         let on_common = batch
             .holders_on_common()
             .map(|(holder, _)| (holder, common.physical()));
@@ -701,8 +710,10 @@ impl OutageDetector {
 
     fn update_waiting(&mut self, outage: &mut OpenOutage, now: u64, groups: Groups<'_>) {
         let (mut offer, mut obstacle, mut restarted) = (None, None, None);
-        let (mut new_holders, mut is_idle) = (BTreeSet::new(), true);
-        let (count, horizon) = (outage.waiting.len(), now + self.early_stop_ms());
+        let mut new_holders = BTreeSet::new();
+        let mut is_idle = true;
+        let count = outage.waiting.len();
+        let horizon = now + self.early_stop_ms();
         let is_node_lost = outage.record.outage.cause == OutageCause::NodeLost;
         outage.waiting.retain(|group| {
             if let Some(row) = self.batch.get(*group) {
@@ -757,18 +768,14 @@ impl OutageDetector {
             let text = format!("{name} got leases under a new id");
             add_step(now, StepKind::NodeRestarted, &text, None);
         }
-        let (offered_at, skew_ms) = (
-            record.time_of(StepKind::Offered),
-            self.evidence.timings.max_skew_ms,
-        );
+        let offered_at = record.time_of(StepKind::Offered);
+        let skew_ms = self.evidence.timings.max_skew_ms;
         if let (Some(expiration), None) = (record.time_of(StepKind::LeaseExpired), offered_at) {
             // A prepared successor gets no offer.
             let has_successor = new_holders.iter().any(|id| !outage.holders.contains(id));
             if offer.is_some() || (has_successor && now >= expiration + skew_ms) {
-                let (time, text) = (
-                    (expiration + skew_ms).min(now),
-                    "leases expired on every clock",
-                );
+                let time = (expiration + skew_ms).min(now);
+                let text = "leases expired on every clock";
                 add_step(time, StepKind::SkewOver, text, Some(StepSetting::MaxSkew));
             }
         }

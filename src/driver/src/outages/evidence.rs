@@ -265,7 +265,8 @@ impl Evidence {
 
     /// Name and value of a setting; for a dump, its name in Ignite.
     fn describe(&self, setting: StepSetting) -> Option<String> {
-        let (timings, ignite) = (&self.timings, Model::Ignite3.configuration_keys());
+        let timings = &self.timings;
+        let ignite = Model::Ignite3.configuration_keys();
         let (name, value, ignite) = match setting {
             StepSetting::Detection => ("detection", self.detection_ms, ignite.detection),
             StepSetting::LeaseInterval => {
@@ -302,7 +303,8 @@ impl Evidence {
             steps: vec![self.step(renewed_at, StepKind::LastRenewal, text, None)],
         };
         if lapse.expiration <= now || self.is_dump {
-            let (time, setting) = (lapse.expiration, Some(StepSetting::LeaseInterval));
+            let time = lapse.expiration;
+            let setting = Some(StepSetting::LeaseInterval);
             let expired = self.step(time, StepKind::LeaseExpired, "leases expired", setting);
             diagnosis.steps.push(expired);
         }
@@ -315,7 +317,8 @@ impl Evidence {
             if diagnosis.cause.is_planned() && time > lapse.at {
                 diagnosis.cause = OutageCause::NoDriver;
             }
-            let (text, setting) = ("a driver became active", Some(StepSetting::Takeover));
+            let text = "a driver became active";
+            let setting = Some(StepSetting::Takeover);
             diagnosis
                 .steps
                 .push(self.step(time, StepKind::DriverActive, text, setting));
@@ -377,7 +380,8 @@ impl Evidence {
     }
 
     fn blame_holder(&self, lapse: &Lapse, renewed_at: u64, diagnosis: &mut Diagnosis) {
-        let (node, name) = (self.node(lapse.holder.id), &lapse.holder.name);
+        let node = self.node(lapse.holder.id);
+        let name = &lapse.holder.name;
         let recent = |time: Option<u64>| time.filter(|time| *time >= renewed_at);
         let left_at = node
             .left_at

@@ -1,7 +1,7 @@
 //! The safety rule of the store: the conditions under which a driver's write is committed.
 //!
 //! Only the driver that has last written the epoch can write. It can't overwrite a batch that it has not read, or continue
-//! one that the store has lost. The conditions of a batch hold at most once, so its request can be repeated.
+//! one that the store has lost. Once a batch is stored, its conditions are false, so repeating its request stores nothing.
 
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metastorage::store::{Condition, Revision};
@@ -40,46 +40,40 @@ pub(super) fn batch_conditions(write: &BatchWrite) -> Vec<Condition> {
     if bug_enabled(Bug::CasWithoutRevision) {
         return conditions;
     }
-    conditions.extend(previous_batch_is_stored(write));
-    conditions.extend(no_later_batch_is_stored(write));
-    conditions
-}
 
-/// The conditions that the store has the batch which a write continues: its snapshot, its last delta and its size row.
-fn previous_batch_is_stored(write: &BatchWrite) -> Vec<Condition> {
+    // The store has the snapshot that the batch continues,
     let snapshot = write.delta_log.snapshot_revision();
-    let mut conditions = vec![Condition::ModRevision(BATCH_KEY.into(), snapshot)];
-    let mut last_delta = write.delta_log.delta_index();
-    if bug_enabled(Bug::DeltaWithoutPredecessor) {
-        last_delta = 0;
-    }
+    conditions.push(Condition::ModRevision(BATCH_KEY.into(), snapshot));
+    // and the last delta after that snapshot, if there is one,
+    let last_delta = write.delta_log.delta_index();
     if last_delta > 0 {
         conditions.push(Condition::ModRevision(
             delta_key(last_delta),
             write.previous_revision,
         ));
+        if bug_enabled(Bug::DeltaWithoutPredecessor) {
+            conditions.pop();
+        }
     }
-    // A restored store uses revisions again, but the key of a size row belongs to one batch only.
+    // and no later delta.
+    conditions.push(Condition::Absent(delta_key(last_delta + 1)));
+
+    // Each batch is stored with a size row, whose key has the time of the batch. A restored store uses revisions again, but
+    // that key belongs to one batch only. The driver knows the previous time from the reply to one of its writes.
     if let Some(time) = write.previous_time {
         conditions.push(Condition::ModRevision(
             size_key(time),
             write.previous_revision,
         ));
     }
-    conditions
-}
+    // A repeated request is not stored again, even if its delta was deleted meanwhile.
+    conditions.push(Condition::Absent(size_key(write.time)));
 
-/// The conditions that no delta follows the batch which a write continues, and that the write itself is not stored yet.
-fn no_later_batch_is_stored(write: &BatchWrite) -> Vec<Condition> {
-    if bug_enabled(Bug::DeltaOnWrongSnapshot) {
-        return Vec::new();
+    let is_snapshot = write.record_kind != RecordKind::Delta;
+    if bug_enabled(Bug::DeltaOnWrongSnapshot)
+        || (bug_enabled(Bug::SnapshotIgnoresDelta) && is_snapshot)
+    {
+        conditions.retain(|condition| !matches!(condition, Condition::Absent(_)));
     }
-    if bug_enabled(Bug::SnapshotIgnoresDelta) && write.record_kind != RecordKind::Delta {
-        return Vec::new();
-    }
-    vec![
-        Condition::Absent(delta_key(write.delta_log.delta_index() + 1)),
-        // A repeated request is not stored again, even if its delta was deleted meanwhile.
-        Condition::Absent(size_key(write.time)),
-    ]
+    conditions
 }

@@ -67,7 +67,8 @@ fn encode(record: &OutageRecord) -> Bytes {
         bitmaps.extend(bitmap);
         previous = first;
     }
-    let (json, mut value) = (serde_json::to_vec(record).unwrap_or_default(), Vec::new());
+    let json = serde_json::to_vec(record).unwrap_or_default();
+    let mut value = Vec::new();
     put(&mut value, json.len() as i64);
     value.extend(json);
     put(&mut value, bitmaps.len() as i64);
@@ -105,7 +106,9 @@ fn decode_groups(reader: &mut Reader<'_>) -> Result<GroupSet, DecodeError> {
     let offset = reader.offset();
     let bitmaps = lz4_flex::block::decompress(reader.rest(), length)
         .map_err(|error| invalid(offset, "bitmaps", error.to_string()))?;
-    let (mut reader, mut groups, mut first) = (Reader::new(&bitmaps), GroupSet::default(), 0u64);
+    let mut reader = Reader::new(&bitmaps);
+    let mut groups = GroupSet::default();
+    let mut first = 0u64;
     while !reader.rest().is_empty() {
         first = first.wrapping_add_signed(reader.varint("first group")?);
         let length = reader.count("bitmap", 0..=i64::MAX, 1)?;
@@ -492,7 +495,8 @@ mod tests {
 
     #[test]
     fn only_the_newest_outages_are_kept() {
-        let (store, count) = (MemoryStore::new(), MAX_OUTAGES as u64 + 200);
+        let store = MemoryStore::new();
+        let count = MAX_OUTAGES as u64 + 200;
         let records =
             (1..=count).map(|number| Arc::new(record(number, Some(2_000), GroupSet::default())));
         write_all(

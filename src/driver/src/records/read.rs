@@ -85,7 +85,8 @@ impl StoredState {
     /// # Errors
     /// If the value is not valid or does not follow this state, which is unchanged then.
     pub fn apply_delta(&mut self, delta: &Entry) -> Result<Vec<LeaseChange>, RecordError> {
-        let (last, revision) = (self.delta_log.delta_index(), delta.mod_revision);
+        let last = self.delta_log.delta_index();
+        let revision = delta.mod_revision;
         let missing_delta = RecordError::MissingDelta {
             snapshot_revision: self.delta_log.snapshot_revision(),
             delta_index: last + 1,

@@ -107,7 +107,8 @@ struct CheckedBatch {
 impl Verifier<'_> {
     /// Checks the values that are older than the history. Returns the batches among them.
     fn check_compacted(&mut self) -> Result<Vec<CheckedBatch>, StoreError> {
-        let (revision, compacted) = (self.report.revision, self.report.compacted);
+        let revision = self.report.revision;
+        let compacted = self.report.compacted;
         let first = (compacted < revision).then(|| compacted.saturating_add(1));
         self.done_known_from = match self.store.get(DONE_KEY, first) {
             Ok(done) => done.map_or(0, |entry| entry.mod_revision),
@@ -313,7 +314,8 @@ impl Verifier<'_> {
         let Ok(row) = SizeRow::from_entry(size_row) else {
             return;
         };
-        let (batch, record) = (&checked.batch, &checked.entry.value);
+        let batch = &checked.batch;
+        let record = &checked.entry.value;
         let format = match decode_record(record) {
             Ok(record) => record.format.name(),
             Err(_) => DELTA_FORMAT,

@@ -74,7 +74,8 @@ impl WatchDecoder {
             let change = event.changes.iter().find(|change| *change.key == *key)?;
             change.entry.as_ref()
         };
-        let (epoch, snapshot) = (changed(EPOCH_KEY), changed(BATCH_KEY));
+        let epoch = changed(EPOCH_KEY);
+        let snapshot = changed(BATCH_KEY);
         let heartbeat = changed(HEARTBEAT_KEY).or(epoch);
         if let Some(Ok(waits)) = changed(WAITS_KEY).map(decode_waits) {
             self.waits = Some(waits);

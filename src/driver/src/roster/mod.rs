@@ -43,7 +43,8 @@ impl Roster {
     }
 
     pub(crate) fn set_topology(&mut self, up: Topology, step: &mut Step<'_>) -> bool {
-        let (old, time) = (std::mem::replace(&mut self.up, up), step.time_ms());
+        let old = std::mem::replace(&mut self.up, up);
+        let time = step.time_ms();
         step.recorder.outages.record_topology(&old, &self.up, time);
         if step.rules.tracks_node_health {
             self.health.record_topology_change(&old, &self.up, step.now);

@@ -59,7 +59,8 @@ impl Tls {
     pub fn load(files: &TlsFiles, client_cert_auth: bool) -> Result<Self, TlsError> {
         let mut paths = vec![files.trusted_ca.clone()];
         paths.extend(files.identity.clone().into_iter().flat_map(<[_; 2]>::from));
-        let (files, mut warnings) = (files.clone(), ExpiryWarnings::default());
+        let files = files.clone();
+        let mut warnings = ExpiryWarnings::default();
         let configs = Reloaded::load(
             paths,
             move |contents| Configs::parse(&files, contents, client_cert_auth).map(Arc::new),

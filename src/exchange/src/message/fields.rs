@@ -216,7 +216,8 @@ impl ColumnWriter {
 
     /// Writes a column with the number of each name, from 1, or 0 for `None`; then the distinct names.
     pub(crate) fn names<'a>(mut self, values: impl Iterator<Item = Option<&'a NodeName>>) -> Self {
-        let (mut names, mut numbers) = (Vec::new(), BTreeMap::new());
+        let mut names = Vec::new();
+        let mut numbers = BTreeMap::new();
         let mut number = |name: &'a NodeName| {
             *numbers.entry(name).or_insert_with(|| {
                 names.push(name);

@@ -94,7 +94,8 @@ impl PacketEncoding {
     /// # Errors
     /// If the body is too large.
     pub fn packet(self, kind: PacketKind, mut body: Vec<u8>) -> Result<Encoded, PacketError> {
-        let (mut compression, mut stats) = (Compression::None, PacketStats::one(body.len(), 0));
+        let mut compression = Compression::None;
+        let mut stats = PacketStats::one(body.len(), 0);
         if self.version > 0 {
             let raw = std::mem::take(&mut body);
             let result = compress_body(self.level, self.locality, &raw, &mut body);
@@ -127,7 +128,8 @@ pub struct Body<'a> {
 impl<'a> Body<'a> {
     /// `limit` is the maximum size after decompression, bytes.
     pub fn decode(packet: &'a Packet, limit: usize) -> Result<Self, PacketError> {
-        let (version, kind) = (packet.version, packet.kind);
+        let version = packet.version;
+        let kind = packet.kind;
         let (compression, bytes) = if version == 0 || kind.has_fixed_layout() {
             (Compression::None, Cow::Borrowed(&*packet.body))
         } else {

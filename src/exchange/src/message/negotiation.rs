@@ -68,9 +68,11 @@ pub(crate) fn read_offers(version: Version, bytes: &[u8]) -> Result<Vec<Offer>, 
         });
     }
     let (mut columns, groups) = ColumnReader::new(bytes, 0)?;
-    let (starts, expirations) = (columns.times("start")?, columns.times("expiration")?);
+    let starts = columns.times("start")?;
+    let expirations = columns.times("expiration")?;
     let predecessors = columns.optional_times("predecessor")?;
-    let (sent, flags) = (columns.times("sent")?, columns.flags(FORCE)?);
+    let sent = columns.times("sent")?;
+    let flags = columns.flags(FORCE)?;
     let leaders = columns.names("leader")?;
     columns.finish()?;
     let times = starts.iter().zip(expirations).zip(predecessors).zip(sent);
@@ -136,7 +138,8 @@ pub(crate) fn read_offer_answers(
         });
     }
     let (mut columns, groups) = ColumnReader::new(bytes, 0)?;
-    let (starts, sent) = (columns.times("start")?, columns.times("sent")?);
+    let starts = columns.times("start")?;
+    let sent = columns.times("sent")?;
     let redirects = columns.names("redirect")?;
     columns.finish()?;
     let rows = groups.into_iter().zip(starts).zip(sent).zip(redirects);

@@ -66,7 +66,8 @@ impl BitWriter {
     pub(crate) fn write_bits(&mut self, value: u64, width: u32) {
         debug_assert!(width >= bit_length(value) && width <= 64);
         let bits = u128::from(self.pending) | u128::from(value) << self.filled;
-        let (len, filled) = (self.out.len(), self.filled + width);
+        let len = self.out.len();
+        let filled = self.filled + width;
         self.out.extend_from_slice(&(bits as u64).to_le_bytes());
         self.out.truncate(len + filled as usize / 8);
         self.pending = (bits >> (filled & !7)) as u64;
@@ -160,7 +161,8 @@ impl<'a> BitReader<'a> {
     /// The next 64 bits, with zeros after the end.
     #[inline]
     fn peek(&self) -> u64 {
-        let (byte, shift) = (self.position / 8, self.position % 8);
+        let byte = self.position / 8;
+        let shift = self.position % 8;
         let low = load_u64(self.bytes, byte) >> shift;
         match self.bytes.get(byte + 8) {
             Some(next) if shift > 0 => low | u64::from(*next) << (64 - shift),
@@ -197,7 +199,8 @@ impl<'a> BitReader<'a> {
         if size > self.remaining_bits() {
             return Err(self.truncated(size, field));
         }
-        let (bytes, start) = (self.bytes, self.position);
+        let bytes = self.bytes;
+        let start = self.position;
         self.position += size;
         Ok((0..count).map(move |index| {
             let bit = start + index * width as usize;

@@ -75,7 +75,8 @@ pub(crate) fn encode(
     let used = batch.used_entries().in_dictionary_order();
     dictionary::check_unique_ids(batch, used.nodes().collect())?;
     let dictionary = used.build_dictionary();
-    let (names, ids) = (dictionary.names().len(), dictionary.nodes().len());
+    let names = dictionary.names().len();
+    let ids = dictionary.nodes().len();
     let is_ambiguous = version == 1 && is_ambiguous_in_v1(names, ids);
     if is_ambiguous && !bug_enabled(Bug::TooManyIdsPacked) {
         return Err(EncodeError::TooManyIdsForV1 { names, ids });
@@ -141,7 +142,8 @@ struct LeaseEncoder {
 impl LeaseEncoder {
     /// An encoder for the leases of a batch. `used` are the dictionary entries that its rows use.
     fn new(batch: &LeaseBatch, header: Header, used: &UsedEntries<'_>, packed: bool) -> Self {
-        let (dictionary, common) = (batch.dictionary(), header.common);
+        let dictionary = batch.dictionary();
+        let common = header.common;
         let shift = if packed { PACKED_SHIFT } else { 0 };
         let candidates =
             (0..dictionary.names().len() as u32).map(|name| i64::from(used.name(name)) << shift);
@@ -261,7 +263,8 @@ impl ShortLeaseEncoder {
     #[inline(never)]
     fn write(&self, rows: &[Row], first_partition: u32, out: &mut [u8]) -> (usize, usize) {
         const LOGICAL_0: u64 = 1;
-        let (holders, candidates) = (&self.holders[..], &self.candidates[..]);
+        let holders = &self.holders[..];
+        let candidates = &self.candidates[..];
         let (mut count, mut size) = (0, 0);
         for row in rows {
             let (holder, candidate, flags) = row.raw_fields();
@@ -326,7 +329,8 @@ struct LeaseDecoder {
 
 impl LeaseDecoder {
     fn new(header: Header, dictionary: &Dictionary) -> Self {
-        let (names, nodes) = (dictionary.names().len(), dictionary.nodes().len());
+        let names = dictionary.names().len();
+        let nodes = dictionary.nodes().len();
         let mut decoder = Self {
             names: names as i64,
             nodes: nodes as i64,
@@ -476,7 +480,8 @@ impl LeaseDecoder {
         }
         let max = (MAX_PACKED * MAX_PACKED - 1) as i64;
         let number = reader.ranged("packed nodes", 0..=max)?;
-        let (holder, candidate) = (number & (MAX_PACKED as i64 - 1), number >> PACKED_SHIFT);
+        let holder = number & (MAX_PACKED as i64 - 1);
+        let candidate = number >> PACKED_SHIFT;
         for (field, index, count) in [
             ("holder index", holder, self.nodes),
             ("candidate index", candidate, self.names),

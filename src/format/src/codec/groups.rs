@@ -53,7 +53,8 @@ pub fn read(bits: &mut BitReader<'_>, max: usize) -> Result<Vec<GroupId>, Decode
 
 /// Returns `None` if the object or the partition is out of range.
 fn read_group(bits: &mut BitReader<'_>, previous: GroupId) -> Result<Option<GroupId>, DecodeError> {
-    let (mut kind, mut object) = (previous.kind(), Some(previous.object()));
+    let mut kind = previous.kind();
+    let mut object = Some(previous.object());
     let partition = if !bits.bit(FIELD)? {
         u64::from(previous.partition()) + 1
     } else if !bits.bit(FIELD)? {

@@ -135,7 +135,8 @@ fn write_column<T: Int>(bits: &mut BitWriter, values: &[T], nested_allowed: bool
     };
     let count = values.len();
     let statistics = ColumnStatistics::of(values, first.widen());
-    let (width, step_width) = (bit_length(statistics.range()), statistics.step_width());
+    let width = bit_length(statistics.range());
+    let step_width = statistics.step_width();
     let signed_size = |value| number_length(zigzag(value)) as usize;
     // Estimated sizes in bits. The constants stand for the fields at the start of each encoding.
     let base_size = signed_size(statistics.min);

@@ -91,7 +91,8 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
             out.extend_from_slice(&names[candidate as usize]);
             out.extend_from_slice(&before_group);
         }
-        let (partition, table) = (row.group().partition(), row.group().object());
+        let partition = row.group().partition();
+        let table = row.group().object();
         out.extend_from_slice([partition.to_be_bytes(), table.to_be_bytes()].as_flattened());
     });
     Ok(())
@@ -251,7 +252,8 @@ struct NodeInterner<'a> {
 
 impl<'a> NodeInterner<'a> {
     fn read_holder(&mut self, reader: &mut Reader<'a>) -> Result<u32, DecodeError> {
-        let (name_offset, rest) = (reader.offset(), reader.rest());
+        let name_offset = reader.offset();
+        let rest = reader.rest();
         if rest.starts_with(&NO_TEXT) {
             let what = "the lease has no holder";
             return Err(invalid(name_offset, "holder name", what));

@@ -192,7 +192,8 @@ pub fn decode(steps: LayoutSteps, bytes: &[u8]) -> Result<LeaseBatch, DecodeErro
 
 /// Whether the indexes of holder and candidate share one number.
 fn packs_nodes(steps: LayoutSteps, dictionary: &Dictionary) -> bool {
-    let (names, ids) = (dictionary.names().len(), dictionary.nodes().len());
+    let names = dictionary.names().len();
+    let ids = dictionary.nodes().len();
     steps.has(LayoutStep::Dictionary)
         && steps.has(LayoutStep::PackedNodes)
         && compact::is_packed(2, names, ids)

@@ -109,7 +109,8 @@ impl<V> GroupMap<V> {
 
     fn find_or_add_page(&mut self, group: GroupId) -> usize {
         self.find_page(group).unwrap_or_else(|| {
-            let (number, position) = (page_number(group), self.pages.len());
+            let number = page_number(group);
+            let position = self.pages.len();
             // Tables often have the same number of partitions.
             let capacity = self.pages.last().map_or(0, |page| page.entries.len());
             self.pages.push(Page {

@@ -296,7 +296,8 @@ impl FromStr for ObjectId {
     fn from_str(text: &str) -> Result<Self, IdError> {
         let parse = || {
             let (kind, id) = text.split_once('/')?;
-            let (kind, id) = (GroupKind::parse(kind)?, id.parse().ok()?);
+            let kind = GroupKind::parse(kind)?;
+            let id = id.parse().ok()?;
             Some(Self { kind, id })
         };
         parse().ok_or_else(|| IdError::InvalidObject(shorten(text)))

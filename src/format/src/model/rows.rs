@@ -256,8 +256,8 @@ impl Rows {
         new: &'a Self,
         is_same: impl Fn(&Row, &Row) -> bool,
     ) -> impl Iterator<Item = RowPair<'a>> {
-        let (mut old_chunks, mut new_chunks) =
-            (self.not_shared_with(new), new.not_shared_with(self));
+        let mut old_chunks = self.not_shared_with(new);
+        let mut new_chunks = new.not_shared_with(self);
         let (mut old, mut new) = (&[][..], &[][..]);
         std::iter::from_fn(move || {
             loop {
@@ -314,7 +314,8 @@ impl Rows {
 
     pub(crate) fn summary(&self) -> &Summary {
         self.summary.get_or_init(|| {
-            let (mut summary, mut listed) = (Summary::default(), Vec::new());
+            let mut summary = Summary::default();
+            let mut listed = Vec::new();
             // Most leases are steady. They are counted with a single number for each holder.
             let mut steady = Vec::new();
             self.iter().for_each(|row| {
@@ -515,7 +516,8 @@ mod tests {
     /// The bits of `kind` are the flags, whether there is an own expiration, and the holder.
     fn row(number: u8, kind: u8) -> Row {
         let time = HybridTimestamp::MIN;
-        let (own, holder) = ((kind & 4 > 0).then_some(time), (kind >> 3).into());
+        let own = (kind & 4 > 0).then_some(time);
+        let holder = (kind >> 3).into();
         Row::new(
             group(number),
             time,

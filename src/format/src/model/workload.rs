@@ -192,7 +192,8 @@ impl WorkloadConfig {
                     holder = 1 + random.below(2);
                     start = NOW - HOUR + random.below(500);
                 }
-                let (group, start) = (group(table, partition), timestamp(start, start_logical));
+                let group = group(table, partition);
+                let start = timestamp(start, start_logical);
                 let lease = Lease {
                     accepted,
                     prolongable: candidate.is_none(),

@@ -103,7 +103,8 @@ impl<'a> Parser<'a> {
                 }
                 (_, _, Some(other)) => {
                     self.add_name(other, item)?;
-                    let (value, line) = (self.deserialize(item)?, self.line(item.span()));
+                    let value = self.deserialize(item)?;
+                    let line = self.line(item.span());
                     self.file.others.push(OtherKey { name, value, line });
                 }
                 _ if is_section => {
@@ -259,7 +260,9 @@ impl Scenario {
     /// # Errors
     /// If the scenario can't be written as TOML. A valid scenario can.
     pub fn to_toml(&self) -> Result<String, ScenarioError> {
-        let (fields, mut text, mut section) = (json!(self), String::new(), "");
+        let fields = json!(self);
+        let mut text = String::new();
+        let mut section = "";
         for key in keys().filter(|key| !matches!(key.name, "operation" | "expect")) {
             if let (Some(name), Some(value)) = (key.name_in(key.section), key.read(&fields)) {
                 if section != key.section {

@@ -84,7 +84,8 @@ pub fn to_layer(record: &ClusterRecord) -> Result<Settings, ScenarioError> {
 pub fn continue_operations(scenario: &mut Scenario, elapsed: Micros) -> usize {
     let mut turns = 0;
     for operation in &mut scenario.operations {
-        let (first, period) = (micros(operation.at), operation.every.map_or(1, micros));
+        let first = micros(operation.at);
+        let period = operation.every.map_or(1, micros);
         let passed = elapsed.saturating_sub(first).div_ceil(period);
         if operation.node.is_none() && operation.action.settings().contains(&"node") {
             turns += passed as usize;
@@ -118,7 +119,8 @@ pub fn continue_with(stored: &Settings, given: &Settings) -> Result<Settings, Sc
         settings.remove(|key| key.scope == Scope::Workload);
     }
     settings.add_layer(given)?;
-    let (before, after) = (stored.to_scenario()?.store, settings.to_scenario()?.store);
+    let before = stored.to_scenario()?.store;
+    let after = settings.to_scenario()?.store;
     for (name, previous, requested) in [
         ("retain", before.retain, after.retain),
         ("retain-sizes", before.retain_sizes, after.retain_sizes),
@@ -140,10 +142,8 @@ pub fn describe_changes(
     stored: &Settings,
     settings: &Settings,
 ) -> Result<Vec<String>, ScenarioError> {
-    let (before, after) = (
-        stored.to_scenario()?,
-        with_repeating_operations(&settings.to_scenario()?),
-    );
+    let before = stored.to_scenario()?;
+    let after = with_repeating_operations(&settings.to_scenario()?);
     let text = |key: &Key, scenario: &Scenario| match key.name {
         "operation" => describe_operations(scenario),
         _ => key.text(scenario),

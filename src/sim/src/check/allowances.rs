@@ -33,9 +33,10 @@ pub(crate) struct Allowances {
     pub nodes: Vec<Allowance>,
     /// Until this time, the cluster may be recovering from a fault. A further fault then overlaps with it.
     pub recovering_until: Micros,
-    /// If all faults of that recovery hit one node, the index of that node.
+    /// If all faults of that recovery hit one node, the index of that node. Otherwise `None`.
     recovering_node: Option<usize>,
-    /// Until this time, a takeover may be using up the margin of the leases. Any further fault may then interrupt them.
+    /// Until this time, the first grants, a takeover or a repeated write may be using up the time that is left between a
+    /// renewal and the expiration. Any further fault may then interrupt partitions.
     pub takeover_until: Micros,
 }
 
@@ -69,8 +70,9 @@ impl Allowances {
 
     /// Opens the allowance for a fault of a node, or of the cluster if `node` is `None`.
     ///
-    /// Faults overlap while a partial fault lasts, and while the cluster recovers from a fault of another process. The outage
-    /// may then last for the budget of a slow recovery.
+    /// If faults overlap, the outage may last for the budget of a slow recovery. They overlap while a partial fault lasts: one
+    /// that does more than keep a process down. They also overlap if the cluster is still recovering, and `node` differs from
+    /// the node of that recovery. All faults of drivers and of the store count as those of one node, `None`.
     pub(crate) fn open(
         &mut self,
         now: Micros,

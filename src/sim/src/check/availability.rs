@@ -51,7 +51,7 @@ pub(crate) struct AvailabilityCheck {
     pub budgets: Budgets,
     /// The longest timings that may be in force.
     pub timings: Timings,
-    /// Index of the driver that has last written to the store. Faults of other drivers interrupt nothing.
+    /// Index of the driver that has last written to the store. The others count as standbys.
     pub active: usize,
     pub partition_time: PartitionTime,
     allowances: Allowances,
@@ -234,9 +234,9 @@ impl AvailabilityCheck {
                 // A driver that has started again within the same event does not appear as down in `Faults`.
                 let is_running = cluster.driver_roles().nth(*driver).flatten().is_some();
                 if is_running && *driver == self.active {
-                    self.allow(now, None, FaultEvent::ActiveDriverChanged);
+                    self.allow(now, None, FaultEvent::ActiveDriverHealthChanged);
                 } else if is_running {
-                    self.allow(now, None, FaultEvent::StandbyChanged);
+                    self.allow(now, None, FaultEvent::StandbyOrWatchChanged);
                 }
             }
             ClusterEvent::MemberState(..) | ClusterEvent::ReplicasMoved | ClusterEvent::Healed => {
@@ -375,9 +375,9 @@ impl AvailabilityCheck {
                 (true, Down) if can_replace_in_time && !has_late_heartbeats(cluster, index) => {
                     FaultEvent::ActiveDriverReplaceable
                 }
-                (true, _) => FaultEvent::ActiveDriverChanged,
+                (true, _) => FaultEvent::ActiveDriverHealthChanged,
                 (false, Blocked) => FaultEvent::StandbyImpaired,
-                (false, _) => FaultEvent::StandbyChanged,
+                (false, _) => FaultEvent::StandbyOrWatchChanged,
             };
             self.allow(now, None, event);
             if is_active_hit {
@@ -417,7 +417,8 @@ impl AvailabilityCheck {
                 || self.faults.has_partial_faults()
                 || now < self.allowances.cluster.delays_until
             {
-                // Any node can decide which driver is active, and how long that driver waits for lost leases.
+                // Any node can decide which driver is active, and how long that driver waits for lost leases. So all partitions
+                // may be delayed. This also applies during the first recovery, after the start of the cluster.
                 self.allowances
                     .cluster
                     .extend(now + self.budgets.slow_recovery, Effect::Delays);
@@ -435,7 +436,7 @@ impl AvailabilityCheck {
             .open(now, node, tolerance, &self.budgets, has_partial_faults);
     }
 
-    /// Allows for a write that has to be repeated. Like a takeover, that uses up the margin of the leases.
+    /// Allows for a write that has to be repeated. Like a takeover, that delays a renewal.
     fn allow_repeated_write(&mut self, now: Micros) {
         let event = if self.budgets.can_renew_in_takeover {
             FaultEvent::WriteRepeated
@@ -682,7 +683,8 @@ impl AvailabilityCheck {
         } else {
             return Ok(());
         };
-        let (from, to) = (format_true_time(first), format_true_time(now));
+        let from = format_true_time(first);
+        let to = format_true_time(now);
         let what = if first < since {
             format!("{group} was interrupted at each renewal from {from} to {to}")
         } else {
@@ -746,7 +748,7 @@ fn node_event(
     } else if must_reconnect {
         FaultEvent::ActiveLinkChanged
     } else if has_stopped {
-        FaultEvent::NodeStopped
+        FaultEvent::NodeCrashedOrPaused
     } else if old.is_paused || matches!(old.health, Unreliable | Blocked) {
         FaultEvent::NodeResumed
     } else if old.clock_error != new.clock_error || old.has_wrong_clock != new.has_wrong_clock {
@@ -754,7 +756,7 @@ fn node_event(
     } else if !was_any_up {
         FaultEvent::FirstNodeStarted
     } else {
-        FaultEvent::NodeJoinedOrLeft
+        FaultEvent::OtherNodeChange
     }
 }
 

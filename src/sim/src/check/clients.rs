@@ -313,7 +313,8 @@ impl ClientCheck {
         old: Register,
         new: Register,
     ) -> CheckResult {
-        let (now, guard) = (cluster.now(), new.guard);
+        let now = cluster.now();
+        let guard = new.guard;
         let is_done = self
             .node_views
             .get(&old.node)
@@ -484,11 +485,9 @@ fn check_start_and_route(
     physical: u64,
     counts: &CheckCounts,
 ) -> CheckResult {
-    let (batch, name, time) = (
-        replica.batch(),
-        &replica.incarnation().name,
-        replica.time(physical),
-    );
+    let batch = replica.batch();
+    let name = &replica.incarnation().name;
+    let time = replica.time(physical);
     let fail = |invariant, first| {
         let second = format!(
             "{name} serves the group at {} on its clock",

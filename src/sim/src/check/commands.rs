@@ -96,10 +96,8 @@ impl Effects {
 
 impl CommandCheck {
     pub(crate) fn new(cluster: &Cluster) -> Self {
-        let (version, tables) = (
-            cluster.catalog().record().version(),
-            cluster.catalog().tables().clone(),
-        );
+        let version = cluster.catalog().record().version();
+        let tables = cluster.catalog().tables().clone();
         Self {
             last_table: tables.last_id,
             versions: [(

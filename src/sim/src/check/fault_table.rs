@@ -10,12 +10,13 @@ use crate::check::budgets::Budgets;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum FaultEvent {
     /// A node crashes, or its pause starts.
-    NodeStopped,
-    /// The pause of a node ends, or another fault that has kept it from working.
+    NodeCrashedOrPaused,
+    /// The pause of a node ends, or a fault that has made it unreliable or blocked ends or changes.
     NodeResumed,
-    /// A node starts, stops as planned, or its service fails or recovers.
-    NodeJoinedOrLeft,
-    /// A node starts while no other works. A driver without nodes has not become active.
+    /// Any other change of a node: it starts, stops as planned, or its service fails or recovers. If the node watches the store,
+    /// also the start of a fault of that link, which may interrupt for as long as it lasts.
+    OtherNodeChange,
+    /// An [`OtherNodeChange`](Self::OtherNodeChange) while no node has worked. A driver without nodes has not become active.
     FirstNodeStarted,
     /// The error of a node's wall clock changes. The step itself may interrupt for [`Budgets::clock_step`].
     NodeClockChanged,
@@ -25,18 +26,18 @@ pub(crate) enum FaultEvent {
     /// A fault of the link between a node and a standby starts or ends.
     StandbyLinkChanged,
     /// The active driver fails or recovers.
-    ActiveDriverChanged,
+    ActiveDriverHealthChanged,
     /// The active driver dies while a standby works, the store is fast, and no other fault is in effect.
     ActiveDriverReplaceable,
     /// The writes of the active driver are blocked or its read is corrupted, or a fault makes a takeover necessary.
     ActiveDriverImpaired,
     /// A standby fails or recovers, or the watch of any driver does.
-    StandbyChanged,
+    StandbyOrWatchChanged,
     /// The writes of a standby are blocked, or its read is corrupted.
     StandbyImpaired,
     /// The store is down or too slow for renewals, or no driver works.
     StoreOrDriversDown,
-    /// The store becomes slower or faster, or a release without handovers starts or ends.
+    /// The latency of the store changes, also because it goes down, or a release without handovers starts or ends.
     LatencyChanged,
     /// The store loses writes: by a restore, or because keys are deleted or damaged.
     WritesLost,
@@ -46,7 +47,7 @@ pub(crate) enum FaultEvent {
     WriteRepeatedSlowly,
 }
 
-/// What a fault may do to a partition.
+/// What a fault may do to a partition. While a takeover is in progress, any fault may interrupt: see `Allowances::open`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Effect {
     /// It may interrupt a partition that is served. The fault of a node may interrupt only the partitions that it serves.
@@ -69,17 +70,17 @@ impl FaultEvent {
         use Effect::{Delays, Interrupts};
 
         let (budget, effect) = match self {
-            Self::NodeStopped => (budgets.crash, Interrupts),
+            Self::NodeCrashedOrPaused => (budgets.crash, Interrupts),
             Self::NodeResumed => (budgets.recovery, Interrupts),
-            Self::NodeJoinedOrLeft => (budgets.membership_change, Delays),
+            Self::OtherNodeChange => (budgets.membership_change, Delays),
             Self::FirstNodeStarted => (budgets.recovery, Delays),
             Self::NodeClockChanged => (budgets.recovery, Delays),
             Self::ActiveLinkChanged => (budgets.slow_recovery, Interrupts),
             Self::StandbyLinkChanged => (budgets.slow_recovery, Delays),
-            Self::ActiveDriverChanged => (budgets.recovery, Interrupts),
+            Self::ActiveDriverHealthChanged => (budgets.recovery, Interrupts),
             Self::ActiveDriverReplaceable => (budgets.recovery, Delays),
             Self::ActiveDriverImpaired => (budgets.slow_recovery, Interrupts),
-            Self::StandbyChanged => (budgets.recovery, Delays),
+            Self::StandbyOrWatchChanged => (budgets.recovery, Delays),
             Self::StandbyImpaired => (budgets.slow_recovery, Delays),
             Self::StoreOrDriversDown => (budgets.recovery, Interrupts),
             Self::LatencyChanged => (budgets.recovery, Delays),
@@ -104,17 +105,17 @@ mod tests {
         let document = include_str!("../../../../docs/SIMULATION.md");
         let budgets = Budgets::of(&Scenario::default());
         for event in [
-            NodeStopped,
+            NodeCrashedOrPaused,
             NodeResumed,
-            NodeJoinedOrLeft,
+            OtherNodeChange,
             FirstNodeStarted,
             NodeClockChanged,
             ActiveLinkChanged,
             StandbyLinkChanged,
-            ActiveDriverChanged,
+            ActiveDriverHealthChanged,
             ActiveDriverReplaceable,
             ActiveDriverImpaired,
-            StandbyChanged,
+            StandbyOrWatchChanged,
             StandbyImpaired,
             StoreOrDriversDown,
             LatencyChanged,

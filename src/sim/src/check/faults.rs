@@ -170,10 +170,8 @@ impl Faults {
             });
         }
         for node in cluster.nodes() {
-            let (process, is_ahead) = (
-                Process::Node(node.index),
-                is_beyond_skew(node.clock.ahead(now)),
-            );
+            let process = Process::Node(node.index);
+            let is_ahead = is_beyond_skew(node.clock.ahead(now));
             let is_leaving = node.leaving_since.is_some() || !cluster.is_member(node.index);
             let health =
                 if (node.id().is_none() && !node.has_failed && !is_leaving) || node.is_paused() {

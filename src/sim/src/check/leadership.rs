@@ -74,7 +74,8 @@ impl LeadershipCheck {
         longest_skew_ms: u64,
         counts: &CheckCounts,
     ) -> CheckResult {
-        let (now, name) = (cluster.now(), Process::Driver(driver));
+        let now = cluster.now();
+        let name = Process::Driver(driver);
         let last = self.written_at.replace(now);
         self.on_revision(revision);
         match (request, self.takeovers.last()) {

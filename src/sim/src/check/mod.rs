@@ -339,7 +339,8 @@ impl Observer for Checker {
         self.availability.on_cluster_event(cluster, event);
         let result = match event {
             ClusterEvent::LeasesApplied(index, id, update, changes) => {
-                let (node, counts) = ((*index, *id), &self.counts);
+                let node = (*index, *id);
+                let counts = &self.counts;
                 self.clients.on_applied(cluster, *index, *id, update);
                 let received = self
                     .store_model

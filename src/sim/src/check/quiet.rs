@@ -119,7 +119,8 @@ impl QuietCheck {
         availability: &AvailabilityCheck,
         counts: &CheckCounts,
     ) -> CheckResult {
-        let (old, timings) = (write.delta_log.batch(), &cluster.first_scenario().timings);
+        let old = write.delta_log.batch();
+        let timings = &cluster.first_scenario().timings;
         if !old.shares_rows_with(&write.batch)
             || write.batch.common_expiration() <= old.common_expiration()
             || availability
@@ -161,7 +162,8 @@ impl QuietCheck {
         log: &MessageLog,
         counts: &CheckCounts,
     ) -> CheckResult {
-        let (now, scenario) = (cluster.now(), cluster.scenario());
+        let now = cluster.now();
+        let scenario = cluster.scenario();
         if update.changes.is_empty() || scenario.balance.by == BalancePolicy::Load {
             return Ok(());
         }
@@ -249,11 +251,9 @@ impl QuietCheck {
         availability: &AvailabilityCheck,
         counts: &CheckCounts,
     ) -> CheckResult {
-        let (now, states, budgets) = (
-            cluster.now(),
-            cluster.member_states(),
-            &availability.budgets,
-        );
+        let now = cluster.now();
+        let states = cluster.member_states();
+        let budgets = &availability.budgets;
         if now < self.moves_checked_at + budgets.grant {
             return Ok(());
         }

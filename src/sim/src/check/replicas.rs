@@ -41,7 +41,9 @@ impl ReplicaCheck {
         availability: &AvailabilityCheck,
         counts: &CheckCounts,
     ) -> CheckResult {
-        let (now, faults, budgets) = (cluster.now(), &availability.faults, &availability.budgets);
+        let now = cluster.now();
+        let faults = &availability.faults;
+        let budgets = &availability.budgets;
         if now < self.checked_at + availability.timings.tick_ms * MICROS_PER_MILLI {
             return Ok(());
         }
@@ -54,7 +56,8 @@ impl ReplicaCheck {
             self.unchanged_since = now;
             self.faults = faults.clone();
         }
-        let (since, states) = (self.unchanged_since, cluster.member_states());
+        let since = self.unchanged_since;
+        let states = cluster.member_states();
         let works = |node: &NodeProcess| {
             faults
                 .nodes

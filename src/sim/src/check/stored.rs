@@ -225,9 +225,11 @@ impl StoreModel {
         if mem::take(&mut self.is_latest_unknown) {
             self.latest = StoredBatch::of(write.previous_revision, delta_log);
         }
-        let (snapshot, deltas) = (self.latest.snapshot_revision, self.latest.delta_index);
+        let snapshot = self.latest.snapshot_revision;
+        let deltas = self.latest.delta_index;
         // A renewal can replace the last delta, so the number of deltas does not identify the state.
-        let (last, previous) = (self.latest.revision, write.previous_revision);
+        let last = self.latest.revision;
+        let previous = write.previous_revision;
         if (
             delta_log.snapshot_revision(),
             delta_log.delta_index(),
@@ -376,18 +378,14 @@ impl StoreModel {
         message_log: &MessageLog,
         counts: &CheckCounts,
     ) -> Result<Vec<(GroupId, Option<GroupHistory>)>, CheckFailure> {
-        let (rules, skew) = (
-            cluster.scenario().rules(),
-            cluster.first_scenario().timings.max_skew_ms,
-        );
+        let rules = cluster.scenario().rules();
+        let skew = cluster.first_scenario().timings.max_skew_ms;
         let until = rules.prolongable_until(self.latest.batch.common_expiration(), skew);
         check_common_expiration(&self.latest.batch, update, write, until)?;
         let mut previous_history = Vec::new();
         for group in groups_to_check(&self.latest.batch, update, write, is_exhaustive) {
-            let (old, new) = (
-                lease(&self.latest.batch, group),
-                lease(&update.batch, group),
-            );
+            let old = lease(&self.latest.batch, group);
+            let new = lease(&update.batch, group);
             let history = self.history.get(&group);
             let transition = Transition {
                 group,
@@ -497,7 +495,8 @@ impl StoreModel {
         let Some(stored) = stored else {
             return Ok(());
         };
-        let (revision, name) = (update.revision, cluster.name_of(Process::Node(index)));
+        let revision = update.revision;
+        let name = cluster.name_of(Process::Node(index));
         if stored.revision != revision {
             return check_failed(
                 Invariant::NodeViewMatchesStore,
@@ -587,7 +586,8 @@ fn compare(revision: Revision, expected: &LeaseBatch, found: &LeaseBatch) -> Che
             "its batch differs from the expected one, though no lease does",
         );
     };
-    let (expected, found) = (lease(expected, group), lease(found, group));
+    let expected = lease(expected, group);
+    let found = lease(found, group);
     check_failed(
         Invariant::EncodingRoundTrip,
         Some(group),

@@ -66,10 +66,8 @@ pub(crate) fn check_common_expiration(
     let Some(DriverWrite { driver, write, .. }) = write else {
         return Ok(());
     };
-    let (old, new) = (
-        previous.common_expiration(),
-        update.batch.common_expiration(),
-    );
+    let old = previous.common_expiration();
+    let new = update.batch.common_expiration();
     let is_used = || {
         let mut rows = previous.rows().iter();
         rows.any(|row| row.own_expiration().is_none())
@@ -231,7 +229,8 @@ impl Transition<'_> {
         else {
             return Ok(());
         };
-        let (name, id) = (&lease.holder_name, lease.holder_id);
+        let name = &lease.holder_name;
+        let id = lease.holder_id;
         if self
             .message_log
             .topology_contained(*driver, *sent_at, name, id)

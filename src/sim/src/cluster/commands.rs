@@ -117,7 +117,8 @@ impl Cluster {
                 RecordChange::StartMoves(groups)
             }
             action => {
-                let (command, name) = (action.node_command()?, operation.node.as_deref()?);
+                let command = action.node_command()?;
+                let name = operation.node.as_deref()?;
                 RecordChange::Node(
                     command,
                     self.names

@@ -309,7 +309,8 @@ fn digest_driver_input(input: &messages::Input, hash: &mut TraceHash) {
         }
         Input::Answers(answers) => {
             for answer in answers {
-                let (group, node) = (answer.group.packed(), answer.node.halves().0);
+                let group = answer.group.packed();
+                let node = answer.node.halves().0;
                 hash.add_words(&[7, group, answer.start.packed(), node, answer.sent.packed()]);
             }
         }

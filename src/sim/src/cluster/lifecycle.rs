@@ -97,7 +97,8 @@ impl Cluster {
         downtime: Micros,
         exchange_version: Option<Version>,
     ) {
-        let (now, node) = (self.ctx.now, &mut self.nodes[index]);
+        let now = self.ctx.now;
+        let node = &mut self.nodes[index];
         let exchange_version = exchange_version.unwrap_or(node.exchange_version);
         let Some(id) = node.id() else {
             node.exchange_version = exchange_version;
@@ -178,7 +179,8 @@ impl Cluster {
                 continue;
             };
             let is_member = self.topology.id_of(&node.name) == Some(id);
-            let (ctx, network) = (&mut self.ctx, &self.network);
+            let ctx = &mut self.ctx;
+            let network = &self.network;
             if node.check_membership(ctx, network, id, is_member) {
                 self.on_node_left(index, id);
             }

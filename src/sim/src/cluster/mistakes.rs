@@ -23,10 +23,8 @@ impl Cluster {
         let Some(mut zombie) = self.nodes[index].previous.take() else {
             return;
         };
-        let (now, wall_clock) = (
-            self.nodes[index].monotonic.read(self.ctx.now),
-            self.nodes[index].clock.micros(self.ctx.now),
-        );
+        let now = self.nodes[index].monotonic.read(self.ctx.now);
+        let wall_clock = self.nodes[index].clock.micros(self.ctx.now);
         zombie.on_wall_clock(now, wall_clock);
         for driver in 0..self.drivers.len() {
             if self.drivers[driver].mailbox.is_paused() {

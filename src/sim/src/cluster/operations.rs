@@ -298,7 +298,8 @@ impl Cluster {
 
     /// Lets a node begin a request to each group that it serves.
     fn begin_requests(&mut self, index: usize, end: Micros) {
-        let (now, node) = (self.ctx.now, &mut self.nodes[index]);
+        let now = self.ctx.now;
+        let node = &mut self.nodes[index];
         let Some((replica, physical)) = node.replica(now).filter(|_| !node.is_paused()) else {
             return;
         };
@@ -335,7 +336,8 @@ impl Cluster {
     fn add_link_fault(&mut self, operation: &Operation) {
         let delay = micros(operation.delay());
         let percent = operation.percent();
-        let (mut from, mut to) = (self.select(&operation.from), self.select(&operation.to));
+        let mut from = self.select(&operation.from);
+        let mut to = self.select(&operation.to);
         let kind = match operation.action {
             Action::Drop => FaultKind::Lose(percent),
             Action::Duplicate => FaultKind::Duplicate(percent),
@@ -417,7 +419,8 @@ impl Cluster {
         let Some((replica, physical)) = self.nodes[index].replica(self.ctx.now) else {
             return;
         };
-        let (id, rows) = (replica.incarnation().id, replica.batch().rows());
+        let id = replica.incarnation().id;
+        let rows = replica.batch().rows();
         let first = self.ctx.rng.random_range(0..rows.len().max(1));
         let groups: Vec<_> = rows
             .iter_from(first)

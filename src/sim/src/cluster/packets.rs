@@ -72,10 +72,8 @@ impl Cluster {
 
     /// Sends a driver's pending packets, as far as the connection takes them, and sets its timer.
     pub(super) fn transmit_from_driver(&mut self, index: usize, id: ConnectionId) {
-        let (at, clocks) = (
-            Process::Driver(index),
-            self.drivers[index].clocks(self.ctx.now),
-        );
+        let at = Process::Driver(index);
+        let clocks = self.drivers[index].clocks(self.ctx.now);
         let (Some(driver), Some(_)) = (
             &mut self.drivers[index].running,
             self.connections.ends(id, at),
@@ -103,7 +101,8 @@ impl Cluster {
     /// Calls a method of a node with its local time, and carries out what follows. Does nothing for a node that is down or
     /// watches the store.
     pub(super) fn step_connected_node(&mut self, index: usize, call: impl FnOnce(&mut Node, u64)) {
-        let (at, monotonic) = (Process::Node(index), self.nodes[index].monotonic);
+        let at = Process::Node(index);
+        let monotonic = self.nodes[index].monotonic;
         let wall_clock = self.nodes[index].clock.micros(self.ctx.now);
         let Some((node, now)) = self.nodes[index].connected(self.ctx.now) else {
             return;
@@ -162,7 +161,8 @@ impl Cluster {
             next_at = next_at.min(transmit_at.unwrap_or(now + FULL_POLL_INTERVAL));
         }
         let next_at = node.next_tick_at().map_or(next_at, |at| at.min(next_at));
-        let (outputs, has_failed) = (node.take_outputs(), node.failure().is_some());
+        let outputs = node.take_outputs();
+        let has_failed = node.failure().is_some();
         self.set_node_timer(index, monotonic.time_of(next_at, self.ctx.now));
         for (driver, id) in opened {
             self.step_driver(driver, DriverInput::Connected(id, None));
@@ -181,10 +181,8 @@ impl Cluster {
 
     /// Sets the timer of a node, unless it is due earlier.
     pub(super) fn set_node_timer(&mut self, index: usize, when: Micros) {
-        let (when, node) = (
-            when.max(self.ctx.now + MICROS_PER_MILLI),
-            &mut self.nodes[index],
-        );
+        let when = when.max(self.ctx.now + MICROS_PER_MILLI);
+        let node = &mut self.nodes[index];
         if node.timer_at > when || node.timer_at <= self.ctx.now {
             node.timer_at = when;
             self.ctx.schedule(

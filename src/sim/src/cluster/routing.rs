@@ -123,7 +123,8 @@ impl Cluster {
         let Some(index) = self.nodes.iter().position(is_receiver) else {
             return;
         };
-        let (from, to) = (Process::Driver(driver), Process::Node(index));
+        let from = Process::Driver(driver);
+        let to = Process::Node(index);
         for offer in offers {
             let leader = self.leader(offer.group);
             let inputs = vec![replica::Input::Offered { offer, leader }];
@@ -167,7 +168,8 @@ impl Cluster {
                 (None, _) => {}
             }
         }
-        let (mut answers, mut delayed) = (Vec::new(), DelayedInputs::default());
+        let mut answers = Vec::new();
+        let mut delayed = DelayedInputs::default();
         for output in outputs {
             match output {
                 replica::Output::Answer(answer) => {
@@ -189,7 +191,8 @@ impl Cluster {
         if !answers.is_empty() {
             self.send_to_drivers(index, Input::Answers(answers));
         }
-        let (node, now) = (Process::Node(index), self.ctx.now);
+        let node = Process::Node(index);
+        let now = self.ctx.now;
         let max_catch_up = self.ctx.scenario.failures.catch_up_ms * MICROS_PER_MILLI;
         let draw = |ctx: &mut Context| ctx.rng.random_range(0..=max_catch_up);
         let catch_up = || self.network.shared_delay(&mut self.ctx, (node, node), draw);
@@ -205,7 +208,8 @@ impl Cluster {
         for (index, driver) in self.drivers.iter().enumerate() {
             let is_voter = driver.running.is_some() && self.voters.host_of(index).is_some();
             if driver.is_active() || (is_voter && matches!(input, Input::NodeReport(_))) {
-                let (from, to) = (Process::Node(node), Process::Driver(index));
+                let from = Process::Node(node);
+                let to = Process::Driver(index);
                 let event = driver.event(input.clone());
                 self.network.send(&mut self.ctx, from, to, event);
             }
@@ -246,7 +250,9 @@ impl Cluster {
         if !self.store.is_up() {
             return;
         }
-        let (nodes, drivers, store) = (&self.nodes, &self.drivers, &self.store);
+        let nodes = &self.nodes;
+        let drivers = &self.drivers;
+        let store = &self.store;
         let reread = |to| match to {
             Process::Store => None,
             Process::Node(index) => Some(Event::Watch {

@@ -134,10 +134,8 @@ impl KnownLeases {
 
     /// The node's leases whose expiration (milliseconds) matches, each with that expiration.
     fn expiring(&self, matches: impl Fn(u64) -> bool + Copy) -> impl Iterator<Item = (&Row, u64)> {
-        let (common, matches_time) = (
-            self.batch.common_expiration(),
-            move |time: HybridTimestamp| matches(time.physical()),
-        );
+        let common = self.batch.common_expiration();
+        let matches_time = move |time: HybridTimestamp| matches(time.physical());
         let rows = self
             .expirations()
             .any(matches)
@@ -223,7 +221,8 @@ impl KnownLeases {
             is_planned,
         };
         let mut expiries = 0;
-        let (before, physical) = (self.physical, node.map_or(0, |node| node.physical));
+        let before = self.physical;
+        let physical = node.map_or(0, |node| node.physical);
         // After a restore of the store, expirations can go back. That is not among the changes.
         let is_same = |node: &NodeLeases<'_>| {
             Some(node.id) == self.id
@@ -281,7 +280,8 @@ impl KnownLeases {
         started.extend(new.iter().filter(is_valid).map(|lease| lease.group));
         // Leases can become valid again: by a late renewal, which is not among the changes, or by a clock that was set back.
         let has_expired = |expiration: u64| expiration <= before.max(physical);
-        let (old, common) = (&self.batch, self.batch.common_expiration());
+        let old = &self.batch;
+        let common = self.batch.common_expiration();
         let is_common_valid_again =
             has_expired(common.physical()) && node.batch.common_expiration().physical() > physical;
         let expired: Vec<_> = if physical < before || is_common_valid_again {

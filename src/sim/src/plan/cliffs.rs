@@ -85,7 +85,8 @@ impl Cause {
     }
 
     fn lapses_at(self, mut trial: Trial, value: u64) -> Result<bool, SimulationError> {
-        let (network, time) = (&mut trial.scenario.network, value * MICROS_PER_MILLI);
+        let network = &mut trial.scenario.network;
+        let time = value * MICROS_PER_MILLI;
         let mut faults = Vec::new();
         match self {
             Self::StoreLatency => network.set_store_us(time),
@@ -122,10 +123,8 @@ pub fn lapses_without_fault(trial: &Trial) -> Result<bool, SimulationError> {
 }
 
 fn lapses_with_pause(trial: &Trial, duration: Micros) -> Result<bool, SimulationError> {
-    let (interval, tick) = (
-        trial.renewal_interval(),
-        trial.scenario.timings.tick_ms * MICROS_PER_MILLI,
-    );
+    let interval = trial.renewal_interval();
+    let tick = trial.scenario.timings.tick_ms * MICROS_PER_MILLI;
     for ticks_before in 0..PAUSED_TICKS.min(interval / tick) {
         let at = trial.steady_from() + interval - ticks_before * tick - 1;
         let pause = Operation {

@@ -121,10 +121,13 @@ impl Experiment {
     /// The outage is a sawtooth function of this time: it jumps up where the failure begins to affect another renewal.
     /// So both moments are next to the worst one of a coarse grid.
     pub(crate) fn find_moments(&self) -> Result<(Micros, Micros), SimulationError> {
-        let (reduced, interval) = (self.reduced(), self.trial.renewal_interval());
+        let reduced = self.reduced();
+        let interval = self.trial.renewal_interval();
         // Each is the time without a server, the time until all is back, and the moment.
-        let (mut best, mut worst) = ((Micros::MAX, None, 0), (0, None, 0));
-        let (mut from, mut step) = (0, interval / STEPS_PER_ROUND);
+        let mut best = (Micros::MAX, None, 0);
+        let mut worst = (0, None, 0);
+        let mut from = 0;
+        let mut step = interval / STEPS_PER_ROUND;
         loop {
             for moment in (0..=STEPS_PER_ROUND).map(|index| (from + index * step) % interval) {
                 let impact = reduced.run(moment)?.main;
@@ -149,7 +152,8 @@ impl Experiment {
                 return Ok(impacts);
             }
         }
-        let (mut longest, mut repeated) = (self.run(moment)?, self.clone());
+        let mut longest = self.run(moment)?;
+        let mut repeated = self.clone();
         if self.trial.scenario.world_rules().elects_any_replica {
             for _ in 1..MIN_MOVED_LEASES.div_ceil(longest.main.affected.max(1)) {
                 repeated.trial.scenario.seed = repeated.trial.scenario.seed.wrapping_add(1 << 20);
@@ -188,8 +192,8 @@ impl Experiment {
     fn simulate(&self, at: Micros) -> Result<(EndedOutages, BTreeSet<GroupId>), SimulationError> {
         let mut trial = self.trial.clone().with_constant_delays();
         trial.scenario.chosen_driver_hosts = Some(self.driver_host.iter().cloned().collect());
-        let (mut simulation, mut outages) =
-            (trial.start(self.faults(at))?, EndedOutages::default());
+        let mut simulation = trial.start(self.faults(at))?;
+        let mut outages = EndedOutages::default();
         let recovery = Duration::from_micros(Budgets::of(&trial.scenario).recovery);
         simulation.run_for(
             Duration::from_micros(at) + self.duration.unwrap_or_default() + recovery,
@@ -214,7 +218,8 @@ impl Experiment {
     }
 
     fn run(&self, after_renewal_us: Micros) -> Result<Impacts, SimulationError> {
-        let (trial, at) = (&self.trial, self.trial.steady_from() + after_renewal_us);
+        let trial = &self.trial;
+        let at = self.trial.steady_from() + after_renewal_us;
         let (mut outages, mut lost) = self.simulate(at)?;
         let is_stranded = |group: &GroupId| !trial.can_fail_over(*group, &self.nodes);
         // The simulation has no consensus, and serves a group without a majority.
@@ -336,7 +341,8 @@ impl Experiment {
             _ => at + self.detection(group),
         };
         let from = outage.longest_from;
-        let (mut counted_until, end) = (from, from + outage.longest);
+        let mut counted_until = from;
+        let end = from + outage.longest;
         let mut until = |time: Micros| {
             let term = time.min(end).saturating_sub(counted_until);
             counted_until += term;

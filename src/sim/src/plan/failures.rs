@@ -73,10 +73,10 @@ impl Failure {
         if ForecastRules::of(trial.scenario.model).has_random_timers {
             best = fast.find_moments()?.0;
         }
-        let (best, worst) = (fast.impacts(best)?, slow.impacts(worst)?);
-        let (catalog, is_up) = (&trial.state.catalog, |name: &NodeName| {
-            !slow.nodes.contains(name)
-        });
+        let best = fast.impacts(best)?;
+        let worst = slow.impacts(worst)?;
+        let catalog = &trial.state.catalog;
+        let is_up = |name: &NodeName| !slow.nodes.contains(name);
         let assignments = || catalog.groups().map(|group| catalog.assignment(group));
         let stranded = catalog
             .groups()
@@ -138,7 +138,8 @@ impl Failure {
                 (Action::CrashDriver, &[][..], Some(DRIVER_DOWNTIME))
             }
         };
-        let (scenario, drivers) = (trial.whole_scenario(), trial.scenario.cluster.drivers);
+        let scenario = trial.whole_scenario();
+        let drivers = trial.scenario.cluster.drivers;
         let (drivers, counted) = match self {
             Self::DriverWithStandby => (drivers.max(2), Counted::OfOtherNodes),
             Self::OnlyDriver => (1, Counted::All),
@@ -166,7 +167,8 @@ impl Failure {
 
     /// Sets the shortest and the longest time until the nodes have left Ignite's topology.
     fn vary_detection(&self, trial: &Trial, [fast, slow]: &mut [Experiment; 2]) {
-        let (scenario, timers) = (&trial.scenario, trial.state.catalog.record().ignite.timers);
+        let scenario = &trial.scenario;
+        let timers = trial.state.catalog.record().ignite.timers;
         let [shortest, longest] = match self {
             Self::DriverWithStandby | Self::OnlyDriver => return,
             Self::PlannedStop { .. } => timers.stop_range_ms(),

@@ -53,7 +53,8 @@ impl Margin {
     /// Computes the margin. `hour` is the result of [`Trial::simulate_hour`].
     pub fn of(trial: &Trial, hour: &RunMetrics) -> Self {
         let scenario = &trial.scenario;
-        let (timings, network) = (&scenario.timings, &scenario.network);
+        let timings = &scenario.timings;
+        let network = &scenario.network;
         let interval = timings.lease_interval_ms * MICROS_PER_MILLI;
         let due = interval - timings.due_within_ms() * MICROS_PER_MILLI;
         let stored = trial.renewal_interval() + network.max_us + network.store_max_us();
@@ -89,7 +90,8 @@ impl Margin {
 /// Number of writes to the store in a day without changes.
 fn writes_per_day(scenario: &Scenario) -> u64 {
     const DAY_MS: u64 = 86_400_000;
-    let (timings, has_other_drivers) = (&scenario.timings, scenario.cluster.drivers > 1);
+    let timings = &scenario.timings;
+    let has_other_drivers = scenario.cluster.drivers > 1;
     let heartbeat_ms = timings
         .heartbeat_interval_ms(has_other_drivers)
         .next_multiple_of(timings.tick_ms);

@@ -113,7 +113,8 @@ impl StorageForecast {
         let rules = trial.scenario.rules();
         let requests_per_batch = hour.write_requests as f64 / hour.batches.max(1) as f64;
         let batches_per_request = f64::from(rules.batches_per_request());
-        let (leases, store) = (&trial.state.leases, &trial.scenario.store);
+        let leases = &trial.state.leases;
+        let store = &trial.scenario.store;
         // The simulated hour can end before its last renewal is stored.
         let per_day = if 24.0 * ((hour.batches + 1) as f64) < renewals_per_day(trial) {
             24.0 * hour.batches as f64
@@ -130,10 +131,8 @@ impl StorageForecast {
         } else {
             (0.0, 0.0)
         };
-        let (retain, retain_sizes) = (
-            days(store.retain),
-            days(store.retain_sizes.max(store.retain)),
-        );
+        let retain = days(store.retain);
+        let retain_sizes = days(store.retain_sizes.max(store.retain));
         let overhead_after =
             |days: f64| overhead * per_day * days.min(retain_sizes) + heartbeats * days.min(retain);
         let tables = trial.state.catalog.tables().iter().count() as u64;
@@ -143,17 +142,16 @@ impl StorageForecast {
         let (grown, added_tables) = with_more_tables(leases, spacing_ms);
 
         let cost = |storage: StorageFormat| {
-            let (now, later) = (
-                RecordSizes::of(leases, storage, 0.0)?,
-                RecordSizes::of(&grown, storage, 0.0)?,
-            );
+            let now = RecordSizes::of(leases, storage, 0.0)?;
+            let later = RecordSizes::of(&grown, storage, 0.0)?;
             let written_in = |days| written_bytes(trial, storage, per_day, days);
             // The history also has the snapshot that its oldest delta applies to.
             let history = |sizes: RecordSizes, days: f64| {
                 sizes.mean * per_day * days.min(retain) + sizes.snapshot
             };
             let crossing = |limit: u64, size: &dyn Fn(RecordSizes, f64) -> f64| {
-                let (present, limit) = (size(now, f64::INFINITY), limit as f64);
+                let present = size(now, f64::INFINITY);
+                let limit = limit as f64;
                 if present > limit {
                     let after_days = first_day(retain_sizes, |days| size(now, days) > limit);
                     return Crossing {
@@ -314,7 +312,8 @@ fn with_more_tables(batch: &LeaseBatch, spacing_ms: f64) -> (LeaseBatch, u64) {
     let mut grown = all.to_vec();
     // Each is copied equally often, as they can differ in size.
     let added = objects.len() * ADDED_LEASES.div_ceil(batch.len().max(1));
-    let (now, mut random) = (batch.common_expiration(), SplitMix64::new(1));
+    let now = batch.common_expiration();
+    let mut random = SplitMix64::new(1);
     for (rows, number) in objects.iter().cycle().take(added).zip(1..) {
         // Regular starts would take fewer bytes than those of a real cluster.
         let created = now.plus_millis(random.below((added as f64 * spacing_ms) as u64 + 1));

@@ -250,10 +250,8 @@ impl Cell {
         if cell.error.is_some() {
             return Ok(cell);
         }
-        let (margin, network) = (
-            Margin::of(&trial, &trial.simulate_hour()?),
-            &trial.scenario.network,
-        );
+        let margin = Margin::of(&trial, &trial.simulate_hour()?);
+        let network = &trial.scenario.network;
         let tick = trial.scenario.timings.tick_ms * MICROS_PER_MILLI;
         let reserve = network.store_max_us() + network.max_us + tick + margin.delivery_us;
         cell.verdict = if margin.has_lapsed || lapses_without_fault(&trial)? {
@@ -280,7 +278,8 @@ impl Cell {
 /// Changes the settings. Returns why they are invalid.
 fn apply(point: &Point, trial: &mut Trial) -> Result<(), String> {
     let restricts_timings = trial.scenario.rules().restricts_timings;
-    let (timings, network) = (&mut trial.scenario.timings, &mut trial.scenario.network);
+    let timings = &mut trial.scenario.timings;
+    let network = &mut trial.scenario.network;
     let before = (timings.lease_interval_ms, timings.max_skew_ms);
     let (mut interval, mut max_skew) = before;
     for &(setting, value) in point {

@@ -170,9 +170,8 @@ impl Trial {
 
     /// Whether a group can be served while these nodes are down, without new replicas.
     pub(super) fn can_fail_over(&self, group: GroupId, down: &[NodeName]) -> bool {
-        let (assignment, is_up) = (self.state.catalog.assignment(group), |name: &NodeName| {
-            !down.contains(name)
-        });
+        let assignment = self.state.catalog.assignment(group);
+        let is_up = |name: &NodeName| !down.contains(name);
         assignment.has_voter(is_up)
             && !(ForecastRules::of(self.scenario.model).needs_group_majority
                 && assignment.has_only_minority(is_up))
@@ -280,7 +279,8 @@ impl Trial {
         faults: Vec<Operation>,
         duration: Micros,
     ) -> Result<bool, SimulationError> {
-        let (mut simulation, mut outages) = (self.start(faults)?, EndedOutages::default());
+        let mut simulation = self.start(faults)?;
+        let mut outages = EndedOutages::default();
         let end = START_TIME_US + self.steady_from() + duration;
         // A renewal that arrives at the instant of the expiration is in time.
         let is_interrupted = |cluster: &Cluster| {
@@ -428,14 +428,10 @@ fn choose_holders<'a>(
     assignments: &'a Assignments,
     stored: &LeaseBatch,
 ) -> GroupMap<&'a NodeName> {
-    let (mut holders, mut shares) = (
-        GroupMap::<&NodeName>::new(),
-        BTreeMap::<&NodeName, usize>::new(),
-    );
-    let (is_even, is_hashed) = (
-        scenario.balance.by == BalancePolicy::Count,
-        !scenario.world_rules().nodes_watch_store,
-    );
+    let mut holders = GroupMap::<&NodeName>::new();
+    let mut shares = BTreeMap::<&NodeName, usize>::new();
+    let is_even = scenario.balance.by == BalancePolicy::Count;
+    let is_hashed = !scenario.world_rules().nodes_watch_store;
     // The second pass stands for the moves that even out the first choices.
     for _ in 0..=u8::from(is_even) {
         for (group, assignment) in assignments.iter() {

@@ -100,7 +100,8 @@ impl EtcdClient {
         let options = options.with_revision(at.map_or(0, to_signed));
         let before = self.latest_revision();
         let reply = self.members.call(RetryPolicy::Repeatable, |client| {
-            let (key, options) = (self.namespace.with_prefix(b""), options.clone());
+            let key = self.namespace.with_prefix(b"");
+            let options = options.clone();
             async move { kv_client(&client).get(key, Some(options)).await }
         });
         Ok(self.observe_revision(before, reply.await?.header()))

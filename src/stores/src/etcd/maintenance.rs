@@ -101,7 +101,8 @@ impl EtcdClient {
         }
         sleep(COMPACTION_DELAY).await;
         // The current member is the last one.
-        let (count, current) = (self.members.count(), self.members.current());
+        let count = self.members.count();
+        let current = self.members.current();
         for step in 1..=count {
             let index = (current + step) % count;
             if let Err(reason) = self.defragment(index).await {

@@ -57,7 +57,8 @@ impl Members {
     /// # Errors
     /// If a TLS file is invalid or there are no members.
     pub(crate) fn new(options: &EtcdOptions) -> Result<Self, StoreError> {
-        let (files, login) = (read_files(options)?, Login::new(options));
+        let files = read_files(options)?;
+        let login = Login::new(options);
         let members = options
             .address
             .members

@@ -62,7 +62,8 @@ impl EtcdClient {
             }
             let before = self.latest_revision();
             let reply = self.members.call(RetryPolicy::Repeatable, |client| {
-                let (start, options) = (start.clone(), options.clone());
+                let start = start.clone();
+                let options = options.clone();
                 async move { kv_client(&client).get(start, Some(options)).await }
             });
             let reply = reply.await?;
@@ -96,7 +97,8 @@ impl EtcdClient {
             .with_sort(SortTarget::Mod, SortOrder::Descend);
         let before = self.latest_revision();
         let reply = self.members.call(RetryPolicy::Repeatable, |client| {
-            let (start, options) = (self.namespace.with_prefix(prefix), options.clone());
+            let start = self.namespace.with_prefix(prefix);
+            let options = options.clone();
             async move { kv_client(&client).get(start, Some(options)).await }
         });
         let reply = reply.await.map_err(|error| self.read_error(error))?;

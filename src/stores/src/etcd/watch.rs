@@ -189,7 +189,8 @@ impl EventReceiver {
         let stream = client
             .members
             .attempt(RetryPolicy::Repeatable, |member, _| {
-                let (key, options) = (key.clone(), options.clone());
+                let key = key.clone();
+                let options = options.clone();
                 async move {
                     // A connection of its own: unread events would otherwise block other replies.
                     let connection = member.connect().await?;

@@ -58,7 +58,8 @@ impl CommitLog {
             let mut file = options.read(true).append(true).create(true).open(&path)?;
             let mut content = Vec::new();
             file.read_to_end(&mut content)?;
-            let (mut overlay, mut rest) = (Overlay::default(), &*content);
+            let mut overlay = Overlay::default();
+            let mut rest = &*content;
             while let Some((after, rows, next)) = read_commit(rest) {
                 // Revisions before this one are lost.
                 if after.revision > position.revision.saturating_add(1) {

@@ -82,7 +82,8 @@ impl Database {
             .write(true)
             .open(&file)
             .map_err(|error| file_error("open", &file, &error))?;
-        let (marker, redo_file) = (StoreMarker::new(path), RedoFile::new(path));
+        let marker = StoreMarker::new(path);
+        let redo_file = RedoFile::new(path);
         if marker.is_suspect()
             && let Some(failed) = redo_file.read()?
         {

@@ -75,7 +75,8 @@ impl HistoryWriter {
     /// # Errors
     /// If a write fails.
     pub fn finish(mut self) -> Result<(), StoreError> {
-        let (row, position) = (rows::COMPACTED_ROW, self.position);
+        let row = rows::COMPACTED_ROW;
+        let position = self.position;
         let record = rows::encode_number(row, position.compacted);
         self.batch.insert(row, record);
         self.database.write(self.batch)?;

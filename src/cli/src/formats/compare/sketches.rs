@@ -33,7 +33,8 @@ pub(super) fn run(all: bool, json: bool) -> Result<(), CommandError> {
         }
         if !json {
             let separator = if entries.is_empty() { "" } else { "\n" };
-            let (kind, tables) = (sample.kind(), counted(sample.tables as u64, "table"));
+            let kind = sample.kind();
+            let tables = counted(sample.tables as u64, "table");
             print(&format!(
                 "{separator}{kind}: {keys} in {tables}\n{}",
                 text(&pair, "encoding")

@@ -179,7 +179,8 @@ impl SubjectArgs {
         };
         let leases = cluster.objects().into_values().map(u64::from).sum();
         if leases > MAX_LEASES {
-            let (leases, limit) = (count(leases), count(MAX_LEASES));
+            let leases = count(leases);
+            let limit = count(MAX_LEASES);
             return Err(CommandError::Usage(format!(
                 "the cluster has {leases} leases, above the limit of this command, {limit}"
             )));
@@ -226,7 +227,8 @@ impl Subject {
     /// Refuses a batch with too many leases.
     fn new(name: String, batch: LeaseBatch) -> Result<Self, CommandError> {
         if batch.len() as u64 > MAX_LEASES {
-            let (leases, limit) = (count(batch.len() as u64), count(MAX_LEASES));
+            let leases = count(batch.len() as u64);
+            let limit = count(MAX_LEASES);
             let why = format!("{leases} leases are above the limit of this command, {limit}");
             return Err(CommandError::with_context(name, why));
         }

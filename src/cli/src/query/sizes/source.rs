@@ -56,7 +56,8 @@ impl Source {
         until: Option<u64>,
     ) -> Result<Vec<SizeRow>, CommandError> {
         if count <= MAX_ROWS {
-            let (last, since) = (NonZero::new(count), None);
+            let last = NonZero::new(count);
+            let since = None;
             return Ok(self.ask(&BatchesQuery { last, since, until })?.rows);
         }
         let mut rows = Vec::new();

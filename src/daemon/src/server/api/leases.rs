@@ -63,7 +63,8 @@ impl StoreQuery for LeasesQuery {
 
     fn answer(&self, store: &dyn Metastorage) -> Result<Leases, ApiError> {
         let at = self.revision.map(NonZero::get);
-        let (state, time) = (records::read(store, at)?, store_time(store, at)?);
+        let state = records::read(store, at)?;
+        let time = store_time(store, at)?;
         match (state, at) {
             (Some(state), _) => Ok(page(state.batch(), state.revision, time, self)),
             (None, None) => Ok(page(&LeaseBatch::default(), 0, time, self)),
@@ -204,7 +205,8 @@ impl StoreQuery for LeaseQuery {
     }
 
     fn answer(&self, store: &dyn Metastorage) -> Result<LeaseDetails, ApiError> {
-        let (group, at) = (self.group, self.revision);
+        let group = self.group;
+        let at = self.revision;
         let lease = records::read(store, at)?.and_then(|state| state.lease(group));
         let (revision, lease) = lease.ok_or(ApiError::not_found(match at {
             None => format!("{group} has no lease"),

@@ -132,7 +132,8 @@ pub(crate) fn node_costs(loads: &NodeLoads, status: Status) -> Vec<NodeCost> {
     let ratio = |cost: u64, to: f64| (total > 0).then(|| cost as f64 / to);
     let average = total as f64 / costs.len().max(1) as f64;
     let nodes = status.nodes.into_iter().map(|node| {
-        let (cost, load) = (costs.get(&node.name).copied(), loads.get(&node.name));
+        let cost = costs.get(&node.name).copied();
+        let load = loads.get(&node.name);
         let not_up = (node.state != "up").then(|| format!("the node is {}", node.state));
         NodeCost {
             leases: node.leases,
@@ -188,7 +189,8 @@ struct RecentCosts {
 
 impl RecentCosts {
     fn collect(view: &View, has_node_processes: bool) -> Self {
-        let (loads, status) = (view.loads_with_requests(), view.status());
+        let loads = view.loads_with_requests();
+        let status = view.status();
         let snapshots: Vec<_> = recent_loads(&loads, &status)
             .map(|(_, load)| Arc::clone(&load.snapshot))
             .collect();

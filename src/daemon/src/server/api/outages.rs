@@ -65,7 +65,8 @@ pub(crate) async fn list(
     Query(query): Query<OutagesQuery>,
 ) -> Result<Response, ApiError> {
     app.respond_json(move |view| {
-        let (filter, open) = (query.filter()?, view.open_outages());
+        let filter = query.filter()?;
+        let open = view.open_outages();
         match outages::list(&**view.store(), &filter, &open) {
             // The store may be the cause of the present outage.
             Err(ReadError::Store(error)) if !open.is_empty() => {

@@ -35,7 +35,9 @@ pub(crate) async fn list(
 }
 
 fn page(view: &View, parameters: &ListParameters) -> Tables {
-    let (update, objects, status) = (view.leases(), view.tables(), view.status());
+    let update = view.leases();
+    let objects = view.tables();
+    let status = view.status();
     let limit = parameters.limit.map_or(usize::MAX, NonZeroUsize::get);
     let after = parameters.after.map(|object| (object.kind, object.id));
     let mut page = Tables {

@@ -213,7 +213,8 @@ pub fn check_ranges(
         let (Some(Bounds { min, max }), [field]) = (key.range, key.fields) else {
             continue;
         };
-        let (name, value) = (key.name, &settings[key.section][field]);
+        let name = key.name;
+        let value = &settings[key.section][field];
         if value
             .as_f64()
             .is_some_and(|number| number < min as f64 || number > max as f64)

@@ -195,7 +195,8 @@ impl Buckets {
     /// Adds later sums, which can be divided only at multiples of `step_ms`.
     fn add(&mut self, sums: &SizeSums, step_ms: u64) -> Result<(), ReportError> {
         self.total.append(sums);
-        let (first, last) = (self.total.first.time, self.total.last.time);
+        let first = self.total.first.time;
+        let last = self.total.last.time;
         while let Some(max_count) = self.max_count
             && (self.by_ms < step_ms
                 || (last / self.by_ms).saturating_sub(first / self.by_ms) >= max_count)

@@ -115,7 +115,8 @@ impl SizeRow {
             renewal: true,
             ..WriteCause::default()
         };
-        let (time, record) = (HybridTimestamp::MIN, (RecordKind::Delta, Format::Naive));
+        let time = HybridTimestamp::MIN;
+        let record = (RecordKind::Delta, Format::Naive);
         let naive_bytes = naive_size(batch) as u64;
         Self::new(time, cause, record, batch.len(), 0, naive_bytes).bookkeeping_bytes
     }

@@ -166,7 +166,8 @@ impl SizeSums {
 
     /// All numbers, in the order in which they are stored.
     fn numbers(&mut self) -> impl Iterator<Item = &mut u64> {
-        let (whole, renewals) = (&mut self.whole, &mut self.renewals);
+        let whole = &mut self.whole;
+        let renewals = &mut self.renewals;
         let samples = [&mut self.first, &mut self.last]
             .into_iter()
             .flat_map(|sample| {

@@ -167,7 +167,8 @@ fn write_offsets<const N: usize>(
             (joined << width | numbers[key] & mask, total + width)
         })
     };
-    let (indexes, numbers) = (indexes.as_chunks::<N>(), numbers.as_chunks::<N>());
+    let indexes = indexes.as_chunks::<N>();
+    let numbers = numbers.as_chunks::<N>();
     let groups = indexes.0.iter().zip(numbers.0);
     bits.write_fields(groups.map(|(a, b)| join(a, b)), 56 * indexes.0.len());
     let (rest, width) = join(indexes.1, numbers.1);
@@ -417,7 +418,8 @@ impl KeyCursor<'_> {
                 start: mut bit,
                 end,
             } = self.raw_bits;
-            let (widths, offsets) = (self.widths.as_slice(), self.offsets.as_mut_slice());
+            let widths = self.widths.as_slice();
+            let offsets = self.offsets.as_mut_slice();
             bit = match column.max_raw_bits {
                 0..=14 => read_offsets::<4>(column.bytes, bit, widths, symbols, offsets),
                 15..=28 => read_offsets::<2>(column.bytes, bit, widths, symbols, offsets),

@@ -73,7 +73,8 @@ impl KeyCounts {
         if self.dropped_bits == 0 {
             return false;
         }
-        let (numbers, mask) = (numbers(), (1 << self.dropped_bits) - 1);
+        let numbers = numbers();
+        let mask = (1 << self.dropped_bits) - 1;
         // The sample does not use a fixed stride, which could select the same partition of each table.
         let parts = numbers.chunks(numbers.len().div_ceil(SAMPLE_SIZE)).zip(0..);
         let sample = parts.map(|(part, seed)| part[mix(seed) as u32 as usize % part.len()] & mask);

@@ -91,14 +91,16 @@ impl Encoder {
 
     /// Appends an encoded block.
     pub(crate) fn write(&self, values: &[u16], out: &mut Vec<u8>) {
-        let (spans, lanes) = (self.spans.as_slice(), lane_count(values.len()));
+        let spans = self.spans.as_slice();
+        let lanes = lane_count(values.len());
         let mut states = [MIN_STATE; LANES];
         // The words are filled from the end, because the decoder first needs the word that is written last.
         let mut words = [[0; 4]; BLOCK_SIZE / 2];
         let mut first = words.len();
         let shift = 64 - 2 * self.scale;
         let mut push_pair = |state: u64, pair: &[u16; 2]| {
-            let (one, two) = (&spans[pair[0] as usize], &spans[pair[1] as usize]);
+            let one = &spans[pair[0] as usize];
+            let two = &spans[pair[1] as usize];
             // Moves 32 bits out of the state if the symbols would not fit.
             words[(first - 1) % words.len()] = (state as u32).to_le_bytes();
             let full = state >> shift >= u64::from(one.frequency * two.frequency);
@@ -203,7 +205,8 @@ impl Decoder {
         len: usize,
         symbols: &mut [u16],
     ) -> bool {
-        let (entries, scale) = (self.entries.as_slice(), self.scale);
+        let entries = self.entries.as_slice();
+        let scale = self.scale;
         if entries.is_empty() {
             return false;
         }

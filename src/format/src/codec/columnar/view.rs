@@ -370,10 +370,11 @@ impl<'a> LeaseBatchView<'a> {
 
     /// Sets the holders and candidates of consecutive rows. `first` is the number of the first one.
     fn add_nodes(&self, first: usize, rows: &mut [Row]) -> Result<(), DecodeError> {
-        let (mut holders, mut candidates) =
-            (self.holders.keys(first)?, self.candidates.keys(first)?);
+        let mut holders = self.holders.keys(first)?;
+        let mut candidates = self.candidates.keys(first)?;
         for row in rows {
-            let (holder, candidate) = (holders.next_key()?, candidates.next_key()?);
+            let holder = holders.next_key()?;
+            let candidate = candidates.next_key()?;
             if holder >= self.dictionary.nodes().len() as u64
                 || candidate > self.dictionary.names().len() as u64
             {
@@ -396,7 +397,8 @@ impl<'a> LeaseBatchView<'a> {
         self.specials
             .keys(0)?
             .for_each(self.specials.len(), |special| {
-                let (has, row) = (class(special), next.saturating_add(number(special)));
+                let has = class(special);
+                let row = next.saturating_add(number(special));
                 next = row.saturating_add(1);
                 if wanted.contains(&row) {
                     before.get_or_insert((expirations, expirations + start_logicals));
@@ -485,7 +487,8 @@ impl Series {
             let first = first.wrapping_add(step.wrapping_mul(range.start as u64));
             return Ok(Self::Arithmetic { first, step, len });
         }
-        let (mut entries, mut sum) = (Vec::with_capacity(len), first);
+        let mut entries = Vec::with_capacity(len);
+        let mut sum = first;
         let mut keys = column.keys(0)?;
         keys.for_each(range.start, |key| sum = sum.wrapping_add(step(key)))?;
         entries.push(sum);
@@ -538,10 +541,8 @@ fn read_assignments(
 ) -> Result<Vec<u64>, DecodeError> {
     const FIELD: &str = "assignments";
     let offset = reader.offset();
-    let (nodes, names) = (
-        dictionary.nodes().len() as u64,
-        dictionary.names().len() as u64,
-    );
+    let nodes = dictionary.nodes().len() as u64;
+    let names = dictionary.names().len() as u64;
     let steps = Column::find(reader, FIELD, count, 1)?.read_all()?;
     let states = Column::find(reader, FIELD, count, 1)?.read_all()?;
     let mut expected = 0;

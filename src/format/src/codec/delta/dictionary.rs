@@ -37,7 +37,8 @@ impl LogDictionary {
 
     /// Whether the indexes of a lease are valid.
     pub(crate) fn has_entries_of(&self, lease: &DeltaLease) -> bool {
-        let (nodes, names) = (self.entries.nodes().len(), self.entries.names().len());
+        let nodes = self.entries.nodes().len();
+        let names = self.entries.names().len();
         lease
             .grant
             .is_none_or(|grant| (grant.holder as usize) < nodes)

@@ -162,13 +162,15 @@ impl DeltaFrame {
         }
         self.offsets.removed = bits.offset();
         if flags & REMOVED != 0 {
-            let (count_field, field) = ("removed count", "removed position");
+            let count_field = "removed count";
+            let field = "removed position";
             self.removed = columns::read_positions(bits, max_positions, count_field, field)?;
         }
         self.offsets.replaced = bits.offset();
         let mut replaced = Vec::new();
         if flags & REPLACED != 0 {
-            let (count_field, field) = ("replaced count", "replaced position");
+            let count_field = "replaced count";
+            let field = "replaced position";
             replaced = columns::read_positions(bits, max_positions, count_field, field)?;
             if let Some(position) = first_common(&self.removed, &replaced) {
                 let what = format!("position {position} is removed as well");

@@ -208,7 +208,8 @@ impl DeltaLog {
         let dictionary = self
             .dictionary
             .extended(&changes.new_names, &changes.new_nodes);
-        let (old_common, common) = (self.batch.common_expiration(), next.common_expiration());
+        let old_common = self.batch.common_expiration();
+        let common = next.common_expiration();
         let digest = self
             .digest()
             .replace_common_expiration(old_common, common)
@@ -306,7 +307,8 @@ impl DeltaLog {
 
     /// Checks the delta's new dictionary entries and appends them.
     fn extend_dictionary(&self, delta: &DeltaFrame) -> Result<Arc<LogDictionary>, DecodeError> {
-        let (names, nodes) = (&delta.new_names, &delta.new_nodes);
+        let names = &delta.new_names;
+        let nodes = &delta.new_nodes;
         if names.is_empty() && nodes.is_empty() {
             return Ok(Arc::clone(&self.dictionary));
         }

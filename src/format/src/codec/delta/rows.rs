@@ -243,7 +243,8 @@ impl RowEdit {
             })
         };
         let count = delta.removed.len() + delta.replaced.len() + delta.added.len();
-        let (mut old_hash, mut edits) = (0u64, Vec::with_capacity(count));
+        let mut old_hash = 0u64;
+        let mut edits = Vec::with_capacity(count);
         for position in &delta.removed {
             let old = row_at(*position, offsets.removed, "removed position")?;
             old_hash = old_hash.wrapping_add(dictionary.hashes.hash_row(old));
@@ -275,7 +276,8 @@ impl RowEdit {
     pub(crate) fn changes(&self, old: &LeaseBatch, new: &LeaseBatch) -> Vec<LeaseChange> {
         let mut changes = Vec::with_capacity(self.edits.len());
         for (group, new_row) in &self.edits {
-            let (old_row, new_row) = (old.get(*group), new_row.as_ref());
+            let old_row = old.get(*group);
+            let new_row = new_row.as_ref();
             let lease = |row: &Row| (row.packed_start(), row.assignment());
             if old_row.map(lease) != new_row.map(lease) {
                 changes.push(LeaseChange {

@@ -183,10 +183,8 @@ impl MonotonicClock {
     /// Its time. That differs from cluster time, so that a node that confuses them fails.
     pub(crate) fn read(&self, now: Micros) -> u64 {
         let running = self.frozen_since.unwrap_or(now) - self.frozen_for;
-        let (seconds, rest) = (
-            (running / 1_000_000).cast_signed(),
-            (running % 1_000_000).cast_signed(),
-        );
+        let seconds = (running / 1_000_000).cast_signed();
+        let rest = (running % 1_000_000).cast_signed();
         (running + (1 << 40))
             .saturating_add_signed(seconds * self.drift_ppm + rest * self.drift_ppm / 1_000_000)
     }

@@ -264,7 +264,8 @@ impl NodeProcess {
 
     /// Starts the node under an id, as with `--cluster-id`.
     pub(crate) fn start(&mut self, ctx: &Context, id: NodeId, cluster: ClusterId) -> Incarnation {
-        let (scenario, now) = (&ctx.scenario, ctx.now);
+        let scenario = &ctx.scenario;
+        let now = ctx.now;
         let incarnation = Incarnation {
             name: self.name.clone(),
             id,
