@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::io::{self, Write};
 
 use leasehold_format::{Format, decode, encode};
 
@@ -11,35 +12,39 @@ use leasehold_format::{Format, decode, encode};
 const DUMP: &[u8] = include_bytes!("../samples/restart-storm.bin");
 
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {
+    let mut out = io::stdout();
+
     // `decode` detects the format. Its errors contain the offset of the first wrong byte.
     let decoded = decode(DUMP)?;
     let batch = decoded.batch;
-    println!(
+    writeln!(
+        out,
         "{} leases in {} bytes, format {}",
         batch.len(),
         DUMP.len(),
         decoded.format
-    );
+    )?;
 
     let mut holders = BTreeMap::new();
     for lease in batch.leases() {
         *holders.entry(lease.holder_name).or_insert(0) += 1;
     }
     for (name, leases) in holders {
-        println!("{name} holds {leases}");
+        writeln!(out, "{name} holds {leases}")?;
     }
 
     if let Some(lease) = batch.leases().next() {
-        println!(
+        writeln!(
+            out,
             "{}: from {} to {}",
             lease.group, lease.start, lease.expiration
-        );
+        )?;
     }
 
     for format in Format::ALL {
         match encode(format, &batch) {
-            Ok(bytes) => println!("{format}: {} bytes", bytes.len()),
-            Err(error) => println!("{format}: {error}"),
+            Ok(bytes) => writeln!(out, "{format}: {} bytes", bytes.len())?,
+            Err(error) => writeln!(out, "{format}: {error}")?,
         }
     }
     Ok(())
