@@ -29,7 +29,8 @@ const MAX_UNCOUNTED_BYTES: usize = 16 * 1024;
 /// Time that a request waits for memory.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Serializes the creation of chunks. Hundreds of streams would otherwise occupy all threads of the runtime.
+/// Lets one stream at a time send a chunk and go on to the next. Hundreds of streams would otherwise occupy all threads
+/// of the runtime.
 static STREAM_LOCK: Semaphore = Semaphore::const_new(1);
 
 /// Memory for responses. Clones share the budget.
