@@ -46,14 +46,11 @@ pub(super) fn batch_conditions(write: &BatchWrite) -> Vec<Condition> {
     conditions.push(Condition::ModRevision(BATCH_KEY.into(), snapshot));
     // and the last delta after that snapshot, if there is one,
     let last_delta = write.delta_log.delta_index();
-    if last_delta > 0 {
+    if last_delta > 0 && !bug_enabled(Bug::DeltaWithoutPredecessor) {
         conditions.push(Condition::ModRevision(
             delta_key(last_delta),
             write.previous_revision,
         ));
-        if bug_enabled(Bug::DeltaWithoutPredecessor) {
-            conditions.pop();
-        }
     }
     // and no later delta.
     conditions.push(Condition::Absent(delta_key(last_delta + 1)));
