@@ -378,8 +378,8 @@ mod tests {
         name: &str,
         down: &str,
     ) -> Result<Catalog, AdminError> {
-        catalog.apply(1, &RecordChange::Node(command, name.into()), &|member| {
-            **member != *down
+        catalog.apply(1, &RecordChange::Node(command, name.into()), &|node| {
+            **node != *down
         })
     }
 
@@ -428,7 +428,7 @@ mod tests {
                             stable.len(),
                             stable
                                 .iter()
-                                .filter(|catalog| old.has_replica_on(group, &catalog.name))
+                                .filter(|replica| old.has_replica_on(group, &replica.name))
                                 .count()
                         ),
                         (3, 2)
@@ -482,7 +482,7 @@ mod tests {
         let mut recreated = catalog_with(3, 3, 1).record().clone();
         let drained = node(&first, NodeCommand::Drain, "node1", "").unwrap();
         let [joined, both] =
-            [&first, &drained].map(|replica| with_state(replica, "new", MemberState::Member));
+            [&first, &drained].map(|catalog| with_state(catalog, "new", MemberState::Member));
         assert_eq!(drained.record().merge(joined.record()), *both.record());
         assert_eq!(joined.record().merge(drained.record()), *both.record());
         recreated.begin_generation(0);

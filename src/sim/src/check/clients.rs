@@ -471,9 +471,9 @@ impl ClientCheck {
         let replica = cluster
             .nodes()
             .get(index)
-            .and_then(|replica| replica.replica(cluster.now()));
-        replica.map_or(Ok(()), |(name, physical)| {
-            check_start_and_route(name, group, physical, counts)
+            .and_then(|node| node.replica(cluster.now()));
+        replica.map_or(Ok(()), |(replica, physical)| {
+            check_start_and_route(replica, group, physical, counts)
         })
     }
 }
@@ -506,10 +506,7 @@ fn check_start_and_route(
         Some(node) if node == name => Ok(()),
         node => fail(
             Invariant::Routed,
-            format!(
-                "the look-up names {}",
-                node.map_or("no node", |version| version)
-            ),
+            format!("the look-up names {}", node.map_or("no node", |name| name)),
         ),
     }
 }

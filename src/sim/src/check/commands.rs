@@ -125,7 +125,7 @@ impl CommandCheck {
     fn is_after(&self, version: RecordVersion, other: RecordVersion) -> bool {
         self.ancestry(Some(version))
             .skip(1)
-            .find(|driver| driver.number <= other.number)
+            .find(|ancestor| ancestor.number <= other.number)
             == Some(other)
     }
 
@@ -159,7 +159,7 @@ impl CommandCheck {
             let Some(version) = driver
                 .running
                 .as_ref()
-                .map(|version| version.catalog().record().version())
+                .map(|driver| driver.catalog().record().version())
             else {
                 continue;
             };
@@ -229,7 +229,7 @@ impl CommandCheck {
         );
         if !self.versions.contains_key(&version) {
             let (Some((_, effects)), Some(change)) = (
-                previous.and_then(|ancestor| self.versions.get(&ancestor)),
+                previous.and_then(|previous| self.versions.get(&previous)),
                 self.commands.get(&version.command),
             ) else {
                 return failed(replaced, "the next one has no command");
@@ -246,7 +246,7 @@ impl CommandCheck {
             effects.apply(change);
             self.versions.insert(version, (previous, effects));
         } else if previous
-            .is_some_and(|effects| effects != version && !self.is_after(version, effects))
+            .is_some_and(|previous| previous != version && !self.is_after(version, previous))
         {
             return failed(replaced, "one without its command has replaced it");
         }
@@ -272,7 +272,7 @@ impl CommandCheck {
         self.generation = record
             .as_ref()
             .map_or(0, |record| record.identity.generation);
-        self.last_table = record.map_or(0, |version| version.tables.last_id);
+        self.last_table = record.map_or(0, |record| record.tables.last_id);
     }
 
     pub(crate) fn on_acknowledged(&self, id: CommandId, result: &AdminResult) -> CheckResult {
