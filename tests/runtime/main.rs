@@ -14,7 +14,9 @@ mod full_store;
 mod history_pins;
 #[cfg(unix)]
 mod key_statistics;
+mod long_history;
 mod migration;
+mod quota;
 mod recovery;
 #[cfg(feature = "etcd")]
 mod shared_etcd;

@@ -286,8 +286,11 @@ impl LogArgs {
         };
         output_queue::start(BlockingWriter);
         let ansi = is_terminal && std::env::var_os("NO_COLOR").is_none();
+        // Messages above this level are dropped at once. sled has several for each row that it touches.
+        let levels = filter.iter().map(|(_, level)| level);
+        let max_level = levels.chain(filter.default_level()).max();
         let lines = tracing_subscriber::fmt()
-            .with_max_level(LevelFilter::TRACE)
+            .with_max_level(max_level.unwrap_or(LevelFilter::OFF))
             .with_writer(|| MessageWriter)
             // It reports a failed write to standard error, and panics if that fails as well.
             .log_internal_errors(false);

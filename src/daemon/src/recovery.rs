@@ -65,7 +65,7 @@ impl std::fmt::Display for StoreKind {
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Shortest real time between them.
-const MIN_CLEANUP_INTERVAL: Duration = Duration::from_millis(10);
+const MIN_CLEANUP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Opens a store, and creates it if it does not exist. sled cleans up at intervals of real time, which are shorter
 /// if cluster time passes faster. At full speed it [defers syncs](SledOptions::defer_sync).

@@ -173,7 +173,7 @@ impl ViewUpdater {
     pub(crate) fn on_call(&mut self, request: &StoreRequest) {
         if matches!(
             request,
-            StoreRequest::ReadRecord | StoreRequest::SwapRecord(..) | StoreRequest::Write(_)
+            StoreRequest::ReadRecord | StoreRequest::SwapRecord { .. } | StoreRequest::Write(_)
         ) {
             self.unanswered_since.get_or_insert_with(now);
         }

@@ -169,6 +169,8 @@ pub struct Driver {
     is_reported_wrong: bool,
     /// Connections with bytes to send.
     ready: BTreeSet<ConnectionId>,
+    /// Empty between steps. It is kept so that a heartbeat needs no allocation.
+    received: Vec<NodeMessage>,
 }
 
 impl Driver {
@@ -199,6 +201,7 @@ impl Driver {
             measured_from: 0,
             is_reported_wrong: false,
             ready: BTreeSet::new(),
+            received: Vec::new(),
         };
         driver.reconfigure();
         driver.update_members();
@@ -369,11 +372,9 @@ impl Driver {
         if self.placement.timings().tick_ms != tick_ms {
             out.push(DriverOutput::TickDue);
         }
-        out.extend(
-            std::mem::take(&mut self.ready)
-                .into_iter()
-                .map(DriverOutput::Transmit),
-        );
+        while let Some(id) = self.ready.pop_first() {
+            out.push(DriverOutput::Transmit(id));
+        }
     }
 
     fn review_members(&mut self, clocks: DriverClocks) {
@@ -598,7 +599,7 @@ impl Driver {
     ) {
         let node_of = |endpoint: &Endpoint| Some(endpoint.peer(id)?.node.clone());
         let known = node_of(&self.endpoint);
-        let mut messages = Vec::new();
+        let mut messages = std::mem::take(&mut self.received);
         self.endpoint
             .receive(clocks.monotonic, id, bytes, &mut messages);
         self.ready.insert(id);
@@ -609,7 +610,7 @@ impl Driver {
         let Some(node) = known.or_else(|| node_of(&self.endpoint)) else {
             return;
         };
-        for message in messages {
+        for message in messages.drain(..) {
             match message {
                 NodeMessage::Hello(_)
                     if self.members().len() >= MAX_NODES
@@ -644,6 +645,7 @@ impl Driver {
                 NodeMessage::Close(_) => {}
             }
         }
+        self.received = messages;
     }
 
     fn on_heartbeat(

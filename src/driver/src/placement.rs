@@ -510,7 +510,7 @@ impl Dispatcher<'_> {
                 StoreReply::Written {
                     revision: 0,
                     delta_log: encoded
-                        .map(|encoded| encoded.delta_log(0))
+                        .map(|encoded| Box::new(encoded.delta_log(0)))
                         .unwrap_or_default(),
                 }
             }

@@ -188,7 +188,7 @@ impl RecordSync {
         members: impl Fn(&Catalog) -> Option<MemberStates>,
     ) {
         let stored = match (self.pending.as_ref().filter(|_| id == self.id), reply) {
-            (Some(StoreRequest::SwapRecord(_, new)), StoreReply::Committed(_)) => {
+            (Some(StoreRequest::SwapRecord { new, .. }), StoreReply::Committed(_)) => {
                 if Arc::ptr_eq(new, &self.catalog) {
                     self.outputs
                         .push(SyncOutput::Event(DriverEvent::RecordRestored));
@@ -220,7 +220,12 @@ impl RecordSync {
             }
         };
         if is_lost {
-            return self.send(now, StoreRequest::SwapRecord(stored, self.catalog.clone()));
+            let request = StoreRequest::SwapRecord {
+                expected: stored,
+                new: self.catalog.clone(),
+                creates_tables: false,
+            };
+            return self.send(now, request);
         }
         self.pending = None;
         self.read_at = self.sent_at;
@@ -228,7 +233,14 @@ impl RecordSync {
         let next = members(&self.catalog)
             .map(|members| self.catalog.with_record(self.catalog.with_members(members)));
         match next.or_else(|| self.apply_next(topology)) {
-            Some(next) => self.send(now, StoreRequest::SwapRecord(stored, Arc::new(next))),
+            Some(next) => {
+                let request = StoreRequest::SwapRecord {
+                    expected: stored,
+                    creates_tables: next.tables().last_id > self.catalog.tables().last_id,
+                    new: Arc::new(next),
+                };
+                self.send(now, request);
+            }
             None if self.commands.is_empty() => {}
             None => self.send(now, StoreRequest::ReadRecord),
         }

@@ -70,10 +70,10 @@ impl Recorder {
             return Vec::new();
         };
         let epoch = epoch.revision;
-        let find = expired.batches.map(StoreRequest::FindExpired);
+        let find = StoreRequest::FindExpired(expired.batches);
         let merge = expired
             .sizes
             .map(|before| StoreRequest::MergeSizes { epoch, before });
-        find.into_iter().chain(merge).collect()
+        [find].into_iter().chain(merge).collect()
     }
 }

@@ -17,7 +17,7 @@
 
 use std::fmt;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use thiserror::Error;
 
@@ -206,17 +206,30 @@ pub fn encode_packet(
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), PacketError> {
-    check_size(body.len(), MAX_BODY)?;
-    let start = out.len();
+    let header = encode_header(version, kind, body)?;
     out.reserve(HEADER_SIZE + body.len());
-    out.extend_from_slice(&MAGIC);
-    out.extend_from_slice(&[version, kind as u8]);
-    out.extend_from_slice(&(body.len() as u32).to_le_bytes());
-    out.extend_from_slice(&crc32fast::hash(body).to_le_bytes());
-    let header_checksum = crc32fast::hash(out.get(start..).unwrap_or_default());
-    out.extend_from_slice(&header_checksum.to_le_bytes());
+    out.extend_from_slice(&header);
     out.extend_from_slice(body);
     Ok(())
+}
+
+/// The header of a packet with this body. Fails if the body exceeds [`MAX_BODY`].
+pub(crate) fn encode_header(
+    version: Version,
+    kind: PacketKind,
+    body: &[u8],
+) -> Result<[u8; HEADER_SIZE], PacketError> {
+    check_size(body.len(), MAX_BODY)?;
+    let mut header = [0; HEADER_SIZE];
+    let (checked, checksum) = header.split_at_mut(HEADER_SIZE - 4);
+    let mut fields = &mut *checked;
+    fields.put_slice(&MAGIC);
+    fields.put_u8(version);
+    fields.put_u8(kind as u8);
+    fields.put_u32_le(body.len() as u32);
+    fields.put_u32_le(crc32fast::hash(body));
+    checksum.copy_from_slice(&crc32fast::hash(checked).to_le_bytes());
+    Ok(header)
 }
 
 /// Fails if a body of `size` bytes exceeds the limit.

@@ -13,7 +13,8 @@ use rand::{RngExt, SeedableRng};
 use tracing::debug;
 
 use crate::store::{
-    Entry, Metastorage, Outcome, Range, Revision, StoreError, Transaction, Watch, WatchEvent,
+    Entry, Metastorage, Outcome, QuotaUsage, Range, Revision, StoreError, Transaction, Watch,
+    WatchEvent,
 };
 
 /// Kinds of faults and their rates.
@@ -183,6 +184,10 @@ impl Metastorage for FaultyStore {
     fn compact(&self, revision: Revision) -> Result<(), StoreError> {
         self.injector.inject_delay();
         self.store.compact(revision)
+    }
+
+    fn quota_usage(&self) -> Option<QuotaUsage> {
+        self.store.quota_usage()
     }
 }
 

@@ -151,7 +151,7 @@ impl State {
             && oldest <= revision
         {
             for (key, superseded) in mvcc::superseded_versions(self, oldest)? {
-                self.remove_version(&key, superseded);
+                self.remove_version(&key, superseded.mod_revision);
             }
             self.changed_keys.remove(&oldest);
         }
@@ -181,7 +181,7 @@ impl History for State {
         Ok(versions.and_then(|versions| newest_version(versions, at)))
     }
 
-    fn load_value(&self, _: Revision, value: &Bytes) -> Result<Bytes, StoreError> {
+    fn load_value(&self, value: &Bytes) -> Result<Bytes, StoreError> {
         Ok(Arc::clone(value))
     }
 

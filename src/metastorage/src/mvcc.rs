@@ -21,8 +21,8 @@ pub trait History {
     /// The newest version of a key at or below revision `at`, tombstones included.
     fn newest(&self, key: &[u8], at: Revision) -> Result<Option<Version<Self::Value>>, StoreError>;
 
-    /// Loads a value that was written at `revision`.
-    fn load_value(&self, revision: Revision, value: &Self::Value) -> Result<Bytes, StoreError>;
+    /// Loads a value.
+    fn load_value(&self, value: &Self::Value) -> Result<Bytes, StoreError>;
 
     /// The newest version at or below `at`, tombstones included, of each key in a range, which is
     /// not empty. Ignores the range's revision and limit.
@@ -30,11 +30,14 @@ pub trait History {
         &self,
         range: &Range,
         at: Revision,
-    ) -> impl Iterator<Item = Result<(Bytes, Version<Self::Value>), StoreError>>;
+    ) -> impl Iterator<Item = Result<KeyVersion<Self::Value>, StoreError>>;
 
     /// The keys that a revision changed, in ascending order. The revision must not be compacted.
     fn changed_keys(&self, revision: Revision) -> Result<Arc<[Bytes]>, StoreError>;
 }
+
+/// A key and one of its versions.
+pub type KeyVersion<V> = (Bytes, Version<V>);
 
 /// One version of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -153,7 +156,10 @@ pub fn range<H: History>(
 }
 
 /// The entry of a version; `None` for a tombstone.
-fn load_entry<H: History>(
+///
+/// # Errors
+/// Those of the history.
+pub fn load_entry<H: History>(
     history: &H,
     key: Bytes,
     version: &Version<H::Value>,
@@ -163,7 +169,7 @@ fn load_entry<H: History>(
     };
     Ok(Some(Entry {
         key,
-        value: history.load_value(version.mod_revision, value)?,
+        value: history.load_value(value)?,
         create_revision: version.create_revision,
         mod_revision: version.mod_revision,
         version: version.version,
@@ -386,7 +392,7 @@ fn check_distinct_keys(branch: &[Op]) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The versions, as key and revision, that become unreadable when `revision` is compacted after all
+/// The versions, each with its key, that become unreadable when `revision` is compacted after all
 /// earlier revisions: the predecessors of the versions it wrote, and its tombstones. The store can
 /// delete them, and then the list of keys that `revision` changed.
 ///
@@ -395,16 +401,20 @@ fn check_distinct_keys(branch: &[Op]) -> Result<(), StoreError> {
 pub fn superseded_versions<H: History>(
     history: &H,
     revision: Revision,
-) -> Result<Vec<(Bytes, Revision)>, StoreError> {
+) -> Result<Vec<KeyVersion<H::Value>>, StoreError> {
     let mut superseded = Vec::new();
     for key in &*history.changed_keys(revision)? {
-        if let Some(previous) = history.newest(key, revision.saturating_sub(1))? {
-            superseded.push((key.clone(), previous.mod_revision));
-        }
-        if let Some(version) = history.newest(key, revision)?
-            && version.value.is_none()
+        let Some(version) = history.newest(key, revision)? else {
+            continue;
+        };
+        // Before a new key there was at most a tombstone, which was deleted with its own revision.
+        if version.create_revision != revision
+            && let Some(previous) = history.newest(key, revision.saturating_sub(1))?
         {
-            superseded.push((key.clone(), version.mod_revision));
+            superseded.push((key.clone(), previous));
+        }
+        if version.value.is_none() {
+            superseded.push((key.clone(), version));
         }
     }
     Ok(superseded)

@@ -18,6 +18,7 @@
 //!
 //! All stores pass the tests in `tests/store/contract.rs` of `leasehold-stores`.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -226,11 +227,16 @@ pub trait Metastorage: Send + Sync {
     fn watch(&self, prefix: &[u8], from: Revision) -> Result<Box<dyn Watch>, StoreError>;
 
     /// Deletes the history up to and including a revision, see the module documentation. Does
-    /// nothing if the revision is already compacted.
+    /// nothing if the revision is already compacted. The space may be freed later.
     ///
     /// # Errors
     /// [`StoreError::FutureRevision`] if the revision does not exist yet.
     fn compact(&self, revision: Revision) -> Result<(), StoreError>;
+
+    /// How much of its quota the store uses. `None` if it has no quota, or does not report it now.
+    fn quota_usage(&self) -> Option<QuotaUsage> {
+        None
+    }
 
     /// Whether writes are durable only after [`sync`](Self::sync). After a crash such a store has the state of an
     /// earlier moment, not before the last sync.
@@ -244,6 +250,36 @@ pub trait Metastorage: Send + Sync {
     /// If they may be lost.
     fn sync(&self) -> Result<(), StoreError> {
         Ok(())
+    }
+}
+
+/// The space that all users of a store take, and the limit at which the store refuses all writes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct QuotaUsage {
+    /// Size of the current values and the history, bytes. After a compaction it may take some seconds to fall.
+    pub used_bytes: u64,
+    /// The limit, bytes.
+    pub quota_bytes: u64,
+}
+
+impl QuotaUsage {
+    /// Whether more than half is used. History is then compacted whatever its age.
+    pub const fn needs_compaction(self) -> bool {
+        self.used_bytes > self.quota_bytes / 2
+    }
+
+    /// Whether more than three quarters are used. The rest is kept for renewals.
+    pub const fn is_nearly_full(self) -> bool {
+        self.used_bytes > self.quota_bytes / 4 * 3
+    }
+}
+
+impl fmt::Display for QuotaUsage {
+    /// For example `1650 MB of its quota of 2147 MB`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let used = self.used_bytes / 1_000_000;
+        let quota = self.quota_bytes / 1_000_000;
+        write!(f, "{used} MB of its quota of {quota} MB")
     }
 }
 

@@ -125,6 +125,8 @@ pub struct Node {
     wall_clock_steps: WallClockSteps,
     failure: Option<String>,
     outputs: Vec<NodeOutput>,
+    /// Empty between calls. It is kept so that a heartbeat needs no allocation.
+    received: Vec<NodeEvent>,
 }
 
 /// The node's link to one driver.
@@ -221,6 +223,7 @@ impl Node {
             wall_clock_steps: WallClockSteps::default(),
             failure: None,
             outputs: Vec::new(),
+            received: Vec::new(),
         }
     }
 
@@ -364,11 +367,11 @@ impl Node {
     /// Handles bytes from a driver.
     pub fn on_received(&mut self, now: u64, driver: usize, bytes: &[u8]) {
         self.detect_pause(now);
-        let mut events = Vec::new();
+        let mut events = std::mem::take(&mut self.received);
         if let Some(link) = open_link(&mut self.links, driver) {
             link.connection.receive(now, bytes, &mut events);
         }
-        for event in events {
+        for event in events.drain(..) {
             if let NodeEvent::Welcome(welcome) = &event
                 && !self.admit(now, driver, welcome.cluster)
             {
@@ -411,6 +414,7 @@ impl Node {
                 }
             }
         }
+        self.received = events;
         self.finish_expired(now);
     }
 

@@ -201,7 +201,7 @@ impl Simulation {
         }
         let scenario = self.cluster.scenario();
         let has_latency = match call.request {
-            StoreRequest::Write(_) | StoreRequest::SwapRecord(..) => true,
+            StoreRequest::Write(_) | StoreRequest::SwapRecord { .. } => true,
             StoreRequest::ReadRecord => false,
             _ => !scenario.rules().store_elects_driver,
         };

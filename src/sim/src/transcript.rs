@@ -380,7 +380,7 @@ fn request_entry(call: &StoreCall) -> Entry {
         }
         StoreRequest::Heartbeat { .. } => "heartbeat".to_owned(),
         StoreRequest::ReadRecord => "read the cluster record".to_owned(),
-        StoreRequest::SwapRecord(_, new) => format!(
+        StoreRequest::SwapRecord { new, .. } => format!(
             "store version {} of the cluster record",
             new.record().version().number
         ),

@@ -35,7 +35,7 @@ use leasehold_embed::http_client::{
 use leasehold_embed::tls::Tls;
 use leasehold_format::model::ids::NodeName;
 use leasehold_metastorage::store::{Metastorage, StoreError};
-use leasehold_stores::sled::{SledOptions, SledStore};
+use leasehold_stores::sled::{SledOptions, SledStore, disk_size};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -120,6 +120,14 @@ impl Source {
 }
 
 impl SourceArgs {
+    /// The space that the store of the data directory takes, bytes. `None` for a URL or an etcd, or if there is no such store.
+    pub(crate) fn disk_bytes(&self) -> Option<u64> {
+        if self.instance.url.is_some() || self.etcd.address().is_some() {
+            return None;
+        }
+        disk_size(&store_path(&self.instance.data)).ok()
+    }
+
     /// The instance of `--url`, or the one that runs on the data directory.
     pub(crate) fn running_instance(&self) -> Result<Option<Client>, CommandError> {
         if self.instance.url.is_some() {

@@ -66,7 +66,7 @@ pub struct Retention {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ExpiredHistory {
     /// The batches that were replaced before this time.
-    pub batches: Option<u64>,
+    pub batches: u64,
     /// The size rows written before this time.
     pub sizes: Option<u64>,
 }
@@ -88,7 +88,7 @@ impl Retention {
         // The revision of a batch is found by its size row, also to delete it at the next check.
         let rows_ms = self.config.batches_ms.saturating_add(CHECK_INTERVAL_MS);
         Some(ExpiredHistory {
-            batches: time.checked_sub(self.config.batches_ms),
+            batches: time.saturating_sub(self.config.batches_ms),
             sizes: time.checked_sub(self.config.sizes_ms.max(rows_ms)),
         })
     }
@@ -106,7 +106,7 @@ mod tests {
                 sizes_ms,
             });
             let expired = retention.take_expired(1_000_000).unwrap();
-            assert_eq!(expired.batches, Some(900_000));
+            assert_eq!(expired.batches, 900_000);
             assert_eq!(expired.sizes, Some(expected));
             assert_eq!(retention.take_expired(1_059_999), None);
             assert!(retention.take_expired(1_060_000).is_some());

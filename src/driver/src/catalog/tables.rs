@@ -12,11 +12,15 @@ use crate::catalog::error::InvalidRecord;
 /// Maximum number of groups: the limit of the readers of batches.
 pub const MAX_GROUPS: u64 = 16 * 1024 * 1024;
 
+/// Number of ranges that the cluster record has with the names of their fields.
+const NAMED_RANGES: usize = 64;
+
 /// Tables and zones by kind and id, each with its number of partitions.
 pub type Objects = BTreeMap<(GroupKind, i32), u32>;
 
 /// The tables and zones. Each partition is a replication group.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(into = "StoredTables", try_from = "StoredTables")]
 pub struct Tables {
     /// Ascending.
     ranges: Vec<IdRange>,
@@ -36,6 +40,72 @@ struct IdRange {
 impl IdRange {
     fn len(&self) -> u64 {
         u64::from(self.last.abs_diff(self.first)) + 1
+    }
+}
+
+/// [`Tables`] in the cluster record.
+#[derive(Debug, Serialize, Deserialize)]
+struct StoredTables {
+    ranges: Vec<StoredRange>,
+    last_id: i32,
+}
+
+/// Each command stores the whole record, and a cluster can have thousands of ranges. So only the first [`NAMED_RANGES`] have a
+/// form that is easy to read. The others take an eighth of that.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+enum StoredRange {
+    /// Of the kind of the previous range: the number of unused ids since that range, the number of ids, and the partitions.
+    Short(u32, u32, u32),
+    Named(IdRange),
+}
+
+impl From<Tables> for StoredTables {
+    fn from(tables: Tables) -> Self {
+        let mut ranges = Vec::new();
+        let mut previous: Option<IdRange> = None;
+        for range in tables.ranges {
+            ranges.push(match previous {
+                Some(previous) if ranges.len() >= NAMED_RANGES && previous.kind == range.kind => {
+                    let gap = range.first.abs_diff(previous.last) - 1;
+                    StoredRange::Short(gap, range.len() as u32, range.partitions)
+                }
+                _ => StoredRange::Named(range),
+            });
+            previous = Some(range);
+        }
+        Self {
+            ranges,
+            last_id: tables.last_id,
+        }
+    }
+}
+
+impl TryFrom<StoredTables> for Tables {
+    type Error = &'static str;
+
+    fn try_from(stored: StoredTables) -> Result<Self, Self::Error> {
+        let to_id = |id: i64| i32::try_from(id).map_err(|_| "an id is out of range");
+        let mut ranges: Vec<IdRange> = Vec::new();
+        for range in stored.ranges {
+            ranges.push(match range {
+                StoredRange::Named(range) => range,
+                StoredRange::Short(gap, count, partitions) => {
+                    let previous = ranges.last().ok_or("the first range has no kind")?;
+                    let first = i64::from(previous.last) + 1 + i64::from(gap);
+                    IdRange {
+                        kind: previous.kind,
+                        first: to_id(first)?,
+                        last: to_id(first + i64::from(count) - 1)?,
+                        partitions,
+                    }
+                }
+            });
+        }
+        Ok(Self {
+            ranges,
+            last_id: stored.last_id,
+        })
     }
 }
 
@@ -179,6 +249,61 @@ impl Tables {
             Err(InvalidRecord(
                 "its tables are empty or not in ascending order".to_owned(),
             ))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::btree_map;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn decode(json: &str) -> Result<Tables, String> {
+        let tables: Tables = serde_json::from_str(json).map_err(|error| error.to_string())?;
+        tables.validate().map_err(|error| error.to_string())?;
+        Ok(tables)
+    }
+
+    #[test]
+    fn later_ranges_are_stored_as_three_numbers() {
+        let mut tables = Tables::default();
+        for number in 0..64 {
+            tables.create(1, 1 + number % 2).unwrap();
+        }
+        tables.create(1_000, 25).unwrap();
+        tables.remove(&(75..=94)).unwrap();
+        let json = serde_json::to_string(&tables).unwrap();
+        let end = r#""first":64,"last":64,"partitions":2},[0,10,25],[20,970,25]],"last_id":1064}"#;
+        assert!(json.ends_with(end), "{json}");
+        assert_eq!(decode(&json), Ok(tables));
+    }
+
+    #[test]
+    fn invalid_ranges_are_refused() {
+        let first = r#"{"kind":"zone","first":1,"last":5,"partitions":1}"#;
+        for (ranges, expected) in [
+            ("[0,1,1]".to_owned(), "no kind"),
+            (format!("{first},[4294967295,1,1]"), "out of range"),
+            (format!("{first},[0,4294967295,1]"), "out of range"),
+            (format!("{first},[0,0,1]"), "empty"),
+        ] {
+            let error = decode(&format!(r#"{{"ranges":[{ranges}],"last_id":0}}"#)).unwrap_err();
+            assert!(error.contains(expected), "{ranges}: {error}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn tables_round_trip(
+            objects in btree_map((any::<bool>(), prop_oneof![-5..200, any::<i32>()]), 1..3_u32, 0..300),
+        ) {
+            let kind = |is_zone| if is_zone { GroupKind::Zone } else { GroupKind::Table };
+            let objects = objects.into_iter().map(|((is_zone, id), partitions)| ((kind(is_zone), id), partitions));
+            let mut tables = Tables::default();
+            tables.set(&objects.collect());
+            prop_assert_eq!(decode(&serde_json::to_string(&tables).unwrap()), Ok(tables));
         }
     }
 }

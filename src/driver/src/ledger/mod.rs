@@ -244,7 +244,7 @@ impl Ledger {
                     time: write.time,
                 });
                 self.revision = *revision;
-                self.delta_log = delta_log.clone();
+                self.delta_log = (**delta_log).clone();
             }
             StoreReply::Conflict(stored) => {
                 self.own.last_stored = stored.batch_time.map(|time| LastBatch {

@@ -25,6 +25,7 @@
 //! One transaction writes a batch, its size row and a heartbeat. `commit` has its conditions.
 //!
 //! * `write` executes the requests of a driver; `read` reads the stored leases.
+//! * `quota` compacts early and refuses new tables, before the store is full.
 //! * [`watch`] decodes the events of the store's watch.
 //! * [`sizes`] reads, sums up and merges size rows.
 //! * `renewals` writes renewals without a driver, to measure a store.
@@ -37,6 +38,7 @@ pub mod copy;
 mod history;
 mod keys;
 pub mod outages;
+mod quota;
 mod read;
 pub mod renewals;
 pub mod request;

@@ -145,7 +145,7 @@ impl QuietRenewals {
             } => {
                 self.revision = revision;
                 self.batch = delta_log.batch().clone();
-                self.delta_log = delta_log;
+                self.delta_log = *delta_log;
                 Ok(bytes)
             }
             reply => Err(unexpected_reply(reply)),

@@ -23,8 +23,15 @@ pub enum StoreRequest {
     Read,
     /// Read the cluster record.
     ReadRecord,
-    /// Replace the cluster record, if it has this value.
-    SwapRecord(Option<Bytes>, Arc<Catalog>),
+    /// Replace the cluster record.
+    SwapRecord {
+        /// The stored value. It must be unchanged.
+        expected: Option<Bytes>,
+        /// The new record.
+        new: Arc<Catalog>,
+        /// Whether it is that of a command that creates tables. A store that is nearly full refuses it.
+        creates_tables: bool,
+    },
     /// Become the active driver.
     TakeEpoch {
         /// The epoch to replace; 0 if there is none yet. It must be unchanged.
@@ -64,7 +71,8 @@ pub enum StoreRequest {
     PruneOutages,
     /// Delete the store's history up to a revision.
     Compact(Revision),
-    /// Find the batch that was stored last before this time, milliseconds since the Unix epoch.
+    /// Find the history to compact: that before the last batch before this time, milliseconds since the Unix epoch. Newer
+    /// history is included if the store has too little space.
     FindExpired(u64),
     /// Merge old size rows into buckets.
     MergeSizes {
@@ -229,12 +237,12 @@ pub enum StoreReply {
     Written {
         /// Revision of the change.
         revision: Revision,
-        /// The stored leases.
-        delta_log: DeltaLog,
+        /// The stored leases. Boxed, because every event of a simulation is as large as a reply.
+        delta_log: Box<DeltaLog>,
     },
     /// A condition did not hold, and nothing was changed. Contains the store's contents.
     Conflict(Box<StoreContents>),
-    /// Result of [`StoreRequest::FindExpired`]: the revision before that batch, if there is one.
+    /// Result of [`StoreRequest::FindExpired`]: the revision to compact, if there is one.
     Expired(Option<Revision>),
     /// The stored cluster record: the result of reading it, or of a swap that has not changed it.
     Record(Option<Bytes>),

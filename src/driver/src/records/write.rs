@@ -23,6 +23,7 @@ use crate::records::keys::{
 use crate::records::outages::{
     OUTAGE_PREFIX, {self},
 };
+use crate::records::quota;
 use crate::records::read::{ReadError, StoredState, read_entries};
 use crate::records::request::{
     BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, StoreRequest,
@@ -85,7 +86,12 @@ pub fn execute_request(
         StoreRequest::ReadRecord => store
             .get(RECORD_KEY, None)
             .map(|entry| StoreReply::Record(entry.map(|entry| entry.value))),
-        StoreRequest::SwapRecord(expected, new) => swap_record(store, expected, &new),
+        StoreRequest::SwapRecord {
+            expected,
+            new,
+            creates_tables,
+        } => quota::prepare_swap(store, &new, creates_tables)
+            .and_then(|()| swap_record(store, expected, &new)),
         StoreRequest::Probe => commit(store, Vec::new(), vec![Op::Delete(PROBE_KEY.into())]),
         StoreRequest::DeleteRemains(epoch) => delete_remains(store, epoch),
         StoreRequest::Write(write) => write_batch(store, &write, encoded),
@@ -238,7 +244,7 @@ fn write_batch(
     match store.invoke(write_transaction(write, &encoded)) {
         Ok(outcome) if outcome.succeeded => Ok(StoreReply::Written {
             revision: outcome.revision,
-            delta_log: encoded.delta_log(outcome.revision),
+            delta_log: Box::new(encoded.delta_log(outcome.revision)),
         }),
         Ok(mut outcome) => {
             let own_row = outcome.reads.pop().flatten();
@@ -329,8 +335,9 @@ fn find_expired(store: &dyn Metastorage, before: u64) -> Result<StoreReply, Stor
         // The next request finds a later row.
         Err(_) => None,
     };
-    let revision = row.map(|row| row.revision.saturating_sub(1));
-    Ok(StoreReply::Expired(revision))
+    let by_age = row.map(|row| row.revision.saturating_sub(1));
+    let by_size = quota::revision_to_compact(store, store.quota_usage())?;
+    Ok(StoreReply::Expired(by_age.max(by_size)))
 }
 
 fn merge_sizes(

@@ -264,7 +264,7 @@ impl FakeStore {
             StoreRequest::DeleteRemains(_)
             | StoreRequest::Probe
             | StoreRequest::ReadRecord
-            | StoreRequest::SwapRecord(..)
+            | StoreRequest::SwapRecord { .. }
             | StoreRequest::WriteOutage { .. }
             | StoreRequest::PruneOutages
             | StoreRequest::Compact(_)
@@ -314,7 +314,7 @@ impl FakeStore {
                 self.writes.push(*write);
                 return StoreReply::Written {
                     revision,
-                    delta_log,
+                    delta_log: Box::new(delta_log),
                 };
             }
             _ => {}

@@ -27,7 +27,9 @@ use crate::message::negotiation::{
 pub(crate) use crate::message::negotiation::{
     write_lease_ids, write_offer_answers, write_offers, write_prepare, write_stop_prolongations,
 };
-use crate::packet::{HANDOVER_VERSION, Packet, PacketError, PacketKind, Version, encode_packet};
+use crate::packet::{
+    HANDOVER_VERSION, HEADER_SIZE, Packet, PacketError, PacketKind, Version, encode_header,
+};
 use crate::stats::PacketStats;
 
 /// A message from a driver to a node.
@@ -93,17 +95,23 @@ impl PacketEncoding {
     ///
     /// # Errors
     /// If the body is too large.
-    pub fn packet(self, kind: PacketKind, mut body: Vec<u8>) -> Result<Encoded, PacketError> {
+    pub fn packet(self, kind: PacketKind, body: Vec<u8>) -> Result<Encoded, PacketError> {
         let mut compression = Compression::None;
         let mut stats = PacketStats::one(body.len(), 0);
+        // From version 1 on, a byte for the method of compression precedes the body.
+        let mut bytes =
+            Vec::with_capacity(HEADER_SIZE + usize::from(self.version > 0) + body.len());
+        bytes.resize(HEADER_SIZE, 0);
         if self.version > 0 {
-            let raw = std::mem::take(&mut body);
-            let result = compress_body(self.level, self.locality, &raw, &mut body);
+            let result = compress_body(self.level, self.locality, &body, &mut bytes);
             compression = result.compression;
             stats.compressor_input_bytes = result.compressor_input_bytes as u64;
+        } else {
+            bytes.extend_from_slice(&body);
         }
-        let mut bytes = Vec::new();
-        encode_packet(self.version, kind, &body, &mut bytes)?;
+        let (header, stored_body) = bytes.split_at_mut(HEADER_SIZE);
+        header.copy_from_slice(&encode_header(self.version, kind, stored_body)?);
+        bytes.shrink_to_fit();
         stats.wire_bytes = bytes.len() as u64;
         Ok(Encoded {
             bytes,

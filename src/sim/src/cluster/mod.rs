@@ -266,13 +266,15 @@ impl Cluster {
         self.ctx.now = self.ctx.now.max(at);
         self.ctx.trace.add_word(self.ctx.now);
         event.digest(&mut self.ctx.trace);
-        let event = match event {
-            Event::Resumed(process) => self.resume(process)?,
-            event => match event.process().and_then(|process| self.mailbox(process)) {
-                Some(mailbox) => mailbox.defer(event)?,
-                None => event,
-            },
-        };
+        if let Event::Resumed(process) = event {
+            return self.resume(process).filter(|event| self.is_current(event));
+        }
+        if let Some(mailbox) = event.process().and_then(|process| self.mailbox(process))
+            && mailbox.is_paused()
+        {
+            mailbox.defer(event);
+            return None;
+        }
         self.is_current(&event).then_some(event)
     }
 

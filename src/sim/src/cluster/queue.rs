@@ -1,18 +1,46 @@
 //! Cluster time, the event queue, and the hash of all processed events.
 
-use std::cmp::Reverse;
+use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
 use leasehold_format::model::time::Micros;
 
 /// A queue of events, ordered by time. Events with the same time leave it in insertion order.
 pub(crate) struct EventQueue<E> {
-    /// Time, sequence number, and index in `events`. Events are large: the heap moves only these.
-    heap: BinaryHeap<Reverse<(Micros, u64, usize)>>,
+    /// Events are large: the heap moves only their places.
+    heap: BinaryHeap<Place>,
     events: Vec<Option<E>>,
     /// Indexes of the free places in `events`.
     free: Vec<usize>,
     sequence: u64,
+}
+
+/// The place of an event in the queue. The next event has the greatest one.
+#[derive(PartialEq, Eq)]
+struct Place {
+    at: Micros,
+    sequence: u64,
+    /// Index in `events`.
+    index: usize,
+}
+
+impl Place {
+    /// Time and sequence number as one number, which is compared without a branch.
+    fn order(&self) -> u128 {
+        u128::from(self.at) << 64 | u128::from(self.sequence)
+    }
+}
+
+impl Ord for Place {
+    fn cmp(&self, other: &Self) -> Ordering {
+        other.order().cmp(&self.order())
+    }
+}
+
+impl PartialOrd for Place {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl<E> Default for EventQueue<E> {
@@ -35,12 +63,16 @@ impl<E> EventQueue<E> {
         });
         self.events[index] = Some(event);
         self.sequence += 1;
-        self.heap.push(Reverse((at, self.sequence, index)));
+        self.heap.push(Place {
+            at,
+            sequence: self.sequence,
+            index,
+        });
     }
 
     /// Removes the events that match.
     pub(crate) fn remove(&mut self, matches: impl Fn(&E) -> bool) {
-        self.heap.retain(|Reverse((.., index))| {
+        self.heap.retain(|Place { index, .. }| {
             let removed = self.events[*index].take_if(|event| matches(event));
             if removed.is_some() {
                 self.free.push(*index);
@@ -51,12 +83,12 @@ impl<E> EventQueue<E> {
 
     /// Time of the next event.
     pub(crate) fn next_at(&self) -> Option<Micros> {
-        self.heap.peek().map(|Reverse((at, ..))| *at)
+        self.heap.peek().map(|place| place.at)
     }
 
     /// Removes the next event; returns it with its time.
     pub(crate) fn pop(&mut self) -> Option<(Micros, E)> {
-        let Reverse((at, _, index)) = self.heap.pop()?;
+        let Place { at, index, .. } = self.heap.pop()?;
         self.free.push(index);
         Some((at, self.events.get_mut(index)?.take()?))
     }

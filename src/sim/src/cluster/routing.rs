@@ -31,8 +31,8 @@ const RESTART_DELAY: u64 = 2_000_000;
 impl Cluster {
     /// Gives a driver an input, and carries out its outputs.
     pub(super) fn step_driver(&mut self, index: usize, input: DriverInput<'_>) {
-        let step = self.drivers[index].step(&self.ctx, input);
-        for output in step.outputs {
+        let mut step = self.drivers[index].step(&self.ctx, input);
+        for output in step.outputs.drain(..) {
             match output {
                 DriverOutput::Placement(output) => self.on_driver_output(index, output),
                 DriverOutput::Transmit(id) => self.transmit_from_driver(index, id),
@@ -63,6 +63,7 @@ impl Cluster {
                     .emit(ClusterEvent::DriverClockMoved(index, added_ms)),
             }
         }
+        self.drivers[index].spare_outputs = step.outputs;
         if let Some(downtime) = step.crash {
             self.restart_driver_with_host(index, downtime);
         } else if matches!(self.drivers[index].role(), Some(Role::Halted)) {

@@ -8,6 +8,7 @@ mod maintenance;
 mod member;
 mod members;
 mod namespace;
+mod quota;
 mod read;
 mod transaction;
 mod transport;
@@ -17,12 +18,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use leasehold_metastorage::store::{
-    Entry, Metastorage, Outcome, Range, Revision, StoreError, Transaction, Watch,
+    Entry, Metastorage, Outcome, QuotaUsage, Range, Revision, StoreError, Transaction, Watch,
 };
 
 use crate::etcd::client::EtcdClient;
 pub use crate::etcd::error::RequestError;
 pub use crate::etcd::maintenance::should_defragment;
+use crate::etcd::quota::QuotaMonitor;
 use crate::etcd::transport::{block_on, runtime};
 use crate::etcd::watch::EtcdWatch;
 use crate::etcd_options::EtcdOptions;
@@ -32,6 +34,7 @@ use crate::etcd_options::EtcdOptions;
 /// task, except in `block_in_place` or `spawn_blocking`.
 pub struct EtcdStore {
     client: Arc<EtcdClient>,
+    quota: QuotaMonitor,
 }
 
 impl EtcdStore {
@@ -42,7 +45,10 @@ impl EtcdStore {
     pub fn open(options: &EtcdOptions) -> Result<Self, StoreError> {
         let client = Arc::new(EtcdClient::new(options)?);
         block_on(client.connect())?;
-        Ok(Self { client })
+        Ok(Self {
+            client,
+            quota: QuotaMonitor::default(),
+        })
     }
 
     /// Maximum size of a transaction in bytes: etcd's limit for requests or our own, whichever is
@@ -93,5 +99,9 @@ impl Metastorage for EtcdStore {
         let client = Arc::clone(&self.client);
         runtime()?.spawn(async move { client.defragment_if_due().await });
         Ok(())
+    }
+
+    fn quota_usage(&self) -> Option<QuotaUsage> {
+        self.quota.read(&self.client)
     }
 }

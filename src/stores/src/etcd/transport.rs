@@ -44,7 +44,7 @@ pub(crate) async fn sleep(time: Duration) {
 }
 
 /// Sends an HTTP/2 request over a new connection.
-async fn send(
+pub(crate) async fn send(
     endpoint: &Endpoint,
     request: Request<Body>,
 ) -> Result<Response<Body>, tonic::transport::Error> {

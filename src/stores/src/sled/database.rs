@@ -1,33 +1,41 @@
 //! [`Database`]: an open sled database with its locks, its transactions and its compaction.
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, RwLock};
+use std::sync::RwLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use ::sled::{Batch, IVec};
+use ::sled::IVec;
 use leasehold_metastorage::mvcc::{
-    History, Limits, Position, Version, {self},
+    History, Limits, Position, {self},
 };
 use leasehold_metastorage::notify::{Monitor, poisoned_error};
-use leasehold_metastorage::store::{Bytes, Entry, Outcome, Revision, StoreError, Transaction};
+use leasehold_metastorage::store::{Entry, Outcome, Range, Revision, StoreError, Transaction};
+use parking_lot::{FairMutex, FairMutexGuard};
 use tempfile::TempDir;
 
+use crate::sled::chunks::{
+    ChunkedValue, {self},
+};
+use crate::sled::commit::Commit;
 use crate::sled::commit_log::CommitLog;
 use crate::sled::durability::{DurableRevision, RedoFile, StoreMarker};
 use crate::sled::error::{Health, catch_panic, catch_panic_message, file_error, read_error};
+use crate::sled::latest::LatestVersions;
 use crate::sled::options::SledOptions;
 use crate::sled::overlay::{Overlay, Tree};
 use crate::sled::rows::{
-    ChunkedValue, Rows, StoredValue, {self},
+    Rows, StoredValue, {self},
 };
 use crate::sled::space::SpaceChecker;
 
-/// Number of rows that a compaction deletes at a time. Reads and writes can run in between.
-const DELETED_ROWS_PER_BATCH: usize = 256;
+/// Number of rows after which a deletion or the read of a range lets waiting commits run.
+const ROWS_PER_SLICE: usize = 2_048;
 
-/// Size of deferred writes at which they are synced, bytes. It is far below the free space that a write needs.
+/// Size of the rows and large values that are not durable in sled at which they are moved there and synced, bytes. It is
+/// far below the free space that a write needs.
 const MAX_DEFERRED_BYTES: usize = 4 << 20;
 
 /// Maximum size of the rows of a commit that goes to the commit log, bytes.
@@ -47,13 +55,14 @@ pub(crate) struct Database {
     /// The readable revisions. A revision is added once its transaction is on disk, or deferred.
     pub position: Monitor<Position>,
     pub health: Health,
-    /// Held while a revision is written.
-    write_lock: Mutex<Writer>,
+    /// The highest number of rows that one read, write or deletion has handled while commits had to wait.
+    pub max_slice_rows: AtomicUsize,
+    /// Held while a revision is written or a slice is deleted. It is fair, so a commit waits for at most one slice.
+    write_lock: FairMutex<Writer>,
     config: ::sled::Config,
-    db: ::sled::Db,
+    pub db: ::sled::Db,
     /// The file that sled writes to, opened again to sync it.
     file: File,
-    compaction_lock: Mutex<()>,
     /// The deferred or logged writes. Read-locked while rows are read, write-locked while rows are deleted or move to sled.
     overlay: RwLock<Overlay>,
     /// The directory, if it is a temporary one. The last field: it is deleted when dropped, and
@@ -67,6 +76,74 @@ struct Writer {
     log: CommitLog,
     /// Whether transactions are deferred. The free space was checked before the first of them.
     has_deferred: bool,
+    /// Size of the large values that were inserted since the overlay last moved to sled, bytes.
+    large_value_bytes: usize,
+    /// The sum of the [`rows::version_bytes`] of all versions, with the changes in the overlay.
+    version_bytes: u64,
+    latest: LatestVersions,
+}
+
+impl Writer {
+    /// Takes the versions of a commit that is being written.
+    fn record_versions(&mut self, commit: &mut Commit) {
+        self.version_bytes += commit.version_bytes;
+        for (key, version) in commit.versions.drain(..) {
+            self.latest.record(key, version);
+        }
+    }
+
+    fn add_bytes_row(&self, batch: &mut Overlay) {
+        let record = rows::encode_number(rows::BYTES_ROW, self.version_bytes);
+        batch.insert(rows::BYTES_ROW, record);
+    }
+}
+
+/// The rows of some consecutive compacted revisions that no read can reach.
+#[derive(Debug, Default)]
+struct ObsoleteRows {
+    /// Versions and events.
+    rows: Vec<IVec>,
+    /// The large values of these versions.
+    large_values: Vec<ChunkedValue>,
+    /// Number of all these rows, chunks and spacers included.
+    row_count: usize,
+    /// The sum of the [`rows::version_bytes`] of the versions.
+    version_bytes: u64,
+    /// Whether later compacted revisions have rows too.
+    has_more: bool,
+}
+
+impl ObsoleteRows {
+    /// Finds the oldest ones, until they fill a slice.
+    fn find(rows: &Rows<'_>, compacted: Revision) -> Result<Self, StoreError> {
+        let mut obsolete = Self::default();
+        let Some(oldest) = rows.first_event(false)? else {
+            return Ok(obsolete);
+        };
+        for revision in oldest..=compacted {
+            if obsolete.row_count.max(rows.0.rows_read.get()) >= ROWS_PER_SLICE {
+                obsolete.has_more = true;
+                break;
+            }
+            for (key, version) in mvcc::superseded_versions(rows, revision)? {
+                if let Some(StoredValue::Chunked(chunked)) = version.value {
+                    obsolete.large_values.push(chunked);
+                    obsolete.row_count += chunked.row_count() as usize;
+                }
+                obsolete.version_bytes += rows::version_bytes(&key, &version);
+                obsolete.add(rows::version_row(&key, version.mod_revision).into());
+            }
+            for (row, _) in rows.event_rows(revision)? {
+                obsolete.add(row);
+            }
+        }
+        Ok(obsolete)
+    }
+
+    fn add(&mut self, row: IVec) {
+        self.rows.push(row);
+        self.row_count += 1;
+    }
 }
 
 impl Database {
@@ -89,16 +166,25 @@ impl Database {
         {
             db.apply_batch(failed.into_batch()).map_err(read_error)?;
         }
-        let overlay = &Overlay::default();
-        let rows = Rows(Tree { sled: &db, overlay });
+        let rows = Rows(Tree {
+            sled: &db,
+            overlay: &Overlay::default(),
+            rows_read: &Cell::default(),
+        });
         let compacted = rows.read_number(rows::COMPACTED_ROW)?.unwrap_or(0);
         let last = rows.first_event(true)?.unwrap_or(0);
+        let written_bytes = rows.read_number(rows::BYTES_ROW)?.unwrap_or(0);
         let mut position = Position {
             revision: last.max(compacted),
             compacted,
         };
         let mut logged_position = position;
         let (log, logged) = CommitLog::open(path, &mut logged_position)?;
+        let highest_key = Rows(Tree {
+            overlay: &logged,
+            ..rows.0
+        })
+        .highest_key()?;
         let database = Self {
             path: path.to_owned(),
             marker,
@@ -106,16 +192,19 @@ impl Database {
             durable_revision: DurableRevision::open(path)?,
             position: Monitor::default(),
             health: Health::default(),
-            write_lock: Mutex::new(Writer {
+            max_slice_rows: AtomicUsize::new(0),
+            write_lock: FairMutex::new(Writer {
                 space: SpaceChecker::new(options.free_space),
                 log,
                 has_deferred: false,
+                large_value_bytes: 0,
+                latest: LatestVersions::new(highest_key),
+                version_bytes: written_bytes.saturating_add(rows::inserted_version_bytes(&logged)?),
             }),
             options,
             config,
             db,
             file,
-            compaction_lock: Mutex::default(),
             overlay: RwLock::default(),
             temporary_directory: None,
         };
@@ -132,11 +221,15 @@ impl Database {
         database.durable_revision.check(position.revision)?;
         let cut = database.lock_writer()?.log.cut_invalid_end();
         cut.map_err(|error| file_error("truncate a file in", path, &error))?;
+        // The large values of a commit or an import that was not completed.
+        chunks::remove_from(&database.db, position.revision + 1).map_err(read_error)?;
+        if position.revision == 0 {
+            database.lock_writer()?.version_bytes = 0;
+        }
         *database.position.lock()? = position;
         if !database.logs_commits() {
             database.write_deferred(&mut *database.lock_writer()?)?;
         }
-        database.delete_compacted(position.compacted)?;
         Ok(database)
     }
 
@@ -145,12 +238,22 @@ impl Database {
         read: impl FnOnce(&Rows<'_>) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let overlay = &*self.overlay.read().map_err(|_| poisoned_error())?;
-        let sled = &self.db;
-        read(&Rows(Tree { sled, overlay }))
+        let rows_read = Cell::new(0);
+        let result = read(&Rows(Tree {
+            sled: &self.db,
+            overlay,
+            rows_read: &rows_read,
+        }));
+        self.count_slice(rows_read.get());
+        result
     }
 
-    fn lock_writer(&self) -> Result<MutexGuard<'_, Writer>, StoreError> {
-        let writer = self.write_lock.lock().map_err(|_| poisoned_error())?;
+    fn count_slice(&self, rows: usize) {
+        self.max_slice_rows.fetch_max(rows, Ordering::Relaxed);
+    }
+
+    fn lock_writer(&self) -> Result<FairMutexGuard<'_, Writer>, StoreError> {
+        let writer = self.write_lock.lock();
         self.check_write()?;
         Ok(writer)
     }
@@ -164,12 +267,55 @@ impl Database {
         Ok(*self.position.lock()?)
     }
 
+    /// The sum of the [`rows::version_bytes`] of all versions.
+    pub(crate) fn version_bytes(&self) -> Result<u64, StoreError> {
+        Ok(self.lock_writer()?.version_bytes)
+    }
+
     /// Runs a read. No readable history is deleted in the meantime.
     pub(crate) fn read<T>(
         &self,
         read: impl FnOnce(&Rows<'_>, Position) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         catch_panic(|| self.with_rows(|rows| read(rows, self.position()?)))
+    }
+
+    /// Reads a range in slices, between which commits can run.
+    pub(crate) fn range(&self, range: &Range) -> Result<Vec<Entry>, StoreError> {
+        loop {
+            let at = self.position()?.resolve_revision(range.at)?;
+            match self.range_at(range.clone(), at) {
+                // The caller wants the latest revision, which has changed.
+                Err(StoreError::Compacted { .. }) if range.at.is_none() => {}
+                result => return result,
+            }
+        }
+    }
+
+    fn range_at(&self, mut rest: Range, at: Revision) -> Result<Vec<Entry>, StoreError> {
+        let limit = rest.limit.unwrap_or(usize::MAX);
+        let mut entries = Vec::new();
+        while entries.len() < limit && rest.end.as_ref().is_none_or(|end| rest.start < *end) {
+            let last_key = self.read(|rows, position| {
+                position.resolve_revision(Some(at))?;
+                for key in rows.keys(&rest, at) {
+                    let (key, version) = key?;
+                    if let Some(version) = version {
+                        entries.extend(mvcc::load_entry(rows, key.clone(), &version)?);
+                    }
+                    if entries.len() == limit || rows.0.rows_read.get() >= ROWS_PER_SLICE {
+                        return Ok(Some(key));
+                    }
+                }
+                Ok(None)
+            })?;
+            match last_key {
+                None => break,
+                Some(key) if rest.reverse => rest.end = Some(key.to_vec()),
+                Some(key) => rest.start = [&*key, &[0]].concat(),
+            }
+        }
+        Ok(entries)
     }
 
     /// Runs a write. If sled panics, the outcome is unknown and the store rejects further requests.
@@ -188,7 +334,8 @@ impl Database {
         Limits::default().check(transaction)?;
         let mut writer = self.lock_writer()?;
         let revision = self.position()?.revision;
-        let decision = self.with_rows(|rows| mvcc::decide(rows, revision, transaction))?;
+        let decision =
+            self.with_rows(|rows| mvcc::decide(&writer.latest.over(*rows), revision, transaction))?;
         if decision.writes.is_empty() {
             return Ok(decision.outcome);
         }
@@ -196,32 +343,27 @@ impl Database {
             writer.space.check_write(&self.path)?;
         }
         let revision = decision.outcome.revision;
-        let mut batch = Overlay::default();
-        add_revision(
-            &mut batch,
-            revision,
-            decision.writes,
-            self.options.chunk_bytes,
-        );
+        let mut commit = Commit::default();
+        commit.add_revision(revision, decision.writes);
         let after = Position {
             revision,
             ..self.position()?
         };
-        let deferred_bytes = self.commit(&mut writer, after, batch)?;
+        self.commit(&mut writer, after, commit)?;
         writer.has_deferred = self.options.defer_sync;
         if !writer.has_deferred {
             self.durable_revision.advance(revision);
         }
         self.position.lock()?.revision = revision;
         self.position.notify();
-        if deferred_bytes >= MAX_DEFERRED_BYTES || writer.log.bytes() >= MAX_LOG_BYTES {
+        if self.is_overlay_full(&writer)? {
             self.write_deferred(&mut writer)?;
         }
         Ok(decision.outcome)
     }
 
+    /// Makes the history up to a revision unreadable. [`delete_slice`](Self::delete_slice) deletes it.
     pub(crate) fn compact(&self, revision: Revision) -> Result<(), StoreError> {
-        let _guard = self.compaction_lock.lock().map_err(|_| poisoned_error())?;
         let mut writer = self.lock_writer()?;
         if !self.position()?.needs_compaction(revision)? {
             return Ok(());
@@ -229,26 +371,71 @@ impl Database {
         if !writer.has_deferred {
             writer.space.check_compaction(&self.path)?;
         }
-        // The compacted revision is durable no later than the first deletion. If the deletion is
-        // interrupted, the next start resumes it.
-        let mut batch = Overlay::default();
-        let row = rows::COMPACTED_ROW;
-        batch.insert(row, rows::encode_number(row, revision));
+        let mut commit = Commit::default();
+        commit.set_compacted(revision);
         let after = Position {
             compacted: revision,
             ..self.position()?
         };
-        self.commit(&mut writer, after, batch)?;
+        self.commit(&mut writer, after, commit)?;
         self.position.lock()?.compacted = revision;
-        drop(writer);
         self.position.notify();
-        self.delete_compacted(revision)?;
-        // On a full disk no commit follows that would move the deletions to sled.
+        Ok(())
+    }
+
+    /// Deletes the oldest compacted history: whole revisions, until [`ROWS_PER_SLICE`] rows are read or deleted. Returns
+    /// whether there is more.
+    ///
+    /// Versions and events are deleted together, after their large values. So after a crash the deletion continues at the
+    /// first event.
+    pub(crate) fn delete_slice(&self) -> Result<bool, StoreError> {
         let mut writer = self.lock_writer()?;
-        if self.logs_commits() && writer.space.check_write(&self.path).is_err() {
-            self.write_deferred(&mut writer)?;
+        let obsolete = self.read(|rows, position| ObsoleteRows::find(rows, position.compacted))?;
+        if obsolete.rows.is_empty() {
+            return Ok(false);
+        }
+        if !writer.has_deferred {
+            writer.space.check_compaction(&self.path)?;
+        }
+        self.count_slice(obsolete.row_count);
+        let has_more = obsolete.has_more;
+        self.catch_write_panic(|| self.delete(&mut writer, obsolete))?;
+        Ok(has_more)
+    }
+
+    fn delete(&self, writer: &mut Writer, obsolete: ObsoleteRows) -> Result<(), StoreError> {
+        if !obsolete.large_values.is_empty() {
+            // sled must have the compacted revision before it loses a value that was readable.
+            let is_deferred =
+                |rows: &Rows<'_>| Ok(rows.0.overlay.inserted().contains_key(rows::COMPACTED_ROW));
+            if self.with_rows(is_deferred)? {
+                self.write_deferred(writer)?;
+            }
+        }
+        for chunked in obsolete.large_values {
+            let removed = chunked.remove(&self.db);
+            removed.map_err(|error| self.record_write_error(&error))?;
+        }
+        let mut overlay = self.overlay.write().map_err(|_| poisoned_error())?;
+        for row in obsolete.rows {
+            overlay.remove(row);
+        }
+        let fills_slice = overlay.removed_count() >= ROWS_PER_SLICE;
+        drop(overlay);
+        writer.version_bytes = writer.version_bytes.saturating_sub(obsolete.version_bytes);
+        // The deletions move to sled with later commits. On a full disk there are none.
+        let has_later_commits = self.options.defer_sync
+            || (self.logs_commits() && writer.space.check_write(&self.path).is_ok());
+        if fills_slice || !has_later_commits {
+            self.write_deferred(writer)?;
         }
         Ok(())
+    }
+
+    fn is_overlay_full(&self, writer: &Writer) -> Result<bool, StoreError> {
+        let overlay = self.overlay.read().map_err(|_| poisoned_error())?;
+        let bytes = overlay.bytes() + writer.large_value_bytes;
+        Ok(bytes >= MAX_DEFERRED_BYTES || writer.log.bytes() >= MAX_LOG_BYTES)
     }
 
     fn logs_commits(&self) -> bool {
@@ -265,28 +452,50 @@ impl Database {
         self.write_deferred(&mut writer)
     }
 
-    /// Writes and syncs rows, or defers that. Returns the size of the overlay, bytes.
+    /// Writes and syncs a commit, or defers that.
     fn commit(
         &self,
         writer: &mut Writer,
         after: Position,
-        batch: Overlay,
-    ) -> Result<usize, StoreError> {
-        let is_logged = self.logs_commits() && batch.bytes() <= MAX_LOGGED_COMMIT_BYTES;
+        mut commit: Commit,
+    ) -> Result<(), StoreError> {
+        let is_logged = self.logs_commits() && commit.rows.bytes() <= MAX_LOGGED_COMMIT_BYTES;
+        if !is_logged && !self.options.defer_sync {
+            self.write_deferred(writer)?;
+            return self.write_to_sled(writer, commit);
+        }
+        writer.large_value_bytes += self.insert_large_values(&commit)?;
         if is_logged {
-            let appended = writer.log.append(after, &batch);
+            if !commit.large_values.is_empty() {
+                self.sync()?;
+            }
+            let appended = writer.log.append(after, &commit.rows);
             appended.map_err(|error| self.health.record_error(&error.into()))?;
         }
-        if is_logged || self.options.defer_sync {
-            let mut overlay = self.overlay.write().map_err(|_| poisoned_error())?;
-            overlay.append(batch);
-            return Ok(overlay.bytes());
+        writer.record_versions(&mut commit);
+        let mut overlay = self.overlay.write().map_err(|_| poisoned_error())?;
+        overlay.append(commit.rows);
+        Ok(())
+    }
+
+    /// Writes and syncs a commit. The overlay must have no changes.
+    fn write_to_sled(&self, writer: &mut Writer, mut commit: Commit) -> Result<(), StoreError> {
+        self.insert_large_values(&commit)?;
+        writer.record_versions(&mut commit);
+        writer.add_bytes_row(&mut commit.rows);
+        self.apply(commit.rows)?;
+        self.sync()
+    }
+
+    /// Inserts the large values of a commit into sled. Returns their size, bytes.
+    fn insert_large_values(&self, commit: &Commit) -> Result<usize, StoreError> {
+        let mut bytes = 0;
+        for (chunked, value) in &commit.large_values {
+            let inserted = chunked.insert(&self.db, value);
+            inserted.map_err(|error| self.record_write_error(&error))?;
+            bytes += value.len();
         }
-        if self.logs_commits() {
-            self.write_deferred(writer)?;
-        }
-        self.apply(batch)?;
-        self.sync().map(|()| 0)
+        Ok(bytes)
     }
 
     /// Makes all deferred writes durable.
@@ -300,10 +509,15 @@ impl Database {
 
     /// Writes one batch: no part of the deferred writes is a valid state, as they lack the rows that are compacted.
     fn write_deferred(&self, writer: &mut Writer) -> Result<(), StoreError> {
+        // After a failure the next start applies the redo file, which must not refer to lost values.
+        if std::mem::take(&mut writer.large_value_bytes) > 0 && self.options.defer_sync {
+            self.sync()?;
+        }
         let mut overlay = self.overlay.write().map_err(|_| poisoned_error())?;
         if overlay.bytes() == 0 {
             return Ok(());
         }
+        writer.add_bytes_row(&mut overlay);
         let record_error = |error: io::Error| self.health.record_error(&error.into());
         self.redo_file.write(&overlay).map_err(record_error)?;
         self.apply(std::mem::take(&mut *overlay))?;
@@ -316,48 +530,12 @@ impl Database {
         Ok(())
     }
 
-    /// Deletes the rows that are unreadable after the compaction of `revision`.
-    fn delete_compacted(&self, revision: Revision) -> Result<(), StoreError> {
-        let Some(oldest) = self.with_rows(|rows| rows.first_event(false))? else {
-            return Ok(());
-        };
-        let mut obsolete = Vec::new();
-        for revision in oldest..=revision {
-            self.with_rows(|rows| {
-                for (key, superseded) in mvcc::superseded_versions(rows, revision)? {
-                    obsolete.extend(rows.version_rows(&key, superseded)?);
-                }
-                // Last, because an interrupted deletion resumes at the first event.
-                obsolete.extend(rows.event_rows(revision)?.into_iter().map(|(row, _)| row));
-                Ok(())
-            })?;
-            if obsolete.len() >= DELETED_ROWS_PER_BATCH {
-                self.delete_rows(&std::mem::take(&mut obsolete))?;
-            }
-        }
-        self.delete_rows(&obsolete)
-    }
-
-    fn delete_rows(&self, rows: &[IVec]) -> Result<(), StoreError> {
-        for rows in rows.chunks(DELETED_ROWS_PER_BATCH) {
-            let mut overlay = self.overlay.write().map_err(|_| poisoned_error())?;
-            for row in rows.iter() {
-                overlay.remove(row.clone());
-            }
-            if !self.options.defer_sync && !self.logs_commits() {
-                self.apply(std::mem::take(&mut *overlay))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Writes and syncs a batch of an import.
-    pub(crate) fn write(&self, batch: Overlay) -> Result<(), StoreError> {
+    /// Writes and syncs a part of an import.
+    pub(crate) fn write(&self, commit: Commit) -> Result<(), StoreError> {
         self.catch_write_panic(|| {
             let mut writer = self.lock_writer()?;
             writer.space.check_write(&self.path)?;
-            self.apply(batch)?;
-            self.sync()
+            self.write_to_sled(&mut writer, commit)
         })
     }
 
@@ -369,6 +547,7 @@ impl Database {
     }
 
     fn apply(&self, batch: Overlay) -> Result<(), StoreError> {
+        self.count_slice(batch.inserted().len() + batch.removed_count());
         let applied = self.db.apply_batch(batch.into_batch());
         applied.map_err(|error| self.record_write_error(&error))
     }
@@ -417,7 +596,7 @@ impl Database {
                     return Ok(false);
                 };
                 if let Some(value) = &version.value {
-                    rows.load_value(revision, value)?;
+                    rows.load_value(value)?;
                 }
             }
             Ok(true)
@@ -428,72 +607,22 @@ impl Database {
         }
     }
 
+    /// Deletes the events and versions after a revision. An interrupted deletion is repeated, because the marker is still
+    /// suspect.
     fn delete_after(&self, position: Position) -> Result<(), StoreError> {
         let next = position.revision + 1;
-        let mut batch = Batch::default();
-        let events = self.db.range(rows::event_row_range(next..=Revision::MAX));
-        let chunks = self.db.range(rows::chunk_rows_from(next));
-        for row in events.chain(chunks) {
-            batch.remove(row.map_err(read_error)?.0);
-        }
         let versions = rows::version_prefix(&[])..rows::versions_end();
         for row in self.db.range(versions).keys() {
             let row = row.map_err(read_error)?;
             if rows::split_version_row(&row)?.1 >= next {
-                batch.remove(row);
+                self.db.remove(row).map_err(read_error)?;
             }
         }
-        self.db.apply_batch(batch).map_err(read_error)
-    }
-}
-
-/// Adds the rows of a transaction to a batch.
-pub(crate) fn add_revision(
-    batch: &mut Overlay,
-    revision: Revision,
-    writes: BTreeMap<Bytes, Option<Entry>>,
-    chunk_bytes: usize,
-) {
-    for (row, record) in rows::encode_event(revision, writes.keys(), chunk_bytes) {
-        batch.insert(&row, record);
-    }
-    for ((key, entry), slot) in writes.into_iter().zip(0..) {
-        let version = Version::new(revision, entry);
-        add_version(batch, &key, version, slot, chunk_bytes);
-    }
-}
-
-/// Adds the rows of a version to a batch. `slot` must differ between the values of a revision.
-pub(crate) fn add_version(
-    batch: &mut Overlay,
-    key: &[u8],
-    version: Version<Bytes>,
-    slot: u32,
-    chunk_bytes: usize,
-) {
-    let revision = version.mod_revision;
-    let value = version.value.map(|value| {
-        if value.len() <= chunk_bytes {
-            return StoredValue::Inline((&*value).into());
+        let events = rows::event_row_range(next..=Revision::MAX);
+        for row in self.db.range(events).keys() {
+            let row = row.map_err(read_error)?;
+            self.db.remove(row).map_err(read_error)?;
         }
-        let chunks = ChunkedValue {
-            slot,
-            len: value.len() as u64,
-            chunk_bytes: chunk_bytes as u32,
-            checksum: crc32fast::hash(&value),
-        };
-        for (row, chunk) in chunks.row_keys(revision).zip(value.chunks(chunk_bytes)) {
-            batch.insert(&row, chunk);
-        }
-        StoredValue::Chunked(chunks)
-    });
-    let row = rows::version_row(key, revision);
-    let version = Version {
-        create_revision: version.create_revision,
-        mod_revision: revision,
-        version: version.version,
-        value,
-    };
-    let record = rows::encode_version(&row, &version);
-    batch.insert(&row, record);
+        Ok(())
+    }
 }

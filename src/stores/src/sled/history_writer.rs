@@ -5,13 +5,8 @@ use std::sync::Arc;
 use leasehold_metastorage::mvcc::{Limits, Position};
 use leasehold_metastorage::store::{Entry, Revision, StoreError};
 
-use crate::sled::database::{Database, add_revision};
-use crate::sled::overlay::Overlay;
-use crate::sled::rows;
-
-/// Size in bytes of keys and values at which revisions are written. sled keeps unwritten data in
-/// memory.
-const BATCH_BYTES: usize = 256 << 10;
+use crate::sled::commit::Commit;
+use crate::sled::database::Database;
 
 /// Writes consecutive revisions into an empty store that has no other user, with one sync for many
 /// of them. All revisions before the first one count as compacted.
@@ -21,8 +16,7 @@ const BATCH_BYTES: usize = 256 << 10;
 pub struct HistoryWriter {
     database: Arc<Database>,
     position: Position,
-    batch: Overlay,
-    batch_bytes: usize,
+    commit: Commit,
 }
 
 impl HistoryWriter {
@@ -34,8 +28,7 @@ impl HistoryWriter {
         Ok(Self {
             database,
             position: Position::default(),
-            batch: Overlay::default(),
-            batch_bytes: 0,
+            commit: Commit::default(),
         })
     }
 
@@ -55,17 +48,14 @@ impl HistoryWriter {
         }
         for entry in &entries {
             Limits::default().check_entry(entry)?;
-            self.batch_bytes += entry.key.len() + entry.value.len();
         }
         let writes = entries
             .into_iter()
             .map(|entry| (entry.key.clone(), Some(entry)));
-        let chunk_bytes = self.database.options.chunk_bytes;
-        add_revision(&mut self.batch, revision, writes.collect(), chunk_bytes);
+        self.commit.add_revision(revision, writes.collect());
         self.position.revision = revision;
-        if self.batch_bytes >= BATCH_BYTES {
-            self.database.write(std::mem::take(&mut self.batch))?;
-            self.batch_bytes = 0;
+        if self.commit.is_full() {
+            self.database.write(std::mem::take(&mut self.commit))?;
         }
         Ok(())
     }
@@ -75,11 +65,9 @@ impl HistoryWriter {
     /// # Errors
     /// If a write fails.
     pub fn finish(mut self) -> Result<(), StoreError> {
-        let row = rows::COMPACTED_ROW;
         let position = self.position;
-        let record = rows::encode_number(row, position.compacted);
-        self.batch.insert(row, record);
-        self.database.write(self.batch)?;
+        self.commit.set_compacted(position.compacted);
+        self.database.write(self.commit)?;
         self.database.durable_revision.advance(position.revision);
         *self.database.position.lock()? = position;
         Ok(())

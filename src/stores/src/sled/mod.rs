@@ -2,15 +2,19 @@
 //!
 //! A transaction is one batch, synced before it is acknowledged. With [`SledOptions::defer_sync`]
 //! many transactions share a batch and a sync, with [`SledOptions::log_small_commits`] only a batch.
-//! Large values are split into
-//! chunks, because sled stores oversized pages in files that it never reclaims. docs/STORE.md
-//! describes the rows and the guarantees.
+//! Large values are stored in chunks, and a thread deletes compacted history. docs/STORE.md describes the
+//! rows and the guarantees.
 
+mod chunks;
+mod commit;
 mod commit_log;
 mod database;
+mod defragment;
+mod deleter;
 mod durability;
 mod error;
 mod history_writer;
+mod latest;
 mod open;
 mod options;
 mod overlay;
@@ -22,6 +26,7 @@ use std::fmt;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use leasehold_metastorage::mvcc::{
@@ -35,6 +40,7 @@ use leasehold_metastorage::store::{
 
 use crate::backup::{BackupReader, BackupSummary};
 use crate::sled::database::Database;
+use crate::sled::deleter::Deleter;
 pub use crate::sled::history_writer::HistoryWriter;
 pub use crate::sled::options::SledOptions;
 pub use crate::sled::restore::RestoreError;
@@ -43,11 +49,13 @@ pub use crate::sled::space::{disk_size, free_space};
 /// A store on disk. The directory stays locked until the store and all its watches are dropped.
 pub struct SledStore {
     database: Arc<Database>,
+    /// `None` only while the store is dropped.
+    deleter: Option<Deleter>,
 }
 
 impl SledStore {
     /// Opens the store in a directory. Creates it if there is none and `options.create_if_missing`
-    /// is set.
+    /// is set. If sled's file is mostly free, it is first replaced with a smaller one.
     ///
     /// # Errors
     /// * [`StoreError::Locked`] if another process uses the directory
@@ -55,7 +63,10 @@ impl SledStore {
     /// * [`StoreError::Damaged`]
     /// * [`StoreError::Full`] if the disk has no space for opening it
     pub fn open(path: impl AsRef<Path>, options: SledOptions) -> Result<Self, StoreError> {
-        open::open(path.as_ref(), options).map(Self::new)
+        let store = Self::new(open::open(path.as_ref(), options)?)?;
+        // The last process may have ended before it had deleted all compacted history.
+        store.wake_deleter();
+        Ok(store)
     }
 
     /// Opens an existing store with the default options.
@@ -71,7 +82,7 @@ impl SledStore {
     /// # Errors
     /// Those of [`open`](Self::open).
     pub fn create_temporary() -> Result<Self, StoreError> {
-        open::create_temporary().map(Self::new)
+        open::create_temporary().and_then(Self::new)
     }
 
     /// Opens a temporary copy of a store, for reading: opening a damaged store deletes data. The copy is deleted
@@ -85,7 +96,7 @@ impl SledStore {
         options: SledOptions,
         on_create: impl FnOnce(&Path),
     ) -> Result<Self, StoreError> {
-        open::open_to_read(path.as_ref(), options, on_create).map(Self::new)
+        open::open_to_read(path.as_ref(), options, on_create).and_then(Self::new)
     }
 
     /// Creates a store from a backup, in an empty or new directory. The store continues from the
@@ -114,10 +125,36 @@ impl SledStore {
         HistoryWriter::new(Arc::clone(&self.database))
     }
 
-    fn new(database: Database) -> Self {
-        Self {
-            database: Arc::new(database),
+    fn new(database: Database) -> Result<Self, StoreError> {
+        let database = Arc::new(database);
+        let deleter = Deleter::spawn(Arc::clone(&database))
+            .map_err(|error| StoreError::Unavailable(format!("can't start a thread: {error}")))?;
+        Ok(Self {
+            database,
+            deleter: Some(deleter),
+        })
+    }
+
+    fn wake_deleter(&self) {
+        if let Some(deleter) = &self.deleter {
+            deleter.wake();
         }
+    }
+
+    /// Deletes all compacted history before it returns. Otherwise a thread deletes what
+    /// [`compact`](Metastorage::compact) has left, also after the next start. May block.
+    ///
+    /// # Errors
+    /// If the history is damaged, the disk is full, or a write fails.
+    pub fn finish_compaction(&self) -> Result<(), StoreError> {
+        while self.database.delete_slice()? {}
+        Ok(())
+    }
+
+    /// The highest number of rows that the store has read, written or deleted at a time, while commits had to wait. It does
+    /// not grow with the history.
+    pub fn max_slice_rows(&self) -> usize {
+        self.database.max_slice_rows.load(Ordering::Relaxed)
     }
 
     /// The store's directory.
@@ -143,6 +180,9 @@ impl fmt::Debug for SledStore {
 impl Drop for SledStore {
     /// Leaves sled open after a failed write, because closing it may hang.
     fn drop(&mut self) {
+        if let Some(deleter) = self.deleter.take() {
+            deleter.stop();
+        }
         // A caller that needs the result has called `sync` before.
         let _ = self.database.catch_write_panic(|| self.database.close());
         if self.failure().is_some() {
@@ -166,10 +206,7 @@ impl Metastorage for SledStore {
     }
 
     fn range(&self, range: &Range) -> Result<Vec<Entry>, StoreError> {
-        self.database.read(|rows, position| {
-            let at = position.resolve_revision(range.at)?;
-            mvcc::range(rows, range, at)
-        })
+        self.database.range(range)
     }
 
     fn invoke(&self, transaction: Transaction) -> Result<Outcome, StoreError> {
@@ -186,7 +223,11 @@ impl Metastorage for SledStore {
 
     fn compact(&self, revision: Revision) -> Result<(), StoreError> {
         self.database
-            .catch_write_panic(|| self.database.compact(revision))
+            .catch_write_panic(|| self.database.compact(revision))?;
+        if self.database.delete_slice()? {
+            self.wake_deleter();
+        }
+        Ok(())
     }
 
     fn defers_sync(&self) -> bool {

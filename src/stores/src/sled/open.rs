@@ -1,6 +1,7 @@
 //! Opening a database: creates or checks the directory, waits for its lock, and removes files that
 //! prevent sled from opening.
 
+use std::cell::Cell;
 use std::fs::{
     File, OpenOptions, {self},
 };
@@ -15,6 +16,7 @@ use leasehold_metastorage::store::StoreError;
 use tempfile::TempDir;
 
 use crate::sled::database::Database;
+use crate::sled::defragment::defragment_if_due;
 use crate::sled::durability::{StoreMarker, sync_directory};
 use crate::sled::error::{catch_panic, file_error, is_disk_full, read_error};
 use crate::sled::options::SledOptions;
@@ -36,19 +38,25 @@ const CACHE_BYTES: u64 = 16 << 20;
 /// Interval between attempts to lock the directory.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Opens or creates a database, and defragments it if its file is mostly free.
 pub(crate) fn open(path: &Path, options: SledOptions) -> Result<Database, StoreError> {
+    let database = open_as_it_is(path, options.clone())?;
+    if !catch_panic(|| defragment_if_due(&database))? {
+        return Ok(database);
+    }
+    sync_directory(path)?;
+    // `database` keeps the old file locked until the new one is.
+    open_as_it_is(path, options)
+}
+
+fn open_as_it_is(path: &Path, options: SledOptions) -> Result<Database, StoreError> {
     catch_panic(|| {
         let exists = StoreMarker::new(path).exists();
         if !exists {
             check_can_create(path, options.create_if_missing)?;
             create_directory(path)?;
         }
-        let cleanup_ms = options.cleanup_interval.as_millis();
-        let config = ::sled::Config::new()
-            .path(path)
-            .cache_capacity(CACHE_BYTES)
-            .segment_size(SEGMENT_BYTES)
-            .flush_every_ms(Some(u64::try_from(cleanup_ms).unwrap_or(u64::MAX).max(1)));
+        let config = sled_config(path, options.cleanup_interval);
         let db = open_sled(&config, path, exists, &options)?;
         if exists {
             check_format(path, &db)?;
@@ -57,6 +65,16 @@ pub(crate) fn open(path: &Path, options: SledOptions) -> Result<Database, StoreE
         }
         Database::recover(path, options, config, db)
     })
+}
+
+/// The settings of sled for a directory.
+pub(crate) fn sled_config(path: &Path, cleanup_interval: Duration) -> ::sled::Config {
+    let cleanup_ms = u64::try_from(cleanup_interval.as_millis()).unwrap_or(u64::MAX);
+    ::sled::Config::new()
+        .path(path)
+        .cache_capacity(CACHE_BYTES)
+        .segment_size(SEGMENT_BYTES)
+        .flush_every_ms(Some(cleanup_ms.max(1)))
 }
 
 /// Creates a database in a temporary directory.
@@ -83,7 +101,7 @@ pub(crate) fn open_to_read(
         return open(path, options);
     }
     let copy = create_temporary_copy(path, options.lock_timeout, on_create)?;
-    let mut database = open(copy.path(), options).map_err(|error| match error {
+    let mut database = open_as_it_is(copy.path(), options).map_err(|error| match error {
         // The original has the same damage.
         StoreError::Damaged(message) => {
             let [copy, original] = [copy.path(), path].map(|path| path.display().to_string());
@@ -255,11 +273,16 @@ fn initialize(path: &Path, db: &::sled::Db) -> Result<(), StoreError> {
 
 fn check_format(path: &Path, db: &::sled::Db) -> Result<(), StoreError> {
     let path = path.display();
-    let overlay = &Overlay::default();
-    match Rows(Tree { sled: db, overlay }).read_number(rows::FORMAT_ROW)? {
+    let rows = Rows(Tree {
+        sled: db,
+        overlay: &Overlay::default(),
+        rows_read: &Cell::default(),
+    });
+    match rows.read_number(rows::FORMAT_ROW)? {
         Some(rows::FORMAT) => Ok(()),
         Some(format) => Err(StoreError::Unavailable(format!(
-            "the store in {path} has format {format}, this program reads format {}",
+            "the store in {path} has format {format}, this program reads format {}: use the build that \
+             wrote it, or another directory",
             rows::FORMAT
         ))),
         None if db.is_empty() => Err(StoreError::Damaged(format!(
@@ -278,11 +301,15 @@ fn create_temporary_copy(
     on_create: impl FnOnce(&Path),
 ) -> Result<TempDir, StoreError> {
     let database = path.join("db");
-    let lock = File::open(&database).map_err(|error| file_error("open", &database, &error))?;
     let mut waited = Duration::ZERO;
-    while lock.try_lock_exclusive().is_err() {
+    // The file is opened for each attempt, because a defragmentation replaces it.
+    let _lock = loop {
+        let file = File::open(&database).map_err(|error| file_error("open", &database, &error))?;
+        if file.try_lock_exclusive().is_ok() {
+            break file;
+        }
         wait_for_lock(path, &mut waited, lock_timeout)?;
-    }
+    };
     let needed = disk_size(path)? + MIN_FREE_BYTES_TO_OPEN;
     let parent = path.parent().unwrap_or(path).to_owned();
     let candidates = [std::env::temp_dir(), PathBuf::from("/dev/shm"), parent];

@@ -9,13 +9,6 @@ use crate::sled::space::FreeSpaceFn;
 pub struct SledOptions {
     /// Creates the store if the directory contains none.
     pub create_if_missing: bool,
-    /// Values above this size are split into chunks of this size, 512 to 65,536 bytes. Stored
-    /// values keep the chunk size they were written with.
-    ///
-    /// A page of sled has up to 19 rows (16, and 3 of a merged sibling), and a page above a quarter
-    /// of a segment becomes a file that is never reclaimed. The default is the largest size that
-    /// avoids this. benches/store_size.rs compares sizes.
-    pub chunk_bytes: usize,
     /// How long to wait for the lock of the directory. sled may release it only some time after a
     /// store was closed.
     pub lock_timeout: Duration,
@@ -40,7 +33,6 @@ impl Default for SledOptions {
     fn default() -> Self {
         Self {
             create_if_missing: false,
-            chunk_bytes: 6 << 10,
             lock_timeout: Duration::from_secs(1),
             cleanup_interval: Duration::from_millis(250),
             free_space: |path| fs2::available_space(path),

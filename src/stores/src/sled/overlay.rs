@@ -1,12 +1,13 @@
 //! [`Overlay`]: changes of rows that are not in sled yet, and [`Tree`], which reads sled with them.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
-use std::ops::Bound::{Excluded, Included};
-use std::sync::{Mutex, PoisonError};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use ::sled::{Batch, IVec};
 use leasehold_metastorage::store::StoreError;
+use parking_lot::Mutex;
 
 use crate::sled::error::read_error;
 
@@ -60,11 +61,22 @@ impl Overlay {
 
     /// Adds later changes.
     pub(crate) fn append(&mut self, later: Self) {
-        later
-            .inserted
-            .into_iter()
-            .for_each(|row| self.insert_row(row));
-        later.removed.into_iter().for_each(|key| self.remove(key));
+        for row in later.inserted {
+            self.insert_row(row);
+        }
+        for key in later.removed {
+            self.remove(key);
+        }
+    }
+
+    /// The inserted rows, ascending.
+    pub(crate) fn inserted(&self) -> &BTreeMap<IVec, IVec> {
+        &self.inserted
+    }
+
+    /// Number of removed rows that are in sled.
+    pub(crate) fn removed_count(&self) -> usize {
+        self.removed.len()
     }
 
     /// Approximate size in memory, bytes. 0 without changes.
@@ -123,6 +135,8 @@ impl Overlay {
 pub(crate) struct Tree<'a> {
     pub sled: &'a ::sled::Tree,
     pub overlay: &'a Overlay,
+    /// Counts the rows that are read from ranges of sled.
+    pub rows_read: &'a Cell<usize>,
 }
 
 impl<'a> Tree<'a> {
@@ -155,13 +169,7 @@ impl<'a> Tree<'a> {
         reverse: bool,
     ) -> impl Iterator<Item = Result<Row, StoreError>> + use<'a> {
         let overlay = self.overlay;
-        let removed_until = || {
-            overlay
-                .removed_until
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
-        let first = removed_until().get(start).cloned();
+        let first = overlay.removed_until.lock().get(start).cloned();
         let mut rows = self
             .sled
             .range(first.as_deref().unwrap_or(start).min(end)..end);
@@ -169,6 +177,7 @@ impl<'a> Tree<'a> {
         iter::from_fn(move || {
             let (mut skipped, mut last_skipped) = (0, None);
             let next = loop {
+                self.rows_read.update(|rows| rows + 1);
                 match if reverse {
                     rows.next_back()
                 } else {
@@ -184,10 +193,27 @@ impl<'a> Tree<'a> {
             if let (Some(start), Some(last), MIN_SKIPPED_ROWS..) =
                 (unread_start.take(), last_skipped, skipped)
             {
-                removed_until().insert(start, last);
+                overlay.removed_until.lock().insert(start, last);
             }
             next.map(|row| row.map_err(read_error))
         })
+    }
+
+    /// The last row that has a prefix and is below `end`, which has that prefix too. Of the rows with this prefix, those in
+    /// the overlay must follow those in sled, and the removed ones must be the first.
+    pub(crate) fn last_before(self, prefix: &[u8], end: &[u8]) -> Result<Option<Row>, StoreError> {
+        let mut unwritten = self
+            .overlay
+            .inserted
+            .range::<[u8], _>((Unbounded, Excluded(end)));
+        if let Some((key, record)) = unwritten.next_back()
+            && key.starts_with(prefix)
+        {
+            return Ok(Some((key.clone(), record.clone())));
+        }
+        self.rows_read.update(|rows| rows + 1);
+        let last = self.sled.get_lt(end).map_err(read_error)?;
+        Ok(last.filter(|(key, _)| key.starts_with(prefix) && !self.overlay.removed.contains(key)))
     }
 
     /// All rows of a range, ascending or descending. No key of the range may be both in sled and in the overlay.
@@ -241,10 +267,14 @@ mod tests {
             for key in removed.filter(|key| expected.remove(key)) {
                 overlay.remove((&[key]).into());
             }
-            let (sled, overlay) = (&sled, &overlay);
+            let tree = Tree {
+                sled: &sled,
+                overlay: &overlay,
+                rows_read: &Cell::default(),
+            };
             for end in [200, 95, 20] {
                 let keys = |reverse| -> Vec<u8> {
-                    let rows = Tree { sled, overlay }.range(&[0], &[end], reverse);
+                    let rows = tree.range(&[0], &[end], reverse);
                     rows.map(|row| row.unwrap().0[0]).collect()
                 };
                 assert!(keys(false).iter().eq(expected.range(..end)));

@@ -7,14 +7,9 @@ use leasehold_metastorage::store::{Entry, StoreError};
 use thiserror::Error;
 
 use crate::backup::{BackupReadError, BackupReader, BackupSummary};
-use crate::sled::database::{Database, add_version};
+use crate::sled::commit::Commit;
+use crate::sled::database::Database;
 use crate::sled::durability::sync_directory;
-use crate::sled::overlay::Overlay;
-use crate::sled::rows;
-
-/// Size in bytes of keys and values at which a batch is written. sled keeps unwritten data in
-/// memory.
-const BATCH_BYTES: usize = 256 << 10;
 
 /// Why a store can't be created from a backup.
 #[derive(Debug, Error)]
@@ -47,33 +42,23 @@ pub(crate) fn import<R: Read>(
     }
     database.marker.set_suspect(true)?;
     sync_directory(&database.path)?;
-    let mut batch = Overlay::default();
-    let mut batch_bytes = 0;
+    let mut commit = Commit::default();
     while let Some(entry) = backup.next()? {
         let summary = backup.summary();
         on_entry(&entry, summary);
-        batch_bytes += entry.key.len() + entry.value.len();
         let key = entry.key.clone();
         // The number of the entry: it separates the chunks of values with the same revision.
         let slot = summary.keys as u32;
         let version = Version::new(entry.mod_revision, Some(entry));
-        add_version(
-            &mut batch,
-            &key,
-            version,
-            slot,
-            database.options.chunk_bytes,
-        );
-        if batch_bytes >= BATCH_BYTES {
-            database.write(std::mem::take(&mut batch))?;
-            batch_bytes = 0;
+        commit.add_version(key, version, slot);
+        if commit.is_full() {
+            database.write(std::mem::take(&mut commit))?;
         }
     }
-    database.write(batch)?;
+    database.write(commit)?;
     let revision = backup.revision();
-    let row = rows::COMPACTED_ROW;
-    let mut last = Overlay::default();
-    last.insert(row, rows::encode_number(row, revision));
+    let mut last = Commit::default();
+    last.set_compacted(revision);
     database.write(last)?;
     database.marker.set_suspect(false)?;
     sync_directory(&database.path)?;

@@ -9,20 +9,32 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ::sled::IVec;
-use leasehold_metastorage::mvcc::{History, Version};
+use leasehold_metastorage::mvcc::{History, KeyVersion, Version};
 use leasehold_metastorage::store::{Bytes, Range, Revision, StoreError};
 
-use crate::sled::overlay::{Row, Tree};
+use crate::sled::chunks::ChunkedValue;
+use crate::sled::overlay::{Overlay, Row, Tree};
 
 /// Version of this layout.
-pub(crate) const FORMAT: u64 = 1;
+pub(crate) const FORMAT: u64 = 2;
 
 /// Row of the layout's version.
 pub(crate) const FORMAT_ROW: &[u8] = b"mformat";
 /// Row of the compacted revision.
 pub(crate) const COMPACTED_ROW: &[u8] = b"mcompacted";
+/// Row of the sum of the [`version_bytes`] of all versions in sled.
+pub(crate) const BYTES_ROW: &[u8] = b"mbytes";
 
-const CHUNK_PREFIX: u8 = b'c';
+/// Maximum size of a value in the record of its version, and of a part of an event, bytes. A page of sled has up to 19
+/// rows, and must stay below 128 KiB.
+pub(crate) const MAX_INLINE_BYTES: usize = 6 << 10;
+
+/// Approximate size of a version's rows besides key and value, with its share of the event, bytes.
+const VERSION_OVERHEAD_BYTES: usize = 64;
+
+/// Number of versions of a key that a scan reads one by one, before it seeks the next key.
+const MAX_SCANNED_VERSIONS: usize = 4;
+
 const EVENT_PREFIX: u8 = b'e';
 const VERSION_PREFIX: u8 = b'k';
 
@@ -33,6 +45,8 @@ const CHUNKED: u8 = 2;
 /// Size in bytes of a version record before the value.
 const VERSION_HEADER_BYTES: usize = 17;
 const CHECKSUM_BYTES: usize = 4;
+/// Approximate size of the keys in the event of a renewal, for reserving memory.
+const TYPICAL_EVENT_BYTES: usize = 80;
 
 /// Reads the rows of a tree.
 #[derive(Clone, Copy)]
@@ -53,6 +67,18 @@ impl Rows<'_> {
         first.map(|(row, _)| event_revision(&row)).transpose()
     }
 
+    /// The highest key that has a version, or else the empty key.
+    pub(crate) fn highest_key(&self) -> Result<Bytes, StoreError> {
+        for row in self.0.range(&version_prefix(&[]), &versions_end(), true) {
+            let (row, _) = row?;
+            // An invalid row must not keep the store from opening. A read of its range reports it.
+            if let Ok(key) = split_version_row(&row).and_then(|(prefix, _)| decode_key(prefix)) {
+                return Ok(key);
+            }
+        }
+        Ok(Bytes::default())
+    }
+
     /// The rows of a revision's event.
     pub(crate) fn event_rows(&self, revision: Revision) -> Result<Vec<Row>, StoreError> {
         let (start, end) = event_row_range(revision..=revision).into_inner();
@@ -64,36 +90,57 @@ impl Rows<'_> {
         }
     }
 
-    /// Row keys of a version: first its chunks, then its record, which lists them.
-    pub(crate) fn version_rows(
-        &self,
-        key: &[u8],
-        revision: Revision,
-    ) -> Result<Vec<IVec>, StoreError> {
-        let mut rows = Vec::new();
-        if let Some(version) = self.newest(key, revision)?
-            && version.mod_revision == revision
-            && let Some(StoredValue::Chunked(chunks)) = version.value
-        {
-            rows.extend(chunks.row_keys(revision).map(|row| IVec::from(&row)));
-        }
-        rows.push(version_row(key, revision).into());
-        Ok(rows)
+    /// Each key of a range, which is not empty, with its newest version at or below `at`, if it has one. Ignores the range's
+    /// revision and limit. The time for a key does not depend on the number of its versions.
+    pub(crate) fn keys(
+        self,
+        range: &Range,
+        at: Revision,
+    ) -> impl Iterator<Item = Result<(Bytes, Option<Version<StoredValue>>), StoreError>> {
+        let start = version_prefix(&range.start);
+        let end = range.end.as_deref();
+        let end = end.map_or_else(versions_end, version_prefix);
+        let reverse = range.reverse;
+        let mut rows = self.0.range(&start, &end, reverse).peekable();
+        let mut next_key = move || {
+            let Some(first) = rows.next().transpose()? else {
+                return Ok(None);
+            };
+            let prefix = IVec::from(split_version_row(&first.0)?.0);
+            let key = decode_key(&prefix)?;
+            let mut versions = vec![first];
+            while let Some(Ok(row)) = rows.next_if(|row| is_version_of(row, &prefix)) {
+                if versions.len() == MAX_SCANNED_VERSIONS {
+                    let rest = if reverse {
+                        self.0.range(&start, &prefix, reverse)
+                    } else {
+                        let next = version_row(&key, Revision::MAX);
+                        self.0.range(&next, &end, reverse)
+                    };
+                    rows = rest.peekable();
+                    let newest = self.newest(&key, at)?;
+                    return Ok(Some((key, newest)));
+                }
+                versions.push(row);
+            }
+            let last_readable = version_row(&key, at);
+            let readable = versions.iter().filter(|(row, _)| **row <= *last_readable);
+            let newest = readable.max_by_key(|(row, _)| row);
+            let newest = newest.map(|(row, record)| decode_version(row, record));
+            Ok(Some((key, newest.transpose()?)))
+        };
+        iter::from_fn(move || next_key().transpose())
     }
 
-    fn read_chunks(&self, revision: Revision, chunks: ChunkedValue) -> Result<Bytes, StoreError> {
-        let mut value = Vec::new();
-        for row in chunks.row_keys(revision) {
+    fn read_chunks(&self, chunked: ChunkedValue) -> Result<Bytes, StoreError> {
+        let mut chunks = Vec::new();
+        for row in chunked.chunk_rows() {
             let chunk = self.0.get(&row)?;
-            let chunk = chunk.ok_or_else(|| damaged(&row, "a chunk of a value is missing"))?;
-            if value.is_empty() {
-                // Only now: an invalid length must not allocate memory.
-                value.reserve_exact(usize::try_from(chunks.len).unwrap_or(0));
-            }
-            value.extend_from_slice(&chunk);
+            chunks.push(chunk.ok_or_else(|| damaged(&row, "a chunk of a value is missing"))?);
         }
-        if value.len() as u64 != chunks.len || crc32fast::hash(&value) != chunks.checksum {
-            let first = chunk_row(revision, chunks.slot, 0);
+        let value = chunks.concat();
+        if value.len() != chunked.len as usize || crc32fast::hash(&value) != chunked.checksum {
+            let first = chunked.chunk_rows().next().unwrap_or_default();
             let reason = "the checksum of the value that starts here does not match";
             return Err(damaged(&first, reason));
         }
@@ -106,21 +153,17 @@ impl History for Rows<'_> {
 
     fn newest(&self, key: &[u8], at: Revision) -> Result<Option<Version<StoredValue>>, StoreError> {
         let end = version_row(key, at.saturating_add(1));
-        let (start, _) = split_version_row(&end)?;
-        // The versions in the overlay are newer than those in sled.
-        let newest = match self.0.unwritten(start, &end).next_back() {
-            None => self.0.written(start, &end, true).next().transpose()?,
-            newest => newest,
-        };
+        let (prefix, _) = split_version_row(&end)?;
+        let newest = self.0.last_before(prefix, &end)?;
         newest
             .map(|(row, record)| decode_version(&row, &record))
             .transpose()
     }
 
-    fn load_value(&self, revision: Revision, value: &StoredValue) -> Result<Bytes, StoreError> {
+    fn load_value(&self, value: &StoredValue) -> Result<Bytes, StoreError> {
         match value {
             StoredValue::Inline(value) => Ok(value.as_ref().into()),
-            StoredValue::Chunked(chunks) => self.read_chunks(revision, *chunks),
+            StoredValue::Chunked(chunked) => self.read_chunks(*chunked),
         }
     }
 
@@ -128,30 +171,10 @@ impl History for Rows<'_> {
         &self,
         range: &Range,
         at: Revision,
-    ) -> impl Iterator<Item = Result<(Bytes, Version<StoredValue>), StoreError>> {
-        let end = range.end.as_deref();
-        let end = end.map_or_else(versions_end, version_prefix);
-        let reverse = range.reverse;
-        let rows = self.0.range(&version_prefix(&range.start), &end, reverse);
-        // Rows without a revision are kept: decoding them returns the error.
-        let is_later = move |row: &[u8]| split_version_row(row).is_ok_and(|row| row.1 > at);
-        let mut rows = rows
-            .filter(move |row| !matches!(row, Ok((row, _)) if is_later(row)))
-            .peekable();
-        iter::from_fn(move || {
-            let mut newest = rows.next()?;
-            while let Some(next) = rows.next_if(|next| match (next, &newest) {
-                (Ok((next, _)), Ok((newest, _))) => have_same_key(next, newest),
-                _ => false,
-            }) {
-                if !reverse {
-                    newest = next;
-                }
-            }
-            Some(newest.and_then(|(row, record)| {
-                let key = decode_key(split_version_row(&row)?.0)?;
-                Ok((key, decode_version(&row, &record)?))
-            }))
+    ) -> impl Iterator<Item = Result<KeyVersion<StoredValue>, StoreError>> {
+        self.keys(range, at).filter_map(|key| match key {
+            Ok((key, version)) => Some(Ok((key, version?))),
+            Err(error) => Some(Err(error)),
         })
     }
 
@@ -181,38 +204,26 @@ pub(crate) enum StoredValue {
     Chunked(ChunkedValue),
 }
 
-/// The location of a value in rows of its own.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct ChunkedValue {
-    /// Index of the write in its transaction.
-    pub slot: u32,
-    /// Length of the value in bytes.
-    pub len: u64,
-    /// Length of each chunk except the last, in bytes.
-    pub chunk_bytes: u32,
-    /// CRC-32 of the value.
-    pub checksum: u32,
+/// Approximate size of a version on disk, bytes. The sum of these sizes shows how much of sled's file is in use.
+pub(crate) fn version_bytes(key: &[u8], version: &Version<StoredValue>) -> u64 {
+    let value_bytes = match &version.value {
+        None => 0,
+        Some(StoredValue::Inline(value)) => value.len(),
+        Some(StoredValue::Chunked(chunked)) => chunked.len as usize,
+    };
+    (VERSION_OVERHEAD_BYTES + key.len() + value_bytes) as u64
 }
 
-impl ChunkedValue {
-    /// Row keys of the chunks, in order.
-    pub(crate) fn row_keys(self, revision: Revision) -> impl Iterator<Item = [u8; 17]> {
-        let count = self.len.div_ceil(u64::from(self.chunk_bytes.max(1)));
-        (0..count).map(move |index| chunk_row(revision, self.slot, index as u32))
+/// The sum of the [`version_bytes`] of the versions that an overlay inserts.
+pub(crate) fn inserted_version_bytes(overlay: &Overlay) -> Result<u64, StoreError> {
+    let mut bytes = 0;
+    for (row, record) in overlay.inserted() {
+        if row.first() == Some(&VERSION_PREFIX) {
+            let key = decode_key(split_version_row(row)?.0)?;
+            bytes += version_bytes(&key, &decode_version(row, record)?);
+        }
     }
-}
-
-fn chunk_row(revision: Revision, slot: u32, index: u32) -> [u8; 17] {
-    let mut row = [CHUNK_PREFIX; 17];
-    row[1..9].copy_from_slice(&revision.to_be_bytes());
-    row[9..13].copy_from_slice(&slot.to_be_bytes());
-    row[13..].copy_from_slice(&index.to_be_bytes());
-    row
-}
-
-/// Row keys of all chunks at `revision` or later.
-pub(crate) fn chunk_rows_from(revision: Revision) -> RangeInclusive<[u8; 17]> {
-    chunk_row(revision, 0, 0)..=chunk_row(Revision::MAX, u32::MAX, u32::MAX)
+    Ok(bytes)
 }
 
 /// Row key of a part of an event, the list of keys that a revision changed.
@@ -268,12 +279,9 @@ pub(crate) fn split_version_row(row: &[u8]) -> Result<(&[u8], Revision), StoreEr
     Ok((prefix, Revision::from_be_bytes(*revision)))
 }
 
-/// Whether two row keys are those of versions of the same key.
-fn have_same_key(one: &[u8], other: &[u8]) -> bool {
-    match (split_version_row(one), split_version_row(other)) {
-        (Ok((one, _)), Ok((other, _))) => one == other,
-        _ => false,
-    }
+/// Whether a row was read, and is a version of the key with this [`version_prefix`].
+fn is_version_of(row: &Result<Row, StoreError>, prefix: &[u8]) -> bool {
+    row.as_ref().is_ok_and(|(row, _)| row.starts_with(prefix))
 }
 
 /// The inverse of [`version_prefix`].
@@ -304,11 +312,10 @@ pub(crate) fn encode_version(row: &[u8], version: &Version<StoredValue>) -> Vec<
     record.extend(version.create_revision.to_le_bytes());
     record.extend(version.version.to_le_bytes());
     record.extend(inline);
-    if let Some(StoredValue::Chunked(chunks)) = &version.value {
-        record.extend(chunks.slot.to_le_bytes());
-        record.extend(chunks.len.to_le_bytes());
-        record.extend(chunks.chunk_bytes.to_le_bytes());
-        record.extend(chunks.checksum.to_le_bytes());
+    if let Some(StoredValue::Chunked(chunked)) = &version.value {
+        record.extend(chunked.slot.to_le_bytes());
+        record.extend(chunked.len.to_le_bytes());
+        record.extend(chunked.checksum.to_le_bytes());
     }
     append_checksum(row, record)
 }
@@ -316,6 +323,7 @@ pub(crate) fn encode_version(row: &[u8], version: &Version<StoredValue>) -> Vec<
 fn decode_version(row: &[u8], record: &IVec) -> Result<Version<StoredValue>, StoreError> {
     let mut content = verify_checksum(row, record)?;
     let invalid = || damaged(row, "the record is not that of a version");
+    let (_, mod_revision) = split_version_row(row)?;
     let kind = *take::<1>(&mut content).ok_or_else(invalid)?;
     let create_revision = take(&mut content).ok_or_else(invalid)?;
     let version = take(&mut content).ok_or_else(invalid)?;
@@ -325,16 +333,16 @@ fn decode_version(row: &[u8], record: &IVec) -> Result<Version<StoredValue>, Sto
             record.subslice(VERSION_HEADER_BYTES, content.len()),
         )),
         [CHUNKED] => Some(StoredValue::Chunked(ChunkedValue {
+            revision: mod_revision,
             slot: u32::from_le_bytes(*take(&mut content).ok_or_else(invalid)?),
-            len: u64::from_le_bytes(*take(&mut content).ok_or_else(invalid)?),
-            chunk_bytes: u32::from_le_bytes(*take(&mut content).ok_or_else(invalid)?),
+            len: u32::from_le_bytes(*take(&mut content).ok_or_else(invalid)?),
             checksum: u32::from_le_bytes(*take(&mut content).ok_or_else(invalid)?),
         })),
         _ => return Err(invalid()),
     };
     Ok(Version {
         create_revision: u64::from_le_bytes(*create_revision),
-        mod_revision: split_version_row(row)?.1,
+        mod_revision,
         version: u64::from_le_bytes(*version),
         value,
     })
@@ -346,7 +354,7 @@ pub(crate) fn encode_event<'a>(
     keys: impl Iterator<Item = &'a Bytes>,
     part_bytes: usize,
 ) -> Vec<([u8; 13], Vec<u8>)> {
-    let mut parts = vec![Vec::new()];
+    let mut parts = vec![Vec::with_capacity(TYPICAL_EVENT_BYTES)];
     for key in keys {
         if parts.last().is_some_and(|part| part.len() >= part_bytes) {
             parts.push(Vec::new());
@@ -359,8 +367,10 @@ pub(crate) fn encode_event<'a>(
     let count = (parts.len() as u32).to_le_bytes();
     let rows = parts.into_iter().zip(0..).map(|(part, index)| {
         let row = event_row(revision, index);
-        let record = append_checksum(&row, [count.as_slice(), &part].concat());
-        (row, record)
+        let mut record = Vec::with_capacity(count.len() + part.len() + CHECKSUM_BYTES);
+        record.extend(count);
+        record.extend(part);
+        (row, append_checksum(&row, record))
     });
     rows.collect()
 }
@@ -435,25 +445,25 @@ mod tests {
     }
 
     fn version() -> impl Strategy<Value = Version<StoredValue>> {
-        let chunked =
-            any::<(u32, u64, u32, u32)>().prop_map(|(slot, len, chunk_bytes, checksum)| {
+        any::<(u64, u64, u64)>().prop_flat_map(|(create_revision, mod_revision, version)| {
+            let chunked = any::<(u32, u32, u32)>().prop_map(move |(slot, len, checksum)| {
                 StoredValue::Chunked(ChunkedValue {
+                    revision: mod_revision,
                     slot,
                     len,
-                    chunk_bytes,
                     checksum,
                 })
             });
-        let inline = vec(any::<u8>(), 0..40).prop_map(|value| StoredValue::Inline(value.into()));
-        let value = prop_oneof![inline.prop_map(Some), chunked.prop_map(Some), Just(None)];
-        (any::<(u64, u64, u64)>(), value).prop_map(
-            |((create_revision, mod_revision, version), value)| Version {
+            let inline =
+                vec(any::<u8>(), 0..40).prop_map(|value| StoredValue::Inline(value.into()));
+            let value = prop_oneof![inline.prop_map(Some), chunked.prop_map(Some), Just(None)];
+            value.prop_map(move |value| Version {
                 create_revision,
                 mod_revision,
                 version,
                 value,
-            },
-        )
+            })
+        })
     }
 
     proptest! {

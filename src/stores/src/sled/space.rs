@@ -12,13 +12,13 @@ use crate::sled::error::file_error;
 const STOP_BELOW_BYTES: u64 = 64 << 20;
 
 /// Writes resume when this many bytes are free again.
-const RESUME_ABOVE_BYTES: u64 = 128 << 20;
+pub(crate) const RESUME_ABOVE_BYTES: u64 = 128 << 20;
 
 /// Compactions, which free space later, stop when fewer bytes are free.
 const STOP_COMPACTION_BELOW_BYTES: u64 = 16 << 20;
 
 /// Maximum space in bytes that opening a store takes: sled fills its last segment of 512 KiB and
-/// writes a snapshot of its page table, and the store completes an interrupted compaction.
+/// writes a snapshot of its page table.
 pub(crate) const MIN_FREE_BYTES_TO_OPEN: u64 = 4 << 20;
 
 /// Returns the number of free bytes on the disk of a directory.

@@ -3,6 +3,7 @@
 mod damaged_rows;
 mod directory;
 mod full_disk;
+mod history;
 mod restore;
 mod rows;
 
@@ -47,7 +48,7 @@ fn put(store: &dyn Metastorage, key: &str, value: impl Into<Bytes>) -> Revision 
     run(store, vec![Op::Put(bytes(key), value.into())]).revision
 }
 
-/// 50,000 bytes, which are stored in several chunks.
+/// 50,000 bytes, which are stored in a chunk.
 fn large_value(seed: u64) -> Vec<u8> {
     let mut random = SplitMix64::new(seed);
     (0..50_000).map(|_| random.next() as u8).collect()

@@ -40,6 +40,10 @@ const MAX_TABLE_BUCKETS: u64 = 32;
 /// sums and the rates per day are those of the selected batches. The last lines show the size of
 /// the latest batch in the formats naive, compact and columnar.
 ///
+/// All sizes are those of keys and values. The disk gets more, because a store adds indexes and
+/// rewrites pages: docs/BENCHMARKS.md has the measured bytes. For a data directory, the last line
+/// shows the space that it takes now.
+///
 /// The sizes of each batch are stored with it, as a "size row". Rows that are older than the setting
 /// retain-sizes, by default a day, exist only as sums of 10 minutes.
 #[derive(Debug, Args)]
@@ -219,6 +223,8 @@ impl Sizes {
         if let Some(formats) = format_sizes(source) {
             print_with(|out| text::write_formats(out, &formats))?;
         }
+        let disk_bytes = self.source.disk_bytes();
+        print_with(|out| text::write_disk(out, disk_bytes))?;
         // Renewals can be regular while some partitions have no lease.
         let query = OutagesQuery {
             since: summary.first_time,

@@ -154,6 +154,23 @@ pub(super) fn write_formats(out: &mut impl Write, formats: &Formats) -> io::Resu
     writeln!(out, "\nthe latest batch, whole, with {leases}:\n{sizes}")
 }
 
+/// Writes what the sizes include, after an empty line. `disk_bytes` is the size of the store's directory, if it is known.
+pub(super) fn write_disk(out: &mut impl Write, disk_bytes: Option<u64>) -> io::Result<()> {
+    writeln!(
+        out,
+        "\nThese are bytes of keys and values; a store writes more than that to its disk."
+    )?;
+    if let Some(disk_bytes) = disk_bytes {
+        writeln!(
+            out,
+            "sled writes up to twice a large batch, and about 1 kB for a small delta.\n\
+             on disk now, with the history that is not compacted: {}",
+            size(disk_bytes)
+        )?;
+    }
+    Ok(())
+}
+
 fn write_totals(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
     let times = summary.first_time.zip(summary.last_time);
     let batches = format!(
@@ -297,6 +314,7 @@ mod tests {
         let mut text = Vec::new();
         write_rows(&mut text, &rows, false).unwrap();
         write_summary(&mut text, &summary).unwrap();
+        write_disk(&mut text, Some(177_920_194_000)).unwrap();
         for by_ms in [30_000, 3_600_000, 86_400_000] {
             let report = SizeReport {
                 by_ms,

@@ -20,7 +20,10 @@ const MAX_MERGED_ROWS: usize = 2_000;
 /// Maximum number of buckets in one transaction. Each needs a condition, and etcd allows 128.
 const MAX_WRITTEN_BUCKETS: usize = 100;
 
-/// Begin of the stored bucket that contains a time.
+/// A merge looks for the last bucket within this time before the rows that it keeps, milliseconds.
+const RECENT_BUCKETS_MS: u64 = 6 * MERGED_BUCKET_MS;
+
+/// Start of the stored bucket that contains a time.
 pub(super) const fn bucket_start(time: u64) -> u64 {
     time - time % MERGED_BUCKET_MS
 }
@@ -50,7 +53,8 @@ pub(crate) fn merge_transaction(
     store: &dyn Metastorage,
     before: u64,
 ) -> Result<Option<Transaction>, StoreError> {
-    let mut range = time_range(SIZE_PREFIX, 0, Some(bucket_start(before)));
+    let until = bucket_start(before);
+    let mut range = time_range(SIZE_PREFIX, merged_until(store, until)?, Some(until));
     range.limit = Some(MAX_MERGED_ROWS);
     let entries = store.range(&range)?;
     let Some(first) = entries.first() else {
@@ -86,4 +90,18 @@ pub(crate) fn merge_transaction(
             .push(Op::Put(key, with_checksum(&sums.encode()).into()));
     }
     Ok(Some(transaction))
+}
+
+/// A time before which all rows are merged: the start of the last bucket, if that is shortly before `until`, or else 0.
+///
+/// A store keeps deleted keys until they are compacted. A range from 0 would pass over all rows that were merged within the
+/// retention time.
+fn merged_until(store: &dyn Metastorage, until: u64) -> Result<u64, StoreError> {
+    let since = until.saturating_sub(RECENT_BUCKETS_MS);
+    let mut range = time_range(SIZE_BUCKET_PREFIX, since, Some(until));
+    range.reverse = true;
+    range.limit = Some(1);
+    let last = store.range(&range)?.pop();
+    let sums = last.and_then(|entry| decode_bucket(&entry).ok());
+    Ok(sums.map_or(0, |sums| bucket_start(sums.first.time)))
 }

@@ -42,6 +42,8 @@ pub(crate) struct SimulatedDriver {
     pub next_tick_at: Micros,
     /// The first attempt of the last batch write.
     last_write: Option<FirstAttempt>,
+    /// An empty vector for the outputs of the next step, so that most steps need no allocation.
+    pub spare_outputs: Vec<DriverOutput>,
 }
 
 /// The first attempt of a batch write.
@@ -59,7 +61,7 @@ pub(crate) struct CrashTrigger {
 }
 
 /// Result of [`SimulatedDriver::step`].
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct DriverStep {
     pub outputs: Vec<DriverOutput>,
     /// Downtime, if the driver crashes after these outputs.
@@ -78,6 +80,7 @@ impl SimulatedDriver {
             has_failed: false,
             mailbox: Mailbox::default(),
             crash_trigger: None,
+            spare_outputs: Vec::new(),
             blocked_until: 0,
             wrong_store_until: 0,
             exchange_version,
@@ -175,7 +178,10 @@ impl SimulatedDriver {
 
     /// Gives the driver an input. If a crash is triggered, the result has only the outputs before it.
     pub(crate) fn step(&mut self, ctx: &Context, input: DriverInput<'_>) -> DriverStep {
-        let mut step = DriverStep::default();
+        let mut step = DriverStep {
+            outputs: std::mem::take(&mut self.spare_outputs),
+            crash: None,
+        };
         if matches!(input, DriverInput::Placement(Input::Tick))
             && self
                 .running

@@ -42,13 +42,9 @@ impl Mailbox {
         is_paused
     }
 
-    /// Holds back an event if the process is paused; returns it otherwise.
-    pub(crate) fn defer(&mut self, event: Event) -> Option<Event> {
-        if self.is_paused() {
-            self.waiting.push_back(event);
-            return None;
-        }
-        Some(event)
+    /// Holds back an event until the pause ends.
+    pub(crate) fn defer(&mut self, event: Event) {
+        self.waiting.push_back(event);
     }
 
     /// After the end of a pause: the next event that was held back. The process accepts new events once none

@@ -3,7 +3,6 @@
 use leasehold_format::model::workload::SplitMix64;
 use leasehold_metastorage::mvcc::Limits;
 use leasehold_metastorage::store::{Bytes, Metastorage, Op, Range};
-use leasehold_stores::sled::SledOptions;
 
 use super::{bytes, run};
 
@@ -12,11 +11,15 @@ fn random_value(size: usize) -> Bytes {
     (0..size).map(|_| random.next() as u8).collect()
 }
 
-fn sizes() -> [usize; 8] {
-    let chunk = SledOptions::default().chunk_bytes;
+/// Sizes around those from which sled stores a value in one chunk, and in two.
+fn sizes() -> [usize; 10] {
+    let inline = 6 << 10;
+    let chunk = 120 << 10;
     [
         0,
         1,
+        inline,
+        inline + 1,
         chunk - 1,
         chunk,
         chunk + 1,

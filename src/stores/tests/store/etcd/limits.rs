@@ -103,6 +103,25 @@ fn full_database_is_readable_and_can_be_repaired() {
 
 #[test]
 #[ignore = "needs etcd"]
+fn quota_usage_rises_with_writes_and_falls_after_a_compaction() {
+    let etcd = Etcd::start(&["--quota-backend-bytes=16777216"]);
+    let store = etcd.open("quota");
+    let usage = || store.quota_usage().unwrap();
+    assert_eq!(usage().quota_bytes, 16 << 20);
+    assert!(!usage().needs_compaction());
+    for _ in 0..10 {
+        put(&store, "a", &[7; 1_000_000]).unwrap();
+    }
+    wait_until("the usage rises", || usage().needs_compaction());
+    store.compact(store.revision().unwrap()).unwrap();
+    wait_until("the usage falls", || {
+        put(&store, "b", b"").unwrap();
+        !usage().needs_compaction()
+    });
+}
+
+#[test]
+#[ignore = "needs etcd"]
 fn members_are_defragmented_after_a_compaction() {
     let etcd = Etcd::cluster(3, &[]);
     let store = etcd.open_with(&EtcdOptions {

@@ -51,14 +51,15 @@ fn damaged_or_missing_chunk_is_detected() {
     let directory = tempfile::tempdir().unwrap();
     fill(directory.path());
     let db = open_database(directory.path());
-    let chunks = rows(&db, b'c');
+    let mut chunks = rows(&db, b'c');
     drop(db);
-    let (older, newer) = chunks.split_at(chunks.len() / 2);
-    let (row, chunk) = &newer[3];
+    // The others are spacers.
+    chunks.retain(|(_, record)| !record.is_empty());
+    let (row, chunk) = &chunks[1];
     let mut changed = chunk.to_vec();
     changed[100] ^= 1;
     let shorter = chunk[1..].to_vec();
-    let of_other_version = older[3].1.to_vec();
+    let of_other_version = chunks[0].1.to_vec();
     for replacement in [Some(changed), Some(shorter), Some(of_other_version), None] {
         let db = open_database(directory.path());
         match replacement {

@@ -59,13 +59,13 @@ fn unknown_format_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path()));
     let db = open_database(directory.path());
-    let mut record = 2u64.to_le_bytes().to_vec();
+    let mut record = 1u64.to_le_bytes().to_vec();
     let checksum = crc32fast::hash(&[b"mformat".as_slice(), &record].concat());
     record.extend(checksum.to_le_bytes());
     db.insert("mformat", record).unwrap();
     drop(db);
     let refused = SledStore::open(directory.path(), options()).unwrap_err();
-    assert!(refused.to_string().contains("format 2"), "{refused}");
+    assert!(refused.to_string().contains("has format 1"), "{refused}");
 }
 
 #[test]

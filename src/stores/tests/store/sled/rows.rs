@@ -9,7 +9,10 @@ use leasehold_metastorage::store::{Metastorage, Op, StoreError};
 use super::{bytes, large_value, open, open_database, put};
 use crate::contract::{delete, run};
 
-/// Number of chunks, events and versions.
+/// A [`large_value`] has one chunk and 27 spacers.
+const ROWS_PER_VALUE: usize = 28;
+
+/// Number of chunks and spacers, events, and versions.
 fn count_rows(path: &Path) -> [usize; 3] {
     let db = open_database(path);
     [b'c', b'e', b'k'].map(|table| db.scan_prefix([table]).count())
@@ -31,14 +34,17 @@ fn fill(path: &Path) {
 fn compaction_deletes_superseded_rows() {
     let directory = tempfile::tempdir().unwrap();
     fill(directory.path());
-    let chunks = 50_000usize.div_ceil(6 << 10);
-    assert_eq!(count_rows(directory.path()), [100 * chunks, 104, 104]);
+    assert_eq!(
+        count_rows(directory.path()),
+        [100 * ROWS_PER_VALUE, 104, 104]
+    );
     let store = open(directory.path());
     store.compact(90).unwrap();
+    store.finish_compaction().unwrap();
     drop(store);
-    assert_eq!(count_rows(directory.path()), [11 * chunks, 14, 15]);
+    assert_eq!(count_rows(directory.path()), [11 * ROWS_PER_VALUE, 14, 15]);
     open(directory.path()).compact(104).unwrap();
-    assert_eq!(count_rows(directory.path()), [chunks, 0, 1]);
+    assert_eq!(count_rows(directory.path()), [ROWS_PER_VALUE, 0, 1]);
     let store = open(directory.path());
     assert_eq!(
         *store.get(b"large", None).unwrap().unwrap().value,
@@ -50,13 +56,13 @@ fn compaction_deletes_superseded_rows() {
 fn interrupted_compaction_is_resumed() {
     let directory = tempfile::tempdir().unwrap();
     fill(directory.path());
-    // The state after a crash: the compaction is recorded, and some chunks of a version are deleted.
+    // The state after a crash: the compaction is recorded, and some rows of a value are deleted.
     let db = open_database(directory.path());
     let mut record = 104u64.to_le_bytes().to_vec();
     let checksum = crc32fast::hash(&[b"mcompacted".as_slice(), &record].concat());
     record.extend(checksum.to_le_bytes());
     db.insert("mcompacted", record).unwrap();
-    for chunk in db.scan_prefix(b"c").keys().take(5) {
+    for chunk in db.scan_prefix(b"c").keys().take(15) {
         db.remove(chunk.unwrap()).unwrap();
     }
     drop(db);
@@ -66,9 +72,9 @@ fn interrupted_compaction_is_resumed() {
         *store.get(b"large", None).unwrap().unwrap().value,
         large_value(99)
     );
+    store.finish_compaction().unwrap();
     drop(store);
-    let [_, events, versions] = count_rows(directory.path());
-    assert_eq!([events, versions], [0, 1]);
+    assert_eq!(count_rows(directory.path()), [ROWS_PER_VALUE, 0, 1]);
 }
 
 #[test]
@@ -120,7 +126,9 @@ fn incomplete_transaction_is_removed_after_a_failed_write() {
         drop(store);
         let db = open_database(directory.path());
         // One row of the second transaction is missing.
-        let row = db.scan_prefix([table]).keys().last().unwrap().unwrap();
+        let is_spacer = |(_, record): &(_, sled::IVec)| record.is_empty();
+        let rows = db.scan_prefix([table]).map(Result::unwrap);
+        let (row, _) = rows.filter(|row| !is_spacer(row)).last().unwrap();
         db.remove(row).unwrap();
         drop(db);
         let [marker, suspect] = mark_suspect(directory.path());
@@ -137,7 +145,7 @@ fn incomplete_transaction_is_removed_after_a_failed_write() {
         assert_eq!(store.get(b"other", None), Ok(None));
         assert!(marker.exists() && !suspect.exists());
         drop(store);
-        assert_eq!(count_rows(directory.path()), [9, 2, 2]);
+        assert_eq!(count_rows(directory.path()), [ROWS_PER_VALUE, 2, 2]);
     }
 }
 

@@ -1,0 +1,54 @@
+//! Keeps a store below its quota, at which it would refuse renewals.
+//!
+//! History is usually compacted by age. If it grows fast, or is kept for long, the quota comes first. So the usage is checked
+//! once a minute, and before each change of the cluster record.
+
+use leasehold_metastorage::store::{Metastorage, QuotaUsage, Revision, StoreError};
+
+use crate::catalog::Catalog;
+use crate::records::keys::HEARTBEAT_KEY;
+
+/// Maximum size of the record after a command that creates tables, in a store with a quota, bytes. A transaction has the old
+/// record and the new one, and etcd allows 1.5 MiB. The rest is kept for other changes, such as new nodes.
+const MAX_RECORD_BYTES: usize = 512 << 10;
+
+/// The revision up to which history must be compacted whatever its age, if the store needs that. Only the revisions since
+/// the last heartbeat stay, which watchers may not have received yet.
+pub(super) fn revision_to_compact(
+    store: &dyn Metastorage,
+    usage: Option<QuotaUsage>,
+) -> Result<Option<Revision>, StoreError> {
+    if !usage.is_some_and(QuotaUsage::needs_compaction) {
+        return Ok(None);
+    }
+    let heartbeat = store.get(HEARTBEAT_KEY, None)?;
+    Ok(heartbeat.map(|entry| entry.mod_revision.saturating_sub(1)))
+}
+
+/// Compacts the history if that is needed before a new cluster record is stored.
+///
+/// # Errors
+/// [`StoreError::Full`] if the record creates tables and the store has too little space for them. Those of the store.
+pub(super) fn prepare_swap(
+    store: &dyn Metastorage,
+    new: &Catalog,
+    creates_tables: bool,
+) -> Result<(), StoreError> {
+    let Some(usage) = store.quota_usage() else {
+        return Ok(());
+    };
+    if let Some(revision) = revision_to_compact(store, Some(usage))? {
+        store.compact(revision)?;
+    }
+    if creates_tables && usage.is_nearly_full() {
+        return Err(StoreError::Full(format!(
+            "the store uses {usage}, and the rest is kept for renewals. Raise the quota, or delete other data"
+        )));
+    }
+    if creates_tables && new.encoded().len() > MAX_RECORD_BYTES {
+        return Err(StoreError::Full(format!(
+            "the cluster record would have more than {MAX_RECORD_BYTES} bytes. Drop tables first"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,149 @@
+//! [`QuotaMonitor`]: how much of etcd's quota is used.
+//!
+//! The status of a member has the size of its database. Before etcd 3.6, only its metrics have the quota.
+
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Limited};
+use leasehold_metastorage::notify::Deadline;
+use leasehold_metastorage::store::{QuotaUsage, StoreError};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+use tonic::body::Body;
+use tonic::codegen::http::Request;
+use tonic::transport::Endpoint;
+use tracing::warn;
+
+use crate::etcd::client::EtcdClient;
+use crate::etcd::members::RetryPolicy;
+use crate::etcd::namespace::to_unsigned;
+use crate::etcd::transport::{block_on, send};
+
+/// The line of the quota in the metrics begins with this.
+const QUOTA_METRIC: &str = "etcd_server_quota_backend_bytes ";
+
+/// Maximum size of the metrics, bytes. They usually have 150 kB.
+const MAX_METRICS_BYTES: usize = 8 << 20;
+
+/// Time-out for reading the metrics.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Minimum time between two readings of the metrics, and between two warnings that half of the quota is used.
+const INTERVAL: Duration = Duration::from_secs(50);
+
+/// Reads the usage of one etcd, and warns if it is high or unknown.
+#[derive(Default)]
+pub(crate) struct QuotaMonitor(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// The last quota that the metrics have shown, bytes.
+    quota_bytes: Option<u64>,
+    next_reading: Option<Deadline>,
+    next_warning: Option<Deadline>,
+    has_warned_of_unknown_usage: bool,
+}
+
+impl QuotaMonitor {
+    /// The usage of the current member; `None` if it does not report it. Blocks.
+    pub(crate) fn read(&self, client: &EtcdClient) -> Option<QuotaUsage> {
+        let status = client
+            .members
+            .call(RetryPolicy::Repeatable, |client| async move {
+                client.maintenance_client().status().await
+            });
+        let status = block_on(async { status.await.map_err(|error| client.read_error(error)) });
+        let mut state = self.0.lock();
+        let status = match status {
+            Ok(status) => status,
+            Err(error) => {
+                state.warn_of_unknown_usage(&error.to_string());
+                return None;
+            }
+        };
+        let quota_bytes = match to_unsigned(status.db_size_quota()) {
+            0 => state.quota_in_metrics(client)?,
+            quota_bytes => quota_bytes,
+        };
+        let usage = QuotaUsage {
+            used_bytes: to_unsigned(status.raft_used_db_size()),
+            quota_bytes,
+        };
+        if usage.needs_compaction() && restart_if_due(&mut state.next_warning) {
+            warn!(
+                "etcd uses {usage}, so its history is compacted whatever its age: shorten --retain, use --layout \
+                 delta, or raise etcd's --quota-backend-bytes"
+            );
+        }
+        Some(usage)
+    }
+}
+
+impl State {
+    fn quota_in_metrics(&mut self, client: &EtcdClient) -> Option<u64> {
+        if restart_if_due(&mut self.next_reading) {
+            let endpoint = client.members.get(client.members.current()).endpoint();
+            let quota = read_metrics(&endpoint).and_then(|metrics| parse_quota(&metrics));
+            self.quota_bytes = quota.or(self.quota_bytes);
+        }
+        if self.quota_bytes.is_none() {
+            self.warn_of_unknown_usage("/metrics at its client address shows no quota");
+        }
+        self.quota_bytes
+    }
+
+    fn warn_of_unknown_usage(&mut self, reason: &str) {
+        if !self.has_warned_of_unknown_usage {
+            warn!(
+                "while it is unknown how full etcd is, history is compacted only by age: {reason}"
+            );
+        }
+        self.has_warned_of_unknown_usage = true;
+    }
+}
+
+/// Returns whether a deadline has passed or is not set, and then sets it to [`INTERVAL`] from now.
+fn restart_if_due(deadline: &mut Option<Deadline>) -> bool {
+    let is_due = deadline
+        .as_ref()
+        .is_none_or(|deadline| deadline.remaining().is_zero());
+    if is_due {
+        *deadline = Some(Deadline::new(INTERVAL));
+    }
+    is_due
+}
+
+fn read_metrics(endpoint: &Endpoint) -> Option<String> {
+    let uri = endpoint.uri().to_string();
+    let uri = format!("{}/metrics", uri.trim_end_matches('/'));
+    if endpoint.uri().scheme_str() == Some("https") {
+        let read = async { timeout(METRICS_TIMEOUT, get_with_tls(endpoint, uri)).await };
+        return block_on(async { Ok::<_, StoreError>(read.await) })
+            .ok()?
+            .ok()?;
+    }
+    // Without TLS, etcd takes each connection with HTTP/2 for gRPC.
+    let request = ureq::get(uri)
+        .config()
+        .proxy(None)
+        .timeout_global(Some(METRICS_TIMEOUT))
+        .build();
+    let mut body = request.call().ok()?.into_body();
+    let body = body.with_config().limit(MAX_METRICS_BYTES as u64);
+    body.read_to_string().ok()
+}
+
+async fn get_with_tls(endpoint: &Endpoint, uri: String) -> Option<String> {
+    let request = Request::get(uri).body(Body::empty()).ok()?;
+    let body = send(endpoint, request).await.ok()?.into_body();
+    let body = Limited::new(body, MAX_METRICS_BYTES).collect().await.ok()?;
+    String::from_utf8(body.to_bytes().into()).ok()
+}
+
+/// The quota in bytes. `None` if etcd has none.
+fn parse_quota(metrics: &str) -> Option<u64> {
+    let mut lines = metrics.lines();
+    let value = lines.find_map(|line| line.strip_prefix(QUOTA_METRIC))?;
+    let bytes: f64 = value.parse().ok()?;
+    (bytes >= 1.0).then_some(bytes as u64)
+}

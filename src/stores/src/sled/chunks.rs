@@ -1,0 +1,121 @@
+//! [`ChunkedValue`]: a large value in rows of its own, arranged so that sled writes it only once.
+//!
+//! sled writes a whole page again when the page splits or merges, and after every tenth change. With chunks in
+//! consecutive rows, it would write a value more than five times. So empty rows, the **spacers**, lie between the chunks.
+//! They are inserted before a chunk and removed after it: pages split and merge only while they have no chunk.
+
+use std::ops::RangeInclusive;
+
+use leasehold_metastorage::store::Revision;
+
+/// First byte of the row keys of chunks and spacers.
+pub(crate) const CHUNK_PREFIX: u8 = b'c';
+
+/// Size of each chunk of a value except the last, bytes. A page of more than 128 KiB, a quarter of a segment, would become
+/// a file that sled never deletes.
+const CHUNK_BYTES: usize = 120 << 10;
+
+/// Number of spacers before the first chunk. A page has 8 or 9 rows after a split, so the page of that chunk has no rows
+/// of the previous value, which is deleted earlier.
+const LEADING_SPACERS: u32 = 9;
+
+/// Number of spacers after each chunk. A page has at most 19 rows, 16 and 3 of a merged page, so never two chunks.
+const SPACERS_PER_CHUNK: u32 = 18;
+
+/// The key of a chunk or spacer: the prefix, the revision u64, the slot u32, and the number of the row u32.
+pub(crate) type ChunkRow = [u8; 17];
+
+/// The location of a value in rows of its own.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ChunkedValue {
+    /// The revision that has written the value.
+    pub revision: Revision,
+    /// Index of the write in its transaction.
+    pub slot: u32,
+    /// Length of the value in bytes.
+    pub len: u32,
+    /// CRC-32 of the value.
+    pub checksum: u32,
+}
+
+impl ChunkedValue {
+    /// The location of a value within the limits of the store. `slot` must differ between the values of a revision.
+    pub(crate) fn new(revision: Revision, slot: u32, value: &[u8]) -> Self {
+        Self {
+            revision,
+            slot,
+            len: value.len() as u32,
+            checksum: crc32fast::hash(value),
+        }
+    }
+
+    /// Number of chunks and spacers.
+    pub(crate) fn row_count(self) -> u32 {
+        LEADING_SPACERS + self.len.div_ceil(CHUNK_BYTES as u32) * (1 + SPACERS_PER_CHUNK)
+    }
+
+    /// Row keys of the chunks, ascending.
+    pub(crate) fn chunk_rows(self) -> impl Iterator<Item = ChunkRow> {
+        self.chunk_numbers().map(move |number| self.row(number))
+    }
+
+    fn chunk_numbers(self) -> impl Iterator<Item = u32> {
+        (LEADING_SPACERS..self.row_count()).step_by(1 + SPACERS_PER_CHUNK as usize)
+    }
+
+    fn row(self, number: u32) -> ChunkRow {
+        chunk_row(self.revision, self.slot, number)
+    }
+
+    /// Inserts the rows of the value. This is not atomic, so no version may refer to them yet.
+    pub(crate) fn insert(self, tree: &::sled::Tree, value: &[u8]) -> ::sled::Result<()> {
+        for spacer in 0..LEADING_SPACERS {
+            tree.insert(self.row(spacer), &[])?;
+        }
+        // Chunk by chunk, so that each segment has some. sled moves all pages out of a segment that is mostly free.
+        for (number, chunk) in self.chunk_numbers().zip(value.chunks(CHUNK_BYTES)) {
+            for spacer in number + 1..=number + SPACERS_PER_CHUNK {
+                tree.insert(self.row(spacer), &[])?;
+            }
+            tree.insert(self.row(number), chunk)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the rows of the value, as far as they exist.
+    pub(crate) fn remove(self, tree: &::sled::Tree) -> ::sled::Result<()> {
+        for chunk in self.chunk_rows() {
+            tree.remove(chunk)?;
+        }
+        for number in 0..self.row_count() {
+            tree.remove(self.row(number))?;
+        }
+        Ok(())
+    }
+}
+
+/// Removes the rows of all values of `revision` or later.
+pub(crate) fn remove_from(tree: &::sled::Tree, revision: Revision) -> ::sled::Result<()> {
+    for row in tree.range(rows_from(revision)) {
+        let (key, record) = row?;
+        if !record.is_empty() {
+            tree.remove(key)?;
+        }
+    }
+    for spacer in tree.range(rows_from(revision)).keys() {
+        tree.remove(spacer?)?;
+    }
+    Ok(())
+}
+
+fn rows_from(revision: Revision) -> RangeInclusive<ChunkRow> {
+    chunk_row(revision, 0, 0)..=chunk_row(Revision::MAX, u32::MAX, u32::MAX)
+}
+
+fn chunk_row(revision: Revision, slot: u32, number: u32) -> ChunkRow {
+    let mut row = [CHUNK_PREFIX; 17];
+    row[1..9].copy_from_slice(&revision.to_be_bytes());
+    row[9..13].copy_from_slice(&slot.to_be_bytes());
+    row[13..].copy_from_slice(&number.to_be_bytes());
+    row
+}

@@ -1,0 +1,110 @@
+//! Defragmentation, which returns the space of deleted history to the file system.
+//!
+//! sled reuses free segments, but shortens its file only by about as much as it writes. A quiet cluster writes little. So
+//! when a store is opened, a file that is mostly free is replaced with a new one that has the same rows.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use leasehold_metastorage::store::StoreError;
+use tracing::{info, warn};
+
+use crate::sled::chunks::CHUNK_PREFIX;
+use crate::sled::database::Database;
+use crate::sled::durability::sync_directory;
+use crate::sled::open::sled_config;
+use crate::sled::overlay::Row;
+use crate::sled::space::RESUME_ABOVE_BYTES;
+
+/// The directory in which the new file is written.
+const COPY_DIRECTORY: &str = "leasehold.defragment";
+
+/// A file counts as mostly free if it is larger than this many times its versions, plus [`MIN_FILE_BYTES`].
+const MAX_SPACE_FACTOR: u64 = 3;
+
+/// A file of at most this size is never defragmented, bytes.
+const MIN_FILE_BYTES: u64 = 8 << 20;
+
+/// Interval at which sled reclaims segments of the new file. Without that, two thirds of it would be free.
+const CLEANUP_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Replaces sled's file if it is mostly free. Returns whether it has done so: the database must then be opened again. After
+/// a failure or a crash the store has the old file or the new one.
+pub(crate) fn defragment_if_due(database: &Database) -> Result<bool, StoreError> {
+    let path = &database.path;
+    let copy = path.join(COPY_DIRECTORY);
+    // An interrupted attempt leaves the directory.
+    let _ = fs::remove_dir_all(&copy);
+    let file_bytes = fs::metadata(path.join("db")).map_or(0, |file| file.len());
+    let max_bytes = database
+        .version_bytes()?
+        .saturating_mul(MAX_SPACE_FACTOR)
+        .saturating_add(MIN_FILE_BYTES);
+    if file_bytes <= max_bytes {
+        return Ok(false);
+    }
+    let megabytes = file_bytes / 1_000_000;
+    let needed = max_bytes + RESUME_ABOVE_BYTES;
+    if !(database.options.free_space)(path).is_ok_and(|free| free >= needed) {
+        warn!(
+            "the store's file of {megabytes} MB is mostly free, but defragmenting it needs {} MB of free disk space",
+            needed.div_ceil(1_000_000)
+        );
+        return Ok(false);
+    }
+    info!("defragmenting the store: its file of {megabytes} MB is mostly free");
+    let result = copy_rows(&database.db, &copy).and_then(|()| replace_file(path, &copy));
+    let _ = fs::remove_dir_all(&copy);
+    if let Err(error) = &result {
+        warn!("the store was not defragmented, its file stays larger than needed: {error}");
+    }
+    Ok(result.is_ok())
+}
+
+fn copy_rows(db: &::sled::Db, directory: &Path) -> io::Result<()> {
+    let copy = sled_config(directory, CLEANUP_INTERVAL).open()?;
+    // A chunk is inserted after the spacers that follow it.
+    let mut last_chunk: Option<Row> = None;
+    for row in db.iter() {
+        let (key, record) = row?;
+        let is_chunk = key.first() == Some(&CHUNK_PREFIX) && !record.is_empty();
+        let next = if is_chunk {
+            last_chunk.replace((key, record))
+        } else {
+            Some((key, record))
+        };
+        if let Some((key, record)) = next {
+            copy.insert(key, record)?;
+        }
+    }
+    if let Some((key, record)) = last_chunk {
+        copy.insert(key, record)?;
+    }
+    copy.flush()?;
+    drop(copy);
+    fs::File::open(directory.join("db"))?.sync_all()
+}
+
+/// Moves the file of the copy into the store. If this fails, the store still has its old file.
+fn replace_file(path: &Path, copy: &Path) -> io::Result<()> {
+    // Only index pages of very long keys become such files. They can't be replaced in the same step.
+    for directory in [path, copy] {
+        if !files_in(&directory.join("blobs"))?.is_empty() {
+            return Err(io::Error::other("sled keeps some pages in other files"));
+        }
+    }
+    // sled's snapshots describe the old file. Without one, sled reads the whole file.
+    for file in files_in(path)? {
+        if file.file_stem().is_some_and(|stem| stem == "snap") {
+            fs::remove_file(file)?;
+        }
+    }
+    sync_directory(path).map_err(io::Error::other)?;
+    fs::rename(copy.join("db"), path.join("db"))
+}
+
+fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let files = fs::read_dir(directory)?;
+    files.map(|file| Ok(file?.path())).collect()
+}

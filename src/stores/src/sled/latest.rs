@@ -1,0 +1,90 @@
+//! [`LatestVersions`]: a cache for transactions, which read the same few keys in each renewal.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use foldhash::HashMap;
+use leasehold_metastorage::mvcc::{History, KeyVersion, Version};
+use leasehold_metastorage::store::{Bytes, Range, Revision, StoreError};
+
+use crate::sled::rows::{Rows, StoredValue};
+
+/// Number of keys at which the cache is cleared. Each renewal adds one.
+const MAX_KEYS: usize = 256;
+
+/// The newest versions of the keys that transactions have recently read or written.
+#[derive(Debug)]
+pub(crate) struct LatestVersions {
+    /// `None` for a key without a version.
+    versions: RefCell<HashMap<Bytes, Option<Version<StoredValue>>>>,
+    /// No higher key has a version. A key that ascends with time is new in each renewal, and usually the highest.
+    highest_key: Bytes,
+}
+
+impl LatestVersions {
+    /// An empty cache for a store that has no key above `highest_key`.
+    pub(crate) fn new(highest_key: Bytes) -> Self {
+        Self {
+            versions: RefCell::default(),
+            highest_key,
+        }
+    }
+
+    /// Adds a new version. It must be called for each one that the store writes.
+    pub(crate) fn record(&mut self, key: Bytes, version: Version<StoredValue>) {
+        if key > self.highest_key {
+            self.highest_key = key.clone();
+        }
+        self.insert(key, Some(version));
+    }
+
+    fn insert(&self, key: Bytes, version: Option<Version<StoredValue>>) {
+        let mut versions = self.versions.borrow_mut();
+        if versions.len() >= MAX_KEYS {
+            versions.clear();
+        }
+        versions.insert(key, version);
+    }
+
+    /// The history of `rows`, for reads at the latest revision only.
+    pub(crate) fn over<'a>(&'a self, rows: Rows<'a>) -> impl History {
+        CachedRows { cache: self, rows }
+    }
+}
+
+struct CachedRows<'a> {
+    cache: &'a LatestVersions,
+    rows: Rows<'a>,
+}
+
+impl History for CachedRows<'_> {
+    type Value = StoredValue;
+
+    fn newest(&self, key: &[u8], at: Revision) -> Result<Option<Version<StoredValue>>, StoreError> {
+        if *key > *self.cache.highest_key {
+            return Ok(None);
+        }
+        if let Some(version) = self.cache.versions.borrow().get(key) {
+            return Ok(version.clone());
+        }
+        let version = self.rows.newest(key, at)?;
+        self.cache.insert(key.into(), version.clone());
+        Ok(version)
+    }
+
+    fn load_value(&self, value: &StoredValue) -> Result<Bytes, StoreError> {
+        self.rows.load_value(value)
+    }
+
+    fn scan(
+        &self,
+        range: &Range,
+        at: Revision,
+    ) -> impl Iterator<Item = Result<KeyVersion<StoredValue>, StoreError>> {
+        self.rows.scan(range, at)
+    }
+
+    fn changed_keys(&self, revision: Revision) -> Result<Arc<[Bytes]>, StoreError> {
+        self.rows.changed_keys(revision)
+    }
+}

@@ -1,0 +1,203 @@
+//! A long history: its deletion in slices, the space that comes back, and kills during both.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use leasehold_format::model::workload::SplitMix64;
+use leasehold_metastorage::store::{Metastorage, Op, Range, Revision};
+use leasehold_stores::sled::{SledStore, disk_size};
+use leasehold_test_util::database::open_database;
+use leasehold_test_util::wait_until;
+
+use super::{bytes, open, open_deferred, open_logged, put};
+use crate::contract::run;
+
+/// The variable with the directory of a child process.
+const DIRECTORY: &str = "LEASEHOLD_TEST_HISTORY_DIRECTORY";
+
+const REVISIONS: Revision = 6_000;
+
+/// Every hundredth value takes four chunks.
+fn value(revision: Revision) -> Vec<u8> {
+    let len = if revision.is_multiple_of(100) {
+        400_000
+    } else {
+        30
+    };
+    vec![revision as u8; len]
+}
+
+/// Writes 24 MB of history, and compacts all of it. Most of it is not deleted yet.
+fn write_compacted_history(path: &Path) {
+    let store = open_deferred(path);
+    for revision in 1..=REVISIONS {
+        let batch = Op::Put(bytes("batch"), value(revision).into());
+        let size = Op::Put(bytes(&format!("sizes/{revision:05}")), bytes("row"));
+        run(&store, vec![batch, size]);
+    }
+    store.sync().unwrap();
+    store.compact(REVISIONS).unwrap();
+}
+
+fn assert_has_last_values(store: &SledStore) {
+    assert_eq!(store.revision(), Ok(REVISIONS));
+    let batch = store.get(b"batch", None).unwrap().unwrap();
+    assert!(*batch.value == value(REVISIONS));
+    let sizes = store.range(&Range::prefix(b"sizes/")).unwrap();
+    assert_eq!(sizes.len() as u64, REVISIONS);
+}
+
+/// Number of chunks and spacers, events, and versions.
+fn count_rows(path: &Path) -> [usize; 3] {
+    let db = open_database(path);
+    [b'c', b'e', b'k'].map(|table| db.scan_prefix([table]).count())
+}
+
+const ROWS_WITHOUT_HISTORY: [usize; 3] = [9 + 4 * 19, 0, 1 + REVISIONS as usize];
+
+fn spawn_child(test: &str, path: &Path) -> Child {
+    Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", test, "--nocapture", "--test-threads=1"])
+        .env(DIRECTORY, path)
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap()
+}
+
+#[test]
+fn deletion_continues_after_a_start_and_the_next_start_returns_the_space() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    write_compacted_history(path);
+    let full_size = disk_size(path).unwrap();
+    wait_until("the history is deleted without a request", || {
+        let store = open_logged(path);
+        std::thread::sleep(Duration::from_millis(200));
+        // A slice ends with the revision that fills it, and moves to sled with the one before it at the latest.
+        assert!(store.max_slice_rows() < 4_500, "{}", store.max_slice_rows());
+        drop(store);
+        count_rows(path) == ROWS_WITHOUT_HISTORY
+    });
+    let store = open_logged(path);
+    let size = disk_size(path).unwrap();
+    assert!(size < full_size / 4, "{size} of {full_size} bytes");
+    assert_has_last_values(&store);
+    assert_eq!(put(&store, "batch", value(100)), REVISIONS + 1);
+    drop(store);
+    assert_eq!(open(path).revision(), Ok(REVISIONS + 1));
+}
+
+#[test]
+fn file_that_is_in_use_is_not_replaced() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    let store = open_logged(path);
+    for _ in 0..30 {
+        put(&store, "batch", value(100));
+    }
+    drop(store);
+    // The link shows whether the store still has the same file.
+    fs::hard_link(path.join("db"), path.join("leasehold.link")).unwrap();
+    put(&open_logged(path), "batch", value(200));
+    assert!(fs::read(path.join("db")).unwrap() == fs::read(path.join("leasehold.link")).unwrap());
+}
+
+/// The process that [`kills_during_deletion_and_defragmentation_lose_nothing`] kills. Does nothing without [`DIRECTORY`].
+#[test]
+fn child_that_deletes_and_defragments() {
+    let Some(path) = std::env::var_os(DIRECTORY) else {
+        return;
+    };
+    println!("\nopening");
+    open_logged(Path::new(&path)).finish_compaction().unwrap();
+    drop(open_logged(Path::new(&path)));
+}
+
+#[test]
+fn kills_during_deletion_and_defragmentation_lose_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    write_compacted_history(path);
+    let full_size = disk_size(path).unwrap();
+    let mut random = SplitMix64::new(1);
+    // Each child has more time, until one finishes.
+    for kills in 0.. {
+        let mut child = spawn_child("sled::history::child_that_deletes_and_defragments", path);
+        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        lines.find(|line| line.as_ref().unwrap() == "opening");
+        std::thread::sleep(Duration::from_millis(10 * kills + random.below(10)));
+        if let Some(status) = child.try_wait().unwrap() {
+            assert!(status.success());
+            assert!(kills > 3, "killed too late to show anything");
+            break;
+        }
+        child.kill().unwrap();
+        child.wait().unwrap();
+        // A copy, because opening the store would do the work of the next child.
+        let copy = SledStore::open_to_read(path, super::options(), |_| {}).unwrap();
+        assert_has_last_values(&copy);
+    }
+    assert!(disk_size(path).unwrap() < full_size / 4);
+    assert_eq!(count_rows(path), ROWS_WITHOUT_HISTORY);
+}
+
+#[test]
+fn value_of_an_unfinished_commit_is_removed_at_the_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    put(&open(path), "batch", value(100));
+    let before = count_rows(path);
+    let db = open_database(path);
+    for row in db.scan_prefix(b"c") {
+        let (mut key, record) = row.unwrap();
+        // The last byte of the revision.
+        key[8] = 2;
+        db.insert(key, record).unwrap();
+    }
+    drop(db);
+    let batch = open(path).get(b"batch", None).unwrap().unwrap();
+    assert!(*batch.value == value(100));
+    assert_eq!(count_rows(path), before);
+}
+
+/// The process of [`large_values_are_written_less_than_twice`]. It counts its own bytes, so it runs no other test. Does
+/// nothing without [`DIRECTORY`].
+#[test]
+#[cfg(target_os = "linux")]
+fn child_that_counts_written_bytes() {
+    let Some(path) = std::env::var_os(DIRECTORY) else {
+        return;
+    };
+    let store = open_deferred(Path::new(&path));
+    for revision in 1..=300 {
+        put(&store, "batch", value(100));
+        if revision % 10 == 0 && revision > 100 {
+            store.compact(revision - 100).unwrap();
+        }
+    }
+    store.finish_compaction().unwrap();
+    store.sync().unwrap();
+    let counters = fs::read_to_string("/proc/self/io").unwrap();
+    let mut lines = counters.lines();
+    let written = lines.find_map(|line| line.strip_prefix("wchar: "));
+    let factor = written.unwrap().parse::<f64>().unwrap() / (300.0 * 400_000.0);
+    assert!(factor < 2.0, "sled has written {factor} times the values");
+    let blobs = fs::read_dir(Path::new(&path).join("blobs")).unwrap();
+    assert_eq!(blobs.count(), 0);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn large_values_are_written_less_than_twice() {
+    let directory = tempfile::tempdir().unwrap();
+    let child = spawn_child(
+        "sled::history::child_that_counts_written_bytes",
+        directory.path(),
+    );
+    let output = child.wait_with_output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("1 passed"), "{text}");
+}
