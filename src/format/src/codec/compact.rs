@@ -4,7 +4,6 @@
 
 use std::ops::RangeInclusive;
 
-use bytes::BufMut;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
 use crate::codec::dictionary;
@@ -14,6 +13,7 @@ use crate::codec::format::{
 use crate::codec::reader::{
     Reader, invalid, out_of_range, put, {self},
 };
+use crate::codec::varint_words::{Code, read_pair};
 use crate::model::batch::{LeaseBatch, most_frequent};
 use crate::model::dictionary::{Dictionary, UsedEntries};
 use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
@@ -35,9 +35,14 @@ pub(crate) const OWN_EXPIRATION: u8 = 0x08;
 pub(crate) const LOGICAL: u8 = 0x10;
 /// Flag of an element: there is no lease for this partition. Nothing follows.
 pub(crate) const HOLE: u8 = 0x20;
+/// All flags that a lease can have.
+const LEASE_FLAGS: u8 = ACCEPTED | PROLONGABLE | HAS_CANDIDATE | OWN_EXPIRATION | LOGICAL;
 
 /// If the indexes of holder and candidate share one number: the position of the candidate's index in it, in bits.
 pub(crate) const PACKED_SHIFT: u32 = 3;
+
+/// Maximum number of nodes whose indexes all take one byte.
+const MAX_ONE_BYTE_NODES: usize = 127;
 
 /// Maximum number of leases and holes in an encoded batch. Without it, one lease at the highest
 /// partition would take 2 GiB of holes.
@@ -49,6 +54,13 @@ const MIN_LEASE_SIZE: usize = 4;
 /// Maximum size of an encoded lease: flags, two indexes, two times of which one can be negative, and two logical
 /// parts.
 const MAX_LEASE_SIZE: usize = 1 + 2 * 5 + 2 * reader::MAX_LEN + 2 * 3;
+/// Number of bytes that must be available to write a lease. It is more than the sum of six lengths of the type `u8`, so the
+/// compiler needs no other bounds check.
+const WRITE_WINDOW: usize = 2048;
+/// Number of bytes that must be available to read a lease in words: the flags, and three words.
+const READ_WINDOW: usize = 1 + 3 * 8;
+/// Number of bytes by which the encoder extends its output in advance.
+const GROWTH: usize = 4096;
 /// Approximate size of an encoded lease, for reserving memory.
 const TYPICAL_LEASE_SIZE: usize = 8;
 
@@ -130,163 +142,176 @@ struct LeaseEncoder {
     header: Header,
     /// The batch's common expiration, which may differ from the header's.
     batch_common: HybridTimestamp,
-    /// The index of each node as a holder.
-    holders: Vec<i64>,
-    /// The index of each name as a candidate, shifted if it shares a number with the holder's. The last entry is 0
-    /// and stands for no candidate.
-    candidates: Vec<i64>,
-    packed: bool,
-    short: ShortLeaseEncoder,
+    /// The new index of each node as a holder.
+    holders: Indexes,
+    /// The new index of each name as a candidate, at its old index plus 1. The first entry is for no candidate.
+    candidates: Indexes,
+    /// With this many of the first `candidates`, holder and candidate take one byte together.
+    one_byte_candidates: usize,
+}
+
+/// What each holder or each candidate contributes to the bytes of a lease.
+#[derive(Default)]
+struct Indexes {
+    /// Bits of the flags in the low byte, and bits of the packed nodes in the high byte.
+    heads: Vec<u16>,
+    /// The index as a number of its own, for a batch without packed nodes.
+    codes: Vec<Code>,
+}
+
+impl Indexes {
+    /// `shift` is the position of the index in the packed nodes.
+    fn push(&mut self, flags: u8, index: u32, shift: u32) {
+        self.heads
+            .push(u16::from_le_bytes([flags, (index << shift) as u8]));
+        self.codes.push(Code::of(index.into()));
+    }
 }
 
 impl LeaseEncoder {
     /// An encoder for the leases of a batch. `used` are the dictionary entries that its rows use.
     fn new(batch: &LeaseBatch, header: Header, used: &UsedEntries<'_>, packed: bool) -> Self {
         let dictionary = batch.dictionary();
-        let common = header.common;
-        let shift = if packed { PACKED_SHIFT } else { 0 };
-        let candidates =
-            (0..dictionary.names().len() as u32).map(|name| i64::from(used.name(name)) << shift);
-        let holders = (0..dictionary.nodes().len() as u32).map(|node| i64::from(used.node(node)));
-        let mut short = ShortLeaseEncoder::default();
-        if common == batch.common_expiration() {
-            let flags = LOGICAL * u8::from(common.logical() != 0);
-            let limit = if packed { MAX_PACKED as i64 } else { 0x7F };
-            let holder = |index: i64| {
-                u16::from(index < limit) * u16::from_le_bytes([flags, (index + 1) as u8])
-            };
-            let candidate = |index: i64| u16::from_le_bytes([HAS_CANDIDATE, index as u8]);
-            let candidates = candidates.clone().filter(|_| packed).map(candidate);
-            short = ShortLeaseEncoder {
-                common: common.physical(),
-                holders: holders.clone().map(holder).collect(),
-                candidates: [0].into_iter().chain(candidates).collect(),
-            };
+        let common_flags = LOGICAL * u8::from(header.common.logical() != 0);
+        let mut holders = Indexes::default();
+        for node in 0..dictionary.nodes().len() as u32 {
+            holders.push(common_flags, used.node(node), 0);
         }
+        let mut candidates = Indexes {
+            heads: vec![0],
+            codes: vec![Code::default()],
+        };
+        for name in 0..dictionary.names().len() as u32 {
+            candidates.push(HAS_CANDIDATE, used.name(name), PACKED_SHIFT);
+        }
+        let one_byte_candidates = if packed {
+            candidates.heads.len()
+        } else if used.nodes().count() <= MAX_ONE_BYTE_NODES {
+            1
+        } else {
+            0
+        };
         Self {
             header,
             batch_common: batch.common_expiration(),
-            holders: holders.collect(),
-            candidates: candidates.chain([0]).collect(),
-            packed,
-            short,
+            holders,
+            candidates,
+            one_byte_candidates,
         }
     }
 
     /// Writes all tables or all zones.
     fn write_section(&self, objects: &[&[Row]], out: &mut Vec<u8>) {
         put(out, objects.len() as i64);
+        // Writing to a slice is much faster than appending to a vector. So `out` is kept longer than its content.
+        let mut size = out.len();
         let mut previous = 0i32;
         for object in objects {
             let id = object.first().map_or(0, |row| row.group().object());
-            put(out, id.wrapping_sub(previous).into());
-            put(out, partition_count(object).into());
+            let partitions = partition_count(object);
+            let holes = partitions as usize - object.len();
+            let max_size =
+                size + 2 * reader::MAX_LEN + holes + MAX_LEASE_SIZE * object.len() + WRITE_WINDOW;
+            if out.len() < max_size {
+                out.resize(max_size + GROWTH, 0);
+            }
+            let mut room = &mut out[size..];
+            put(&mut room, id.wrapping_sub(previous).into());
+            put(&mut room, partitions.into());
+            let unused = self.write_object(object, room);
+            size = out.len() - unused;
             previous = id;
-            // Writing to a slice is much faster than appending to a vector.
-            let start = out.len();
-            let holes = partition_count(object) as usize - object.len();
-            out.resize(start + holes + MAX_LEASE_SIZE * object.len(), 0);
-            let room = out.get_mut(start..).unwrap_or_default();
-            let size = self.write_object(object, room);
-            out.truncate(start + size);
         }
+        out.truncate(size);
     }
 
-    /// Writes the elements of a table or zone. Returns their size.
-    fn write_object(&self, mut rows: &[Row], out: &mut [u8]) -> usize {
-        let (mut size, mut partition) = (0, 0);
-        loop {
-            let mut room = out.get_mut(size..).unwrap_or_default();
-            let (count, short_size) = self.short.write(rows, partition, room);
-            let Some((row, rest)) = rows.get(count..).and_then(<[Row]>::split_first) else {
-                return size + short_size;
-            };
-            room = room.get_mut(short_size..).unwrap_or_default();
-            let before = room.len();
-            room.put_bytes(HOLE, (row.group().partition() - partition) as usize - count);
-            self.write_lease(row, &mut room);
-            size += short_size + before - room.len();
-            rows = rest;
-            partition = row.group().partition() + 1;
-        }
-    }
-
-    fn write_lease(&self, row: &Row, out: &mut impl BufMut) {
-        let expiration = row.expiration(self.batch_common);
-        let has_own_expiration = expiration != self.header.common;
-        let (holder, candidate, accepted_and_prolongable) = row.raw_fields();
-        let has_candidate = candidate != Row::NO_CANDIDATE;
-        let candidate = self.candidates[(candidate as usize).min(self.candidates.len() - 1)];
-        let flag = |flag: u8, is_set: bool| flag * u8::from(is_set);
-        out.put_u8(
-            accepted_and_prolongable
-                | flag(HAS_CANDIDATE, has_candidate)
-                | flag(OWN_EXPIRATION, has_own_expiration)
-                | flag(LOGICAL, expiration.logical() != 0),
-        );
-        let holder = self.holders[holder as usize];
-        if self.packed {
-            put(out, holder | candidate);
-        } else {
-            put(out, holder);
-            if has_candidate {
-                put(out, candidate);
-            }
-        }
-        let expiration_ms = expiration.physical() as i64;
-        if has_own_expiration {
-            put(out, expiration_ms - self.header.minimum);
-            if expiration.logical() != 0 {
-                put(out, expiration.logical().into());
-            }
-        }
-        put(out, expiration_ms - row.physical_start() as i64);
-        put(out, row.logical_start().into());
-    }
-}
-
-/// The fast path of the encoder, for **short** leases: those with the common expiration that take at most 8 bytes. It
-/// writes each with one store instruction. Nearly all leases are short.
-#[derive(Default)]
-struct ShortLeaseEncoder {
-    /// The physical part of the common expiration.
-    common: u64,
-    /// Flags and index of each holder as two bytes, for a lease without a candidate; 0 if the index takes more than one.
-    holders: Vec<u16>,
-    /// What a candidate adds to the two bytes of `holders`, by the candidate's index plus 1. The first entry is for no
-    /// candidate. It is the only entry if candidates take a number of their own.
-    candidates: Vec<u16>,
-}
-
-impl ShortLeaseEncoder {
-    /// Writes the first rows, until one is not short or does not have the next partition. Returns their number and size.
+    /// Writes the elements of a table or zone. Returns the number of unused bytes at the end of `out`, which must have a
+    /// byte for each hole, [`MAX_LEASE_SIZE`] for each lease, and [`WRITE_WINDOW`].
     #[inline(never)]
-    fn write(&self, rows: &[Row], first_partition: u32, out: &mut [u8]) -> (usize, usize) {
-        const LOGICAL_0: u64 = 1;
-        let holders = &self.holders[..];
-        let candidates = &self.candidates[..];
-        let (mut count, mut size) = (0, 0);
+    fn write_object(&self, rows: &[Row], mut out: &mut [u8]) -> usize {
+        let common = self.header.common;
+        let first = rows.first().map(|row| row.group().with_partition(0));
+        let mut next = first.map_or(0, GroupId::packed);
+        let mut logical_bits = 0;
         for row in rows {
-            let (holder, candidate, flags) = row.raw_fields();
-            // A variable-length integer stores its value plus 1.
-            let period = (self.common + 1).wrapping_sub(row.physical_start());
-            let is_next = row.group().partition() == first_partition + count;
-            let (true, 0, Some(holder @ 1..), Some(candidate), Some(bytes)) = (
-                is_next,
-                row.special_bits() | period >> 35,
-                holders.get(holder as usize),
-                candidates.get(candidate.wrapping_add(1) as usize),
-                out.get_mut(size..).and_then(|rest| rest.first_chunk_mut()),
-            ) else {
-                break;
-            };
-            let (times, len) = reader::to_short_varint(period, LOGICAL_0);
-            *bytes = (u64::from(holder + candidate + u16::from(flags)) | times << 16).to_le_bytes();
-            count += 1;
-            size = size + 3 + len;
+            if row.group().packed() != next {
+                out = write_holes((row.group().packed() - next) as usize, out);
+                next = row.group().packed();
+            }
+            next += 1;
+            let window = &mut out[..WRITE_WINDOW];
+            let mut size = self.write_nodes(row, window);
+            if row.expiration(self.batch_common) == common
+                && let Some(period) =
+                    Code::short(common.physical().wrapping_sub(row.physical_start()))
+            {
+                size = period.write(window, size);
+                // A branch on this lease's logical part alone would often be mispredicted.
+                logical_bits |= row.logical_start();
+                size = if logical_bits == 0 {
+                    Code::of(0).write(window, size)
+                } else {
+                    Code::of_logical(row.logical_start()).write(window, size)
+                };
+            } else {
+                size = self.write_any_times(row, window, size);
+            }
+            out = &mut out[size..];
         }
-        (count as usize, size)
+        out.len()
     }
+
+    /// Writes the flags, the holder and the candidate of a lease with the common expiration. Returns their size.
+    #[inline(always)]
+    fn write_nodes(&self, row: &Row, out: &mut [u8]) -> usize {
+        let (holder, candidate, accepted_and_prolongable) = row.raw_fields();
+        let holder = holder as usize;
+        let candidate = candidate.wrapping_add(1) as usize;
+        let holder_head = self.holders.heads[holder];
+        if let Some(candidate_head) =
+            self.candidates.heads[..self.one_byte_candidates].get(candidate)
+        {
+            // A variable-length integer stores its value plus 1.
+            let added = u16::from_le_bytes([accepted_and_prolongable, 1]);
+            let head = (holder_head | candidate_head).wrapping_add(added);
+            out[..2].copy_from_slice(&head.to_le_bytes());
+            return 2;
+        }
+        out[0] = (holder_head | self.candidates.heads[candidate]) as u8 | accepted_and_prolongable;
+        let size = self.holders.codes[holder].write(out, 1);
+        self.candidates.codes[candidate].write(out, size)
+    }
+
+    /// Writes the times of any lease after its first `size` bytes, and corrects its flags. Returns the size of the lease.
+    #[inline(never)]
+    fn write_any_times(&self, row: &Row, out: &mut [u8], mut size: usize) -> usize {
+        let expiration = row.expiration(self.batch_common);
+        if expiration != self.header.common {
+            out[0] = out[0] & !LOGICAL | OWN_EXPIRATION;
+            size = Code::of(expiration.physical() - self.header.minimum as u64).write(out, size);
+            if expiration.logical() != 0 {
+                out[0] |= LOGICAL;
+                size = Code::of_logical(expiration.logical()).write(out, size);
+            }
+        }
+        let period = expiration.physical() as i64 - row.physical_start() as i64;
+        if let Ok(period) = u64::try_from(period) {
+            size = Code::of(period).write(out, size);
+        } else {
+            let mut rest = &mut out[size..];
+            put(&mut rest, period);
+            size = WRITE_WINDOW - rest.len();
+        }
+        Code::of_logical(row.logical_start()).write(out, size)
+    }
+}
+
+/// Writes holes to the start of `out`. Returns the rest of it.
+#[cold]
+fn write_holes(count: usize, out: &mut [u8]) -> &mut [u8] {
+    let (holes, rest) = out.split_at_mut(count);
+    holes.fill(HOLE);
+    rest
 }
 
 /// Decodes a batch of either version.
@@ -295,12 +320,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Decoded, DecodeError> {
     let header = Header::read(&mut reader)?;
     let names = dictionary::read_names(&mut reader)?;
     let dictionary = dictionary::read_nodes(&mut reader, names)?;
-    let mut leases = LeaseDecoder::new(header, &dictionary);
-    reader = leases.read_section(reader, GroupKind::Table)?;
+    let leases = LeaseDecoder::new(header, &dictionary);
+    let mut rows = Vec::new();
+    reader = leases.read_section(reader, GroupKind::Table, &mut rows)?;
     // Ignite 3.0 writes version 1 without the section for zones.
     let has_zones_section = leases.header.version != 1 || !reader.rest().is_empty();
     if has_zones_section {
-        reader = leases.read_section(reader, GroupKind::Zone)?;
+        reader = leases.read_section(reader, GroupKind::Zone, &mut rows)?;
     }
     reader.finish("end")?;
     Ok(Decoded {
@@ -310,8 +336,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Decoded, DecodeError> {
             _ => Format::CompactV2,
         },
         has_zones_section,
-        ambiguous_leases: leases.count_ambiguous(),
-        batch: LeaseBatch::from_checked(leases.header.common, dictionary, leases.rows),
+        ambiguous_leases: leases.count_ambiguous(&rows),
+        batch: LeaseBatch::from_checked(leases.header.common, dictionary, rows),
     })
 }
 
@@ -321,10 +347,9 @@ struct LeaseDecoder {
     names: i64,
     nodes: i64,
     packed: bool,
-    /// A table of what [`read_nodes`](Self::read_nodes) returns for each number of one byte: 128 entries for leases without
-    /// a candidate, then 128 for leases with one.
-    one_byte_nodes: [Option<(u32, u32)>; 256],
-    rows: Vec<Row>,
+    /// What [`read_nodes`](Self::read_nodes) returns for each single byte, as an assignment without flags: for a lease
+    /// without a candidate, and for a lease with one.
+    one_byte_nodes: [[Option<u64>; 256]; 2],
 }
 
 impl LeaseDecoder {
@@ -335,24 +360,28 @@ impl LeaseDecoder {
             names: names as i64,
             nodes: nodes as i64,
             packed: is_packed(header.version, names, nodes),
-            one_byte_nodes: [None; 256],
-            rows: Vec::new(),
+            one_byte_nodes: [[None; 256]; 2],
             header,
         };
-        decoder.one_byte_nodes = std::array::from_fn(|index| {
-            let byte = [index as u8 & 0x7F];
-            let nodes = decoder.read_nodes(&mut Reader::new(&byte), index > 0x7F);
-            let (holder, candidate) = nodes.ok()?;
-            Some((holder, candidate.unwrap_or(Row::NO_CANDIDATE)))
-        });
+        for has_candidate in [false, true] {
+            for byte in 1..0x80 {
+                let nodes = decoder.read_nodes(&mut Reader::new(&[byte]), has_candidate);
+                if let Ok((holder, candidate)) = nodes {
+                    let fields = (holder, candidate.unwrap_or(Row::NO_CANDIDATE), 0);
+                    decoder.one_byte_nodes[usize::from(has_candidate)][usize::from(byte)] =
+                        Some(Row::pack_assignment(fields));
+                }
+            }
+        }
         decoder
     }
 
     /// Reads a section and returns the reader at its end.
     fn read_section<'a>(
-        &mut self,
+        &self,
         mut reader: Reader<'a>,
         kind: GroupKind,
+        rows: &mut Vec<Row>,
     ) -> Result<Reader<'a>, DecodeError> {
         let field = match kind {
             GroupKind::Table => "table count",
@@ -372,73 +401,125 @@ impl LeaseDecoder {
             let range = 1..=i32::MAX.into();
             let partitions = reader.count("partition count", range, MIN_ELEMENT_SIZE)?;
             let first = GroupId::first_of(kind, id);
-            if self.rows.capacity() - self.rows.len() < partitions {
+            if rows.capacity() - rows.len() < partitions {
                 // Reserves memory for the other tables, which probably have as many leases as this one.
                 let max = reader.rest().len() / MIN_LEASE_SIZE;
-                self.rows.reserve(partitions.saturating_mul(left).min(max));
+                rows.reserve(partitions.saturating_mul(left).min(max));
             }
-            for partition in 0..partitions as u32 {
-                let group = first.with_partition(partition);
-                if let Some(bytes) = reader.rest().first_chunk()
-                    && let Some((row, len)) = self.read_short_lease(bytes, group)
-                {
-                    self.rows.push(row);
-                    reader.seek(reader.offset() + len);
-                } else {
-                    let (row, next) = self.read_element(reader, group)?;
-                    self.rows.extend(row);
-                    reader = next;
+            let mut next = first;
+            let end = first.plus_partitions(partitions as u64);
+            while next != end {
+                let size = self.read_usual_elements(reader.rest(), &mut next, end, rows);
+                reader.seek(reader.offset() + size);
+                if next != end {
+                    rows.extend(self.read_element(&mut reader, next)?);
+                    next = next.plus_partitions(1);
                 }
             }
         }
         Ok(reader)
     }
 
-    /// Reads a lease with the common expiration that takes at most 8 bytes. Returns it with its length, or `None` for
-    /// any other element, which [`read_element`](Self::read_element) must read.
+    /// Reads holes and [usual leases](Self::read_usual_lease) from the group `next` on, until another element, the group
+    /// `end`, or the capacity of `rows`. Advances `next`, and returns the number of bytes.
     ///
-    /// Nearly all leases are short, and this is the fast way to read them: the number of remaining bytes is checked only
-    /// once, and there is no branch on whether there is a candidate, which is often random.
-    #[inline]
-    fn read_short_lease(&self, bytes: &[u8; 8], group: GroupId) -> Option<(Row, usize)> {
-        const FLAGS: u8 = ACCEPTED | PROLONGABLE | HAS_CANDIDATE | LOGICAL;
-        const LOGICAL_0: u8 = 1;
-        let [flags, nodes, times @ ..] = bytes;
-        let (period, len) = reader::read(times).ok()?;
-        if flags & !FLAGS != 0 || *nodes > 0x7F || times.get(len) != Some(&LOGICAL_0) {
-            return None;
+    /// The loop calls no function, so that its values stay in registers.
+    #[inline(never)]
+    fn read_usual_elements(
+        &self,
+        bytes: &[u8],
+        next: &mut GroupId,
+        end: GroupId,
+        rows: &mut Vec<Row>,
+    ) -> usize {
+        let mut rest = bytes;
+        let mut group = *next;
+        while group != end
+            && let Some(window) = rest.first_chunk()
+        {
+            if let Some((row, len)) = self.read_usual_lease(window, group)
+                && rows.len() != rows.capacity()
+            {
+                rows.push(row);
+                rest = &rest[len..];
+            } else if window[0] == HOLE {
+                rest = &rest[1..];
+            } else {
+                break;
+            }
+            group = group.plus_partitions(1);
         }
-        let has_candidate = (flags & HAS_CANDIDATE) << 5;
-        let (holder, candidate) = self.one_byte_nodes[usize::from(nodes | has_candidate)]?;
-        let start = (self.header.common.physical() as i64).checked_sub(period)?;
-        let start = HybridTimestamp::new(u64::try_from(start).ok()?, 0).ok()?;
-        let flags = flags & (ACCEPTED | PROLONGABLE);
-        let assignment = Row::pack_assignment((holder, candidate, flags));
-        let row = Row::from_assignment(group, start.packed(), assignment);
-        Some((row, 3 + len))
+        *next = group;
+        bytes.len() - rest.len()
     }
 
-    /// Reads the element of a group. Returns it with the reader at the next one. `None` is a hole.
-    #[inline(never)]
-    fn read_element<'a>(
+    /// Reads a lease from words of 8 bytes, and returns it with its length. Returns `None` for a hole, for invalid bytes,
+    /// and for rare numbers such as a negative period. [`read_element`](Self::read_element) reads those, or gives the error.
+    #[inline(always)]
+    fn read_usual_lease(&self, bytes: &[u8; READ_WINDOW], group: GroupId) -> Option<(Row, usize)> {
+        let pair_at =
+            |offset: usize, has_second| read_pair(*bytes.get(offset..)?.first_chunk()?, has_second);
+        let [flags, nodes, ..] = *bytes;
+        if flags & !LEASE_FLAGS != 0 {
+            return None;
+        }
+        let has_candidate = flags & HAS_CANDIDATE != 0;
+        let mut len = 2;
+        let nodes = match self.one_byte_nodes[usize::from(has_candidate)][usize::from(nodes)] {
+            Some(nodes) => nodes,
+            None if self.packed => return None,
+            None => {
+                let nodes = pair_at(1, has_candidate)?;
+                if nodes.first >= self.nodes || nodes.second >= self.names {
+                    return None;
+                }
+                len = 1 + nodes.len;
+                Row::pack_assignment((nodes.first as u32, nodes.second as u32, 0))
+            }
+        };
+        let mut expiration = self.header.common;
+        let mut own = None;
+        if flags & OWN_EXPIRATION != 0 {
+            let parts = pair_at(len, flags & LOGICAL != 0)?;
+            let logical = u16::try_from(parts.second.max(0)).ok()?;
+            expiration =
+                HybridTimestamp::new((self.header.minimum + parts.first) as u64, logical).ok()?;
+            own = (expiration != self.header.common).then_some(expiration);
+            len += parts.len;
+        }
+        let times = pair_at(len, true)?;
+        let physical = expiration.physical() as i64 - times.first;
+        if physical <= 0 {
+            return None;
+        }
+        let start = (physical as u64) << 16 | u64::from(u16::try_from(times.second).ok()?);
+        let assignment = nodes | Row::pack_assignment((0, 0, flags & (ACCEPTED | PROLONGABLE)));
+        let mut row = Row::from_assignment(group, start, assignment);
+        row.set_own_expiration(own);
+        Some((row, len + times.len))
+    }
+
+    /// Reads any element, field by field. `None` is a hole.
+    #[cold]
+    fn read_element(
         &self,
-        mut reader: Reader<'a>,
+        reader: &mut Reader<'_>,
         group: GroupId,
-    ) -> Result<(Option<Row>, Reader<'a>), DecodeError> {
+    ) -> Result<Option<Row>, DecodeError> {
         let offset = reader.offset();
         let flags = reader.u8("flags")?;
         if flags == HOLE {
-            return Ok((None, reader));
+            return Ok(None);
         }
-        if flags & !(ACCEPTED | PROLONGABLE | HAS_CANDIDATE | OWN_EXPIRATION | LOGICAL) != 0 {
+        if flags & !LEASE_FLAGS != 0 {
             let what = match flags & HOLE {
                 0 => format!("{flags:#04x} has unknown bits"),
                 _ => format!("{flags:#04x} is a hole (0x20) with other bits"),
             };
             return Err(invalid(offset, "flags", what));
         }
-        let (holder, candidate) = self.read_nodes(&mut reader, flags & HAS_CANDIDATE != 0)?;
-        let expiration = self.read_expiration(&mut reader, flags)?;
+        let (holder, candidate) = self.read_nodes(reader, flags & HAS_CANDIDATE != 0)?;
+        let expiration = self.read_expiration(reader, flags)?;
         let offset = reader.offset();
         let period = reader.varint("period")?;
         let physical = (expiration.physical() as i64).saturating_sub(period);
@@ -455,7 +536,7 @@ impl LeaseDecoder {
             flags & ACCEPTED != 0,
             flags & PROLONGABLE != 0,
         );
-        Ok((Some(row), reader))
+        Ok(Some(row))
     }
 
     /// Reads the indexes of holder and candidate.
@@ -494,7 +575,7 @@ impl LeaseDecoder {
     }
 
     /// Number of leases whose packed number can be read as more than one pair of holder and candidate.
-    fn count_ambiguous(&self) -> usize {
+    fn count_ambiguous(&self, rows: &[Row]) -> usize {
         let ambiguous = ambiguous_numbers(self.names as usize, self.nodes as usize);
         if !self.packed || ambiguous == 0 {
             return 0;
@@ -504,7 +585,7 @@ impl LeaseDecoder {
             let number = row.candidate().map(number);
             number.is_some_and(|number| ambiguous >> number & 1 == 1)
         };
-        self.rows.iter().filter(is_ambiguous).count()
+        rows.iter().filter(is_ambiguous).count()
     }
 
     fn read_expiration(
@@ -642,32 +723,37 @@ mod tests {
     use crate::model::workload::{SplitMix64, WorkloadConfig};
 
     #[test]
-    fn short_leases_are_equal_to_those_of_the_general_decoder() {
-        const BYTES: [u8; 8] = [0x00, 0x01, 0x14, 0x03, 0x07, 0x7F, 0x80, 0xFF];
+    fn usual_leases_are_equal_to_those_of_the_general_decoder() {
+        const FLAGS: [u8; 8] = [0x00, 0x03, 0x07, 0x0B, 0x14, 0x1D, 0x20, 0x41];
+        const BYTES: [u8; 10] = [0x00, 0x01, 0x01, 0x02, 0x04, 0x14, 0x7F, 0x80, 0x81, 0xFF];
         let mut random = SplitMix64::new(1);
         let group = GroupId::first_of(GroupKind::Table, 1);
-        for (nodes, physical) in [(3, 1_774_000_000_000), (3, 100), (12, 1_774_000_000_000)] {
+        for nodes in [3, 12, 200] {
             let config = WorkloadConfig {
                 nodes,
                 ..WorkloadConfig::new(1)
             };
-            let header = Header {
-                version: 2,
-                minimum: 0,
-                common: HybridTimestamp::new(physical, 0).unwrap(),
-            };
-            let decoder = LeaseDecoder::new(header, config.generate().dictionary());
-            let mut short = 0;
-            for _ in 0..50_000 {
-                let bytes = [(); 8].map(|()| BYTES[random.below(8) as usize]);
-                if let Some((row, len)) = decoder.read_short_lease(&bytes, group) {
-                    let (expected, next) =
-                        decoder.read_element(Reader::new(&bytes), group).unwrap();
-                    assert_eq!((Some(row), len), (expected, next.offset()), "{bytes:x?}");
-                    short += 1;
+            let batch = config.generate();
+            for physical in [100, 1_774_000_000_000, MAX_PHYSICAL] {
+                let header = Header {
+                    version: 2,
+                    minimum: physical as i64 - 1,
+                    common: HybridTimestamp::new(physical, 0).unwrap(),
+                };
+                let decoder = LeaseDecoder::new(header, batch.dictionary());
+                let mut usual = 0;
+                for _ in 0..50_000 {
+                    let mut bytes = std::array::from_fn(|_| BYTES[random.below(10) as usize]);
+                    bytes[0] = FLAGS[random.below(8) as usize];
+                    if let Some((row, len)) = decoder.read_usual_lease(&bytes, group) {
+                        let mut reader = Reader::new(&bytes);
+                        let expected = decoder.read_element(&mut reader, group).unwrap();
+                        assert_eq!((Some(row), len), (expected, reader.offset()), "{bytes:x?}");
+                        usual += 1;
+                    }
                 }
+                assert!(usual > 500, "{nodes} nodes at {physical}: {usual}");
             }
-            assert!(short > 500, "{nodes} nodes: {short}");
         }
     }
 

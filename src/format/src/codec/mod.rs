@@ -20,6 +20,7 @@ pub mod reader;
 pub mod record;
 pub mod samples;
 pub mod steps;
+mod varint_words;
 
 pub use crate::codec::columnar::LeaseBatchView;
 pub use crate::codec::delta::{DeltaError, DeltaFrame, DeltaLog, is_delta};

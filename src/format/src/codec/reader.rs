@@ -230,28 +230,6 @@ pub fn put(out: &mut impl BufMut, value: i64) {
     out.put_u8(number as u8);
 }
 
-/// The LEB128 code of a number below 2^35, followed by the byte `next`, as a little-endian word. Also returns the length of the
-/// code. Neighbouring leases mostly have the same length, so the branches are cheap.
-#[inline]
-pub(crate) fn to_short_varint(number: u64, next: u64) -> (u64, usize) {
-    let code = |len: usize| {
-        let digits = (1..len).fold(number, |word, byte| {
-            word + (word & u64::MAX << (8 * byte - 1))
-        });
-        (
-            digits | 0x8080_8080 >> (8 * (5 - len)) | next << (8 * len),
-            len,
-        )
-    };
-    match number {
-        ..0x80 => code(1),
-        0x80..0x4000 => code(2),
-        0x4000..0x20_0000 => code(3),
-        0x20_0000..0x1000_0000 => code(4),
-        _ => code(5),
-    }
-}
-
 /// Reads the variable-length integer at the start of `bytes`. Returns the number and its length in
 /// bytes. Accepts only the form that [`put`] writes.
 #[inline(always)]
@@ -292,18 +270,6 @@ mod tests {
             for cut in 0..out.len() {
                 assert_eq!(read(&out[..cut]), Err(VarintError::Truncated));
             }
-        }
-    }
-
-    #[test]
-    fn short_varints_have_the_same_bytes() {
-        for number in (0..35).flat_map(|bits| [(1 << bits) - 1, 1 << bits, (2 << bits) - 1]) {
-            let (word, len) = to_short_varint(number, 0);
-            let mut expected = Vec::new();
-            put(&mut expected, number as i64 - 1);
-            assert_eq!(len, expected.len(), "{number}");
-            expected.resize(8, 0);
-            assert_eq!(word.to_le_bytes(), expected[..], "{number}");
         }
     }
 

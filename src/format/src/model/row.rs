@@ -162,6 +162,12 @@ impl Row {
         self.expiration = expiration;
     }
 
+    /// Sets the own expiration, which must not be the common one.
+    #[inline]
+    pub(crate) fn set_own_expiration(&mut self, expiration: Option<HybridTimestamp>) {
+        self.expiration = expiration;
+    }
+
     /// The packed start.
     #[inline]
     pub(crate) fn packed_start(&self) -> u64 {

@@ -1,0 +1,185 @@
+//! Variable-length integers in 64-bit words, for the loops over the leases of `compact`.
+//!
+//! [`reader`](crate::codec::reader) has a branch for each byte of an integer. Where lengths vary from lease to lease, a
+//! processor mispredicts those branches. The functions here avoid most of them.
+
+/// The bit of each byte that says that another byte follows.
+const CONTINUATION_BITS: u64 = 0x8080_8080_8080_8080;
+
+/// The bytes of a variable-length integer.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Code {
+    /// The bytes, the first one lowest, then zeros.
+    pub(crate) word: u64,
+    /// Number of bytes.
+    pub(crate) len: u8,
+}
+
+impl Code {
+    /// The code of a value below 2^56 − 1.
+    #[inline(always)]
+    pub(crate) const fn of(value: u64) -> Self {
+        match Self::short(value) {
+            Some(code) => code,
+            None => Self::with_len(value + 1, (value + 1).ilog2() as u8 / 7 + 1),
+        }
+    }
+
+    /// The code of a value, if it has at most 5 bytes. Periods of neighbouring leases mostly have the same length, so
+    /// the branches are cheap.
+    #[inline(always)]
+    pub(crate) const fn short(value: u64) -> Option<Self> {
+        let number = value.wrapping_add(1);
+        match number {
+            ..0x80 => Some(Self::with_len(number, 1)),
+            0x80..0x4000 => Some(Self::with_len(number, 2)),
+            // Periods of 16 s to 3 days. Both lengths often occur in one table, so there is no branch between them.
+            0x4000..0x1000_0000 => {
+                let longer = Self::with_len(number, 4);
+                let is_shorter = number < 0x20_0000;
+                Some(Self {
+                    word: longer.word - is_shorter as u64 * 0x80_0000,
+                    len: longer.len - is_shorter as u8,
+                })
+            }
+            0x1000_0000..0x8_0000_0000 => Some(Self::with_len(number, 5)),
+            _ => None,
+        }
+    }
+
+    /// Moves each 7 bits of a number into a byte of their own, and sets the continuation bits.
+    #[inline(always)]
+    const fn with_len(number: u64, len: u8) -> Self {
+        let mut word = number;
+        let mut byte = 1;
+        while byte < len {
+            word += word & u64::MAX << (8 * byte - 1);
+            byte += 1;
+        }
+        word |= CONTINUATION_BITS & ((1 << (8 * (len - 1))) - 1);
+        Self { word, len }
+    }
+
+    /// The code of a logical part. It comes from a table, because these are often random.
+    #[inline(always)]
+    pub(crate) fn of_logical(value: u16) -> Self {
+        /// The codes of the numbers whose lowest 7 bits are 0.
+        static HIGH_PARTS: [Code; 513] = {
+            let mut codes = [Code { word: 0, len: 1 }; 513];
+            let mut high = 1;
+            while high < codes.len() {
+                codes[high] = Code::of((high as u64) * 0x80 - 1);
+                high += 1;
+            }
+            codes
+        };
+        let number = usize::from(value) + 1;
+        let high = &HIGH_PARTS[number >> 7];
+        Self {
+            word: high.word | number as u64 & 0x7F,
+            len: high.len,
+        }
+    }
+
+    /// Overwrites the 8 bytes of `out` from `offset` on. Returns the offset after the code.
+    #[inline(always)]
+    pub(crate) fn write(self, out: &mut [u8], offset: usize) -> usize {
+        out[offset..offset + 8].copy_from_slice(&self.word.to_le_bytes());
+        offset + usize::from(self.len)
+    }
+}
+
+/// One integer or two successive ones.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Pair {
+    pub(crate) first: i64,
+    /// −1 if there is only one integer.
+    pub(crate) second: i64,
+    /// Number of bytes of both.
+    pub(crate) len: usize,
+}
+
+/// Reads one or two integers, without a branch on their lengths. Returns `None` if they take more than the 8 bytes, or if
+/// one is −1 or not in its shortest form.
+#[inline(always)]
+pub(crate) fn read_pair(bytes: [u8; 8], has_second: bool) -> Option<Pair> {
+    let word = u64::from_le_bytes(bytes);
+    // The highest bit of each byte that ends an integer.
+    let ends = !word & CONTINUATION_BITS;
+    // Without the first of these bits if there is a second integer.
+    let later_ends = ends & ends.wrapping_sub(has_second.into());
+    let used_bits = later_ends ^ later_ends.checked_sub(1)?;
+    // Subtracting 1 from each byte sets the highest bit of a last byte only if a byte is 0.
+    if word.wrapping_sub(0x0101_0101_0101_0101) & ends & used_bits != 0 {
+        return None;
+    }
+    let both = join_digits(word & used_bits);
+    let first_end = ends.trailing_zeros();
+    let first_width = first_end - first_end / 8;
+    let second = both >> first_width;
+    Some(Pair {
+        first: (both ^ second << first_width) as i64 - 1,
+        second: second as i64 - 1,
+        len: later_ends.trailing_zeros() as usize / 8 + 1,
+    })
+}
+
+/// Joins the lowest 7 bits of each byte to a number of 56 bits.
+#[inline(always)]
+const fn join_digits(word: u64) -> u64 {
+    let digits = word & !CONTINUATION_BITS;
+    // Each step closes the gaps within fields of twice the size, and shifts the number to the left.
+    let pairs = digits + (digits & 0x007F_007F_007F_007F);
+    let halves = pairs + (pairs & 0x0000_FFFF_0000_FFFF) * 3;
+    (halves + (halves & 0xFFFF_FFFF) * 15) >> 7
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::reader::put;
+
+    /// The values at which the length of a code changes, and their neighbours.
+    fn values() -> impl Iterator<Item = u64> {
+        (1..56).flat_map(|bits| [(1 << bits) - 2, (1 << bits) - 1, 1 << bits])
+    }
+
+    fn expected_code(value: u64) -> Code {
+        let mut bytes = Vec::new();
+        put(&mut bytes, value as i64);
+        let len = bytes.len() as u8;
+        bytes.resize(8, 0);
+        let word = u64::from_le_bytes(bytes.try_into().unwrap());
+        Code { word, len }
+    }
+
+    #[test]
+    fn codes_have_the_bytes_of_put() {
+        for value in values() {
+            assert_eq!(Code::of(value), expected_code(value), "{value}");
+        }
+        for value in 0..=u16::MAX {
+            assert_eq!(Code::of_logical(value), expected_code(value.into()));
+        }
+    }
+
+    #[test]
+    fn all_pairs_of_up_to_8_bytes_are_read() {
+        for first in values().map(|value| value as i64) {
+            for second in values().map(|value| value as i64).chain([-1]) {
+                let mut bytes = Vec::new();
+                put(&mut bytes, first);
+                if second >= 0 {
+                    put(&mut bytes, second);
+                }
+                let len = bytes.len();
+                let expected = (len <= 8).then_some(Pair { first, second, len });
+                for filler in [0x00, 0x01, 0xFF] {
+                    let mut word = bytes.clone();
+                    word.resize(8, filler);
+                    assert_eq!(read_pair(word.try_into().unwrap(), second >= 0), expected);
+                }
+            }
+        }
+    }
+}
