@@ -59,10 +59,12 @@ fn codec(criterion: &mut Criterion) {
     }
 }
 
-/// Batches of running clusters, in the newest formats only.
+/// Batches like those of running clusters, in the newest formats only.
 fn live(criterion: &mut Criterion) {
     for sample in Sample::ALL {
-        let Sample::Live(_) = sample else { continue };
+        if matches!(sample, Sample::Synthetic(_)) {
+            continue;
+        }
         let batch = sample.batch().unwrap();
         let mut group = criterion.benchmark_group(format!("{sample}/{}", batch.len()));
         group.throughput(Throughput::Elements(batch.len() as u64));

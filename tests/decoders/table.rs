@@ -153,7 +153,7 @@ fn batches(format: Format) -> Vec<Vec<u8>> {
     if format == Format::Columnar {
         let names = ["small", "odd", "steady"];
         return names
-            .map(|name| read_data(&format!("src/format/tests/data/columnar/v2-{name}.bin")))
+            .map(|name| read_data(&format!("src/format/tests/data/columnar/v3-{name}.bin")))
             .into();
     }
     const NAMES: [&str; 5] = [

@@ -174,7 +174,7 @@ const ID_SIZE: usize = 16;
 /// if they are less than 8,192 ms later, and otherwise to the earliest of the batch. If all starts
 /// of the batch are that close, all are relative to the earliest one. The dictionary, the first
 /// start of each table, own expirations and logical parts of starts are added; tables, partitions
-/// and holes are not.
+/// and holes are not. Logical parts count as their differences if that is smaller.
 ///
 /// This is not a lower bound: a format that uses other relations between leases can be smaller. For
 /// the synthetic workloads, the estimate is within 1 % of the entropy of their random numbers.
@@ -187,8 +187,32 @@ pub fn estimate_size(batch: &LeaseBatch) -> u64 {
     let own_expirations = own_expirations.map(HybridTimestamp::physical).collect();
     let logicals = rows.iter().map(|row| u64::from(row.logical_start()));
     let logicals = logicals.filter(|logical| *logical > 0).collect();
-    let bits = lease_bits(&rows) + number_bits(own_expirations) + number_bits(logicals);
+    let logical_bits = number_bits(logicals);
+    let mut bits = lease_bits(&rows, true) + logical_bits;
+    if logical_bits > 0.0 {
+        let contexts: [fn(&Row) -> u64; 3] =
+            [|_| 0, Row::physical_start, |row| row.holder().into()];
+        let counters = contexts.map(|context| counter_bits(&rows, context));
+        bits =
+            bits.min(lease_bits(&rows, false) + counters.into_iter().fold(f64::INFINITY, f64::min));
+    }
+    bits += number_bits(own_expirations);
     (fixed + bits / 8.0).round() as u64
+}
+
+/// Bits of the logical parts of starts, as differences from the previous one with the same `context`.
+fn counter_bits(rows: &[Row], context: fn(&Row) -> u64) -> f64 {
+    let mut latest = BTreeMap::new();
+    let mut firsts = Vec::new();
+    let mut steps = Vec::new();
+    for row in rows {
+        let logical = row.logical_start();
+        match latest.insert(context(row), logical) {
+            Some(previous) => steps.push(logical.wrapping_sub(previous).into()),
+            None => firsts.push(logical.into()),
+        }
+    }
+    number_bits(firsts) + number_bits(steps)
 }
 
 /// The fields of a lease without the values of its times.
@@ -202,7 +226,8 @@ struct LeaseClass {
     is_near: bool,
 }
 
-fn lease_bits(rows: &[Row]) -> f64 {
+/// Bits of holders, candidates, flags and physical starts. `marks_logicals` adds which starts have a logical part.
+fn lease_bits(rows: &[Row], marks_logicals: bool) -> f64 {
     let earliest = |rows: &[Row]| rows.iter().map(Row::physical_start).min().unwrap_or(0);
     let origin = earliest(rows);
     let latest = rows.iter().map(Row::physical_start).max();
@@ -218,7 +243,7 @@ fn lease_bits(rows: &[Row]) -> f64 {
             let class = LeaseClass {
                 assignment: row.assignment(),
                 has_own_expiration: row.own_expiration().is_some(),
-                has_start_logical: row.logical_start() > 0,
+                has_start_logical: marks_logicals && row.logical_start() > 0,
                 is_near,
             };
             (class, start - if is_near { base } else { origin })
@@ -289,6 +314,14 @@ mod tests {
     fn estimate_is_below_the_smallest_sizes_of_live_batches() {
         let recorded = include_str!("../../samples/sizes.json");
         check(recorded, "best_known_bytes", 0.80..1.0);
+    }
+
+    #[test]
+    fn estimate_of_a_counter_is_near_the_size_of_columnar() {
+        let batch = Sample::Ignite.batch().unwrap();
+        let size = crate::encode(Format::Columnar, &batch).unwrap().len() as f64;
+        let ratio = estimate_size(&batch) as f64 / size;
+        assert!((0.7..1.1).contains(&ratio), "{ratio:.3}");
     }
 
     #[test]

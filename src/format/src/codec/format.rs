@@ -196,8 +196,6 @@ pub enum Purpose {
     Assignments,
     /// Assignment and start of each lease, coded together.
     Leases,
-    /// Fields of few leases: own expirations and starts with a logical part.
-    Specials,
     /// Expirations; in the compact formats only those that differ from the common one.
     Expirations,
 }
@@ -224,7 +222,6 @@ impl Purpose {
             Self::StartLogicals => "start logicals",
             Self::Assignments => "assignments",
             Self::Leases => "leases",
-            Self::Specials => "special leases",
             Self::Expirations => "expirations",
         }
     }

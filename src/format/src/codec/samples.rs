@@ -7,6 +7,7 @@ use thiserror::Error;
 
 use crate::codec::{DecodeError, decode};
 use crate::model::batch::LeaseBatch;
+use crate::model::shape::Shape;
 use crate::model::workload::Workload;
 
 /// A named batch.
@@ -14,11 +15,13 @@ use crate::model::workload::Workload;
 pub enum Sample {
     /// A generated batch.
     Synthetic(Workload),
+    /// A generated batch with the features of Ignite's dumps: [`Shape::IGNITE`].
+    Ignite,
     /// A recorded batch.
     Live(LiveBatch),
 }
 
-/// The leases of a simulated cluster after pauses, restarts or changes of its tables. Unlike in a
+/// The leases of a simulated cluster after its start, or after pauses, restarts or changes of its tables. Unlike in a
 /// synthetic workload, many leases have the same start, and starts depend on the holder.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct LiveBatch {
@@ -38,12 +41,14 @@ macro_rules! live {
 
 impl Sample {
     /// All samples, the synthetic ones first.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 13] = [
         Self::Synthetic(Workload::Reference),
         Self::Synthetic(Workload::Steady),
         Self::Synthetic(Workload::Churn),
         Self::Synthetic(Workload::Failover),
         Self::Synthetic(Workload::Large),
+        Self::Ignite,
+        live!("run"),
         live!("pauses"),
         live!("forty-nodes"),
         live!("table-churn"),
@@ -56,6 +61,7 @@ impl Sample {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Synthetic(workload) => workload.name(),
+            Self::Ignite => "ignite",
             Self::Live(live) => live.name,
         }
     }
@@ -65,6 +71,7 @@ impl Sample {
     pub fn batch(self) -> Result<LeaseBatch, DecodeError> {
         match self {
             Self::Synthetic(workload) => Ok(workload.generate()),
+            Self::Ignite => Ok(Shape::IGNITE.generate()),
             Self::Live(live) => Ok(decode(live.bytes)?.batch),
         }
     }

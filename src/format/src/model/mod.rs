@@ -11,6 +11,7 @@ pub mod ids;
 pub mod lease;
 pub mod row;
 pub mod rows;
+pub mod shape;
 pub mod time;
 pub mod topology;
 pub mod tracker;

@@ -150,16 +150,10 @@ impl Row {
         }
     }
 
-    /// Not 0 if the lease has an own expiration or a start with a logical part.
+    /// Sets the logical part of the start.
     #[inline]
-    pub(crate) fn special_bits(&self) -> u64 {
-        self.expiration.map_or(0, HybridTimestamp::packed) | self.start & 0xFFFF
-    }
-
-    /// Sets the logical part of a start that has none, and the own expiration.
-    pub(crate) fn set_special(&mut self, start_logical: u16, expiration: Option<HybridTimestamp>) {
-        self.start |= u64::from(start_logical);
-        self.expiration = expiration;
+    pub(crate) fn set_logical_start(&mut self, logical: u16) {
+        self.start = self.start & !0xFFFF | u64::from(logical);
     }
 
     /// Sets the own expiration, which must not be the common one.

@@ -212,7 +212,7 @@ fn group(table: u32, partition: u32) -> GroupId {
 }
 
 /// The timestamp of a generated time, which is always in range.
-fn timestamp(physical: u64, logical: u16) -> HybridTimestamp {
+pub(crate) fn timestamp(physical: u64, logical: u16) -> HybridTimestamp {
     HybridTimestamp::new(physical, logical).unwrap_or(HybridTimestamp::MIN)
 }
 

@@ -4,8 +4,9 @@ use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::steps::{
     LayoutStep, LayoutSteps, {self},
 };
+use leasehold_format::model::shape::{Logicals, Shape, Starts};
 use leasehold_format::model::workload::Workload;
-use leasehold_format::{Format, LeaseBatch, encode};
+use leasehold_format::{Format, LeaseBatch, decode, encode};
 use leasehold_test_util::golden::golden_file;
 use leasehold_test_util::vectors::vectors;
 use plotters::prelude::*;
@@ -76,6 +77,33 @@ fn samples_are_read_back_from_each_shown_layout() {
         assert_ends_are_naive_and_compact(&batch);
         for layout in shown_layouts() {
             assert_reads_back(layout, &batch);
+        }
+    }
+}
+
+/// The writer of the steps is independent of that of `compact`, and has no fast paths.
+#[test]
+fn compact_has_the_same_bytes_for_all_lengths_of_numbers() {
+    for nodes in [3, 8, 9, 127, 128, 300] {
+        for age in [100, 20_000, 4_000_000, 1 << 29, 1 << 36] {
+            for (max, percent) in [(0, 0), (200, 0), (u16::MAX, 30), (200, 80)] {
+                let shape = Shape {
+                    tables: 60,
+                    nodes,
+                    starts: Starts::Independent,
+                    age,
+                    start_logicals: Logicals::Random(max),
+                    own_expirations: percent,
+                    expiration_logicals: Logicals::Random(max),
+                    candidates: percent,
+                    gaps: percent / 2,
+                    ..Shape::PLAIN
+                };
+                let batch = shape.generate();
+                assert_ends_are_naive_and_compact(&batch);
+                let bytes = encode(Format::Compact, &batch).unwrap();
+                assert!(decode(&bytes).unwrap().batch == batch, "{shape:?}");
+            }
         }
     }
 }

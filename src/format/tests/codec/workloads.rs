@@ -43,7 +43,9 @@ fn workloads_have_the_recorded_sizes_and_digests() {
 fn sample_batches_round_trip_in_every_supporting_format() {
     let mut sizes = Vec::new();
     for sample in Sample::ALL {
-        let Sample::Live(_) = sample else { continue };
+        if matches!(sample, Sample::Synthetic(_)) {
+            continue;
+        }
         let batch = sample.batch().unwrap();
         sizes.push((sample.name(), batch.len()));
         for format in Format::ALL {
@@ -57,6 +59,8 @@ fn sample_batches_round_trip_in_every_supporting_format() {
         }
     }
     let expected = [
+        ("ignite", 25_000),
+        ("run", 25_000),
         ("pauses", 25_000),
         ("forty-nodes", 50_000),
         ("table-churn", 25_025),

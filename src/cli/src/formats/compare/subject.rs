@@ -66,8 +66,8 @@ pub(super) struct SubjectArgs {
     /// File with the token for this instance
     #[arg(long, hide_short_help = true, value_name = "FILE", requires = "url")]
     token_file: Option<PathBuf>,
-    /// Named workload. reference is the ticket's batch. Others are steady, churn, failover, large, and from a
-    /// simulated cluster pauses, forty-nodes, table-churn, restart-storm, creations, zones
+    /// Named workload. reference is the ticket's batch. Others are steady, churn, failover, large, ignite, and
+    /// from a simulated cluster run, pauses, forty-nodes, table-churn, restart-storm, creations, zones
     #[arg(long, conflicts_with_all = GENERATOR_FLAGS)]
     workload: Option<Sample>,
     /// Generated batch: maximum age of the tables [default: 10d]

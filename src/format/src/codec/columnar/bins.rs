@@ -18,7 +18,10 @@ pub(crate) const NUMBER_BITS: u32 = 48;
 pub(crate) const MAX_BINS: usize = 4095;
 
 /// Estimated size of a bin in the table.
-const BIN_COST: u64 = 23 << 8;
+pub(crate) const BIN_COST: u64 = 23 << 8;
+
+/// Number of distinct keys up to which [`BIN_COST`] is precise enough.
+const MAX_FEW_KEYS: usize = 512;
 
 /// Cost of a raw bit: its size, plus 10 % for the time to read it.
 const RAW_BIT_COST: u64 = 256 + 26;
@@ -38,8 +41,10 @@ pub(crate) struct DistinctKey {
     pub(crate) key: u64,
     /// Number of occurrences.
     pub(crate) count: u32,
-    /// Position among the counted keys, in order of first appearance. The choice of bins ignores it.
-    pub(crate) index: u16,
+    /// Number of low bits that were dropped for counting. They are 0 in `key`.
+    pub(crate) dropped_bits: u32,
+    /// The position of its counter. The choice of bins ignores it.
+    pub(crate) index: u32,
 }
 
 /// The keys of one class whose numbers differ only in the lowest `width` bits.
@@ -81,13 +86,12 @@ pub(crate) struct Bins {
 }
 
 impl Bins {
-    /// Chooses the bins with the lowest cost for some keys, which must ascend. The lowest `dropped_bits` bits
-    /// of the keys are not known, so no bin has fewer raw bits. The keys have at most [`MAX_BINS`] classes.
-    pub(crate) fn of(keys: &[DistinctKey], dropped_bits: u32) -> Self {
-        let total: u32 = keys.iter().map(|key| key.count).sum();
+    /// Chooses the bins with the lowest cost for some keys, which must ascend. No bin has fewer raw bits than were
+    /// dropped from its keys. The keys have at most [`MAX_BINS`] classes. Within a class, dropped bits must not descend.
+    pub(crate) fn of(keys: &[DistinctKey]) -> Self {
+        let total = count_all(keys);
         let mut costs = CostModel {
-            bin_cost: BIN_COST,
-            dropped_bits,
+            bin_cost: bin_cost(keys),
             log2_total: log2(total),
         };
         let mut bins = costs.choose(keys, total);
@@ -213,15 +217,31 @@ impl Bins {
     }
 }
 
+/// Estimates the size of a bin in the table. The table has the distance to the previous bin, so with hundreds of scattered
+/// keys a bin for each costs more than [`BIN_COST`].
+fn bin_cost(keys: &[DistinctKey]) -> u64 {
+    /// The size of a bin without the bits of that distance.
+    const FIXED_BITS: u32 = 14;
+    if keys.len() <= MAX_FEW_KEYS || keys.iter().any(|key| key.dropped_bits > 0) {
+        return BIN_COST;
+    }
+    let neighbours = keys
+        .windows(2)
+        .filter(|pair| (pair[0].key ^ pair[1].key) >> NUMBER_BITS == 0);
+    let distance_bits: u64 = neighbours
+        .map(|pair| u64::from(bit_length(pair[1].key - pair[0].key)))
+        .sum();
+    let mean = (distance_bits << 8) / keys.len() as u64;
+    BIN_COST.max(mean + u64::from(FIXED_BITS << 8))
+}
+
 /// A bin, the number of its keys, and their cost.
 type CostedBin = (Bin, u32, u64);
 
 /// Estimates the cost of bins in a column.
 struct CostModel {
-    /// [`BIN_COST`], or more if that gives too many bins.
+    /// What [`bin_cost`] estimates, or more if that gives too many bins.
     bin_cost: u64,
-    /// Number of low bits that are unknown in all keys.
-    dropped_bits: u32,
     /// [`log2`] of the number of keys.
     log2_total: u32,
 }
@@ -233,29 +253,31 @@ impl CostModel {
         // Candidates: ranges of keys, one bin per distinct key, and one bin for all keys.
         let mut ranges = Vec::new();
         let classes = keys.chunk_by(|a, b| class(a) == class(b));
-        let range_costs = classes.map(|class| self.split(class, &mut ranges));
+        let range_costs = classes.map(|class| self.split(class, count_all(class), &mut ranges));
         let range_cost =
             range_costs.sum::<u64>() + u64::from(total) * RAW_BITS_KEY_PENALTY + CODER_STATE_COST;
-        let single = |key: &DistinctKey| self.one_bin(std::slice::from_ref(key));
+        let single = |key: &DistinctKey| self.one_bin(std::slice::from_ref(key), key.count);
         let singles = keys.iter().map(single);
-        let single_cost = singles.clone().map(|(_, _, cost)| cost).sum::<u64>() + CODER_STATE_COST;
-        let whole = self.one_bin(keys);
-        if whole.0.width <= NUMBER_BITS && whole.2 <= range_cost.min(single_cost) {
+        let is_exact = keys.iter().all(|key| key.dropped_bits == 0);
+        let single_cost =
+            || singles.clone().map(|(_, _, cost)| cost).sum::<u64>() + CODER_STATE_COST;
+        let whole = self.one_bin(keys, total);
+        if whole.0.width <= NUMBER_BITS && whole.2 <= range_cost && whole.2 <= single_cost() {
             vec![whole]
-        } else if self.dropped_bits == 0 && single_cost <= range_cost {
+        } else if is_exact && single_cost() <= range_cost {
             singles.collect()
         } else {
             ranges
         }
     }
 
-    /// Creates one bin for some keys, which must ascend.
-    fn one_bin(&self, keys: &[DistinctKey]) -> CostedBin {
+    /// Creates one bin for some keys, which must ascend. `count` is the sum of their counts.
+    #[inline]
+    fn one_bin(&self, keys: &[DistinctKey], count: u32) -> CostedBin {
         let (Some(first), Some(last)) = (keys.first(), keys.last()) else {
             return Default::default();
         };
-        let width = bit_length(first.key ^ last.key).max(self.dropped_bits);
-        let count = keys.iter().map(|key| key.count).sum();
+        let width = bit_length(first.key ^ last.key).max(last.dropped_bits);
         let entropy = u64::from(self.log2_total - log2(count));
         let bin = Bin {
             first: first.key & u64::MAX.checked_shl(width).unwrap_or_default(),
@@ -267,17 +289,20 @@ impl CostModel {
     }
 
     /// Appends the bins with the lowest cost for some keys of one class, which must ascend. Returns that
-    /// cost.
-    fn split(&self, keys: &[DistinctKey], bins: &mut Vec<CostedBin>) -> u64 {
-        let whole = self.one_bin(keys);
-        let (bin, count, cost) = whole;
+    /// cost. `count` is the sum of their counts.
+    fn split(&self, keys: &[DistinctKey], count: u32, bins: &mut Vec<CostedBin>) -> u64 {
+        let whole = self.one_bin(keys, count);
+        let (bin, _, cost) = whole;
         let start = bins.len();
         // Splitting the bin can save at most its raw bits.
-        let saving = u64::from(count) * u64::from(bin.width - self.dropped_bits) * RAW_BIT_COST;
+        let min_width = keys.first().map_or(0, |key| key.dropped_bits);
+        let saving = u64::from(count) * u64::from(bin.width - min_width) * RAW_BIT_COST;
         if saving > self.bin_cost {
             let half = bin.first + (1 << (bin.width - 1));
             let (low, high) = keys.split_at(keys.partition_point(|key| key.key < half));
-            let halves = self.split(low, bins) + self.split(high, bins);
+            let low_count = count_all(low);
+            let halves =
+                self.split(low, low_count, bins) + self.split(high, count - low_count, bins);
             if halves < cost {
                 return halves;
             }
@@ -286,6 +311,10 @@ impl CostModel {
         bins.push(whole);
         cost
     }
+}
+
+fn count_all(keys: &[DistinctKey]) -> u32 {
+    keys.iter().map(|key| key.count).sum()
 }
 
 /// Scales counts to frequencies of at least 1 with the sum 2^`scale`.
@@ -328,7 +357,7 @@ fn coding_cost(counts: &[u32], frequencies: &[u16], scale: u32) -> u64 {
 }
 
 /// Binary logarithm of a number above 0 in units of 1/256, rounded down.
-fn log2(number: u32) -> u32 {
+pub(crate) fn log2(number: u32) -> u32 {
     /// Logarithms of small numbers, which are needed most often.
     static SMALL: [u16; 256] = {
         let mut table = [0; 256];
@@ -378,14 +407,15 @@ mod tests {
 
     #[test]
     fn bins_are_merged_to_their_limit() {
-        let key = |index| DistinctKey {
+        let key = |index: u32| DistinctKey {
             key: u64::from(index) << 20,
             count: 100,
+            dropped_bits: 0,
             index,
         };
         let keys: Vec<_> = (0..5000).map(key).collect();
-        assert_eq!(Bins::of(&keys[..MAX_BINS], 0).all.len(), MAX_BINS);
-        assert!(Bins::of(&keys, 0).all.len() <= MAX_BINS);
+        assert_eq!(Bins::of(&keys[..MAX_BINS]).all.len(), MAX_BINS);
+        assert!(Bins::of(&keys).all.len() <= MAX_BINS);
     }
 
     #[test]

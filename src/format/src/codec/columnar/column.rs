@@ -3,11 +3,14 @@
 //! A column contains 64-bit keys. The 16 highest bits of a key are its class, the others its number. The size
 //! of a column is close to the entropy of its keys; if all keys are equal, only the table of bins is stored.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
-use crate::codec::bits::{BitReader, BitWriter, load_u64, read_field};
+use foldhash::{HashMap, HashMapExt};
+
+use crate::codec::bits::{BitReader, BitWriter, bit_length, load_u64, read_field};
 use crate::codec::columnar::bins::{Bin, Bins, DistinctKey, NUMBER_BITS};
-use crate::codec::columnar::counting::{KeyCounts, max_distinct};
+use crate::codec::columnar::counting::{KeyCounts, Rounding, max_distinct};
+use crate::codec::columnar::estimate::{are_low_bits_random, sample};
 use crate::codec::columnar::rans::{BLOCK_SIZE, Decoder, DecoderState, Encoder};
 use crate::codec::format::DecodeError;
 use crate::codec::reader::{
@@ -15,7 +18,10 @@ use crate::codec::reader::{
 };
 
 /// Number of keys that a [`KeyCursor`] decodes at once.
-const CHUNK_SIZE: usize = 512;
+pub(crate) const CHUNK_SIZE: usize = 512;
+
+/// Number of counters in [`write_narrow`] above which random low bits are dropped, to choose the bins faster.
+const MAX_NARROW_COUNTERS: u64 = 256;
 
 /// Combines a class and a number to a key.
 #[inline]
@@ -35,22 +41,147 @@ pub(crate) const fn number(key: u64) -> u64 {
     key & ((1 << NUMBER_BITS) - 1)
 }
 
-/// Appends a column. The keys must have fewer classes than [`max_distinct`] allows distinct keys.
+/// Appends a column. The keys have at most [`MAX_BINS`](super::bins::MAX_BINS) classes.
+///
+/// Choosing bins needs the count of each key, and counting takes most of the time. So it uses the fastest of three ways
+/// that suits the keys: an array, a small hash table that drops random low bits, or a hash table that grows.
 pub(crate) fn write(keys: &[u64], out: &mut Vec<u8>) {
-    // If all keys are equal, the column is only a table of bins. A single key gives the same table.
-    let keys = match keys {
-        [first, ..] if keys[1..] == keys[..keys.len() - 1] => std::slice::from_ref(first),
-        _ => keys,
-    };
-    let counts = KeyCounts::of(keys.len(), max_distinct(keys.len()), |counts| {
-        counts.extend(keys, |key| (0, *key));
-    });
-    let begin = out.len();
+    let Some(first) = keys.first() else { return };
+    if keys[1..] == keys[..keys.len() - 1] {
+        return write_constant(*first, out);
+    }
+    if let Some(range) = narrow_range(keys) {
+        return write_narrow(keys, range, out);
+    }
+    let counts = KeyCounts::of(
+        keys.len(),
+        max_distinct(keys.len()),
+        |counts| counts.extend(keys, |key| (0, *key)),
+        |bits| Rounding::of_all_or_large(keys, bits),
+    );
+    if counts.overflowed() {
+        return write_exact(keys, out);
+    }
     let distinct = counts.distinct.iter().map(|((_, key), _)| *key);
     write_counted(&counts, distinct, || keys, out);
-    if counts.is_too_coarse(|| keys) {
-        replace_if_smaller(out, begin, |other| write_sorted(keys, other));
+}
+
+/// Like [`write()`] for small keys, and faster.
+pub(crate) fn write_small(keys: &[u16], out: &mut Vec<u8>) {
+    let min = keys.iter().fold(u16::MAX, |min, key| min.min(*key)).into();
+    let max = keys.iter().fold(0, |max, key| max.max(*key)).into();
+    if keys.is_empty() || max - min > max_narrow_range(keys.len()) {
+        let keys: Vec<u64> = keys.iter().map(|key| u64::from(*key)).collect();
+        write(&keys, out);
+    } else if min == max {
+        write_constant(min, out);
+    } else {
+        write_narrow(keys, min..=max, out);
     }
+}
+
+/// Appends a column whose keys are all equal. It is only a table of bins, for any number of keys above 0.
+pub(crate) fn write_constant(key: u64, out: &mut Vec<u8>) {
+    let distinct = DistinctKey {
+        key,
+        count: 1,
+        dropped_bits: 0,
+        index: 0,
+    };
+    Bins::of(&[distinct]).write(out);
+}
+
+/// The largest difference between `len` keys at which an array counts them faster than a hash table.
+fn max_narrow_range(len: usize) -> u64 {
+    (4 * len as u64).min(u16::MAX.into())
+}
+
+/// The smallest and the largest key, if they differ by at most [`max_narrow_range`].
+fn narrow_range(keys: &[u64]) -> Option<RangeInclusive<u64>> {
+    let mut min = *keys.first()?;
+    let mut max = min;
+    for chunk in keys.chunks(CHUNK_SIZE) {
+        for key in chunk {
+            min = min.min(*key);
+            max = max.max(*key);
+        }
+        if max - min > max_narrow_range(keys.len()) {
+            return None;
+        }
+    }
+    Some(min..=max)
+}
+
+/// Like [`write()`] for keys in a [narrow range](narrow_range). Counts them in an array.
+fn write_narrow<K: Copy + Into<u64>>(keys: &[K], range: RangeInclusive<u64>, out: &mut Vec<u8>) {
+    let (min, max) = range.into_inner();
+    let mut dropped_bits = bit_length((max - min) / MAX_NARROW_COUNTERS);
+    if dropped_bits > 0 && !are_low_bits_random(sample(keys), dropped_bits) {
+        dropped_bits = 0;
+    }
+    let offset = min >> dropped_bits;
+    let counter_of = |key: u64| ((key >> dropped_bits) - offset) as u16;
+    let mut indexes: Vec<u16> = keys.iter().map(|key| counter_of((*key).into())).collect();
+    // Four counters for each key take turns, so that an increment need not wait for the previous one.
+    let mut counts = vec![[0; 4]; usize::from(counter_of(max)) + 1];
+    let (groups, rest) = indexes.as_chunks::<4>();
+    for [first, second, third, fourth] in groups {
+        counts[usize::from(*first)][0] += 1;
+        counts[usize::from(*second)][1] += 1;
+        counts[usize::from(*third)][2] += 1;
+        counts[usize::from(*fourth)][3] += 1;
+    }
+    for index in rest {
+        counts[usize::from(*index)][0] += 1;
+    }
+    let totals = counts.iter().map(|counts| counts.iter().sum::<u32>());
+    let counted = totals.zip(0..).filter(|(count, _)| *count > 0);
+    let distinct = counted.map(|(count, index)| DistinctKey {
+        key: (offset + u64::from(index)) << dropped_bits,
+        count,
+        dropped_bits,
+        index,
+    });
+    let (bins, symbols) = choose_bins(distinct.collect(), counts.len());
+    if symbols.len() as u64 <= 2 * MAX_NARROW_COUNTERS {
+        return write_binned(&bins, &symbols, &indexes, || keys, out);
+    }
+    // The tables of the entropy coder would be too large for the cache with an entry for each counter.
+    for index in &mut indexes {
+        *index = symbols[usize::from(*index)];
+    }
+    write_symbols(&bins, &indexes, keys, out);
+}
+
+/// Like [`write()`], but drops no bits however many keys are distinct. There must be a key.
+fn write_exact(keys: &[u64], out: &mut Vec<u8>) {
+    let mut known = HashMap::with_capacity(keys.len() / 2);
+    let mut distinct: Vec<DistinctKey> = Vec::new();
+    let mut indexes = vec![0; keys.len()];
+    for (key, index) in keys.iter().zip(&mut indexes) {
+        *index = match known.get(key) {
+            Some(index) => *index,
+            None => {
+                let index = distinct.len() as u32;
+                known.insert(*key, index);
+                distinct.push(DistinctKey {
+                    key: *key,
+                    count: 0,
+                    dropped_bits: 0,
+                    index,
+                });
+                index
+            }
+        };
+        distinct[*index as usize].count += 1;
+    }
+    let len = distinct.len();
+    let (bins, symbols) = choose_bins(distinct, len);
+    let symbols: Vec<u16> = indexes
+        .iter()
+        .map(|index| symbols[*index as usize])
+        .collect();
+    write_symbols(&bins, &symbols, keys, out);
 }
 
 /// Replaces the bytes from `begin` on if `write` gives fewer.
@@ -66,23 +197,6 @@ pub(crate) fn replace_if_smaller(
     }
 }
 
-/// Like [`write()`], but counts by sorting. That is slower, drops no bits, and allows as many classes as bins.
-/// There must be a key.
-pub(crate) fn write_sorted(keys: &[u64], out: &mut Vec<u8>) {
-    let mut sorted = keys.to_vec();
-    sorted.sort_unstable();
-    let distinct = sorted.chunk_by(u64::eq).map(|equal| DistinctKey {
-        key: equal[0],
-        count: equal.len() as u32,
-        index: 0,
-    });
-    let bins = Bins::of(&distinct.collect::<Vec<_>>(), 0);
-    let (firsts, symbols): (Vec<_>, Vec<_>) = bins.by_key().into_iter().unzip();
-    let bin_of = |key| firsts.partition_point(|first| first <= key) as u16 - 1;
-    let indexes: Vec<_> = keys.iter().map(bin_of).collect();
-    write_binned(&bins, &symbols, &indexes, || keys, out);
-}
-
 /// Appends a column whose keys have been counted. `distinct` contains the key of each distinct pair in
 /// `counts`, `numbers` returns all keys of the column, with or without their classes.
 pub(crate) fn write_counted<'a>(
@@ -91,40 +205,45 @@ pub(crate) fn write_counted<'a>(
     numbers: impl FnOnce() -> &'a [u64],
     out: &mut Vec<u8>,
 ) {
-    if counts.distinct.is_empty() {
-        return;
-    }
     let counted = distinct.zip(&counts.distinct).zip(0..);
     let counted = counted.map(|((key, (_, count)), index)| DistinctKey {
         key,
         count: *count,
+        dropped_bits: counts.rounding.dropped_bits(key),
         index,
     });
-    let mut distinct: Vec<DistinctKey> = counted.collect();
-    distinct.sort_unstable_by_key(|distinct| distinct.key);
-    let bins = Bins::of(&distinct, counts.dropped_bits);
+    let (bins, symbols) = choose_bins(counted.collect(), counts.distinct.len());
+    write_binned(&bins, &symbols, &counts.indexes, numbers, out);
+}
 
-    // Finds the symbol of each distinct key.
+/// Chooses the bins of counted keys. Also returns the symbol for each [`DistinctKey::index`] below `index_count`.
+fn choose_bins(mut distinct: Vec<DistinctKey>, index_count: usize) -> (Bins, Vec<u16>) {
+    distinct.sort_unstable_by_key(|distinct| distinct.key);
+    let bins = Bins::of(&distinct);
     let mut next_bins = bins.by_key().into_iter().peekable();
-    let mut symbols = vec![0; distinct.len()];
+    let mut symbols = vec![0; index_count];
     let mut symbol = 0;
     for key in &distinct {
         while let Some((_, next)) = next_bins.next_if(|(first, _)| *first <= key.key) {
             symbol = next;
         }
-        if let Some(slot) = symbols.get_mut(key.index as usize) {
-            *slot = symbol;
-        }
+        symbols[key.index as usize] = symbol;
     }
-    write_binned(&bins, &symbols, &counts.indexes, numbers, out);
+    (bins, symbols)
+}
+
+/// Appends the table of bins and the blocks. `symbols` has the symbol of each key.
+fn write_symbols<K: Copy + Into<u64>>(bins: &Bins, symbols: &[u16], keys: &[K], out: &mut Vec<u8>) {
+    let all_symbols: Vec<u16> = (0..bins.all.len() as u16).collect();
+    write_binned(bins, &all_symbols, symbols, || keys, out);
 }
 
 /// Appends the table of bins and the blocks. `indexes` has for each key the position of its symbol in `symbols`.
-fn write_binned<'a>(
+fn write_binned<'a, K: Copy + Into<u64> + 'a>(
     bins: &Bins,
     symbols: &[u16],
     indexes: &[u16],
-    numbers: impl FnOnce() -> &'a [u64],
+    numbers: impl FnOnce() -> &'a [K],
     out: &mut Vec<u8>,
 ) {
     bins.write(out);
@@ -144,9 +263,9 @@ fn write_binned<'a>(
         if let Some(numbers) = numbers.next() {
             let mut bits = BitWriter::default();
             match max_width {
-                0..=14 => write_offsets::<4>(&fields, indexes, numbers, &mut bits),
-                15..=28 => write_offsets::<2>(&fields, indexes, numbers, &mut bits),
-                _ => write_offsets::<1>(&fields, indexes, numbers, &mut bits),
+                0..=14 => write_offsets::<4, K>(&fields, indexes, numbers, &mut bits),
+                15..=28 => write_offsets::<2, K>(&fields, indexes, numbers, &mut bits),
+                _ => write_offsets::<1, K>(&fields, indexes, numbers, &mut bits),
             }
             write_with_length(&bits.finish(), out);
         }
@@ -155,16 +274,16 @@ fn write_binned<'a>(
 
 /// Writes the raw bits of keys, `N` at a time: at most 56 bits. `fields` has mask and width for each index.
 #[inline(never)]
-fn write_offsets<const N: usize>(
+fn write_offsets<const N: usize, K: Copy + Into<u64>>(
     fields: &[(u64, u32)],
     indexes: &[u16],
-    numbers: &[u64],
+    numbers: &[K],
     bits: &mut BitWriter,
 ) {
-    let join = |indexes: &[u16], numbers: &[u64]| {
+    let join = |indexes: &[u16], numbers: &[K]| {
         (0..indexes.len()).rfold((0, 0), |(joined, total), key| {
             let (mask, width) = fields[indexes[key] as usize];
-            (joined << width | numbers[key] & mask, total + width)
+            (joined << width | numbers[key].into() & mask, total + width)
         })
     };
     let indexes = indexes.as_chunks::<N>();
@@ -368,18 +487,30 @@ impl KeyCursor<'_> {
         Ok(())
     }
 
-    /// Returns the next key.
+    /// Calls `each` for each item, with the next key.
     #[inline]
-    pub(crate) fn next_key(&mut self) -> Result<u64, DecodeError> {
+    pub(crate) fn for_each_with<T>(
+        &mut self,
+        mut items: &mut [T],
+        mut each: impl FnMut(&mut T, u64),
+    ) -> Result<(), DecodeError> {
         let bins = self.column.bins();
-        if let Some(key) = self.column.constant() {
-            return Ok(key);
+        let first = |symbol: &u16| bins.get(*symbol as usize).map_or(0, |bin| bin.first);
+        while !items.is_empty() {
+            let (symbols, offsets) = self.next(items.len())?;
+            let (next, rest) = items.split_at_mut(symbols.len());
+            if offsets.is_empty() {
+                for (item, symbol) in next.iter_mut().zip(symbols) {
+                    each(item, first(symbol));
+                }
+            } else {
+                for ((item, symbol), offset) in next.iter_mut().zip(symbols).zip(offsets) {
+                    each(item, first(symbol) + offset);
+                }
+            }
+            items = rest;
         }
-        let (symbols, offsets) = self.next(1)?;
-        let bin = symbols
-            .first()
-            .and_then(|symbol| bins.get(*symbol as usize));
-        Ok(bin.map_or(0, |bin| bin.first) + offsets.first().copied().unwrap_or_default())
+        Ok(())
     }
 
     /// Decodes the next keys of the current block into the buffers.

@@ -1,10 +1,14 @@
 //! Counting the distinct keys of a column, from which the encoder chooses bins.
 
-use crate::codec::columnar::bins::NUMBER_BITS;
-use crate::model::digest::mix;
+use std::hint::select_unpredictable;
 
-/// Maximum number of distinct keys that are counted for a column of `keys` keys. A column must not have more
-/// classes. Group distances have the most, up to 362: their classes are distinct and their sum is below 2^16.
+use crate::codec::columnar::MAX_START_OFFSET;
+use crate::codec::columnar::bins::NUMBER_BITS;
+use crate::codec::columnar::column::number;
+use crate::codec::columnar::estimate::{are_low_bits_random, sample};
+use crate::codec::columnar::rans::BLOCK_SIZE;
+
+/// Maximum number of distinct keys that are counted for a column of `keys` keys.
 pub(crate) fn max_distinct(keys: usize) -> usize {
     match keys {
         200_000.. => 4000,
@@ -19,8 +23,49 @@ type Pair = (u64, u64);
 /// Size of the hash table. It is a constant, so that indexing needs no bounds check.
 const SLOTS: usize = 1 << 13;
 
-/// Number of keys that [`KeyCounts::is_too_coarse`] looks at.
-const SAMPLE_SIZE: usize = 512;
+/// Which low bits of numbers are dropped, so that fewer of them are distinct.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Rounding {
+    bits: u32,
+    /// Numbers below this one keep all their bits. It is 0 or a multiple of 2^`bits`.
+    exact_below: u64,
+}
+
+impl Rounding {
+    /// Drops `bits` bits of all keys, if a sample of the keys shows that these bits can't be compressed.
+    pub(crate) fn of_all(keys: &[u64], bits: u32) -> Option<Self> {
+        let rounding = Self {
+            bits,
+            exact_below: 0,
+        };
+        are_low_bits_random(sample(keys), bits).then_some(rounding)
+    }
+
+    /// Like [`of_all`](Self::of_all), or else for large numbers only. That suits the starts of a table in which some
+    /// leases have moved: most are 0, relative to the base, and the others are scattered.
+    pub(crate) fn of_all_or_large(keys: &[u64], bits: u32) -> Option<Self> {
+        if let Some(rounding) = Self::of_all(keys, bits) {
+            return Some(rounding);
+        }
+        // Counting a few keys exactly takes little time.
+        if keys.len() < BLOCK_SIZE {
+            return None;
+        }
+        let exact_below = MAX_START_OFFSET.max(1 << bits);
+        let mut large = sample(keys);
+        large.retain(|key| number(*key) >= exact_below);
+        are_low_bits_random(large, bits).then_some(Self { bits, exact_below })
+    }
+
+    /// Number of bits that are dropped from a key.
+    pub(crate) fn dropped_bits(self, key: u64) -> u32 {
+        if number(key) < self.exact_below {
+            0
+        } else {
+            self.bits
+        }
+    }
+}
 
 /// The distinct keys of a column and their counts.
 pub(crate) struct KeyCounts {
@@ -28,8 +73,8 @@ pub(crate) struct KeyCounts {
     pub(crate) distinct: Vec<(Pair, u32)>,
     /// For each key of the column, the index of its pair in `distinct`.
     pub(crate) indexes: Vec<u16>,
-    /// Number of low bits that were dropped to get at most `limit` distinct pairs.
-    pub(crate) dropped_bits: u32,
+    /// The bits that were dropped to get at most `limit` distinct pairs.
+    pub(crate) rounding: Rounding,
     /// Number of keys that were added.
     added: usize,
     /// Maximum number of distinct pairs.
@@ -40,25 +85,33 @@ pub(crate) struct KeyCounts {
 
 impl KeyCounts {
     /// Counts `keys` keys, which `add` adds with [`extend`](Self::extend). If more than `limit` (at most
-    /// half of [`SLOTS`]) of them are distinct, low bits are dropped and `add` is called again. The result
-    /// has overflowed if that was not enough.
-    pub(crate) fn of(keys: usize, limit: usize, add: impl Fn(&mut Self)) -> Self {
+    /// half of [`SLOTS`]) of them are distinct, `round` is asked how to drop some number of low bits, and `add` is
+    /// called again. The result has overflowed if `round` refused, or if dropping bits is not enough.
+    pub(crate) fn of(
+        keys: usize,
+        limit: usize,
+        add: impl Fn(&mut Self),
+        round: impl Fn(u32) -> Option<Rounding>,
+    ) -> Self {
         let limit = limit.min(keys);
-        let mut dropped_bits = 0;
+        let mut rounding = Rounding::default();
         loop {
             let mut counts = Self {
                 distinct: Vec::with_capacity(limit + 1),
                 indexes: vec![0; keys],
                 added: 0,
-                dropped_bits,
+                rounding,
                 limit,
                 slots: vec![u16::MAX; SLOTS],
             };
             add(&mut counts);
-            if !counts.overflowed() || dropped_bits == NUMBER_BITS {
+            if !counts.overflowed() {
                 return counts;
             }
-            dropped_bits = counts.next_dropped_bits();
+            match counts.next_dropped_bits().and_then(&round) {
+                Some(coarser) => rounding = coarser,
+                None => return counts,
+            }
         }
     }
 
@@ -67,32 +120,28 @@ impl KeyCounts {
         self.distinct.len() > self.limit
     }
 
-    /// Whether the dropped bits are worth compressing: in a sample of the column's `numbers`, they are equal
-    /// more often than random bits.
-    pub(crate) fn is_too_coarse<'a>(&self, numbers: impl FnOnce() -> &'a [u64]) -> bool {
-        if self.dropped_bits == 0 {
-            return false;
-        }
-        let numbers = numbers();
-        let mask = (1 << self.dropped_bits) - 1;
-        // The sample does not use a fixed stride, which could select the same partition of each table.
-        let parts = numbers.chunks(numbers.len().div_ceil(SAMPLE_SIZE)).zip(0..);
-        let sample = parts.map(|(part, seed)| part[mix(seed) as u32 as usize % part.len()] & mask);
-        let mut sample: Vec<u64> = sample.collect();
-        sample.sort_unstable();
-        let pairs = |all: &[u64]| (all.len() * (all.len() - 1) / 2) as u64;
-        let equal: u64 = sample.chunk_by(u64::eq).map(pairs).sum();
-        let expected = pairs(&sample) >> self.dropped_bits;
-        // With a quarter more equal pairs than expected, up to a third of a bit per key is lost. The other terms allow for
-        // chance.
-        equal > expected + expected / 4 + 8
-    }
-
     /// Adds the pair of each item, until the counts overflow.
     #[inline(always)]
-    pub(crate) fn extend<T>(&mut self, mut items: &[T], pair: impl Fn(&T) -> Pair + Copy) {
-        let kept_bits = u64::MAX << self.dropped_bits;
-        let pair = move |item: &T| (pair(item).0, pair(item).1 & kept_bits);
+    pub(crate) fn extend<T>(&mut self, items: &[T], pair: impl Fn(&T) -> Pair + Copy) {
+        let kept_bits = u64::MAX << self.rounding.bits;
+        let exact_below = self.rounding.exact_below;
+        // Most columns are spared the comparison.
+        if exact_below == 0 {
+            self.extend_rounded(items, move |item| (pair(item).0, pair(item).1 & kept_bits));
+        } else {
+            self.extend_rounded(items, move |item| {
+                let (first, second) = pair(item);
+                let is_exact = number(second) < exact_below;
+                (
+                    first,
+                    select_unpredictable(is_exact, second, second & kept_bits),
+                )
+            });
+        }
+    }
+
+    #[inline(always)]
+    fn extend_rounded<T>(&mut self, mut items: &[T], pair: impl Fn(&T) -> Pair + Copy) {
         while !self.overflowed() {
             let indexes = &mut self.indexes[self.added..];
             let (known, free) = count_known(items, pair, &self.slots, &mut self.distinct, indexes);
@@ -104,8 +153,9 @@ impl KeyCounts {
         }
     }
 
-    /// The number of low bits to drop so that the number of distinct pairs becomes about half the limit.
-    fn next_dropped_bits(&self) -> u32 {
+    /// The number of low bits to drop so that the number of distinct pairs becomes about half the limit. `None` if
+    /// no number is enough.
+    fn next_dropped_bits(&self) -> Option<u32> {
         let pairs = self
             .distinct
             .iter()
@@ -115,12 +165,16 @@ impl KeyCounts {
         // Two neighbours become equal when all bits in which they differ are dropped.
         let neighbours = pairs.iter().zip(pairs.iter().skip(1));
         let mut widths: Vec<u32> = neighbours
+            .filter(|(a, _)| number(**a as u64) >= self.rounding.exact_below)
             .map(|(a, b)| u128::BITS - (a ^ b).leading_zeros())
             .collect();
-        widths.sort_unstable();
         let merged = pairs.len().saturating_sub(self.limit / 2 + 1);
-        let dropped_bits = widths.get(merged).copied().unwrap_or_default();
-        dropped_bits.clamp(self.dropped_bits + 1, NUMBER_BITS)
+        if merged >= widths.len() {
+            return None;
+        }
+        let (_, width, _) = widths.select_nth_unstable(merged);
+        let dropped_bits = (*width).max(self.rounding.bits + 1);
+        (dropped_bits <= NUMBER_BITS).then_some(dropped_bits)
     }
 }
 

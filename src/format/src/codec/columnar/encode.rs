@@ -7,17 +7,23 @@ use crate::codec::columnar::bins::MAX_BINS;
 use crate::codec::columnar::column::{
     key, {self},
 };
-use crate::codec::columnar::counting::{KeyCounts, max_distinct};
+use crate::codec::columnar::counting::{KeyCounts, Rounding, max_distinct};
+use crate::codec::columnar::estimate::{
+    depends_on_holder, estimate_cost, sample, sample_positions,
+};
 use crate::codec::columnar::header::{
     HEADER_SIZE, {self},
 };
 use crate::codec::columnar::rans::BLOCK_SIZE;
-use crate::codec::columnar::{HAS_EXPIRATION, HAS_START_LOGICAL, MAX_START_OFFSET};
+use crate::codec::columnar::{MAX_START_OFFSET, expirations, logicals, positions};
 use crate::codec::format::{DecodeLimits, EncodeError};
 use crate::codec::{dictionary, reader};
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::row::Row;
+
+/// The number of assignments up to which each can have its own bins even for scattered starts.
+const MAX_FEW_ASSIGNMENTS: usize = 24;
 
 /// Appends an encoded batch to `out`.
 pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), EncodeError> {
@@ -37,112 +43,91 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
     dictionary::write(dictionary, out)?;
     if lease_count > 0 {
         let rows = batch.rows().contiguous();
-        Columns::of(&rows, common).write(&rows, dictionary.nodes().len(), out);
+        Runs::of(&rows, common).write(&rows, common, dictionary.nodes().len(), out);
     }
     let size = out.len() - start;
     header::write(out, start).ok_or_else(|| too_large("a batch", size, u32::MAX as usize))
 }
 
-/// The keys of all columns except assignments and starts, which [`write_leases`](Self::write_leases) derives
-/// from the rows.
+/// The runs of a batch.
 #[derive(Default)]
-struct Columns {
+struct Runs {
     /// The first group of each run.
     groups: Vec<u64>,
     /// The number of leases of each run, minus 1.
     run_lengths: Vec<u64>,
-    /// The earliest start of each run.
+    /// The earliest start of each run, until the bases are chosen.
     bases: Vec<u64>,
-    /// The keys of the special leases: those with an own expiration, or with a logical part in their start. The class of a
-    /// key says which of the two a lease has. Its number is the count of rows since the previous special lease.
-    specials: Vec<u64>,
-    expirations: Vec<u64>,
-    logicals: Vec<u64>,
+    /// The positions of the leases with an own expiration.
+    own_expirations: Vec<u32>,
+    /// Whether any start has a logical part.
+    has_start_logicals: bool,
 }
 
-impl Columns {
+impl Runs {
     #[inline(never)]
     fn of(mut rows: &[Row], common: HybridTimestamp) -> Self {
-        let mut columns = Self::default();
-        let (mut first_row, mut next_after_special) = (0, 0);
+        let mut runs = Self::default();
+        let mut start_bits = 0;
+        let mut first_row = 0;
         while let Some(group) = rows.first().map(|row| row.group().packed()) {
-            let (mut earliest, mut special, mut next) = (u64::MAX, 0, group);
+            let mut earliest = u64::MAX;
+            let mut expiration_bits = 0;
+            let mut next = group;
             for row in rows {
                 if row.group().packed() != next {
                     break;
                 }
                 earliest = row.packed_start().min(earliest);
-                special |= row.special_bits();
+                start_bits |= row.packed_start();
+                expiration_bits |= row.own_expiration().map_or(0, HybridTimestamp::packed);
                 next += 1;
             }
-            let run;
-            (run, rows) = rows.split_at((next - group) as usize);
-            columns.groups.push(group);
-            columns.run_lengths.push(run.len() as u64 - 1);
-            columns.bases.push(earliest >> 16);
-            if special != 0 {
-                columns.add_specials(first_row, run, common, &mut next_after_special);
+            let (run, rest) = rows.split_at((next - group) as usize);
+            if expiration_bits != 0 {
+                let is_own = |row: &Row| row.expiration(common) != common;
+                positions::select(run, first_row, is_own, &mut runs.own_expirations);
             }
-            first_row += run.len() as u64;
+            rows = rest;
+            first_row += run.len() as u32;
+            runs.groups.push(group);
+            runs.run_lengths.push(next - group - 1);
+            runs.bases.push(earliest >> 16);
         }
-        columns
+        runs.has_start_logicals = start_bits as u16 != 0;
+        runs
     }
 
-    /// Adds the special leases of a run that begins at row `first`. `next_after_special` is the row after the
-    /// previous special lease.
-    fn add_specials(
-        &mut self,
-        first: u64,
-        run: &[Row],
-        common: HybridTimestamp,
-        next_after_special: &mut u64,
-    ) {
-        for (index, row) in (first..).zip(run) {
-            let mut class = 0;
-            if let Some(expiration) = row.own_expiration().filter(|own| *own != common) {
-                class |= HAS_EXPIRATION;
-                self.expirations.push(expiration.physical());
-                self.logicals.push(expiration.logical().into());
-            }
-            if row.logical_start() > 0 {
-                class |= HAS_START_LOGICAL;
-                self.logicals.push(row.logical_start().into());
-            }
-            if class != 0 {
-                self.specials.push(key(class, index - *next_after_special));
-                *next_after_special = index + 1;
-            }
-        }
-    }
-
-    fn write(mut self, rows: &[Row], nodes: usize, out: &mut Vec<u8>) {
+    /// Writes all columns.
+    fn write(mut self, rows: &[Row], common: HybridTimestamp, nodes: usize, out: &mut Vec<u8>) {
         reader::put(out, self.groups.len() as i64);
         reader::put(out, self.groups.first().copied().unwrap_or_default() as i64);
         let distances = adjacent_pairs(&self.groups).map(|(previous, group)| group - previous - 1);
         column::write(&distances.collect::<Vec<_>>(), out);
         column::write(&self.run_lengths, out);
         self.write_starts(rows, nodes, out);
-        reader::put(out, self.specials.len() as i64);
-        reader::put(out, self.expirations.len() as i64);
-        reader::put(out, (self.logicals.len() - self.expirations.len()) as i64);
-        for column in [&self.specials, &self.expirations, &self.logicals] {
-            column::write(column, out);
+        expirations::write(rows, &self.own_expirations, common, out);
+        if self.has_start_logicals {
+            logicals::write(rows, out);
+        } else {
+            logicals::write_zeros(out);
         }
     }
 
     /// Writes the bases of the runs, then the leases. All runs share one base if all starts are near it. If that rule may
-    /// have chosen the larger layout and the leases fill a block, both layouts are written, and the smaller one is kept.
+    /// have chosen the larger layout and the leases fill a block, an estimate of both sizes decides.
     fn write_starts(&mut self, rows: &[Row], nodes: usize, out: &mut Vec<u8>) {
         let earliest = self.bases.iter().copied().min().unwrap_or_default();
         let all_within = |time| {
             rows.iter()
                 .all(|row| row.physical_start() < earliest + time)
         };
-        let is_shared = all_within(MAX_START_OFFSET);
+        let mut is_shared = all_within(MAX_START_OFFSET);
+        let are_runs_short = rows.len() < 8 * self.bases.len();
         let is_doubtful = rows.len() >= BLOCK_SIZE
             && if is_shared {
                 self.runs_start_apart(rows, earliest)
-            } else if rows.len() < 8 * self.bases.len() {
+            } else if are_runs_short {
                 // Own bases cost much in short runs.
                 true
             } else {
@@ -150,19 +135,42 @@ impl Columns {
                 all_within(16 * MAX_START_OFFSET) && !self.runs_start_apart(rows, earliest)
             };
         let mut other_bases = vec![earliest; self.bases.len()];
+        // The estimate ignores holders, so it can't tell how well they predict the starts.
+        let tries_both = is_doubtful && depends_on_holder(rows, nodes, Row::physical_start);
+        if is_doubtful && !tries_both {
+            is_shared = self.is_shared_base_smaller(rows, earliest);
+        }
         if is_shared {
             std::mem::swap(&mut self.bases, &mut other_bases);
         }
         let begin = out.len();
         self.write_bases(earliest, out);
         self.write_leases(rows, nodes, out);
-        if is_doubtful && other_bases != self.bases {
+        if tries_both && other_bases != self.bases {
             self.bases = other_bases;
             column::replace_if_smaller(out, begin, |other| {
                 self.write_bases(earliest, other);
                 self.write_leases(rows, nodes, other);
             });
         }
+    }
+
+    /// Whether the starts probably take fewer bytes with the base `earliest` for all runs than with their own bases.
+    fn is_shared_base_smaller(&self, rows: &[Row], earliest: u64) -> bool {
+        let mut shared = Vec::new();
+        let mut own = Vec::new();
+        let mut positions = sample_positions(rows.len()).peekable();
+        let mut end = 0;
+        for (run, base) in self.runs(rows) {
+            end += run.len();
+            while let Some(position) = positions.next_if(|position| *position < end) {
+                shared.push(stored_start(&rows[position], earliest));
+                own.push(stored_start(&rows[position], base));
+            }
+        }
+        let (_, bases) = self.base_keys(earliest);
+        let bases_cost = estimate_cost(sample(&bases), bases.len());
+        estimate_cost(shared, rows.len()) <= estimate_cost(own, rows.len()) + bases_cost
     }
 
     /// Whether starts differ more between runs than within them, judged by the last lease of each run.
@@ -174,30 +182,32 @@ impl Columns {
         between.sum::<u64>() > within.sum()
     }
 
-    /// Writes the bases of all runs, either as they are or as the differences between neighbours.
     fn write_bases(&self, earliest: u64, out: &mut Vec<u8>) {
+        let (first, keys) = self.base_keys(earliest);
+        reader::put(out, first.map_or(-1, |first| first as i64));
+        column::write(&keys, out);
+    }
+
+    /// The keys for the bases: either the bases, or the differences between neighbours together with the first base.
+    fn base_keys(&self, earliest: u64) -> (Option<u64>, Vec<u64>) {
         let steps: Vec<u64> = adjacent_pairs(&self.bases)
             .map(|(previous, base)| zigzag(base as i64 - previous as i64))
             .collect();
         let step_bits: u32 = steps.iter().map(|step| bit_length(*step)).sum();
         let offsets = self.bases.iter().map(|base| base - earliest);
         let offset_bits: u32 = offsets.map(bit_length).sum();
-        match self.bases.first() {
-            Some(first) if step_bits < offset_bits => {
-                reader::put(out, *first as i64);
-                column::write(&steps, out);
-            }
-            _ => {
-                reader::put(out, -1);
-                column::write(&self.bases, out);
-            }
+        if step_bits < offset_bits {
+            (self.bases.first().copied(), steps)
+        } else {
+            (None, self.bases.clone())
         }
     }
 
     /// Writes the table of assignments, then assignment and start of each lease as one key.
     ///
     /// Each assignment needs its own bins. With many assignments or many distinct starts, separate columns for
-    /// holders and candidates can be smaller. Then both layouts are written, and the smaller one is kept.
+    /// holders and candidates are usually smaller. If that is doubtful, both layouts are written, and the smaller one
+    /// is kept.
     fn write_leases(&self, rows: &[Row], nodes: usize, out: &mut Vec<u8>) {
         let starts = LazyCell::new(|| {
             let mut starts = Vec::with_capacity(rows.len());
@@ -206,19 +216,37 @@ impl Columns {
             }
             starts
         });
-        let counts = self.count_pairs(rows);
         let max = max_cheap_assignments(rows.len());
-        let assignments = count_assignments(&counts.distinct, max, |((key, _), _)| *key);
-        if assignments.overflowed() || counts.is_too_coarse(|| &starts) {
-            let layouts =
-                [false, true].map(|separate| encode_leases(rows, &starts, nodes, separate));
-            let smaller = layouts.into_iter().flatten().min_by_key(Vec::len);
-            return out.extend(smaller.unwrap_or_default());
+        // If there are far too many assignments, the first leases show it.
+        let first_rows = &rows[..rows.len().min(2 * max)];
+        let first_assignments = count_assignments(first_rows, max, Row::assignment);
+        let are_very_few = first_assignments.distinct.len() <= MAX_FEW_ASSIGNMENTS;
+        if !first_assignments.overflowed() {
+            let counts = self.count_pairs(rows, |bits| {
+                if are_very_few {
+                    Rounding::of_all_or_large(&starts, bits)
+                } else {
+                    Rounding::of_all(&starts, bits)
+                }
+            });
+            let assignments = count_assignments(&counts.distinct, max, |((key, _), _)| *key);
+            if !assignments.overflowed() && !counts.overflowed() {
+                write_assignments(&assignments, nodes as u64, false, out);
+                let keys = assignments.indexes.iter().zip(&counts.distinct);
+                let keys = keys.map(|(class, ((_, start), _))| key((*class).into(), *start));
+                return column::write_counted(&counts, keys, || &starts, out);
+            }
         }
-        write_assignments(&assignments, nodes as u64, false, out);
-        let keys = assignments.indexes.iter().zip(&counts.distinct);
-        let keys = keys.map(|(class, ((_, start), _))| key((*class).into(), *start));
-        column::write_counted(&counts, keys, || &starts, out);
+        let begin = out.len();
+        write_separate(rows, &starts, nodes, out);
+        let assignments =
+            count_assignments(rows, max_joint_assignments(rows, nodes), Row::assignment);
+        if !assignments.overflowed() {
+            column::replace_if_smaller(out, begin, |other| {
+                write_assignments(&assignments, nodes as u64, false, other);
+                column::write(&lease_keys(&assignments, &starts), other);
+            });
+        }
     }
 
     /// The rows and the base of each run.
@@ -232,12 +260,13 @@ impl Columns {
     }
 
     /// Counts the distinct pairs of assignment and start.
-    fn count_pairs(&self, rows: &[Row]) -> KeyCounts {
-        KeyCounts::of(rows.len(), max_distinct(rows.len()), |counts| {
+    fn count_pairs(&self, rows: &[Row], round: impl Fn(u32) -> Option<Rounding>) -> KeyCounts {
+        let add = |counts: &mut KeyCounts| {
             for (run, base) in self.runs(rows) {
                 counts.extend(run, move |row| (row.assignment(), stored_start(row, base)));
             }
-        })
+        };
+        KeyCounts::of(rows.len(), max_distinct(rows.len()), add, round)
     }
 }
 
@@ -258,42 +287,59 @@ fn max_cheap_assignments(leases: usize) -> usize {
     (leases / 128).clamp(128, max_distinct(leases) / 4)
 }
 
-/// Encodes assignments and stored starts, with or without `separate` columns for holders and candidates.
-/// Returns `None` if there are too many assignments. With separate columns there are at most 4.
-fn encode_leases(rows: &[Row], starts: &[u64], nodes: usize, separate: bool) -> Option<Vec<u8>> {
-    let assignments = count_assignments(rows, MAX_BINS, |row| {
-        if separate {
-            row.reindexed(0, Row::NO_CANDIDATE).assignment()
-        } else {
-            row.assignment()
-        }
+/// The number of assignments up to which they may be smaller than separate columns for holders and candidates.
+fn max_joint_assignments(rows: &[Row], nodes: usize) -> usize {
+    let start_and_state = |row: &Row| {
+        let (_, candidate, flags) = row.raw_fields();
+        row.physical_start() ^ Row::pack_assignment((0, candidate, flags))
+    };
+    // A small batch has too few leases of each holder to show a dependence.
+    if rows.len() < BLOCK_SIZE || depends_on_holder(rows, nodes, start_and_state) {
+        return MAX_BINS;
+    }
+    // A lease with a candidate is mostly not prolongable. Separate columns say that twice, in a few bits for each.
+    let candidates = rows.iter().filter(|row| row.candidate().is_some()).count();
+    (candidates / 2).clamp(MAX_FEW_ASSIGNMENTS, MAX_BINS)
+}
+
+/// Writes assignments that have only flags, columns of holders and candidates, and the stored starts.
+fn write_separate(rows: &[Row], starts: &[u64], nodes: usize, out: &mut Vec<u8>) {
+    let flags = |row: &Row| row.reindexed(0, Row::NO_CANDIDATE).assignment();
+    let assignments = count_assignments(rows, MAX_BINS, flags);
+    write_assignments(&assignments, nodes as u64, true, out);
+    write_indexes(rows, Row::holder, out);
+    write_indexes(rows, |row| row.raw_fields().1.wrapping_add(1), out);
+    column::write(&lease_keys(&assignments, starts), out);
+}
+
+/// Writes a column with an index into the dictionary for each row.
+fn write_indexes(rows: &[Row], index: impl Fn(&Row) -> u32, out: &mut Vec<u8>) {
+    let mut all_bits = 0;
+    let low_halves = rows.iter().map(|row| {
+        all_bits |= index(row);
+        index(row) as u16
     });
-    if assignments.overflowed() {
-        return None;
-    }
-    let mut out = Vec::new();
-    write_assignments(&assignments, nodes as u64, separate, &mut out);
-    let keys = assignments.indexes.iter().zip(starts);
-    let keys = keys.map(|(class, start)| key((*class).into(), *start));
-    if separate {
-        let holders = rows.iter().map(|row| row.holder().into());
-        column::write(&holders.collect::<Vec<_>>(), &mut out);
-        let candidates = rows
-            .iter()
-            .map(|row| row.raw_fields().1.wrapping_add(1).into());
-        column::write(&candidates.collect::<Vec<_>>(), &mut out);
-        column::write(&keys.collect::<Vec<_>>(), &mut out);
+    let low_halves: Vec<u16> = low_halves.collect();
+    if all_bits <= u16::MAX.into() {
+        column::write_small(&low_halves, out);
     } else {
-        column::write_sorted(&keys.collect::<Vec<_>>(), &mut out);
+        let indexes = rows.iter().map(|row| index(row).into());
+        column::write(&indexes.collect::<Vec<_>>(), out);
     }
-    Some(out)
+}
+
+/// The keys of the column of leases.
+fn lease_keys(assignments: &KeyCounts, starts: &[u64]) -> Vec<u64> {
+    let leases = assignments.indexes.iter().zip(starts);
+    leases
+        .map(|(class, start)| key((*class).into(), *start))
+        .collect()
 }
 
 /// Counts the distinct assignments of items. The result has overflowed if there are more than `max`.
 fn count_assignments<T>(items: &[T], max: usize, assignment: impl Fn(&T) -> u64) -> KeyCounts {
-    KeyCounts::of(items.len(), max, |counts| {
-        counts.extend(items, |item| (assignment(item), 0));
-    })
+    let add = |counts: &mut KeyCounts| counts.extend(items, |item| (assignment(item), 0));
+    KeyCounts::of(items.len(), max, add, |_| None)
 }
 
 /// Writes the layout and the table of assignments: the combinations of holder, flags and candidate that occur.

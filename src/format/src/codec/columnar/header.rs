@@ -9,7 +9,7 @@ use crate::codec::reader::{decode_error, invalid};
 pub(crate) const MAGIC: [u8; 4] = *b"\x89LHC";
 
 /// The only version that is written and read.
-pub const VERSION: u8 = 2;
+pub const VERSION: u8 = 3;
 
 /// Magic (4 bytes), version (1), length of the whole batch (4), CRC-32 of all other bytes (4).
 pub(crate) const HEADER_SIZE: usize = 13;

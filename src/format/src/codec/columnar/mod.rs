@@ -10,15 +10,21 @@
 //!
 //! * **run**: leases of consecutive partitions of one table or zone;
 //! * **base**: the time to which the starts of a run are relative;
-//! * **assignment**: a combination of holder, candidate and flags;
-//! * **special lease**: a lease with an own expiration, or with a start that has a logical part.
+//! * **assignment**: a combination of holder, candidate and flags.
+//!
+//! Own expirations (`expirations`) and the logical parts of timestamps (`logicals`) follow the leases.
 
 mod bins;
 mod column;
 mod counting;
 mod encode;
+mod estimate;
+mod expirations;
 pub mod header;
+mod logicals;
+mod positions;
 mod rans;
+mod series;
 mod view;
 
 pub(crate) use crate::codec::columnar::encode::encode;
@@ -29,8 +35,3 @@ pub(crate) use crate::codec::columnar::view::{decode, decode_verified, for_each_
 /// A start less than this many milliseconds after the base of its run is stored as the offset from the base. Any other
 /// start is stored in full. A full start is never below this value, so a reader can distinguish the two.
 pub(crate) const MAX_START_OFFSET: u64 = 8192;
-
-// Flag in the class of a special lease: the lease has an own expiration.
-const HAS_EXPIRATION: usize = 1;
-/// Flag in the class of a special lease: its start has a logical part.
-const HAS_START_LOGICAL: usize = 2;

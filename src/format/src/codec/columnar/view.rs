@@ -3,12 +3,15 @@
 use std::ops::Range;
 
 use crate::codec::bits::unzigzag;
+use crate::codec::columnar::MAX_START_OFFSET;
 use crate::codec::columnar::bins::MAX_BINS;
-use crate::codec::columnar::column::{Column, class, number};
+use crate::codec::columnar::column::{CHUNK_SIZE, Column, class, number};
+use crate::codec::columnar::expirations::OwnExpirations;
 use crate::codec::columnar::header::{
     HEADER_SIZE, {self},
 };
-use crate::codec::columnar::{HAS_EXPIRATION, HAS_START_LOGICAL, MAX_START_OFFSET};
+use crate::codec::columnar::logicals::LogicalParts;
+use crate::codec::columnar::series::Series;
 use crate::codec::dictionary;
 use crate::codec::format::{DecodeError, DecodeErrorKind, DecodeLimits, Decoded, Format, Purpose};
 use crate::codec::reader::{Reader, decode_error, invalid};
@@ -73,11 +76,8 @@ pub struct LeaseBatchView<'a> {
     leases: Column<'a>,
     /// The decoded bins of `leases`.
     bins: Vec<LeaseBin>,
-    /// The leases with an own expiration or a start with a logical part: which of the two they have, and
-    /// their distance from the previous such lease.
-    specials: Column<'a>,
-    expirations: Column<'a>,
-    logicals: Column<'a>,
+    expirations: OwnExpirations<'a>,
+    start_logicals: LogicalParts<'a>,
 }
 
 /// A bin of the column of leases.
@@ -191,18 +191,10 @@ impl<'a> LeaseBatchView<'a> {
         let bins = bins.collect();
         mark(Purpose::Leases, reader.offset());
 
-        let special_count = read_number(reader, "special leases", 0..=max_count)? as usize;
-        let expiration_count = read_number(reader, "expirations", 0..=max_count)? as usize;
-        let start_logical_count = read_number(reader, "logical parts", 0..=max_count)? as usize;
-        let specials = Column::find(reader, "special leases", special_count, 4)?;
-        if specials.bins().iter().any(|bin| class(bin.first) == 0) {
-            let what = "a special lease with neither an expiration nor a logical part";
-            return Err(specials.error(what));
-        }
-        let expirations = Column::find(reader, "expirations", expiration_count, 1)?;
-        let logical_count = expiration_count + start_logical_count;
-        let logicals = Column::find(reader, "logical parts", logical_count, 1)?;
-        mark(Purpose::Specials, reader.offset());
+        let expirations = OwnExpirations::find(reader, lease_count)?;
+        mark(Purpose::Expirations, reader.offset());
+        let start_logicals = LogicalParts::find(reader, "start logicals", lease_count)?;
+        mark(Purpose::StartLogicals, reader.offset());
         reader.finish("end")?;
         Ok(Self {
             common,
@@ -216,9 +208,8 @@ impl<'a> LeaseBatchView<'a> {
             candidates,
             leases,
             bins,
-            specials,
             expirations,
-            logicals,
+            start_logicals,
         })
     }
 
@@ -251,7 +242,7 @@ impl<'a> LeaseBatchView<'a> {
     }
 
     /// The row of a group, or `None` if the group has no lease. The time grows with the number of leases that
-    /// have an own expiration or a start with a logical part.
+    /// have an own expiration or a logical part that was not predicted.
     ///
     /// # Errors
     /// As [`leases_of`](Self::leases_of).
@@ -305,6 +296,21 @@ impl<'a> LeaseBatchView<'a> {
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
+        let first = self.start_logicals.first_needed(wanted.start);
+        if first == wanted.start {
+            return self.read_from_restart(runs, wanted);
+        }
+        let first_run = self.rows.count_below(first as u64 + 1) - 1;
+        let mut rows = self.read_from_restart(first_run..runs.end, first..wanted.end)?;
+        Ok(rows.split_off(wanted.start - first))
+    }
+
+    /// Like [`read`](Self::read), for rows whose logical parts are not predicted from rows before the range.
+    fn read_from_restart(
+        &self,
+        runs: Range<usize>,
+        wanted: Range<usize>,
+    ) -> Result<Vec<Row>, DecodeError> {
         let bases = match self.first_base {
             None => Series::of(&self.bases, runs.clone())?,
             Some(first) => Series::prefix_sums(first, &self.bases, runs.clone(), |step| {
@@ -358,9 +364,9 @@ impl<'a> LeaseBatchView<'a> {
         if self.holders.len() > 0 {
             self.add_nodes(wanted.start, &mut rows)?;
         }
-        if self.specials.len() + self.logicals.len() > 0 {
-            self.add_specials(wanted.start, &mut rows)?;
-        }
+        self.expirations
+            .add_to(wanted.start, &mut rows, self.common)?;
+        self.start_logicals.add_to(wanted.start, &mut rows)?;
         let in_range = |row: &Row| row.packed_start() > 0 && row.physical_start() <= MAX_PHYSICAL;
         if near_limit && !rows.iter().all(in_range) {
             return Err(self.leases.error("a start outside 0.1 to (2^47 - 1).65535"));
@@ -370,75 +376,27 @@ impl<'a> LeaseBatchView<'a> {
 
     /// Sets the holders and candidates of consecutive rows. `first` is the number of the first one.
     fn add_nodes(&self, first: usize, rows: &mut [Row]) -> Result<(), DecodeError> {
+        let nodes = self.dictionary.nodes().len() as u64;
+        let names = self.dictionary.names().len() as u64;
         let mut holders = self.holders.keys(first)?;
         let mut candidates = self.candidates.keys(first)?;
-        for row in rows {
-            let holder = holders.next_key()?;
-            let candidate = candidates.next_key()?;
-            if holder >= self.dictionary.nodes().len() as u64
-                || candidate > self.dictionary.names().len() as u64
-            {
-                return Err(self
-                    .holders
-                    .error("a node or a name that is not in the dictionary"));
-            }
-            *row = row.reindexed(holder as u32, (candidate as u32).wrapping_sub(1));
-        }
-        Ok(())
-    }
-
-    /// Sets the own expirations and the logical parts of the starts of consecutive rows. `first` is the
-    /// number of the first one.
-    fn add_specials(&self, first: usize, rows: &mut [Row]) -> Result<(), DecodeError> {
-        let wanted = first as u64..(first + rows.len()) as u64;
-        let (mut next, mut expirations, mut start_logicals) = (0u64, 0, 0);
-        let mut before = None;
-        let mut found = Vec::new();
-        self.specials
-            .keys(0)?
-            .for_each(self.specials.len(), |special| {
-                let has = class(special);
-                let row = next.saturating_add(number(special));
-                next = row.saturating_add(1);
-                if wanted.contains(&row) {
-                    before.get_or_insert((expirations, expirations + start_logicals));
-                    found.push((row - wanted.start, has));
-                }
-                expirations += usize::from(has & HAS_EXPIRATION != 0);
-                start_logicals += usize::from(has & HAS_START_LOGICAL != 0);
+        let mut is_valid = true;
+        // Both columns are read for some rows at a time, so that these rows stay in the cache.
+        for rows in rows.chunks_mut(CHUNK_SIZE) {
+            holders.for_each_with(rows, |row, holder| {
+                is_valid &= holder < nodes;
+                *row = row.reindexed(holder.min(nodes - 1) as u32, Row::NO_CANDIDATE);
             })?;
-        if next > self.lease_count() as u64
-            || expirations != self.expirations.len()
-            || expirations + start_logicals != self.logicals.len()
-        {
-            let what =
-                "special leases do not match the counts of leases, expirations and logical parts";
-            return Err(self.specials.error(what));
+            if self.candidates.constant() != Some(0) {
+                candidates.for_each_with(rows, |row, candidate| {
+                    is_valid &= candidate <= names;
+                    *row = row.reindexed(row.holder(), (candidate as u32).wrapping_sub(1));
+                })?;
+            }
         }
-        let before = before.unwrap_or_default();
-        let mut expirations = self.expirations.keys(before.0)?;
-        let mut logicals = self.logicals.keys(before.1)?;
-        let mut logical = || {
-            let logical = u16::try_from(logicals.next_key()?);
-            logical.map_err(|_| self.logicals.error("a logical part above 65535"))
-        };
-        for (row, has) in found {
-            let mut own = None;
-            if has & HAS_EXPIRATION != 0 {
-                own = HybridTimestamp::new(expirations.next_key()?, logical()?).ok();
-                if own.is_none_or(|own| own == self.common) {
-                    return Err(self
-                        .expirations
-                        .error("out of range, or the common expiration"));
-                }
-            }
-            let start_logical = match has & HAS_START_LOGICAL {
-                0 => 0,
-                _ => logical()?,
-            };
-            if let Some(row) = rows.get_mut(row as usize) {
-                row.set_special(start_logical, own);
-            }
+        if !is_valid {
+            let what = "a node or a name that is not in the dictionary";
+            return Err(self.holders.error(what));
         }
         Ok(())
     }
@@ -449,88 +407,6 @@ impl<'a> LeaseBatchView<'a> {
 #[inline]
 const fn base_mask(start: u64) -> u64 {
     ((start >= MAX_START_OFFSET) as u64).wrapping_sub(1)
-}
-
-/// A list of numbers, without allocation if they are evenly spaced.
-#[derive(Clone, Debug)]
-enum Series {
-    Arithmetic { first: u64, step: u64, len: usize },
-    Explicit(Vec<u64>),
-}
-
-impl Series {
-    /// The keys of a column in a range.
-    fn of(column: &Column<'_>, range: Range<usize>) -> Result<Self, DecodeError> {
-        let len = range.len();
-        if let Some(first) = column.constant() {
-            let step = 0;
-            return Ok(Self::Arithmetic { first, step, len });
-        }
-        let mut entries = Vec::with_capacity(len);
-        column
-            .keys(range.start)?
-            .for_each(len, |key| entries.push(key))?;
-        Ok(Self::Explicit(entries))
-    }
-
-    /// The entries in `range` of this series: entry 0 is `first`, each later entry is the previous one plus
-    /// `step` of the next key.
-    fn prefix_sums(
-        first: u64,
-        column: &Column<'_>,
-        range: Range<usize>,
-        step: fn(u64) -> u64,
-    ) -> Result<Self, DecodeError> {
-        let len = range.len();
-        if let Some(key) = column.constant() {
-            let step = step(key);
-            let first = first.wrapping_add(step.wrapping_mul(range.start as u64));
-            return Ok(Self::Arithmetic { first, step, len });
-        }
-        let mut entries = Vec::with_capacity(len);
-        let mut sum = first;
-        let mut keys = column.keys(0)?;
-        keys.for_each(range.start, |key| sum = sum.wrapping_add(step(key)))?;
-        entries.push(sum);
-        keys.for_each(len.saturating_sub(1), |key| {
-            sum = sum.wrapping_add(step(key));
-            entries.push(sum);
-        })?;
-        Ok(Self::Explicit(entries))
-    }
-
-    #[inline]
-    fn get(&self, index: usize) -> u64 {
-        match self {
-            Self::Arithmetic { first, step, .. } => {
-                first.wrapping_add(step.wrapping_mul(index as u64))
-            }
-            Self::Explicit(entries) => entries.get(index).copied().unwrap_or_default(),
-        }
-    }
-
-    /// Whether each entry is larger than the previous one.
-    fn is_ascending(&self) -> bool {
-        match self {
-            Self::Arithmetic { first, step, len } => {
-                let distance = step.checked_mul(len.saturating_sub(1) as u64);
-                let last = distance.and_then(|distance| first.checked_add(distance));
-                *len < 2 || *step > 0 && last.is_some()
-            }
-            Self::Explicit(entries) => entries.is_sorted_by(|a, b| a < b),
-        }
-    }
-
-    /// The number of entries below `limit`. The entries must ascend.
-    fn count_below(&self, limit: u64) -> usize {
-        match self {
-            Self::Arithmetic { first, step, len } => {
-                let below = limit.saturating_sub(*first).div_ceil((*step).max(1));
-                below.min(*len as u64) as usize
-            }
-            Self::Explicit(entries) => entries.partition_point(|number| *number < limit),
-        }
-    }
 }
 
 /// Reads the table of assignments: the combinations of holder, flags and candidate that occur.

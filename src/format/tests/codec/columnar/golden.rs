@@ -7,6 +7,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use leasehold_format::model::ids::{GroupId, GroupKind, NodeId};
 use leasehold_format::model::lease::Lease;
+use leasehold_format::model::shape::{Logicals, Shape};
 use leasehold_format::model::workload::Workload;
 use leasehold_test_util::golden::{documented_bytes, golden_file};
 
@@ -86,11 +87,23 @@ fn odd() -> LeaseBatch {
     LeaseBatch::from_leases(&leases).unwrap()
 }
 
+/// Logical parts that are predicted, in starts and in own expirations.
+fn ignite() -> LeaseBatch {
+    let shape = Shape {
+        tables: 12,
+        own_expirations: 20,
+        expiration_logicals: Logicals::RandomSteps(2),
+        ..Shape::IGNITE
+    };
+    shape.generate()
+}
+
 fn samples() -> Vec<(String, LeaseBatch)> {
     let mut samples = vec![
         ("empty".to_owned(), LeaseBatch::default()),
         ("small".to_owned(), small()),
         ("odd".to_owned(), odd()),
+        ("ignite".to_owned(), ignite()),
     ];
     for workload in Workload::ALL {
         samples.push((workload.to_string(), workload.with_tables(12)));
@@ -101,7 +114,7 @@ fn samples() -> Vec<(String, LeaseBatch)> {
 /// The golden file of a sample. `batch` is what it should contain.
 fn golden(name: &str, batch: &LeaseBatch) -> Vec<u8> {
     let written = codec::encode(Format::Columnar, batch).unwrap();
-    golden_file(&format!("tests/data/columnar/v2-{name}.bin"), &written)
+    golden_file(&format!("tests/data/columnar/v3-{name}.bin"), &written)
 }
 
 #[test]

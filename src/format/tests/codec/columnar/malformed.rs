@@ -42,8 +42,8 @@ fn record_error_names_the_problem() {
         Err(RecordFormatError::Checksum { .. })
     ));
     assert_eq!(
-        record::decode_record(&changed(4, 3)),
-        Err(RecordFormatError::UnknownVersion(3))
+        record::decode_record(&changed(4, 2)),
+        Err(RecordFormatError::UnknownVersion(2))
     );
     assert_eq!(
         record::decode_record(&changed(0, 0)),
@@ -57,7 +57,7 @@ fn record_error_names_the_problem() {
             found: shorter.len()
         })
     );
-    let error = codec::decode(&changed(4, 3)).unwrap_err();
+    let error = codec::decode(&changed(4, 2)).unwrap_err();
     assert_eq!((error.offset, error.field), (4, "version"));
 }
 
@@ -144,20 +144,21 @@ fn redundant_bytes(bytes: &[u8]) -> (Vec<usize>, usize) {
 }
 
 /// Another value of a byte is an error or another batch. Exceptions are bins that are wider than their keys
-/// need, and unused assignments and bins.
+/// need, other codes for the same bin, and unused assignments and bins.
 #[test]
 fn encoding_has_few_redundant_bytes() {
     let data = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/columnar/");
-    let found = ["small", "odd", "churn", "failover"].map(|name| {
+    let found = ["small", "odd", "churn", "failover", "ignite"].map(|name| {
         let (redundant, rejected) =
-            redundant_bytes(&std::fs::read(format!("{data}v2-{name}.bin")).unwrap());
+            redundant_bytes(&std::fs::read(format!("{data}v3-{name}.bin")).unwrap());
         (name, redundant, rejected)
     });
     let expected = [
-        ("small", vec![106, 119, 128], 23_622),
-        ("odd", vec![175], 47_524),
-        ("churn", vec![190], 72_890),
+        ("small", vec![106, 119, 128, 145, 159], 21_069),
+        ("odd", vec![175, 231, 233, 235, 241], 45_296),
+        ("churn", vec![190], 71_491),
         ("failover", vec![166, 169], 60_569),
+        ("ignite", vec![120, 413, 423], 58_705),
     ];
     assert_eq!(found.as_slice(), expected);
 }
@@ -165,12 +166,13 @@ fn encoding_has_few_redundant_bytes() {
 /// The encoded distance between two runs of leases is 2^64 - 1.
 #[test]
 fn overflowing_distance_is_rejected() {
-    let bytes = hex::decode(
-        "894c48430251000000a363781b03898fc892cc3101020261020000000000000000000000000000000001038180\
+    let mut bytes = hex::decode(
+        "894c48430351000000a363781b03898fc892cc3101020261020000000000000000000000000000000001038180\
          8080808080804061000000230000000000401b00831500000101021b330143479c010101",
     )
     .unwrap();
-    assert!(codec::decode(&bytes).is_err());
+    update_header(&mut bytes);
+    assert_eq!(codec::decode(&bytes).unwrap_err().field, "group ids");
     assert!(LeaseBatchView::open(&bytes).is_err());
 }
 
@@ -178,7 +180,7 @@ fn overflowing_distance_is_rejected() {
 fn duplicate_or_invalid_dictionary_entry_is_rejected() {
     let bytes = std::fs::read(concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/tests/data/columnar/v2-small.bin"
+        "/tests/data/columnar/v3-small.bin"
     ))
     .unwrap();
     let bad = replace_once(&bytes, b"node2", b"node1");

@@ -1,6 +1,7 @@
 //! The `columnar` format.
 
 mod golden;
+mod logicals;
 mod malformed;
 mod round_trips;
 mod sizes;

@@ -8,6 +8,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
 use leasehold_format::model::lease::Lease;
+use leasehold_format::model::shape::{Shape, Starts};
 use leasehold_format::model::workload::SplitMix64;
 
 const LEASES: u64 = 12_000;
@@ -98,4 +99,34 @@ fn size_is_near_the_entropy_for_all_holders_ages_and_table_sizes() {
         "{} cases: {too_large:#?}",
         too_large.len()
     );
+}
+
+/// The writer changes its layout somewhere in this range. The size that is left without the dictionary and the random
+/// choice of holders must not show where.
+#[test]
+fn size_has_no_jump_with_the_number_of_holders() {
+    for (starts, age, moved) in [
+        (Starts::Independent, 50_000, 0),
+        (Starts::ByTable, 3_600_000, 0),
+        (Starts::ByTable, 3_600_000, 20),
+    ] {
+        let mut previous = None;
+        for nodes in [
+            20, 24, 25, 60, 120, 190, 200, 300, 500, 700, 1000, 1100, 2100,
+        ] {
+            let shape = Shape {
+                nodes,
+                starts,
+                age,
+                moved,
+                ..Shape::PLAIN
+            };
+            let batch = shape.generate();
+            let size = codec::encode(Format::Columnar, &batch).unwrap().len() as f64;
+            let rest = size - 26.0 * f64::from(nodes) - 25_000.0 * f64::from(nodes).log2() / 8.0;
+            let growth = (rest - previous.unwrap_or(rest)) / size;
+            assert!(growth.abs() < 0.03, "{shape:?}: {growth:.3}");
+            previous = Some(rest);
+        }
+    }
 }
