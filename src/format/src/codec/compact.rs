@@ -4,6 +4,7 @@
 
 use std::ops::RangeInclusive;
 
+use bytes::BufMut;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
 use crate::codec::dictionary;
@@ -13,7 +14,7 @@ use crate::codec::format::{
 use crate::codec::reader::{
     Reader, invalid, out_of_range, put, {self},
 };
-use crate::codec::varint_words::{Code, read_pair};
+use crate::codec::varint_words::{Code, read_pair, read_times};
 use crate::model::batch::{LeaseBatch, most_frequent};
 use crate::model::dictionary::{Dictionary, UsedEntries};
 use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
@@ -146,8 +147,8 @@ struct LeaseEncoder {
     holders: Indexes,
     /// The new index of each name as a candidate, at its old index plus 1. The first entry is for no candidate.
     candidates: Indexes,
-    /// With this many of the first `candidates`, holder and candidate take one byte together.
-    one_byte_candidates: usize,
+    /// The first heads of `candidates`: those with which holder and candidate take one byte together.
+    one_byte_candidates: Vec<u16>,
 }
 
 /// What each holder or each candidate contributes to the bytes of a lease.
@@ -185,11 +186,11 @@ impl LeaseEncoder {
             candidates.push(HAS_CANDIDATE, used.name(name), PACKED_SHIFT);
         }
         let one_byte_candidates = if packed {
-            candidates.heads.len()
+            candidates.heads.clone()
         } else if used.nodes().count() <= MAX_ONE_BYTE_NODES {
-            1
+            vec![0]
         } else {
-            0
+            Vec::new()
         };
         Self {
             header,
@@ -227,18 +228,26 @@ impl LeaseEncoder {
 
     /// Writes the elements of a table or zone. Returns the number of unused bytes at the end of `out`, which must have a
     /// byte for each hole, [`MAX_LEASE_SIZE`] for each lease, and [`WRITE_WINDOW`].
-    #[inline(never)]
     fn write_object(&self, rows: &[Row], mut out: &mut [u8]) -> usize {
+        if partition_count(rows) as usize == rows.len() {
+            return self.write_leases(rows, out).len();
+        }
+        let mut next = 0;
+        for run in rows.chunk_by(|a, b| a.group().packed() + 1 == b.group().packed()) {
+            let first = run[0].group().partition() as usize;
+            out.put_bytes(HOLE, first - next);
+            out = self.write_leases(run, out);
+            next = first + run.len();
+        }
+        out.len()
+    }
+
+    /// Writes leases to the start of `out`. Returns the rest of it.
+    #[inline(never)]
+    fn write_leases<'a>(&self, rows: &[Row], mut out: &'a mut [u8]) -> &'a mut [u8] {
         let common = self.header.common;
-        let first = rows.first().map(|row| row.group().with_partition(0));
-        let mut next = first.map_or(0, GroupId::packed);
         let mut logical_bits = 0;
         for row in rows {
-            if row.group().packed() != next {
-                out = write_holes((row.group().packed() - next) as usize, out);
-                next = row.group().packed();
-            }
-            next += 1;
             let window = &mut out[..WRITE_WINDOW];
             let mut size = self.write_nodes(row, window);
             if row.expiration(self.batch_common) == common
@@ -258,7 +267,7 @@ impl LeaseEncoder {
             }
             out = &mut out[size..];
         }
-        out.len()
+        out
     }
 
     /// Writes the flags, the holder and the candidate of a lease with the common expiration. Returns their size.
@@ -268,9 +277,7 @@ impl LeaseEncoder {
         let holder = holder as usize;
         let candidate = candidate.wrapping_add(1) as usize;
         let holder_head = self.holders.heads[holder];
-        if let Some(candidate_head) =
-            self.candidates.heads[..self.one_byte_candidates].get(candidate)
-        {
+        if let Some(candidate_head) = self.one_byte_candidates.get(candidate) {
             // A variable-length integer stores its value plus 1.
             let added = u16::from_le_bytes([accepted_and_prolongable, 1]);
             let head = (holder_head | candidate_head).wrapping_add(added);
@@ -304,14 +311,6 @@ impl LeaseEncoder {
         }
         Code::of_logical(row.logical_start()).write(out, size)
     }
-}
-
-/// Writes holes to the start of `out`. Returns the rest of it.
-#[cold]
-fn write_holes(count: usize, out: &mut [u8]) -> &mut [u8] {
-    let (holes, rest) = out.split_at_mut(count);
-    holes.fill(HOLE);
-    rest
 }
 
 /// Decodes a batch of either version.
@@ -487,7 +486,7 @@ impl LeaseDecoder {
             own = (expiration != self.header.common).then_some(expiration);
             len += parts.len;
         }
-        let times = pair_at(len, true)?;
+        let times = read_times(*bytes.get(len..)?.first_chunk()?)?;
         let physical = expiration.physical() as i64 - times.first;
         if physical <= 0 {
             return None;

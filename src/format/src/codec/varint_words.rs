@@ -124,6 +124,21 @@ pub(crate) fn read_pair(bytes: [u8; 8], has_second: bool) -> Option<Pair> {
     })
 }
 
+/// Like [`read_pair`] for a period and a logical part. It is faster for a lease that started in the last 16 s and has a
+/// small logical part.
+#[inline(always)]
+pub(crate) fn read_times(bytes: [u8; 8]) -> Option<Pair> {
+    let [low, high, logical, ..] = bytes.map(i64::from);
+    if u64::from_le_bytes(bytes) & 0x80_8080 == 0x00_0080 && high != 0 && logical != 0 {
+        return Some(Pair {
+            first: (low & 0x7F | high << 7) - 1,
+            second: logical - 1,
+            len: 3,
+        });
+    }
+    read_pair(bytes, true)
+}
+
 /// Joins the lowest 7 bits of each byte to a number of 56 bits.
 #[inline(always)]
 const fn join_digits(word: u64) -> u64 {
