@@ -3,6 +3,9 @@
 
 /// Appends a text.
 pub(crate) fn encode(text: &str, out: &mut Vec<u8>) {
+    if text.bytes().all(|byte| (0x01..=0x7F).contains(&byte)) {
+        return out.extend_from_slice(text.as_bytes());
+    }
     let mut utf8 = [0; 4];
     let mut utf16 = [0; 2];
     for character in text.chars() {

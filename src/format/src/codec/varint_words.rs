@@ -192,7 +192,11 @@ mod tests {
                 for filler in [0x00, 0x01, 0xFF] {
                     let mut word = bytes.clone();
                     word.resize(8, filler);
-                    assert_eq!(read_pair(word.try_into().unwrap(), second >= 0), expected);
+                    let word = word.try_into().unwrap();
+                    assert_eq!(read_pair(word, second >= 0), expected);
+                    if second >= 0 {
+                        assert_eq!(read_times(word), expected);
+                    }
                 }
             }
         }

@@ -115,7 +115,8 @@ impl Runs {
     }
 
     /// Writes the bases of the runs, then the leases. All runs share one base if all starts are near it. If that rule may
-    /// have chosen the larger layout and the leases fill a block, an estimate of both sizes decides.
+    /// have chosen the larger layout and the leases fill a block, an estimate of both sizes decides, or both
+    /// layouts are written.
     fn write_starts(&mut self, rows: &[Row], nodes: usize, out: &mut Vec<u8>) {
         let earliest = self.bases.iter().copied().min().unwrap_or_default();
         let all_within = |time| {
@@ -231,7 +232,7 @@ impl Runs {
             });
             let assignments = count_assignments(&counts.distinct, max, |((key, _), _)| *key);
             if !assignments.overflowed() && !counts.overflowed() {
-                write_assignments(&assignments, nodes as u64, false, out);
+                write_assignments(&distinct_assignments(&assignments), nodes, false, out);
                 let keys = assignments.indexes.iter().zip(&counts.distinct);
                 let keys = keys.map(|(class, ((_, start), _))| key((*class).into(), *start));
                 return column::write_counted(&counts, keys, || &starts, out);
@@ -243,8 +244,7 @@ impl Runs {
             count_assignments(rows, max_joint_assignments(rows, nodes), Row::assignment);
         if !assignments.overflowed() {
             column::replace_if_smaller(out, begin, |other| {
-                write_assignments(&assignments, nodes as u64, false, other);
-                column::write(&lease_keys(&assignments, &starts), other);
+                write_joint(&assignments, &starts, nodes, other);
             });
         }
     }
@@ -304,12 +304,21 @@ fn max_joint_assignments(rows: &[Row], nodes: usize) -> usize {
 
 /// Writes assignments that have only flags, columns of holders and candidates, and the stored starts.
 fn write_separate(rows: &[Row], starts: &[u64], nodes: usize, out: &mut Vec<u8>) {
-    let flags = |row: &Row| row.reindexed(0, Row::NO_CANDIDATE).assignment();
-    let assignments = count_assignments(rows, MAX_BINS, flags);
-    write_assignments(&assignments, nodes as u64, true, out);
+    let mut assignments = Vec::new();
+    let mut class_of_flags = [None; 4];
+    let leases = rows.iter().zip(starts).map(|(row, start)| {
+        let (_, _, flags) = row.raw_fields();
+        let class = class_of_flags[usize::from(flags)].get_or_insert_with(|| {
+            assignments.push(Row::pack_assignment((0, Row::NO_CANDIDATE, flags)));
+            assignments.len() - 1
+        });
+        key(*class, *start)
+    });
+    let leases: Vec<u64> = leases.collect();
+    write_assignments(&assignments, nodes, true, out);
     write_indexes(rows, Row::holder, out);
     write_indexes(rows, |row| row.raw_fields().1.wrapping_add(1), out);
-    column::write(&lease_keys(&assignments, starts), out);
+    column::write(&leases, out);
 }
 
 /// Writes a column with an index into the dictionary for each row.
@@ -328,11 +337,19 @@ fn write_indexes(rows: &[Row], index: impl Fn(&Row) -> u32, out: &mut Vec<u8>) {
     }
 }
 
-/// The keys of the column of leases.
-fn lease_keys(assignments: &KeyCounts, starts: &[u64]) -> Vec<u64> {
+/// Writes the counted assignments of all leases, and the column of leases with their stored starts.
+fn write_joint(assignments: &KeyCounts, starts: &[u64], nodes: usize, out: &mut Vec<u8>) {
+    write_assignments(&distinct_assignments(assignments), nodes, false, out);
     let leases = assignments.indexes.iter().zip(starts);
-    leases
-        .map(|(class, start)| key((*class).into(), *start))
+    let keys = leases.map(|(class, start)| key((*class).into(), *start));
+    column::write(&keys.collect::<Vec<_>>(), out);
+}
+
+fn distinct_assignments(counts: &KeyCounts) -> Vec<u64> {
+    counts
+        .distinct
+        .iter()
+        .map(|((assignment, _), _)| *assignment)
         .collect()
 }
 
@@ -343,12 +360,10 @@ fn count_assignments<T>(items: &[T], max: usize, assignment: impl Fn(&T) -> u64)
 }
 
 /// Writes the layout and the table of assignments: the combinations of holder, flags and candidate that occur.
-fn write_assignments(assignments: &KeyCounts, nodes: u64, separate: bool, out: &mut Vec<u8>) {
+fn write_assignments(assignments: &[u64], nodes: usize, separate: bool, out: &mut Vec<u8>) {
+    let nodes = nodes as u64;
     reader::put(out, separate.into());
-    let assignments = assignments
-        .distinct
-        .iter()
-        .map(|((assignment, _), _)| Row::unpack_assignment(*assignment));
+    let assignments = assignments.iter().copied().map(Row::unpack_assignment);
     reader::put(out, assignments.len() as i64);
     // Most holders are the node after the previous holder. Their step is 0.
     let mut expected = 0;

@@ -1,7 +1,9 @@
 //! Logical parts and own expirations: their sizes, reading them in parts, and their invalid forms.
 
+use leasehold_format::codec::breakdown::Purpose;
 use leasehold_format::codec::{self, Format, LeaseBatchView};
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::shape::{Logicals, Shape, Starts};
 
 use crate::columnar::update_header;
@@ -129,6 +131,37 @@ fn view_reads_predicted_parts_in_every_block() {
                 view.leases_of(group.kind(), group.object()).unwrap(),
                 expected
             );
+        }
+    }
+}
+
+/// The fields after the leases are damaged, in a batch of two blocks.
+#[test]
+fn view_of_damaged_logical_parts_does_not_panic() {
+    let shape = Shape {
+        tables: 170,
+        own_expirations: 1,
+        expiration_logicals: Logicals::PerTable,
+        ..Shape::IGNITE
+    };
+    let bytes = encode(shape);
+    let parts = codec::breakdown::analyze_sizes(None, &bytes).unwrap().sizes;
+    let is_last = |(purpose, _): &&(Purpose, usize)| {
+        matches!(purpose, Purpose::Expirations | Purpose::StartLogicals)
+    };
+    let tail: usize = parts.iter().filter(is_last).map(|(_, size)| size).sum();
+    for offset in bytes.len() - tail..bytes.len() {
+        for bit in 0..8 {
+            let mut damaged = bytes.clone();
+            damaged[offset] ^= 1 << bit;
+            update_header(&mut damaged);
+            let Ok(view) = LeaseBatchView::open(&damaged) else {
+                continue;
+            };
+            let last = view.leases_of(GroupKind::Table, 170);
+            if let Ok(decoded) = codec::decode(&damaged) {
+                assert!(decoded.batch.leases().skip(169 * 25).eq(last.unwrap()));
+            }
         }
     }
 }
