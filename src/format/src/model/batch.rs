@@ -1,8 +1,11 @@
 //! All leases of a cluster at one revision.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::hash::Hash;
 use std::sync::Arc;
 
+use foldhash::{HashMap, HashMapExt};
 use thiserror::Error;
 
 use crate::model::dictionary::{Dictionary, DictionaryBuilder, DictionaryNode, UsedEntries};
@@ -435,8 +438,8 @@ impl HolderExpirations {
 }
 
 /// The most frequent value and its count. Of equally frequent ones, the smallest.
-pub fn most_frequent<T: Ord + Copy>(values: impl Iterator<Item = T>) -> Option<(T, usize)> {
-    // Equal values mostly follow each other, so there are few runs to sort.
+pub fn most_frequent<T: Ord + Copy + Hash>(values: impl Iterator<Item = T>) -> Option<(T, usize)> {
+    // Equal values mostly follow each other, so there are few runs to add up.
     let mut runs: Vec<(T, usize)> = Vec::new();
     values.for_each(|value| match runs.last_mut() {
         Some((last, count)) if *last == value => *count += 1,
@@ -445,12 +448,15 @@ pub fn most_frequent<T: Ord + Copy>(values: impl Iterator<Item = T>) -> Option<(
     longest_total(runs)
 }
 
-/// The value whose runs are the longest together. Not generic over an iterator, so that the sort is compiled once for a type.
-fn longest_total<T: Ord + Copy>(mut runs: Vec<(T, usize)>) -> Option<(T, usize)> {
-    runs.sort_unstable_by_key(|(value, _)| *value);
-    let totals = runs.chunk_by(|a, b| a.0 == b.0);
-    let totals = totals.map(|runs| (runs[0].0, runs.iter().map(|(_, count)| count).sum()));
-    totals.reduce(|best, total| if total.1 > best.1 { total } else { best })
+/// The value whose runs are the longest together. Not generic over an iterator, so that it is compiled once for a type.
+fn longest_total<T: Ord + Copy + Hash>(runs: Vec<(T, usize)>) -> Option<(T, usize)> {
+    let mut totals = HashMap::with_capacity(runs.len());
+    for (value, count) in runs {
+        *totals.entry(value).or_default() += count;
+    }
+    totals
+        .into_iter()
+        .max_by_key(|(value, total)| (*total, Reverse(*value)))
 }
 
 /// Why leases can't form a batch.

@@ -5,6 +5,7 @@
 //! the same on every machine.
 
 use crate::codec::bits::{BitReader, BitWriter, bit_length, check_max, index_width};
+use crate::codec::columnar::counting::Rounding;
 use crate::codec::format::DecodeError;
 use crate::codec::reader::invalid;
 
@@ -41,8 +42,6 @@ pub(crate) struct DistinctKey {
     pub(crate) key: u64,
     /// Number of occurrences.
     pub(crate) count: u32,
-    /// Number of low bits that were dropped for counting. They are 0 in `key`.
-    pub(crate) dropped_bits: u32,
     /// The position of its counter. The choice of bins ignores it.
     pub(crate) index: u32,
 }
@@ -86,12 +85,17 @@ pub(crate) struct Bins {
 }
 
 impl Bins {
-    /// Chooses the bins with the lowest cost for some keys, which must ascend. No bin has fewer raw bits than were
-    /// dropped from its keys. The keys have at most [`MAX_BINS`] classes. Within a class, dropped bits must not descend.
-    pub(crate) fn of(keys: &[DistinctKey]) -> Self {
+    /// Chooses the bins with the lowest cost for some keys, which must ascend. No bin has fewer raw bits than `rounding`
+    /// has dropped from its keys. The keys have at most [`MAX_BINS`] classes.
+    pub(crate) fn of(keys: &[DistinctKey], rounding: Rounding) -> Self {
         let total = count_all(keys);
         let mut costs = CostModel {
-            bin_cost: bin_cost(keys),
+            bin_cost: if rounding.is_exact() {
+                exact_bin_cost(keys)
+            } else {
+                BIN_COST
+            },
+            rounding,
             log2_total: log2(total),
         };
         let mut bins = costs.choose(keys, total);
@@ -219,10 +223,10 @@ impl Bins {
 
 /// Estimates the size of a bin in the table. The table has the distance to the previous bin, so with hundreds of scattered
 /// keys a bin for each costs more than [`BIN_COST`].
-fn bin_cost(keys: &[DistinctKey]) -> u64 {
+fn exact_bin_cost(keys: &[DistinctKey]) -> u64 {
     /// The size of a bin without the bits of that distance.
     const FIXED_BITS: u32 = 14;
-    if keys.len() <= MAX_FEW_KEYS || keys.iter().any(|key| key.dropped_bits > 0) {
+    if keys.len() <= MAX_FEW_KEYS {
         return BIN_COST;
     }
     let neighbours = keys
@@ -240,8 +244,9 @@ type CostedBin = (Bin, u32, u64);
 
 /// Estimates the cost of bins in a column.
 struct CostModel {
-    /// What [`bin_cost`] estimates, or more if that gives too many bins.
+    /// The estimated size of a bin in the table, or more if that gives too many bins.
     bin_cost: u64,
+    rounding: Rounding,
     /// [`log2`] of the number of keys.
     log2_total: u32,
 }
@@ -258,13 +263,12 @@ impl CostModel {
             range_costs.sum::<u64>() + u64::from(total) * RAW_BITS_KEY_PENALTY + CODER_STATE_COST;
         let single = |key: &DistinctKey| self.one_bin(std::slice::from_ref(key), key.count);
         let singles = keys.iter().map(single);
-        let is_exact = keys.iter().all(|key| key.dropped_bits == 0);
         let single_cost =
             || singles.clone().map(|(_, _, cost)| cost).sum::<u64>() + CODER_STATE_COST;
         let whole = self.one_bin(keys, total);
         if whole.0.width <= NUMBER_BITS && whole.2 <= range_cost && whole.2 <= single_cost() {
             vec![whole]
-        } else if is_exact && single_cost() <= range_cost {
+        } else if self.rounding.is_exact() && single_cost() <= range_cost {
             singles.collect()
         } else {
             ranges
@@ -277,7 +281,7 @@ impl CostModel {
         let (Some(first), Some(last)) = (keys.first(), keys.last()) else {
             return Default::default();
         };
-        let width = bit_length(first.key ^ last.key).max(last.dropped_bits);
+        let width = bit_length(first.key ^ last.key).max(self.rounding.dropped_bits(last.key));
         let entropy = u64::from(self.log2_total - log2(count));
         let bin = Bin {
             first: first.key & u64::MAX.checked_shl(width).unwrap_or_default(),
@@ -295,7 +299,9 @@ impl CostModel {
         let (bin, _, cost) = whole;
         let start = bins.len();
         // Splitting the bin can save at most its raw bits.
-        let min_width = keys.first().map_or(0, |key| key.dropped_bits);
+        let min_width = keys
+            .first()
+            .map_or(0, |first| self.rounding.dropped_bits(first.key));
         let saving = u64::from(count) * u64::from(bin.width - min_width) * RAW_BIT_COST;
         if saving > self.bin_cost {
             let half = bin.first + (1 << (bin.width - 1));
@@ -410,12 +416,14 @@ mod tests {
         let key = |index: u32| DistinctKey {
             key: u64::from(index) << 20,
             count: 100,
-            dropped_bits: 0,
             index,
         };
         let keys: Vec<_> = (0..5000).map(key).collect();
-        assert_eq!(Bins::of(&keys[..MAX_BINS]).all.len(), MAX_BINS);
-        assert!(Bins::of(&keys).all.len() <= MAX_BINS);
+        assert_eq!(
+            Bins::of(&keys[..MAX_BINS], Rounding::EXACT).all.len(),
+            MAX_BINS
+        );
+        assert!(Bins::of(&keys, Rounding::EXACT).all.len() <= MAX_BINS);
     }
 
     #[test]

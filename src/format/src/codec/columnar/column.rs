@@ -10,7 +10,6 @@ use foldhash::{HashMap, HashMapExt};
 use crate::codec::bits::{BitReader, BitWriter, bit_length, load_u64, read_field};
 use crate::codec::columnar::bins::{Bin, Bins, DistinctKey, NUMBER_BITS};
 use crate::codec::columnar::counting::{KeyCounts, Rounding, max_distinct};
-use crate::codec::columnar::estimate::{are_low_bits_random, sample};
 use crate::codec::columnar::rans::{BLOCK_SIZE, Decoder, DecoderState, Encoder};
 use crate::codec::format::DecodeError;
 use crate::codec::reader::{
@@ -85,10 +84,9 @@ pub(crate) fn write_constant(key: u64, out: &mut Vec<u8>) {
     let distinct = DistinctKey {
         key,
         count: 1,
-        dropped_bits: 0,
         index: 0,
     };
-    Bins::of(&[distinct]).write(out);
+    Bins::of(&[distinct], Rounding::EXACT).write(out);
 }
 
 /// The largest difference between `len` keys at which an array counts them faster than a hash table.
@@ -115,35 +113,28 @@ fn narrow_range(keys: &[u64]) -> Option<RangeInclusive<u64>> {
 /// Like [`write()`] for keys in a [narrow range](narrow_range). Counts them in an array.
 fn write_narrow<K: Copy + Into<u64>>(keys: &[K], range: RangeInclusive<u64>, out: &mut Vec<u8>) {
     let (min, max) = range.into_inner();
-    let mut dropped_bits = bit_length((max - min) / MAX_NARROW_COUNTERS);
-    if dropped_bits > 0 && !are_low_bits_random(sample(keys), dropped_bits) {
-        dropped_bits = 0;
-    }
+    let rounding = match bit_length((max - min) / MAX_NARROW_COUNTERS) {
+        0 => Rounding::EXACT,
+        bits => Rounding::of_all(keys, bits).unwrap_or(Rounding::EXACT),
+    };
+    let dropped_bits = rounding.dropped_bits(max);
     let offset = min >> dropped_bits;
     let counter_of = |key: u64| ((key >> dropped_bits) - offset) as u16;
     let mut indexes: Vec<u16> = keys.iter().map(|key| counter_of((*key).into())).collect();
-    // Four counters for each key take turns, so that an increment need not wait for the previous one.
-    let mut counts = vec![[0; 4]; usize::from(counter_of(max)) + 1];
-    let (groups, rest) = indexes.as_chunks::<4>();
-    for [first, second, third, fourth] in groups {
-        counts[usize::from(*first)][0] += 1;
-        counts[usize::from(*second)][1] += 1;
-        counts[usize::from(*third)][2] += 1;
-        counts[usize::from(*fourth)][3] += 1;
-    }
-    for index in rest {
-        counts[usize::from(*index)][0] += 1;
-    }
-    let totals = counts.iter().map(|counts| counts.iter().sum::<u32>());
-    let counted = totals.zip(0..).filter(|(count, _)| *count > 0);
-    let distinct = counted.map(|(count, index)| DistinctKey {
+    let counters = usize::from(counter_of(max)) + 1;
+    let are_counters_few = counters as u64 <= 2 * MAX_NARROW_COUNTERS;
+    let counts = if are_counters_few {
+        count_indexes::<4>(&indexes, counters)
+    } else {
+        count_indexes::<1>(&indexes, counters)
+    };
+    let distinct = counts.into_iter().map(|(index, count)| DistinctKey {
         key: (offset + u64::from(index)) << dropped_bits,
         count,
-        dropped_bits,
         index,
     });
-    let (bins, symbols) = choose_bins(distinct.collect(), counts.len());
-    if symbols.len() as u64 <= 2 * MAX_NARROW_COUNTERS {
+    let (bins, symbols) = choose_bins(distinct.collect(), rounding, counters);
+    if are_counters_few {
         return write_binned(&bins, &symbols, &indexes, || keys, out);
     }
     // The tables of the entropy coder would be too large for the cache with an entry for each counter.
@@ -151,6 +142,23 @@ fn write_narrow<K: Copy + Into<u64>>(keys: &[K], range: RangeInclusive<u64>, out
         *index = symbols[usize::from(*index)];
     }
     write_symbols(&bins, &indexes, keys, out);
+}
+
+/// The indexes that occur, ascending, with their counts. All are below `limit`. For each index `LANES` counters take turns,
+/// so that an increment need not wait for the previous one.
+fn count_indexes<const LANES: usize>(indexes: &[u16], limit: usize) -> Vec<(u32, u32)> {
+    let mut counts = vec![[0; LANES]; limit];
+    let (groups, rest) = indexes.as_chunks::<LANES>();
+    for group in groups {
+        for (lane, index) in group.iter().enumerate() {
+            counts[usize::from(*index)][lane] += 1;
+        }
+    }
+    for index in rest {
+        counts[usize::from(*index)][0] += 1;
+    }
+    let totals = counts.iter().map(|lanes| lanes.iter().sum());
+    (0..).zip(totals).filter(|(_, total)| *total > 0).collect()
 }
 
 /// Like [`write()`], but drops no bits however many keys are distinct. There must be a key.
@@ -167,7 +175,6 @@ fn write_exact(keys: &[u64], out: &mut Vec<u8>) {
                 distinct.push(DistinctKey {
                     key: *key,
                     count: 0,
-                    dropped_bits: 0,
                     index,
                 });
                 index
@@ -176,7 +183,7 @@ fn write_exact(keys: &[u64], out: &mut Vec<u8>) {
         distinct[*index as usize].count += 1;
     }
     let len = distinct.len();
-    let (bins, symbols) = choose_bins(distinct, len);
+    let (bins, symbols) = choose_bins(distinct, Rounding::EXACT, len);
     let symbols: Vec<u16> = indexes
         .iter()
         .map(|index| symbols[*index as usize])
@@ -209,17 +216,20 @@ pub(crate) fn write_counted<'a>(
     let counted = counted.map(|((key, (_, count)), index)| DistinctKey {
         key,
         count: *count,
-        dropped_bits: counts.rounding.dropped_bits(key),
         index,
     });
-    let (bins, symbols) = choose_bins(counted.collect(), counts.distinct.len());
+    let (bins, symbols) = choose_bins(counted.collect(), counts.rounding, counts.distinct.len());
     write_binned(&bins, &symbols, &counts.indexes, numbers, out);
 }
 
 /// Chooses the bins of counted keys. Also returns the symbol for each [`DistinctKey::index`] below `index_count`.
-fn choose_bins(mut distinct: Vec<DistinctKey>, index_count: usize) -> (Bins, Vec<u16>) {
+fn choose_bins(
+    mut distinct: Vec<DistinctKey>,
+    rounding: Rounding,
+    index_count: usize,
+) -> (Bins, Vec<u16>) {
     distinct.sort_unstable_by_key(|distinct| distinct.key);
-    let bins = Bins::of(&distinct);
+    let bins = Bins::of(&distinct, rounding);
     let mut next_bins = bins.by_key().into_iter().peekable();
     let mut symbols = vec![0; index_count];
     let mut symbol = 0;

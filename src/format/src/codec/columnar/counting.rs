@@ -24,7 +24,7 @@ type Pair = (u64, u64);
 const SLOTS: usize = 1 << 13;
 
 /// Which low bits of numbers are dropped, so that fewer of them are distinct.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub(crate) struct Rounding {
     bits: u32,
     /// Numbers below this one keep all their bits. It is 0 or a multiple of 2^`bits`.
@@ -32,8 +32,14 @@ pub(crate) struct Rounding {
 }
 
 impl Rounding {
+    /// Drops no bits.
+    pub(crate) const EXACT: Self = Self {
+        bits: 0,
+        exact_below: 0,
+    };
+
     /// Drops `bits` bits of all keys, if a sample of the keys shows that these bits can't be compressed.
-    pub(crate) fn of_all(keys: &[u64], bits: u32) -> Option<Self> {
+    pub(crate) fn of_all<K: Copy + Into<u64>>(keys: &[K], bits: u32) -> Option<Self> {
         let rounding = Self {
             bits,
             exact_below: 0,
@@ -55,6 +61,10 @@ impl Rounding {
         let mut large = sample(keys);
         large.retain(|key| number(*key) >= exact_below);
         are_low_bits_random(large, bits).then_some(Self { bits, exact_below })
+    }
+
+    pub(crate) fn is_exact(self) -> bool {
+        self.bits == 0
     }
 
     /// Number of bits that are dropped from a key.
@@ -94,7 +104,7 @@ impl KeyCounts {
         round: impl Fn(u32) -> Option<Rounding>,
     ) -> Self {
         let limit = limit.min(keys);
-        let mut rounding = Rounding::default();
+        let mut rounding = Rounding::EXACT;
         loop {
             let mut counts = Self {
                 distinct: Vec::with_capacity(limit + 1),
