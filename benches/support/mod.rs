@@ -5,7 +5,7 @@ use serde_json::Value;
 /// Arguments of a bench.
 pub struct Options {
     /// Print JSON instead of a table.
-    json: bool,
+    pub json: bool,
     /// Check the results of a single, short round. This is the default under `cargo test`, as in criterion.
     pub test: bool,
 }
