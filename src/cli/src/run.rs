@@ -55,7 +55,7 @@ pub(crate) struct Run {
     #[arg(long, hide_short_help = true, conflicts_with = "scenario")]
     end_operations: bool,
 
-    /// Speed of cluster time: a multiple of real time, or max. With max, a crash loses the last 250 ms of real time, but nothing that was shown as stored
+    /// Speed of cluster time: a multiple of real time, or max. With max, a crash loses at most the last second of real time, but nothing that was shown as stored
     #[arg(long, value_name = "N|max", default_value = "1")]
     speed: Speed,
 

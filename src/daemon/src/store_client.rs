@@ -64,7 +64,7 @@ impl OpenStore {
 /// even if the store hangs.
 const MAX_PENDING_CALLS: usize = 32;
 
-/// Maximum number of pending deletions. A driver sends new ones every minute, even if the store is slower.
+/// Maximum number of pending optional calls with which another deletion is sent. A driver sends new ones every minute, even if the store is slower.
 const MAX_PENDING_DELETIONS: usize = 3;
 
 /// How long the watch waits before it checks whether the process ends.
@@ -125,8 +125,8 @@ pub struct CompletedCall {
     pub reply: StoreReply,
     /// The batch, if the request was to write one.
     pub write: Option<WriteStats>,
-    /// Whether the request only reads the record or removes old history. Its result says nothing about whether the store accepts writes.
-    pub is_deletion: bool,
+    /// Whether the request only reads the record, creates tables or removes old history. Its result says nothing about whether the store accepts writes.
+    pub is_optional: bool,
     /// How long the store took.
     pub store_time: Duration,
 }
@@ -137,14 +137,14 @@ impl CompletedCall {
             call: call.call_id(),
             reply: StoreReply::Unavailable(reason.to_owned()),
             write: None,
-            is_deletion: is_deletion(&call.request),
+            is_optional: is_optional(&call.request),
             store_time: Duration::ZERO,
         })
     }
 
     /// Whether the store refused the request for a reason that may pass.
     pub(crate) fn is_refused(&self) -> bool {
-        !self.is_deletion && matches!(self.reply, StoreReply::Unavailable(_))
+        !self.is_optional && matches!(self.reply, StoreReply::Unavailable(_))
     }
 }
 
@@ -195,7 +195,7 @@ pub(crate) type StoredBatch = (WriteStats, ReceivedBatch);
 struct PendingCall {
     id: CallId,
     is_batch_write: bool,
-    is_deletion: bool,
+    is_optional: bool,
 }
 
 impl StoreClient {
@@ -268,7 +268,7 @@ impl StoreClient {
     /// Carries out a driver's request. A repeated request is ignored while the first one is pending.
     pub(crate) fn request(&mut self, call: StoreCall) -> Option<Box<CompletedCall>> {
         let id = call.call_id();
-        let is_deletion = is_deletion(&call.request);
+        let is_optional = is_optional(&call.request);
         if self.pending_calls.iter().any(|pending| pending.id == id) {
             return None;
         }
@@ -279,7 +279,7 @@ impl StoreClient {
             self.pending_calls.push(PendingCall {
                 id,
                 is_batch_write: matches!(call.request, StoreRequest::Write(_)),
-                is_deletion,
+                is_optional,
             });
         }
         self.run(StoreEvent::CallCompleted, |store| execute_call(store, call))
@@ -288,7 +288,7 @@ impl StoreClient {
     /// Why a request is not sent to the store. The driver repeats it later.
     fn refusal(&self, request: &StoreRequest) -> Option<&'static str> {
         let pending = self.pending_calls.iter();
-        let deletions = pending.filter(|call| call.is_deletion).count();
+        let optional = pending.filter(|call| call.is_optional).count();
         match request {
             StoreRequest::Compact(_) if self.history_pins.is_pinned() => {
                 Some("history is being read")
@@ -296,7 +296,7 @@ impl StoreClient {
             StoreRequest::Compact(_)
             | StoreRequest::FindExpired(_)
             | StoreRequest::MergeSizes { .. }
-                if deletions >= MAX_PENDING_DELETIONS =>
+                if optional >= MAX_PENDING_DELETIONS =>
             {
                 Some("earlier deletions are pending")
             }
@@ -455,7 +455,8 @@ impl StoreClient {
     }
 }
 
-fn is_deletion(request: &StoreRequest) -> bool {
+/// Whether renewals continue if the store refuses a request.
+fn is_optional(request: &StoreRequest) -> bool {
     matches!(
         request,
         StoreRequest::Compact(_)
@@ -464,12 +465,16 @@ fn is_deletion(request: &StoreRequest) -> bool {
             | StoreRequest::MergeSizes { .. }
             | StoreRequest::Probe
             | StoreRequest::ReadRecord
+            | StoreRequest::SwapRecord {
+                creates_tables: true,
+                ..
+            }
     )
 }
 
 fn execute_call(store: &dyn Metastorage, call: StoreCall) -> Box<CompletedCall> {
     let id = call.call_id();
-    let is_deletion = is_deletion(&call.request);
+    let is_optional = is_optional(&call.request);
     let (mut write, mut encoded) = (None, None);
     if let StoreRequest::Write(batch) = &call.request {
         let began = now();
@@ -497,7 +502,7 @@ fn execute_call(store: &dyn Metastorage, call: StoreCall) -> Box<CompletedCall> 
         call: id,
         reply,
         write,
-        is_deletion,
+        is_optional,
         store_time,
     })
 }

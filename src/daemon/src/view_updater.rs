@@ -45,8 +45,9 @@ const STATUS_LOG_INTERVAL: Micros = 10_000_000;
 /// Real time between two log lines about progress while leases are missing.
 const GRANT_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Real time between two syncs of a store that defers them.
-const SYNC_INTERVAL: Duration = Duration::from_millis(250);
+/// Real time between two syncs of a store that defers them, if nothing is shown in between. Each sync writes history that is
+/// compacted soon after.
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Cluster time by which events must be late to count as lag, microseconds.
 const LAG_THRESHOLD: Micros = 2_000_000;
@@ -205,7 +206,7 @@ impl ViewUpdater {
             | StoreReply::Record(_)
             | StoreReply::Conflict(_)
             | StoreReply::Unencodable(_) => {}
-            _ if completed.is_deletion => {}
+            _ if completed.is_optional => {}
             StoreReply::Unavailable(reason) => self.set_store_error(Some(reason)),
             _ => self.set_store_error(None),
         }
