@@ -1,6 +1,6 @@
 //! What both sides of a connection share: packets, heartbeats, time-outs and batching.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -51,7 +51,8 @@ pub(crate) struct Connection {
     peer_read: u64,
     /// When that confirmation was received.
     peer_read_at: u64,
-    pub traffic: BTreeMap<(Direction, PacketKind, Compression), PacketStats>,
+    /// A list, because it is short and is searched for each packet.
+    pub traffic: Vec<((Direction, PacketKind, Compression), PacketStats)>,
 }
 
 impl Connection {
@@ -77,7 +78,7 @@ impl Connection {
             last_received_at: now,
             peer_read: 0,
             peer_read_at: now,
-            traffic: BTreeMap::new(),
+            traffic: Vec::new(),
         }
     }
 
@@ -126,7 +127,10 @@ impl Connection {
         stats: &PacketStats,
     ) {
         let label = (direction, kind, compression);
-        self.traffic.entry(label).or_default().add(stats);
+        match self.traffic.iter_mut().find(|(known, _)| *known == label) {
+            Some((_, sum)) => sum.add(stats),
+            None => self.traffic.push((label, *stats)),
+        }
     }
 
     /// Removes the next packet to send.

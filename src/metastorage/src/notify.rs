@@ -1,6 +1,7 @@
 //! Waiting for a store's next revision: [`Monitor`], a mutex whose changes can be awaited, and
 //! [`Deadline`].
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -11,6 +12,8 @@ use crate::store::StoreError;
 pub struct Monitor<T> {
     state: Mutex<T>,
     changed: Condvar,
+    /// Number of threads in [`wait`](Self::wait). It rises only while the state is locked.
+    waiting: AtomicUsize,
 }
 
 impl<T> Monitor<T> {
@@ -24,7 +27,10 @@ impl<T> Monitor<T> {
 
     /// Wakes all threads in [`wait`](Self::wait).
     pub fn notify(&self) {
-        self.changed.notify_all();
+        // Waking is a system call, even if no thread waits.
+        if self.waiting.load(Ordering::SeqCst) > 0 {
+            self.changed.notify_all();
+        }
     }
 
     /// Waits until `is_ready` returns true; returns false after `timeout`.
@@ -37,10 +43,12 @@ impl<T> Monitor<T> {
         if timeout.is_zero() {
             return Ok(is_ready(&state));
         }
-        let (state, _) = self
+        self.waiting.fetch_add(1, Ordering::SeqCst);
+        let waited = self
             .changed
-            .wait_timeout_while(state, timeout, |state| !is_ready(state))
-            .map_err(|_| poisoned_error())?;
+            .wait_timeout_while(state, timeout, |state| !is_ready(state));
+        self.waiting.fetch_sub(1, Ordering::SeqCst);
+        let (state, _) = waited.map_err(|_| poisoned_error())?;
         Ok(is_ready(&state))
     }
 }

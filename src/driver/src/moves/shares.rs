@@ -84,14 +84,20 @@ impl ShareBalancer {
     pub(crate) fn next_wave(&mut self, input: WaveInput<'_>) -> Vec<Move> {
         let batch = input.leases.batch();
         let roster = input.roster;
-        let up = roster.topology.nodes().map(|node| node.id);
-        let healthy = up.filter(|node| roster.health.can_serve(*node));
-        let nodes = [healthy.collect(), input.trusted.to_vec()];
-        let is_settled =
-            |known: &SettledState| known.batch.shares_rows_with(batch) && known.nodes == nodes;
+        let healthy = || {
+            let up = roster.topology.nodes().map(|node| node.id);
+            up.filter(|node| roster.health.can_serve(*node))
+        };
+        let is_settled = |known: &SettledState| {
+            let [known_healthy, known_trusted] = &known.nodes;
+            known.batch.shares_rows_with(batch)
+                && healthy().eq(known_healthy.iter().copied())
+                && known_trusted == input.trusted
+        };
         if self.settled.as_ref().is_some_and(is_settled) {
             return Vec::new();
         }
+        let nodes = [healthy().collect(), input.trusted.to_vec()];
         self.kept.clear();
         let mut moves = Vec::new();
         if !roster.draining.is_empty() || !input.trusted.is_empty() {

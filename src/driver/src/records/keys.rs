@@ -52,8 +52,7 @@ pub fn is_batch_key(key: &[u8]) -> bool {
 
 /// Returns the key of a delta. The first one has the index 1.
 pub fn delta_key(index: u64) -> Bytes {
-    let digits = format!("{index:08x}");
-    [DELTA_PREFIX, digits.as_bytes()].concat().into()
+    numbered_key(DELTA_PREFIX, index, 8).into()
 }
 
 /// Returns the key of the size row of a batch written at this time.
@@ -67,7 +66,20 @@ pub(super) fn size_bucket_key(start: u64) -> Bytes {
 }
 
 fn time_key(prefix: &[u8], time: HybridTimestamp) -> Vec<u8> {
-    [prefix, format!("{:016x}", time.packed()).as_bytes()].concat()
+    numbered_key(prefix, time.packed(), 16)
+}
+
+/// A prefix and a hexadecimal number of at least `min_digits` digits. Each renewal needs several, and `format!` is slower.
+fn numbered_key(prefix: &[u8], number: u64, min_digits: u32) -> Vec<u8> {
+    let digits = (u64::BITS - number.leading_zeros())
+        .div_ceil(4)
+        .max(min_digits);
+    let mut key = Vec::with_capacity(prefix.len() + digits as usize);
+    key.extend(prefix);
+    for position in (0..digits).rev() {
+        key.push(b"0123456789abcdef"[(number >> (4 * position)) as usize % 16]);
+    }
+    key
 }
 
 /// The first timestamp of a millisecond.
