@@ -7,8 +7,11 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use leasehold_daemon::recovery::store_path;
-use leasehold_driver::records::SIZE_PREFIX;
-use leasehold_metastorage::store::{Entry, Metastorage, Range};
+use leasehold_driver::records::{BATCH_KEY, SIZE_PREFIX};
+use leasehold_format::codec::record::encode_record;
+use leasehold_format::codec::{Format, encode};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_metastorage::store::{Entry, Metastorage, Range, Transaction};
 use leasehold_stores::sled::{SledOptions, SledStore};
 use leasehold_test_util::{RunningProcess, send_signal, wait_until};
 use serde_json::Value;
@@ -73,6 +76,25 @@ pub fn file_names(folder: &Path) -> Vec<String> {
     let files = fs::read_dir(folder).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
     names.collect()
+}
+
+#[test]
+fn backup_with_leases_of_another_release_is_not_restored() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path();
+    stdout_of(path, &run_arguments(&["--data", "data", "--for", "5s"]));
+    let mut batch = encode(Format::Columnar, &LeaseBatch::default()).unwrap();
+    // The version of the format.
+    batch[4] = 2;
+    let record = encode_record(Format::Columnar, &batch).unwrap();
+    let put = Transaction::put(BATCH_KEY, record);
+    open(&path.join("data")).invoke(put).unwrap();
+    stdout_of(path, &["backup", "--data", "data", "old"]);
+    for arguments in [&["--dry-run"][..], &["--data", "new"]] {
+        let error = failure_of(path, &[&["restore", "old"], arguments].concat(), 1);
+        assert!(error.contains("version 2 is not supported"), "{error}");
+    }
+    assert!(!path.join("new").exists());
 }
 
 #[test]

@@ -16,7 +16,7 @@ use leasehold_driver::catalog::Catalog;
 use leasehold_driver::catalog::record::ClusterKind;
 use leasehold_driver::records::cluster::{read_catalog, swap_record};
 use leasehold_driver::records::copy::copy_cluster;
-use leasehold_driver::records::{BATCH_KEY, DELTA_PREFIX, StoredState};
+use leasehold_driver::records::{BATCH_KEY, DELTA_PREFIX, RecordError, StoredState};
 use leasehold_embed::clock::wall_clock;
 use leasehold_embed::random_seed;
 use leasehold_format::model::time::MICROS_PER_MILLI;
@@ -288,6 +288,7 @@ impl Restore {
         let backup = BackupReader::new(BufReader::new(input.open()?)).context(&name)?;
         if self.dry_run {
             let contents = check_backup(backup).context(&name)?;
+            contents.check_is_supported()?;
             let text = format!("{}; the backup is complete and valid\n", contents.text());
             return if self.json {
                 output::print_json(&contents.json("file", &name))
@@ -304,6 +305,7 @@ impl Restore {
             &self.data
         })?;
         let (store, contents) = restore_backup(backup, &directory.store(), &name)?;
+        contents.check_is_supported()?;
         let old = read_catalog(&store).unwrap_or_else(|error| {
             output::warn(error);
             None
@@ -506,19 +508,19 @@ impl CopyProgress {
         }
     }
 
-    /// Clears the progress line and decodes the leases. Unreadable leases are a warning.
+    /// Clears the progress line and decodes the leases. Damaged leases are a warning.
     fn finish(self, summary: BackupSummary) -> Contents {
         self.bar.finish_and_clear();
-        let leases = match StoredState::from_entries(&self.leases) {
-            Ok(state) => Some(state.map_or(0, |state| state.delta_log.batch().len() as u64)),
-            Err(error) => {
-                output::warn(format!(
-                    "{error}: the backup contains the damaged data unchanged; `leasehold verify` \
-                     lists all damage"
-                ));
-                None
-            }
-        };
+        let leases = StoredState::from_entries(&self.leases)
+            .map(|state| state.map_or(0, |state| state.delta_log.batch().len() as u64));
+        if let Err(error) = &leases
+            && error.is_loss()
+        {
+            output::warn(format!(
+                "{error}: the backup contains the damaged data unchanged; `leasehold verify` \
+                 lists all damage"
+            ));
+        }
         Contents { summary, leases }
     }
 }
@@ -526,19 +528,30 @@ impl CopyProgress {
 /// Counts of the data in a backup.
 struct Contents {
     summary: BackupSummary,
-    /// `None` if the leases are unreadable.
-    leases: Option<u64>,
+    /// The number of leases, or why they are unreadable.
+    leases: Result<u64, RecordError>,
 }
 
 impl Contents {
+    /// Fails if another release has written the leases. A driver replaces damaged leases, but not those.
+    fn check_is_supported(&self) -> Result<(), CommandError> {
+        match &self.leases {
+            Err(error) if !error.is_loss() => Err(CommandError::Failed(format!(
+                "this build can't read the leases of the backup ({error}). Run the cluster with the build \
+                 that wrote them and --format compact-v2, and make a new backup"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     fn text(&self) -> String {
-        let leases = self.leases.map(|leases| counted(leases, "lease"));
+        let leases = self.leases.as_ref().map(|leases| counted(*leases, "lease"));
         format!(
             "revision {}: {}, {}, {}",
             self.summary.revision,
             counted(self.summary.keys, "key"),
             counted(self.summary.bytes, "byte"),
-            leases.unwrap_or_else(|| "unreadable leases".to_owned()),
+            leases.unwrap_or_else(|_| "unreadable leases".to_owned()),
         )
     }
 
@@ -548,7 +561,7 @@ impl Contents {
             "revision": self.summary.revision,
             "keys": self.summary.keys,
             "bytes": self.summary.bytes,
-            "leases": self.leases,
+            "leases": self.leases.as_ref().ok(),
             path_key: path,
         })
     }

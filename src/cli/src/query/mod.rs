@@ -314,8 +314,8 @@ pub(crate) fn open_directory(
             return Err(OpenStoreError::InUse(data.to_owned(), Box::new(instance)));
         }
         (Err(StoreError::Locked(_)), None) => format!(
-            "{name} is in use by another process, which has no instance file: end it, or query it \
-             with --url"
+            "{name} is in use by another process, which has no instance file: if it is starting, wait. \
+             Otherwise end it, or query it with --url"
         ),
         (Err(_), _) if is_empty(&store_path(data)) => format!(
             "nothing is stored in {name}: start a cluster with `leasehold run --data {name}`, or \

@@ -38,16 +38,17 @@ pub(super) fn prepare_swap(
         return Ok(());
     };
     if let Some(revision) = revision_to_compact(store, Some(usage))? {
-        store.compact(revision)?;
+        // The record may be needed for a new node, so it is stored even if this fails.
+        let _ = store.compact(revision);
     }
     if creates_tables && usage.is_nearly_full() {
         return Err(StoreError::Full(format!(
-            "the store uses {usage}, and the rest is kept for renewals. Raise the quota, or delete other data"
+            "the store uses {usage}, and keeps the rest for renewals (raise the quota, or delete other data)"
         )));
     }
     if creates_tables && new.encoded().len() > MAX_RECORD_BYTES {
         return Err(StoreError::Full(format!(
-            "the cluster record would have more than {MAX_RECORD_BYTES} bytes. Drop tables first"
+            "the cluster record would have more than {MAX_RECORD_BYTES} bytes (drop some tables)"
         )));
     }
     Ok(())

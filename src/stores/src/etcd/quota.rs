@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt, Limited};
 use leasehold_metastorage::notify::Deadline;
-use leasehold_metastorage::store::{QuotaUsage, StoreError};
+use leasehold_metastorage::store::QuotaUsage;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tonic::body::Body;
@@ -17,7 +17,7 @@ use tracing::warn;
 use crate::etcd::client::EtcdClient;
 use crate::etcd::members::RetryPolicy;
 use crate::etcd::namespace::to_unsigned;
-use crate::etcd::transport::{block_on, send};
+use crate::etcd::transport::{block_on, runtime, send};
 
 /// The line of the quota in the metrics begins with this.
 const QUOTA_METRIC: &str = "etcd_server_quota_backend_bytes ";
@@ -28,7 +28,7 @@ const MAX_METRICS_BYTES: usize = 8 << 20;
 /// Time-out for reading the metrics.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Minimum time between two readings of the metrics, and between two warnings that half of the quota is used.
+/// Minimum time between two readings of the metrics, and between two warnings that etcd is filling up.
 const INTERVAL: Duration = Duration::from_secs(50);
 
 /// Reads the usage of one etcd, and warns if it is high or unknown.
@@ -69,11 +69,25 @@ impl QuotaMonitor {
             used_bytes: to_unsigned(status.raft_used_db_size()),
             quota_bytes,
         };
-        if usage.needs_compaction() && restart_if_due(&mut state.next_warning) {
-            warn!(
-                "etcd uses {usage}, so its history is compacted whatever its age: shorten --retain, use --layout \
-                 delta, or raise etcd's --quota-backend-bytes"
-            );
+        // etcd compares the quota with its file, which also has free pages and shrinks only by a defragmentation.
+        let file_bytes = to_unsigned(status.db_size());
+        let is_file_nearly_full = file_bytes > quota_bytes / 10 * 9;
+        if (usage.needs_compaction() || is_file_nearly_full)
+            && restart_if_due(&mut state.next_warning)
+        {
+            if usage.needs_compaction() {
+                warn!(
+                    "etcd uses {usage}, so its history is compacted whatever its age: shorten --retain, use --layout \
+                     delta, delete other data, or raise etcd's --quota-backend-bytes"
+                );
+            }
+            if is_file_nearly_full {
+                warn!(
+                    "etcd's file has {} MB, and no lease is renewed once it reaches the quota: run `etcdctl defrag`, \
+                     or raise etcd's --quota-backend-bytes",
+                    file_bytes / 1_000_000
+                );
+            }
         }
         Some(usage)
     }
@@ -118,9 +132,7 @@ fn read_metrics(endpoint: &Endpoint) -> Option<String> {
     let uri = format!("{}/metrics", uri.trim_end_matches('/'));
     if endpoint.uri().scheme_str() == Some("https") {
         let read = async { timeout(METRICS_TIMEOUT, get_with_tls(endpoint, uri)).await };
-        return block_on(async { Ok::<_, StoreError>(read.await) })
-            .ok()?
-            .ok()?;
+        return runtime().ok()?.block_on(read).ok()?;
     }
     // Without TLS, etcd takes each connection with HTTP/2 for gRPC.
     let request = ureq::get(uri)

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use ::sled::IVec;
 use leasehold_metastorage::mvcc::{
     History, Limits, Position, {self},
 };
@@ -16,18 +15,17 @@ use leasehold_metastorage::store::{Entry, Outcome, Range, Revision, StoreError, 
 use parking_lot::{FairMutex, FairMutexGuard};
 use tempfile::TempDir;
 
-use crate::sled::chunks::{
-    ChunkedValue, {self},
-};
+use crate::sled::chunks;
 use crate::sled::commit::Commit;
 use crate::sled::commit_log::CommitLog;
 use crate::sled::durability::{DurableRevision, RedoFile, StoreMarker};
 use crate::sled::error::{Health, catch_panic, catch_panic_message, file_error, read_error};
 use crate::sled::latest::LatestVersions;
+use crate::sled::obsolete::ObsoleteRows;
 use crate::sled::options::SledOptions;
 use crate::sled::overlay::{Overlay, Tree};
 use crate::sled::rows::{
-    Rows, StoredValue, {self},
+    Rows, {self},
 };
 use crate::sled::space::SpaceChecker;
 
@@ -95,54 +93,6 @@ impl Writer {
     fn add_bytes_row(&self, batch: &mut Overlay) {
         let record = rows::encode_number(rows::BYTES_ROW, self.version_bytes);
         batch.insert(rows::BYTES_ROW, record);
-    }
-}
-
-/// The rows of some consecutive compacted revisions that no read can reach.
-#[derive(Debug, Default)]
-struct ObsoleteRows {
-    /// Versions and events.
-    rows: Vec<IVec>,
-    /// The large values of these versions.
-    large_values: Vec<ChunkedValue>,
-    /// Number of all these rows, chunks and spacers included.
-    row_count: usize,
-    /// The sum of the [`rows::version_bytes`] of the versions.
-    version_bytes: u64,
-    /// Whether later compacted revisions have rows too.
-    has_more: bool,
-}
-
-impl ObsoleteRows {
-    /// Finds the oldest ones, until they fill a slice.
-    fn find(rows: &Rows<'_>, compacted: Revision) -> Result<Self, StoreError> {
-        let mut obsolete = Self::default();
-        let Some(oldest) = rows.first_event(false)? else {
-            return Ok(obsolete);
-        };
-        for revision in oldest..=compacted {
-            if obsolete.row_count.max(rows.0.rows_read.get()) >= ROWS_PER_SLICE {
-                obsolete.has_more = true;
-                break;
-            }
-            for (key, version) in mvcc::superseded_versions(rows, revision)? {
-                if let Some(StoredValue::Chunked(chunked)) = version.value {
-                    obsolete.large_values.push(chunked);
-                    obsolete.row_count += chunked.row_count() as usize;
-                }
-                obsolete.version_bytes += rows::version_bytes(&key, &version);
-                obsolete.add(rows::version_row(&key, version.mod_revision).into());
-            }
-            for (row, _) in rows.event_rows(revision)? {
-                obsolete.add(row);
-            }
-        }
-        Ok(obsolete)
-    }
-
-    fn add(&mut self, row: IVec) {
-        self.rows.push(row);
-        self.row_count += 1;
     }
 }
 
@@ -390,7 +340,8 @@ impl Database {
     /// first event.
     pub(crate) fn delete_slice(&self) -> Result<bool, StoreError> {
         let mut writer = self.lock_writer()?;
-        let obsolete = self.read(|rows, position| ObsoleteRows::find(rows, position.compacted))?;
+        let obsolete = self
+            .read(|rows, position| ObsoleteRows::find(rows, position.compacted, ROWS_PER_SLICE))?;
         if obsolete.rows.is_empty() {
             return Ok(false);
         }

@@ -13,9 +13,9 @@ use tracing::{info, warn};
 use crate::sled::chunks::CHUNK_PREFIX;
 use crate::sled::database::Database;
 use crate::sled::durability::sync_directory;
-use crate::sled::open::sled_config;
+use crate::sled::options::sled_config;
 use crate::sled::overlay::Row;
-use crate::sled::space::RESUME_ABOVE_BYTES;
+use crate::sled::space::STOP_COMPACTION_BELOW_BYTES;
 
 /// The directory in which the new file is written.
 const COPY_DIRECTORY: &str = "leasehold.defragment";
@@ -45,7 +45,7 @@ pub(crate) fn defragment_if_due(database: &Database) -> Result<bool, StoreError>
         return Ok(false);
     }
     let megabytes = file_bytes / 1_000_000;
-    let needed = max_bytes + RESUME_ABOVE_BYTES;
+    let needed = max_bytes + STOP_COMPACTION_BELOW_BYTES;
     if !(database.options.free_space)(path).is_ok_and(|free| free >= needed) {
         warn!(
             "the store's file of {megabytes} MB is mostly free, but defragmenting it needs {} MB of free disk space",

@@ -15,6 +15,7 @@ mod durability;
 mod error;
 mod history_writer;
 mod latest;
+mod obsolete;
 mod open;
 mod options;
 mod overlay;

@@ -19,7 +19,7 @@ use crate::sled::database::Database;
 use crate::sled::defragment::defragment_if_due;
 use crate::sled::durability::{StoreMarker, sync_directory};
 use crate::sled::error::{catch_panic, file_error, is_disk_full, read_error};
-use crate::sled::options::SledOptions;
+use crate::sled::options::{SledOptions, sled_config};
 use crate::sled::overlay::{Overlay, Tree};
 use crate::sled::rows::{
     Rows, {self},
@@ -27,13 +27,6 @@ use crate::sled::rows::{
 use crate::sled::space::{
     MIN_FREE_BYTES_TO_OPEN, check_space_to_open, disk_full_error, disk_size, free_space,
 };
-
-/// Size of sled's segments. It can't change: sled opens a database only with the size that it was
-/// created with.
-const SEGMENT_BYTES: usize = 512 << 10;
-
-/// Size of sled's page cache. It can take several times this amount of memory.
-const CACHE_BYTES: u64 = 16 << 20;
 
 /// Interval between attempts to lock the directory.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -67,16 +60,6 @@ fn open_as_it_is(path: &Path, options: SledOptions) -> Result<Database, StoreErr
     })
 }
 
-/// The settings of sled for a directory.
-pub(crate) fn sled_config(path: &Path, cleanup_interval: Duration) -> ::sled::Config {
-    let cleanup_ms = u64::try_from(cleanup_interval.as_millis()).unwrap_or(u64::MAX);
-    ::sled::Config::new()
-        .path(path)
-        .cache_capacity(CACHE_BYTES)
-        .segment_size(SEGMENT_BYTES)
-        .flush_every_ms(Some(cleanup_ms.max(1)))
-}
-
 /// Creates a database in a temporary directory.
 pub(crate) fn create_temporary() -> Result<Database, StoreError> {
     let parent = std::env::temp_dir();
@@ -101,12 +84,14 @@ pub(crate) fn open_to_read(
         return open(path, options);
     }
     let copy = create_temporary_copy(path, options.lock_timeout, on_create)?;
+    let rename = |message: String| {
+        let [copy, original] = [copy.path(), path].map(|path| path.display().to_string());
+        message.replace(&copy, &original)
+    };
+    // The original has the same damage, and the same format.
     let mut database = open_as_it_is(copy.path(), options).map_err(|error| match error {
-        // The original has the same damage.
-        StoreError::Damaged(message) => {
-            let [copy, original] = [copy.path(), path].map(|path| path.display().to_string());
-            StoreError::Damaged(message.replace(&copy, &original))
-        }
+        StoreError::Damaged(message) => StoreError::Damaged(rename(message)),
+        StoreError::Unavailable(message) => StoreError::Unavailable(rename(message)),
         error => error,
     })?;
     // sled has the file open. Without a name its space is freed even if the process is killed.

@@ -1,8 +1,16 @@
 //! [`SledOptions`]: how to open a store.
 
+use std::path::Path;
 use std::time::Duration;
 
 use crate::sled::space::FreeSpaceFn;
+
+/// Size of sled's segments. It can't change: sled opens a database only with the size that it was
+/// created with.
+const SEGMENT_BYTES: usize = 512 << 10;
+
+/// Size of sled's page cache. It can take several times this amount of memory.
+const CACHE_BYTES: u64 = 16 << 20;
 
 /// How to open a store.
 #[derive(Clone, Debug)]
@@ -51,4 +59,14 @@ impl SledOptions {
             ..Self::default()
         }
     }
+}
+
+/// The settings of sled for a directory.
+pub(crate) fn sled_config(path: &Path, cleanup_interval: Duration) -> ::sled::Config {
+    let cleanup_ms = u64::try_from(cleanup_interval.as_millis()).unwrap_or(u64::MAX);
+    ::sled::Config::new()
+        .path(path)
+        .cache_capacity(CACHE_BYTES)
+        .segment_size(SEGMENT_BYTES)
+        .flush_every_ms(Some(cleanup_ms.max(1)))
 }

@@ -12,10 +12,10 @@ use crate::sled::error::file_error;
 const STOP_BELOW_BYTES: u64 = 64 << 20;
 
 /// Writes resume when this many bytes are free again.
-pub(crate) const RESUME_ABOVE_BYTES: u64 = 128 << 20;
+const RESUME_ABOVE_BYTES: u64 = 128 << 20;
 
 /// Compactions, which free space later, stop when fewer bytes are free.
-const STOP_COMPACTION_BELOW_BYTES: u64 = 16 << 20;
+pub(crate) const STOP_COMPACTION_BELOW_BYTES: u64 = 16 << 20;
 
 /// Maximum space in bytes that opening a store takes: sled fills its last segment of 512 KiB and
 /// writes a snapshot of its page table.
@@ -61,8 +61,11 @@ impl SpaceChecker {
 fn check_free_bytes(path: &Path, free: u64, needed: u64) -> Result<(), StoreError> {
     if free < needed {
         return Err(StoreError::Full(format!(
-            "{} has {free} bytes free, a write needs {needed}",
-            path.display()
+            "the disk of {} has {} MB free, and writing needs {} MB: free some space there. To keep less \
+             history, then run with a shorter --retain",
+            path.display(),
+            free / 1_000_000,
+            needed.div_ceil(1_000_000)
         )));
     }
     Ok(())

@@ -163,8 +163,8 @@ pub(super) fn write_disk(out: &mut impl Write, disk_bytes: Option<u64>) -> io::R
     if let Some(disk_bytes) = disk_bytes {
         writeln!(
             out,
-            "sled writes up to twice a large batch, and about 1 kB for a small delta.\n\
-             on disk now, with the history that is not compacted: {}",
+            "sled writes a whole batch less than twice, and about 1 kB for a small delta.\n\
+             The directory takes {} now, with its history and space for reuse.",
             size(disk_bytes)
         )?;
     }

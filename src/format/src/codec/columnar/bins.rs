@@ -5,7 +5,6 @@
 //! the same on every machine.
 
 use crate::codec::bits::{BitReader, BitWriter, bit_length, check_max, index_width};
-use crate::codec::columnar::counting::Rounding;
 use crate::codec::format::DecodeError;
 use crate::codec::reader::invalid;
 
@@ -35,6 +34,54 @@ const RAW_BITS_KEY_PENALTY: u64 = 12;
 
 /// Penalty per entry of the decoder's table, for the time to build it.
 const TABLE_ENTRY_PENALTY: u64 = 64;
+
+/// Combines a class and a number to a key.
+#[inline]
+pub(crate) const fn key(class: usize, number: u64) -> u64 {
+    (class as u64) << NUMBER_BITS | number
+}
+
+/// The class of a key.
+#[inline]
+pub(crate) const fn class(key: u64) -> usize {
+    (key >> NUMBER_BITS) as usize
+}
+
+/// The number of a key.
+#[inline]
+pub(crate) const fn number(key: u64) -> u64 {
+    key & ((1 << NUMBER_BITS) - 1)
+}
+
+/// Which low bits of numbers are dropped, so that fewer of them are distinct.
+#[derive(Clone, Copy)]
+pub(crate) struct Rounding {
+    /// Number of dropped bits.
+    pub(crate) bits: u32,
+    /// Numbers below this one keep all their bits. It is 0 or a multiple of 2^`bits`.
+    pub(crate) exact_below: u64,
+}
+
+impl Rounding {
+    /// Drops no bits.
+    pub(crate) const EXACT: Self = Self {
+        bits: 0,
+        exact_below: 0,
+    };
+
+    pub(crate) fn is_exact(self) -> bool {
+        self.bits == 0
+    }
+
+    /// Number of bits that are dropped from a key.
+    pub(crate) fn dropped_bits(self, key: u64) -> u32 {
+        if number(key) < self.exact_below {
+            0
+        } else {
+            self.bits
+        }
+    }
+}
 
 /// A distinct key of a column.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

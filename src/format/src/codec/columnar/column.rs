@@ -8,8 +8,9 @@ use std::ops::{Range, RangeInclusive};
 use foldhash::{HashMap, HashMapExt};
 
 use crate::codec::bits::{BitReader, BitWriter, bit_length, load_u64, read_field};
-use crate::codec::columnar::bins::{Bin, Bins, DistinctKey, NUMBER_BITS};
-use crate::codec::columnar::counting::{KeyCounts, Rounding, max_distinct};
+use crate::codec::columnar::bins::{Bin, Bins, DistinctKey, Rounding, class};
+use crate::codec::columnar::counting::{KeyCounts, max_distinct};
+use crate::codec::columnar::estimate::{round_all, round_all_or_large};
 use crate::codec::columnar::rans::{BLOCK_SIZE, Decoder, DecoderState, Encoder};
 use crate::codec::format::DecodeError;
 use crate::codec::reader::{
@@ -21,24 +22,6 @@ pub(crate) const CHUNK_SIZE: usize = 512;
 
 /// Number of counters in [`write_narrow`] above which random low bits are dropped, to choose the bins faster.
 const MAX_NARROW_COUNTERS: u64 = 256;
-
-/// Combines a class and a number to a key.
-#[inline]
-pub(crate) const fn key(class: usize, number: u64) -> u64 {
-    (class as u64) << NUMBER_BITS | number
-}
-
-/// The class of a key.
-#[inline]
-pub(crate) const fn class(key: u64) -> usize {
-    (key >> NUMBER_BITS) as usize
-}
-
-/// The number of a key.
-#[inline]
-pub(crate) const fn number(key: u64) -> u64 {
-    key & ((1 << NUMBER_BITS) - 1)
-}
 
 /// Appends a column. The keys have at most [`MAX_BINS`](super::bins::MAX_BINS) classes.
 ///
@@ -56,7 +39,7 @@ pub(crate) fn write(keys: &[u64], out: &mut Vec<u8>) {
         keys.len(),
         max_distinct(keys.len()),
         |counts| counts.extend(keys, |key| (0, *key)),
-        |bits| Rounding::of_all_or_large(keys, bits),
+        |bits| round_all_or_large(keys, bits),
     );
     if counts.overflowed() {
         return write_exact(keys, out);
@@ -115,7 +98,7 @@ fn write_narrow<K: Copy + Into<u64>>(keys: &[K], range: RangeInclusive<u64>, out
     let (min, max) = range.into_inner();
     let rounding = match bit_length((max - min) / MAX_NARROW_COUNTERS) {
         0 => Rounding::EXACT,
-        bits => Rounding::of_all(keys, bits).unwrap_or(Rounding::EXACT),
+        bits => round_all(keys, bits).unwrap_or(Rounding::EXACT),
     };
     let dropped_bits = rounding.dropped_bits(max);
     let offset = min >> dropped_bits;

@@ -2,11 +2,7 @@
 
 use std::hint::select_unpredictable;
 
-use crate::codec::columnar::MAX_START_OFFSET;
-use crate::codec::columnar::bins::NUMBER_BITS;
-use crate::codec::columnar::column::number;
-use crate::codec::columnar::estimate::{are_low_bits_random, sample};
-use crate::codec::columnar::rans::BLOCK_SIZE;
+use crate::codec::columnar::bins::{NUMBER_BITS, Rounding, number};
 
 /// Maximum number of distinct keys that are counted for a column of `keys` keys.
 pub(crate) fn max_distinct(keys: usize) -> usize {
@@ -22,60 +18,6 @@ type Pair = (u64, u64);
 
 /// Size of the hash table. It is a constant, so that indexing needs no bounds check.
 const SLOTS: usize = 1 << 13;
-
-/// Which low bits of numbers are dropped, so that fewer of them are distinct.
-#[derive(Clone, Copy)]
-pub(crate) struct Rounding {
-    bits: u32,
-    /// Numbers below this one keep all their bits. It is 0 or a multiple of 2^`bits`.
-    exact_below: u64,
-}
-
-impl Rounding {
-    /// Drops no bits.
-    pub(crate) const EXACT: Self = Self {
-        bits: 0,
-        exact_below: 0,
-    };
-
-    /// Drops `bits` bits of all keys, if a sample of the keys shows that these bits can't be compressed.
-    pub(crate) fn of_all<K: Copy + Into<u64>>(keys: &[K], bits: u32) -> Option<Self> {
-        let rounding = Self {
-            bits,
-            exact_below: 0,
-        };
-        are_low_bits_random(sample(keys), bits).then_some(rounding)
-    }
-
-    /// Like [`of_all`](Self::of_all), or else for large numbers only. That suits the starts of a table in which some
-    /// leases have moved: most are 0, relative to the base, and the others are scattered.
-    pub(crate) fn of_all_or_large(keys: &[u64], bits: u32) -> Option<Self> {
-        if let Some(rounding) = Self::of_all(keys, bits) {
-            return Some(rounding);
-        }
-        // Counting a few keys exactly takes little time.
-        if keys.len() < BLOCK_SIZE {
-            return None;
-        }
-        let exact_below = MAX_START_OFFSET.max(1 << bits);
-        let mut large = sample(keys);
-        large.retain(|key| number(*key) >= exact_below);
-        are_low_bits_random(large, bits).then_some(Self { bits, exact_below })
-    }
-
-    pub(crate) fn is_exact(self) -> bool {
-        self.bits == 0
-    }
-
-    /// Number of bits that are dropped from a key.
-    pub(crate) fn dropped_bits(self, key: u64) -> u32 {
-        if number(key) < self.exact_below {
-            0
-        } else {
-            self.bits
-        }
-    }
-}
 
 /// The distinct keys of a column and their counts.
 pub(crate) struct KeyCounts {

@@ -3,13 +3,11 @@
 use std::cell::LazyCell;
 
 use crate::codec::bits::{bit_length, zigzag};
-use crate::codec::columnar::bins::MAX_BINS;
-use crate::codec::columnar::column::{
-    key, {self},
-};
-use crate::codec::columnar::counting::{KeyCounts, Rounding, max_distinct};
+use crate::codec::columnar::bins::{MAX_BINS, Rounding, key};
+use crate::codec::columnar::column;
+use crate::codec::columnar::counting::{KeyCounts, max_distinct};
 use crate::codec::columnar::estimate::{
-    depends_on_holder, estimate_cost, sample, sample_positions,
+    depends_on_holder, estimate_cost, round_all, round_all_or_large, sample, sample_positions,
 };
 use crate::codec::columnar::header::{
     HEADER_SIZE, {self},
@@ -225,9 +223,9 @@ impl Runs {
         if !first_assignments.overflowed() {
             let counts = self.count_pairs(rows, |bits| {
                 if are_very_few {
-                    Rounding::of_all_or_large(&starts, bits)
+                    round_all_or_large(&starts, bits)
                 } else {
-                    Rounding::of_all(&starts, bits)
+                    round_all(&starts, bits)
                 }
             });
             let assignments = count_assignments(&counts.distinct, max, |((key, _), _)| *key);

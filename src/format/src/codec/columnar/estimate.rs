@@ -4,7 +4,9 @@
 //! on every machine.
 
 use crate::codec::bits::bit_length;
-use crate::codec::columnar::bins::{BIN_COST, log2};
+use crate::codec::columnar::MAX_START_OFFSET;
+use crate::codec::columnar::bins::{BIN_COST, Rounding, log2, number};
+use crate::codec::columnar::rans::BLOCK_SIZE;
 use crate::model::digest::mix;
 use crate::model::row::Row;
 use crate::model::workload::SplitMix64;
@@ -64,9 +66,34 @@ pub(crate) fn estimate_cost(mut sample: Vec<u64>, len: usize) -> u64 {
     keys_cost * len as u64 / sample.len() as u64 + bins_cost
 }
 
+/// Drops `bits` bits of all keys, if a sample of the keys shows that these bits can't be compressed.
+pub(crate) fn round_all<K: Copy + Into<u64>>(keys: &[K], bits: u32) -> Option<Rounding> {
+    let rounding = Rounding {
+        bits,
+        exact_below: 0,
+    };
+    are_low_bits_random(sample(keys), bits).then_some(rounding)
+}
+
+/// Like [`round_all`], or else for large numbers only. That suits the starts of a table in which some leases have moved:
+/// most are 0, relative to the base, and the others are scattered.
+pub(crate) fn round_all_or_large(keys: &[u64], bits: u32) -> Option<Rounding> {
+    if let Some(rounding) = round_all(keys, bits) {
+        return Some(rounding);
+    }
+    // Counting a few keys exactly takes little time.
+    if keys.len() < BLOCK_SIZE {
+        return None;
+    }
+    let exact_below = MAX_START_OFFSET.max(1 << bits);
+    let mut large = sample(keys);
+    large.retain(|key| number(*key) >= exact_below);
+    are_low_bits_random(large, bits).then_some(Rounding { bits, exact_below })
+}
+
 /// Whether the lowest `bits` bits of some keys are not worth compressing: in their sample, these bits are not equal
 /// more often than random bits. That must hold among all keys, and among those whose other bits are equal.
-pub(crate) fn are_low_bits_random(mut sample: Vec<u64>, bits: u32) -> bool {
+fn are_low_bits_random(mut sample: Vec<u64>, bits: u32) -> bool {
     sample.sort_unstable();
     let neighbours = count_equal_pairs(&sample, bits);
     // Keys can also cluster without being equal, so the test is repeated without their very lowest bits.

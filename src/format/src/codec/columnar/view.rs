@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use crate::codec::bits::unzigzag;
 use crate::codec::columnar::MAX_START_OFFSET;
-use crate::codec::columnar::bins::MAX_BINS;
-use crate::codec::columnar::column::{CHUNK_SIZE, Column, class, number};
+use crate::codec::columnar::bins::{MAX_BINS, class, number};
+use crate::codec::columnar::column::{CHUNK_SIZE, Column};
 use crate::codec::columnar::expirations::OwnExpirations;
 use crate::codec::columnar::header::{
     HEADER_SIZE, {self},
