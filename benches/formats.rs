@@ -3,7 +3,7 @@
 //!
 //! `cargo bench --bench formats`; `-- steady pauses` for some workloads; `-- --json`.
 //!
-//! The workload `reference` is also drawn into `target/formats.svg`, the source of `docs/formats.svg`.
+//! The workload `reference` is also drawn into `target/formats.svg`.
 
 #![allow(
     missing_docs,

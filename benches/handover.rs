@@ -13,6 +13,9 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a benchmark")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 
+#[allow(dead_code, reason = "there is no short run")]
+mod support;
+
 use std::collections::BTreeSet;
 use std::env;
 use std::io::{BufRead, BufReader, Write};
@@ -26,6 +29,8 @@ use etcd_client::{Client, Compare, CompareOp, EventType, PutOptions, Txn, TxnOp}
 use leasehold::{EmbeddedNode, LeaseEvent, NodeOptions};
 use leasehold_embed::clock::uptime;
 use leasehold_format::model::workload::SplitMix64;
+use serde_json::json;
+use support::{Options, median, number};
 
 const PARTITIONS: usize = 25_000;
 const KEYS_PER_TRANSACTION: usize = 1_000;
@@ -77,7 +82,7 @@ fn compare_systems() {
     );
     sleep(Duration::from_secs(2));
     let mut random = SplitMix64::new(1);
-    println!("milliseconds not served, {TRIALS} trials      min  median     max");
+    let (mut rows, mut results) = (Vec::new(), Vec::new());
     for (end, title, timings) in [
         (End::Planned, "planned stop", "--lease-interval 5s"),
         (
@@ -95,18 +100,20 @@ fn compare_systems() {
             theirs.push(etcd_trial(&server, &prefix, end, delay()));
         }
         let interval = timings.split(' ').nth(1).unwrap();
-        let ours = print_row(&format!("{title}, leases of {interval}"), ours);
-        let theirs = print_row(&format!("{title}, etcd with a TTL of {ETCD_TTL}s"), theirs);
-        println!("{:36}{:16.2}", "  leasehold over etcd", ours / theirs);
+        let etcd_median = median(&mut theirs);
+        for (name, mut times) in [
+            (format!("{title}: leasehold, leases of {interval}"), ours),
+            (format!("{title}: etcd, TTL of {ETCD_TTL}s"), theirs),
+        ] {
+            let median = median(&mut times);
+            let figures = [times[0], median, times[TRIALS - 1]].map(|millis| number(millis, 0));
+            results.push(json!({"name": name, "not_served_ms": times}));
+            rows.push([&[name], &figures[..], &[number(median / etcd_median, 2)]].concat());
+        }
     }
-}
-
-/// Returns the median.
-fn print_row(title: &str, mut times: Vec<f64>) -> f64 {
-    times.sort_by(f64::total_cmp);
-    let (min, median, max) = (times[0], times[times.len() / 2], times[times.len() - 1]);
-    println!("{title:36}{min:8.0}{median:8.0}{max:8.0}");
-    median
+    let title = format!("not served, {TRIALS} trials");
+    let header = [&*title, "min ms", "median ms", "max ms", "median / etcd"];
+    Options::from_args().print(&header, rows.into_iter(), &results.into());
 }
 
 fn leasehold_trial(server: &str, prefix: &str, timings: &str, end: End, delay: Duration) -> f64 {

@@ -1,17 +1,31 @@
 //! Time and memory of `leasehold import` for a dump of 1 GB, and of commands on the result.
 //!
-//! `cargo bench --bench import [-- TABLES…]`; a table has 25 leases. Needs GNU time, and 10 GB in
+//! `cargo bench --bench import [-- TABLES…]`; a table has 25 leases. Only for Linux. Needs 10 GB in
 //! the temporary directory.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    reason = "a benchmark, not a library"
+)]
+
+#[allow(dead_code, reason = "the time is real time")]
+#[path = "support/process.rs"]
+mod process;
+#[allow(dead_code, reason = "each command runs once")]
+mod support;
 
 use std::error::Error;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use leasehold_format::codec::{Format, encode};
 use leasehold_format::model::workload::{RENEWAL_INTERVAL_MS, Workload};
 use leasehold_stores::sled::disk_size;
+use serde_json::json;
+use support::{Options, number};
 
 const DUMP_BYTES: usize = 1_000_000_000;
 
@@ -31,23 +45,42 @@ fn main() -> Result<(), Box<dyn Error>> {
     if sizes.is_empty() {
         sizes = vec![1000, 10];
     }
+    let (mut rows, mut results) = (Vec::new(), Vec::new());
     for tables in sizes {
         let folder = tempfile::tempdir()?;
         let batches = write_dump(&folder.path().join("dump"), tables)?;
-        println!("{batches} batches of {} leases", tables * 25);
+        let leases = tables * 25;
         for command in COMMANDS {
-            let status = Command::new("time")
-                .args(["-f", &format!("  {command:<24} %e s, %M KiB")])
-                .arg(env!("CARGO_BIN_EXE_leasehold"))
-                .args(command.split(' '))
-                .current_dir(&folder)
-                .stdout(Stdio::null())
-                .status()?;
-            assert!(status.success(), "{command}");
+            let mut program = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+            let cost = process::measure(program.args(command.split(' ')).current_dir(&folder));
+            let disk_bytes = disk_size(&folder.path().join("leasehold-data/store"))?;
+            rows.push(vec![
+                format!("`{command}`"),
+                number(batches as f64, 0),
+                number(leases.into(), 0),
+                number(cost.real_seconds, 1),
+                number(cost.megabytes, 0),
+                number(disk_bytes as f64 / 1e6, 0),
+            ]);
+            results.push(json!({
+                "command": command,
+                "batches": batches,
+                "leases": leases,
+                "real_s": cost.real_seconds,
+                "megabytes": cost.megabytes,
+                "disk_bytes": disk_bytes,
+            }));
         }
-        let bytes = disk_size(&folder.path().join("leasehold-data/store"))?;
-        println!("  {} MB on disk", bytes / 1_000_000);
     }
+    let header = [
+        "command",
+        "batches",
+        "leases",
+        "real s",
+        "memory MB",
+        "on disk MB",
+    ];
+    Options::from_args().print(&header, rows.into_iter(), &results.into());
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! How CPU time and memory grow with the numbers of leases and nodes. Runs the program for each figure. Only for Linux.
 //!
 //! `cargo bench --bench scale` takes about two minutes. `-- --baseline PROGRAM` also runs another build of `leasehold`, and
-//! compares. The figures are drawn into `target/scale.svg`, the source of `docs/scale.svg`.
+//! compares. The figures are drawn into `target/scale.svg`.
 
 #![allow(
     missing_docs,
@@ -12,13 +12,15 @@
 
 #[path = "support/chart.rs"]
 mod chart;
+#[allow(dead_code, reason = "the store is in memory")]
+#[path = "support/process.rs"]
+mod process;
 mod support;
 
-use std::fs;
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::process::Command;
 
 use chart::{Panel, Series};
+use process::Cost;
 use serde_json::json;
 use support::{Options, median, number};
 
@@ -35,12 +37,6 @@ const OPERATION_ROUNDS: usize = 5;
 
 /// The baseline is not checked with more nodes: its time grows with their square.
 const MAX_BASELINE_NODES: u32 = 100;
-
-#[derive(Clone, Copy)]
-struct Cost {
-    seconds: f64,
-    megabytes: f64,
-}
 
 /// A ratio of two measurements.
 struct Comparison {
@@ -129,7 +125,11 @@ fn main() {
     let mut comparisons = vec![
         Comparison::of("check, 100 nodes / 3", with(100), with(3)),
         Comparison::of("check, 1,000 nodes / 100", with(1_000), with(100)),
-        Comparison::of("the same with a crash", crash(1_000), crash(100)),
+        Comparison::of(
+            "check with a crash, 1,000 nodes / 100",
+            crash(1_000),
+            crash(100),
+        ),
         Comparison {
             name: "operation, 1,000,000 leases / 25,000",
             unit: "ms",
@@ -162,43 +162,7 @@ fn main() {
 
 /// Runs a command until it ends. `more` are arguments that can contain spaces.
 fn measure(program: &str, arguments: &str, more: &[&str]) -> Cost {
-    eprintln!("{program} {arguments} {}", more.join(" "));
-    let before = children_seconds();
-    let mut command = Command::new(program);
-    command.args(arguments.split(' ')).args(more);
-    let mut child = command
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    let mut megabytes = 0.0;
-    let status = loop {
-        megabytes = peak_megabytes(child.id()).unwrap_or(megabytes);
-        match child.try_wait().unwrap() {
-            Some(status) => break status,
-            None => std::thread::sleep(Duration::from_millis(10)),
-        }
-    };
-    assert!(status.success(), "the command has failed");
-    let seconds = children_seconds() - before;
-    Cost { seconds, megabytes }
-}
-
-/// CPU time of all child processes that have ended: `cutime` and `cstime` of proc(5), in ticks of 10 ms.
-fn children_seconds() -> f64 {
-    let stat = fs::read_to_string("/proc/self/stat").unwrap();
-    let fields = stat.rsplit(')').next().unwrap().split_whitespace();
-    fields
-        .skip(13)
-        .take(2)
-        .map(|ticks| ticks.parse::<f64>().unwrap() / 100.0)
-        .sum()
-}
-
-fn peak_megabytes(process: u32) -> Option<f64> {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    let kibibytes = status.split_once("VmHWM:")?.1.split_whitespace().next()?;
-    Some(kibibytes.parse::<f64>().ok()? * 1_024e-6)
+    process::measure(Command::new(program).args(arguments.split(' ')).args(more))
 }
 
 fn print(options: &Options, comparisons: &[Comparison]) {

@@ -100,7 +100,7 @@ fn main() {
         let cost = etcd_leases(&start(), &batch, holders, |_, row| row.holder() as usize);
         add("one etcd lease per holder", Some(cost));
     }
-    let header = [&["", "leases"][..], &COLUMNS.map(|(title, _)| title)].concat();
+    let header = [&["design", "leases"][..], &COLUMNS.map(|(title, _)| title)].concat();
     options.print(&header, rows.into_iter(), &Value::Array(json));
 }
 

@@ -1,7 +1,7 @@
 //! What the sled store writes and keeps for a cluster with 25,000 leases.
 //!
 //! `cargo bench --bench store_size` prints what a renewal writes in three formats. It simulates a quiet cluster on
-//! sled, with a sync for each commit as in real time. The written bytes need Linux.
+//! sled, with a sync for each commit as in real time. Only for Linux.
 //!
 //! `cargo bench --bench store_size -- DIRECTORY [CLEANUP_MS [RENEWALS]]` prints time, disk space and
 //! memory for an hour: 1,440 renewals of 193,636 bytes with a size row each, and 5 heartbeats after each renewal.
@@ -13,6 +13,12 @@
 )]
 #![allow(clippy::disallowed_methods, reason = "it measures time")]
 
+#[allow(dead_code, reason = "the store runs in this process")]
+#[path = "support/process.rs"]
+mod process;
+#[allow(dead_code, reason = "the figures are means")]
+mod support;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,6 +29,8 @@ use leasehold_metastorage::store::{Metastorage, Op, Transaction};
 use leasehold_scenario::Scenario;
 use leasehold_sim::Simulation;
 use leasehold_stores::sled::{SledOptions, SledStore, disk_size};
+use serde::Serialize;
+use support::{Options, number};
 
 const RENEWALS: usize = 1440;
 const HEARTBEATS_PER_RENEWAL: usize = 5;
@@ -34,12 +42,9 @@ const SMALL_ROWS: u64 = 1_000_000;
 fn main() {
     let mut arguments = std::env::args()
         .skip(1)
-        .filter(|argument| argument != "--bench");
+        .filter(|argument| !argument.starts_with('-'));
     let Some(path) = arguments.next().map(PathBuf::from) else {
-        println!("bytes per renewal      record     logical     written   syncs");
-        print_renewal("naive", "format = 'naive', layout = 'full'", 20);
-        print_renewal("compact", "format = 'compact', layout = 'full'", 20);
-        return print_renewal("delta", "format = 'columnar', layout = 'delta'", 600);
+        return print_renewals();
     };
     let mut options = SledOptions::create_if_missing();
     let mut number = || Some(arguments.next()?.parse::<u64>().unwrap());
@@ -53,9 +58,49 @@ fn main() {
     }
 }
 
-/// Prints the means of some minutes, after the first compaction. Logical bytes are the keys and values of all
-/// transactions. Written bytes are those that the process passes to the kernel.
-fn print_renewal(name: &str, settings: &str, minutes: u32) {
+/// The means of a renewal.
+#[derive(Serialize)]
+struct RenewalCost {
+    name: &'static str,
+    /// Size of the snapshot or delta.
+    record_bytes: f64,
+    /// Size of the keys and values of all transactions.
+    logical_bytes: f64,
+    /// The bytes that the process passes to the kernel.
+    written_bytes: f64,
+    /// Number of commits.
+    commits: f64,
+}
+
+fn print_renewals() {
+    let costs = [
+        measure_renewal("naive", "format = 'naive', layout = 'full'", 10),
+        measure_renewal("compact", "format = 'compact', layout = 'full'", 20),
+        measure_renewal("delta", "format = 'columnar', layout = 'delta'", 600),
+    ];
+    let rows = costs.iter().map(|cost| {
+        vec![
+            cost.name.to_owned(),
+            number(cost.record_bytes, 0),
+            number(cost.logical_bytes, 0),
+            number(cost.written_bytes, 0),
+            number(cost.written_bytes / cost.logical_bytes, 1),
+            number(cost.commits, 2),
+        ]
+    });
+    let header = [
+        "per renewal",
+        "record",
+        "logical bytes",
+        "written bytes",
+        "written / logical",
+        "commits",
+    ];
+    Options::from_args().print(&header, rows, &serde_json::json!(costs));
+}
+
+/// Measures some minutes, after the first compaction.
+fn measure_renewal(name: &'static str, settings: &str, minutes: u32) -> RenewalCost {
     let directory = tempfile::tempdir().unwrap();
     let mut options = SledOptions::create_if_missing();
     options.log_small_commits = true;
@@ -66,17 +111,16 @@ fn print_renewal(name: &str, settings: &str, minutes: u32) {
         .run_for(Duration::from_secs(240), &mut ())
         .unwrap();
     let mut watch = store.watch(b"", store.revision().unwrap() + 1).unwrap();
-    let written_bytes = || process_counter("io", "wchar");
-    let written_before = written_bytes();
-    let (mut renewals, mut record, mut logical, mut syncs) = (0, 0, 0, 0);
+    let written_before = process::written_bytes();
+    let (mut renewals, mut record, mut logical, mut commits) = (0, 0, 0, 0);
     for _ in 0..minutes * 6 {
         let compacted = store.compacted_revision().unwrap();
         simulation
             .run_for(Duration::from_secs(10), &mut ())
             .unwrap();
-        syncs += u32::from(store.compacted_revision().unwrap() > compacted);
+        commits += u32::from(store.compacted_revision().unwrap() > compacted);
         while let Some(event) = watch.next(Duration::ZERO).unwrap() {
-            syncs += 1;
+            commits += 1;
             for change in event.changes {
                 let value = change.entry.map_or(0, |entry| entry.value.len());
                 logical += change.key.len() + value;
@@ -87,13 +131,14 @@ fn print_renewal(name: &str, settings: &str, minutes: u32) {
             }
         }
     }
-    println!(
-        "{name:<17} {:>11} {:>11} {:>11} {:>7.2}",
-        record / renewals,
-        logical / renewals,
-        (written_bytes() - written_before) / renewals as u64,
-        f64::from(syncs) / renewals as f64
-    );
+    let mean = |total: f64| total / f64::from(renewals);
+    RenewalCost {
+        name,
+        record_bytes: mean(record as f64),
+        logical_bytes: mean(logical as f64),
+        written_bytes: mean(process::written_bytes() - written_before),
+        commits: mean(commits.into()),
+    }
 }
 
 /// Fills a store, and prints what that takes.
@@ -109,10 +154,8 @@ fn measure(path: PathBuf, options: &SledOptions, fill: impl FnOnce(&SledStore)) 
     let start = Instant::now();
     drop(SledStore::open(&path, options.clone()).unwrap());
     println!("opened and closed in {:?}", start.elapsed());
-    println!(
-        "peak memory {} MB",
-        process_counter("status", "VmHWM") / 1024
-    );
+    let megabytes = process::peak_megabytes(std::process::id()).unwrap();
+    println!("peak memory {megabytes:.0} MB");
 }
 
 fn renew(store: &SledStore, renewals: usize) {
@@ -164,12 +207,4 @@ fn run(store: &SledStore, success: Vec<Op>) -> u64 {
         ..Transaction::default()
     };
     store.invoke(transaction).unwrap().revision
-}
-
-/// A number in a file of `/proc/self`, or 0 if the system does not report it.
-fn process_counter(file: &str, name: &str) -> u64 {
-    let text = std::fs::read_to_string(format!("/proc/self/{file}")).unwrap_or_default();
-    let line = text.lines().find(|line| line.starts_with(name));
-    let number = line.and_then(|line| line.split_whitespace().nth(1)?.parse().ok());
-    number.unwrap_or(0)
 }

@@ -19,7 +19,7 @@ impl Options {
         }
     }
 
-    /// Prints the results: a table, or JSON.
+    /// Prints the results: a Markdown table, or JSON.
     pub fn print(&self, header: &[&str], rows: impl Iterator<Item = Vec<String>>, json: &Value) {
         if self.json {
             println!("{json:#}");
@@ -29,12 +29,19 @@ impl Options {
         let table: Vec<Vec<String>> = std::iter::once(header).chain(rows).collect();
         let width = |column: usize| table.iter().map(|row| row[column].chars().count()).max();
         let widths: Vec<usize> = (0..table[0].len()).filter_map(width).collect();
-        for row in &table {
-            print!("{:<1$}", row[0], widths[0]);
+        for (index, row) in table.iter().enumerate() {
+            print!("| {:<1$} |", row[0], widths[0]);
             for (cell, width) in row.iter().zip(&widths).skip(1) {
-                print!("  {cell:>width$}");
+                print!(" {cell:>width$} |");
             }
             println!();
+            if index == 0 {
+                print!("|-{}-|", "-".repeat(widths[0]));
+                for width in &widths[1..] {
+                    print!("-{}:|", "-".repeat(*width));
+                }
+                println!();
+            }
         }
     }
 }

@@ -1,0 +1,19 @@
+<!-- Ignite's released serializer under JMH. benches/ignite.rs builds and runs it. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>leasehold</groupId>
+  <artifactId>ignite-bench</artifactId>
+  <version>1</version>
+  <dependencies>
+    <dependency>
+      <groupId>org.apache.ignite</groupId>
+      <artifactId>ignite-placement-driver</artifactId>
+      <version>3.1.0</version>
+    </dependency>
+    <dependency>
+      <groupId>org.openjdk.jmh</groupId>
+      <artifactId>jmh-generator-annprocess</artifactId>
+      <version>1.37</version>
+    </dependency>
+  </dependencies>
+</project>

@@ -1,0 +1,121 @@
+//! Measures all tables and charts of docs/BENCHMARKS.md, stores the results in docs/benchmarks.json, and writes them into
+//! the document. Only for Linux.
+//!
+//! ```sh
+//! cargo bench --features etcd --bench publish                     # about half an hour on a quiet machine
+//! cargo bench --features etcd --bench publish -- formats sweep    # only these; the others stay as they are stored
+//! cargo bench --features etcd --bench publish -- --stored         # measures nothing, and writes the document
+//! cargo test --features etcd --bench publish                      # checks that the document has the stored results
+//! ```
+//!
+//! It needs etcd, curl, jq and GNU time, and for Ignite's times a JDK and Maven.
+
+#![allow(
+    missing_docs,
+    clippy::unwrap_used,
+    reason = "a benchmark, not a library"
+)]
+
+mod document;
+mod measurement;
+mod table;
+
+use std::fs;
+use std::path::Path;
+use std::process::ExitCode;
+
+use measurement::{ALL, Origin, Outputs};
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/BENCHMARKS.md");
+const RESULTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/benchmarks.json");
+
+/// The measurements that also draw a chart of their name.
+const CHARTS: [&str; 2] = ["formats", "scale"];
+
+fn main() -> ExitCode {
+    let (flags, names): (Vec<_>, Vec<_>) = std::env::args()
+        .skip(1)
+        .partition(|argument| argument.starts_with('-'));
+    let has_flag = |flag: &str| flags.iter().any(|given| given == flag);
+    let mut outputs: Outputs = serde_json::from_slice(&fs::read(RESULTS).unwrap()).unwrap();
+    // `cargo test` does not pass this flag.
+    if !has_flag("--bench") {
+        return check_document(&outputs);
+    }
+    let known = ALL.map(|(name, _)| name);
+    if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
+        eprintln!(
+            "error: there is no measurement `{name}`: choose from {}",
+            known.join(", ")
+        );
+        return ExitCode::from(2);
+    }
+    let mut failed = Vec::new();
+    if !has_flag("--stored") {
+        failed = measure(&names, &mut outputs);
+    }
+    if !failed.is_empty() {
+        let failed = failed.join(" ");
+        eprintln!("error: these have failed, and keep their earlier results: {failed}");
+    }
+    let document = fs::read_to_string(DOCUMENT).unwrap();
+    fs::write(DOCUMENT, document::fill(&document, &outputs)).unwrap();
+    println!("docs/BENCHMARKS.md has the results of docs/benchmarks.json");
+    ExitCode::from(u8::from(!failed.is_empty()))
+}
+
+/// Runs the measurements with these names, or all, and stores their outputs and charts. Returns those that have failed.
+fn measure(names: &[String], outputs: &mut Outputs) -> Vec<&'static str> {
+    let mut selected = ALL.to_vec();
+    selected.retain(|(name, _)| names.is_empty() || names.iter().any(|given| given == name));
+    let origin = Origin::current();
+    let (mut charts, mut failed) = (Vec::new(), Vec::new());
+    for (index, (name, measurement)) in selected.iter().enumerate() {
+        eprintln!(
+            "\n== {} of {}: {}",
+            index + 1,
+            selected.len(),
+            measurement.command()
+        );
+        let Some(output) = measurement.run(&origin) else {
+            failed.push(*name);
+            continue;
+        };
+        outputs.insert((*name).to_owned(), output);
+        if CHARTS.contains(name) {
+            charts.push(format!("{name}.svg"));
+        }
+    }
+    // Only now, because a changed file would change the commit that the later benchmarks are built with.
+    fs::write(
+        RESULTS,
+        serde_json::to_string_pretty(outputs).unwrap() + "\n",
+    )
+    .unwrap();
+    for chart in charts {
+        let drawn = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(&chart);
+        fs::copy(drawn, Path::new(ROOT).join("docs").join(chart)).unwrap();
+    }
+    failed
+}
+
+fn check_document(outputs: &Outputs) -> ExitCode {
+    for (name, measurement) in ALL {
+        assert_eq!(
+            outputs[name].command,
+            measurement.command(),
+            "measure `{name}` again"
+        );
+    }
+    let document = fs::read_to_string(DOCUMENT).unwrap();
+    if document::fill(&document, outputs) != document {
+        eprintln!(
+            "error: docs/BENCHMARKS.md differs from docs/benchmarks.json: run \
+             `cargo bench --features etcd --bench publish -- --stored`"
+        );
+        return ExitCode::FAILURE;
+    }
+    println!("docs/BENCHMARKS.md has the results of docs/benchmarks.json: ok");
+    ExitCode::SUCCESS
+}
