@@ -9,7 +9,7 @@ days=${DAYS:-15}
 hours=$((24 * days + 1))
 leasehold=${LEASEHOLD:-$(cargo build --release >&2 && echo target/release/leasehold)}
 place=$(mktemp -d)
-trap 'kill -9 $(jobs -p) 2>/dev/null; rm -rf "$place"' EXIT
+trap 'kill -9 $(jobs -p) 2>/dev/null || true; rm -rf "$place"' EXIT
 data=$place/data
 
 operation() { printf '[[operation]]\nat = "%s"\nevery = "%s"\ndo = "%s"\n%s\n' "$@"; }
