@@ -6,6 +6,7 @@
 
 use std::ops::RangeInclusive;
 
+use ::sled::IVec;
 use leasehold_metastorage::store::Revision;
 
 /// First byte of the row keys of chunks and spacers.
@@ -80,6 +81,24 @@ impl ChunkedValue {
             tree.insert(self.row(number), chunk)?;
         }
         Ok(())
+    }
+
+    /// Reads the chunks, ascending. The list ends with `None` if one is missing.
+    pub(crate) fn read(self, tree: &::sled::Tree) -> ::sled::Result<Vec<Option<IVec>>> {
+        let mut chunks = Vec::new();
+        for number in self.chunk_numbers() {
+            let chunk = tree.get(self.row(number))?;
+            let is_missing = chunk.is_none();
+            chunks.push(chunk);
+            if is_missing {
+                break;
+            }
+            // sled's cache evicts pages only after about 16,000 accesses. With one access for each chunk, it would hold 2 GB.
+            for spacer in number + 1..=number + SPACERS_PER_CHUNK {
+                tree.get(self.row(spacer))?;
+            }
+        }
+        Ok(chunks)
     }
 
     /// Removes the rows of the value, as far as they exist.

@@ -13,6 +13,7 @@ use leasehold_metastorage::mvcc::{History, KeyVersion, Version};
 use leasehold_metastorage::store::{Bytes, Range, Revision, StoreError};
 
 use crate::sled::chunks::ChunkedValue;
+use crate::sled::error::read_error;
 use crate::sled::overlay::{Overlay, Row, Tree};
 
 /// Version of this layout.
@@ -134,8 +135,8 @@ impl Rows<'_> {
 
     fn read_chunks(&self, chunked: ChunkedValue) -> Result<Bytes, StoreError> {
         let mut chunks = Vec::new();
-        for row in chunked.chunk_rows() {
-            let chunk = self.0.get(&row)?;
+        let found = chunked.read(self.0.sled).map_err(read_error)?;
+        for (chunk, row) in found.into_iter().zip(chunked.chunk_rows()) {
             chunks.push(chunk.ok_or_else(|| damaged(&row, "a chunk of a value is missing"))?);
         }
         let value = chunks.concat();
