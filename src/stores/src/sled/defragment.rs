@@ -68,7 +68,12 @@ fn copy_rows(db: &::sled::Db, directory: &Path) -> io::Result<()> {
     let mut last_chunk: Option<Row> = None;
     for row in db.iter() {
         let (key, record) = row?;
-        let is_chunk = key.first() == Some(&CHUNK_PREFIX) && !record.is_empty();
+        let is_of_large_value = key.first() == Some(&CHUNK_PREFIX);
+        if is_of_large_value {
+            // This keeps sled's cache small, as in `ChunkedValue::read`.
+            db.get(&key)?;
+        }
+        let is_chunk = is_of_large_value && !record.is_empty();
         let next = if is_chunk {
             last_chunk.replace((key, record))
         } else {
