@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use leasehold_daemon::recovery::store_path;
 use leasehold_driver::records::{BATCH_KEY, SIZE_PREFIX};
-use leasehold_format::codec::record::encode_record;
 use leasehold_format::codec::{Format, encode};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Transaction};
@@ -84,10 +83,11 @@ fn backup_with_leases_of_another_release_is_not_restored() {
     let path = folder.path();
     stdout_of(path, &run_arguments(&["--data", "data", "--for", "5s"]));
     let mut batch = encode(Format::Columnar, &LeaseBatch::default()).unwrap();
-    // The version of the format.
+    // Another version of the format, with its checksum.
     batch[4] = 2;
-    let record = encode_record(Format::Columnar, &batch).unwrap();
-    let put = Transaction::put(BATCH_KEY, record);
+    let checksum = crc32fast::hash(&[&batch[..9], &batch[13..]].concat());
+    batch[9..13].copy_from_slice(&checksum.to_le_bytes());
+    let put = Transaction::put(BATCH_KEY, batch);
     open(&path.join("data")).invoke(put).unwrap();
     stdout_of(path, &["backup", "--data", "data", "old"]);
     for arguments in [&["--dry-run"][..], &["--data", "new"]] {
