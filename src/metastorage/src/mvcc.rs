@@ -158,7 +158,7 @@ pub fn range<H: History>(
 /// The entry of a version; `None` for a tombstone.
 ///
 /// # Errors
-/// Those of the history.
+/// If the value is damaged or can't be read.
 pub fn load_entry<H: History>(
     history: &H,
     key: Bytes,

@@ -28,7 +28,8 @@ pub(super) fn revision_to_compact(
 /// Compacts the history if that is needed before a new cluster record is stored.
 ///
 /// # Errors
-/// [`StoreError::Full`] if the record creates tables and the store has too little space for them. Those of the store.
+/// [`StoreError::Full`] if the record creates tables and the store has too little space for them. Any error of
+/// reading the heartbeat.
 pub(super) fn prepare_swap(
     store: &dyn Metastorage,
     new: &Catalog,
