@@ -18,9 +18,7 @@ use criterion::{
 };
 use leasehold_cli::timing::retain_freed_memory;
 use leasehold_format::codec::samples::Sample;
-use leasehold_format::codec::{
-    Format, LeaseBatchView, {self},
-};
+use leasehold_format::codec::{self, Format, LeaseBatchView};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::workload::Workload;

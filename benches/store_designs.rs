@@ -18,9 +18,7 @@ use std::time::{Duration, Instant};
 
 use etcd_client::{Client, GetOptions, LeaseGrantOptions, PutOptions, Txn, TxnOp};
 use futures_util::future::join_all;
-use futures_util::stream::{
-    StreamExt, {self},
-};
+use futures_util::stream::{self, StreamExt};
 use leasehold::{Format, LeaseBatch, Row, encode};
 use leasehold_driver::records::renewals::{
     QuietRenewals, RenewalError, advance_expiration, make_batch,

@@ -188,3 +188,38 @@ fn server_and_client_follow_a_token_file_and_ignore_an_invalid_one() {
     fs::write(&file, token("new")).unwrap();
     wait_until("the old token is refused", || statuses() == [401, 200, 200]);
 }
+
+#[test]
+fn named_token_joins_only_as_its_node_and_loses_its_connection_when_it_is_deleted() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    let line = |name| format!("{} {name}\n", token(name));
+    fs::write(path.join("all"), line("a") + &line("b")).unwrap();
+    fs::write(path.join("b"), line("b")).unwrap();
+    let (_driver, url, _) = start_run(&mut leasehold(
+        path,
+        &format!("driver {SMALL_CLUSTER} --token-file all"),
+    ));
+    assert_output(
+        path,
+        &format!("node --name a --driver {url} --token-file b"),
+        1,
+        "is for b, not for `a`",
+    );
+    let node = Node::start_at(
+        &url,
+        "b",
+        &["--token-file", path.join("b").to_str().unwrap()],
+    );
+    node.until("it serves", |line| line["groups"] == 25);
+    let mut events = client("b")
+        .get(&url.parse().unwrap(), "/v1/events")
+        .unwrap();
+    let skipped = node.lines().len();
+    fs::write(path.join("all"), line("a")).unwrap();
+    // It returns when the server ends the stream.
+    std::io::copy(&mut events, &mut std::io::sink()).unwrap();
+    node.until_after(skipped, "its leases have expired", |line| {
+        line["message"] == "serving" && line["groups"] == 0
+    });
+}

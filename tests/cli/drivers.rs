@@ -139,7 +139,18 @@ fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
         store.invoke(Transaction::put(key, b"x".to_vec())).unwrap();
     }
     assert!(failure(&run(&["init", "--store", &new]), 1).contains("unfinished restore"));
-    failure(&run(&["restore", file, "--store", &new, "--yes"]), 0);
+    failure(
+        &run(&[
+            "restore",
+            file,
+            "--store",
+            &new,
+            "--yes",
+            "--longest-lease",
+            "2s",
+        ]),
+        0,
+    );
     assert!(store.get(b"remains", None).unwrap().is_none());
     assert!(text(&run(&["verify", "--store", &new])).contains("no damage found"));
     assert!(text(&run(&["leases", "table/1/0", "--store", &new])).contains("accepted"));
@@ -158,4 +169,35 @@ fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
             .as_ref()
             .is_some_and(|error| error.contains("later generation"))
     });
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn prefix_inside_or_around_another_cluster_is_refused() {
+    use crate::queries::{failure, run};
+
+    let (etcd, folder) = (Etcd::cluster(1, &[]), tempfile::tempdir().unwrap());
+    drop(etcd.open("warm"));
+    let file = folder.path().join("backup");
+    let file = file.to_str().unwrap();
+    let init = |prefix| run(&["init", "--tables", "1", "--store", &etcd.address(prefix)]);
+    assert!(init("a/b").status.success());
+    assert!(
+        run(&["backup", file, "--store", &etcd.address("a/b")])
+            .status
+            .success()
+    );
+    for prefix in ["a", "a/b/lease/delta"] {
+        let restored = run(&[
+            "restore",
+            file,
+            "--new-cluster-id",
+            "--store",
+            &etcd.address(prefix),
+        ]);
+        for output in [init(prefix), restored] {
+            assert!(failure(&output, 1).contains("the prefix a/b/ has another cluster"));
+        }
+    }
+    assert!(init("a/bb").status.success());
 }

@@ -19,8 +19,9 @@ const TICK_MS: i64 = 500;
 const MAX_SKEW_MS: i64 = 500;
 const RENEWAL_MS: i64 = 2_500;
 
-/// The best and the worst moment of a failure are next to each other. Real faults keep this distance from the edge.
-const EDGE_DISTANCE_MS: i64 = 150;
+/// The best and the worst moment of a failure are next to each other. Real faults keep this distance from the edge, which
+/// moves by up to a heartbeat interval of the node.
+const EDGE_DISTANCE_MS: i64 = 250;
 
 /// A busy machine adds delays that are not in the forecast. A wrong forecast is wrong in each attempt.
 const ATTEMPTS: usize = 4;

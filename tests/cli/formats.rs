@@ -5,9 +5,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
 use leasehold_format::codec::samples::Sample;
-use leasehold_format::codec::{
-    Format, {self},
-};
+use leasehold_format::codec::{self, Format};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::workload::Workload;
 use leasehold_test_util::vectors::{malformed, vectors};

@@ -1,12 +1,8 @@
 //! `leasehold import --ignite`, with the recorded answers of whole clusters.
 
 use std::collections::BTreeMap;
-use std::fs::{
-    File, {self},
-};
-use std::io::{
-    BufRead, BufReader, Write, {self},
-};
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

@@ -1,8 +1,6 @@
 //! `leasehold import` with a real server of Apache Ignite 3.
 
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;

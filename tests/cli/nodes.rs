@@ -15,7 +15,7 @@ use crate::support::processes::{Instance, Node, are_leases_held};
 
 fn leases(status: &Status, name: &str) -> u64 {
     let node = status.nodes.iter().find(|node| *node.name == *name);
-    node.unwrap().leases
+    node.map_or(0, |node| node.leases)
 }
 
 fn serves(line: &Value) -> bool {
@@ -149,7 +149,10 @@ fn nodes_reconnect_to_a_restarted_driver() {
     drop(again);
     // The nodes follow a new generation in a new store, although its revisions are earlier.
     let id = before.cluster.unwrap().id.to_string();
-    let other = Instance::start_at(&instance.url, &["--cluster-id", &id]);
+    let other = Instance::start_at(
+        &instance.url,
+        &["--cluster-id", &id, "--longest-lease", "5s"],
+    );
     assert_eq!(other.until_held().served, 40);
     drop(nodes);
 }
@@ -217,4 +220,48 @@ fn address_with_another_ip_than_the_connection_is_not_used() {
         peers[0]["ended"].is_string() && peers[1]["ended"].is_string()
     });
     assert!(!has_addresses()[1]);
+}
+
+#[test]
+fn partitions_of_a_silent_node_are_not_served_although_it_counts_as_up() {
+    let instance = Instance::start(&["--detection", "1m"]);
+    let node = Node::start(&instance, "a", &[]);
+    instance.until_held();
+    node.signal("STOP");
+    let status = instance.until("an outage is recorded", |status| status.open_outages == 1);
+    assert_eq!((status.served, status.unknown), (0, 0));
+    assert_eq!(status.error.as_deref(), Some("no partition is served"));
+    node.signal("CONT");
+    let status = instance.until("it has ended", |status| {
+        status.outages > 0 && status.served == 40
+    });
+    assert!(status.outage.unwrap().is_upper_bound);
+}
+
+#[test]
+fn availability_zones_of_the_nodes_are_listed_and_planned_for() {
+    use crate::queries::{run, text};
+
+    let instance = Instance::start(&["--replicas", "2"]);
+    let _nodes = [("a", "east"), ("b", "east"), ("c", "west")]
+        .map(|(name, zone)| Node::start(&instance, name, &["--availability-zone", zone]));
+    instance.until("all have joined", |status| {
+        are_leases_held(status)
+            && status
+                .nodes
+                .iter()
+                .filter(|node| node.availability_zone.is_some())
+                .count()
+                == 3
+    });
+    let nodes = text(&run(&["nodes", "--url", &instance.url]));
+    assert!(
+        nodes.contains("availability zone") && nodes.contains("west"),
+        "{nodes}"
+    );
+    let plan = String::from_utf8(run(&["plan", "--url", &instance.url]).stdout).unwrap();
+    assert!(
+        plan.contains("availability zone east") && !plan.contains("without any replica"),
+        "{plan}"
+    );
 }

@@ -117,7 +117,7 @@ fn both_models_have_the_same_failures_and_terms_that_add_up() {
         [
             [13, 50, 5, 0],
             [0; 4],
-            [95, 0, 0, 13],
+            [95, 0, 0, 65],
             [0; 4],
             [13, 50, 5, 0]
         ]
@@ -160,13 +160,12 @@ fn margin_of_ignite_ends_at_the_cliff_also_with_short_leases_and_skewed_clocks()
 
 #[test]
 fn partitions_without_a_replica_never_come_back() {
-    let failures = &plan(
-        "--tables 4 --availability-zone node1,node2 --availability-zone node1,node2,node3",
-    )["failures"];
-    assert_eq!(failures[1]["without_majority"], 100);
-    assert_eq!(failures[1]["worst"]["lost"], 0);
-    assert_eq!(failures[2]["worst"]["lost"], 100);
-    assert!(failures[2]["worst"]["all_back_us"].is_null());
+    let [two, all] = ["node1,node2", "node1,node2,node3"]
+        .map(|zone| plan(&format!("--tables 4 --availability-zone {zone}"))["failures"][1].take());
+    assert_eq!(two["without_majority"], 100);
+    assert_eq!(two["worst"]["lost"], 0);
+    assert_eq!(all["worst"]["lost"], 100);
+    assert!(all["worst"]["all_back_us"].is_null());
 }
 
 #[test]
@@ -343,9 +342,9 @@ fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
             &format!("{command} --nodes 6 --tables 10"),
         )
     };
-    let report = text("plan --availability-zone node1,node2,node3,node4 --replace-after never");
-    let row = |name| report.lines().find(|line| line.starts_with(name)).unwrap();
-    let crash: Vec<_> = row("crash of").split_whitespace().collect();
+    let report = text("plan");
+    let crash = report.lines().find(|line| line.starts_with("crash of"));
+    let crash: Vec<_> = crash.unwrap().split_whitespace().collect();
     assert_eq!(crash[3], "42");
     // The moves back to the node are no outage.
     let check = text(&format!(
@@ -356,12 +355,14 @@ fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
         check.contains("not served 42 times") && check.contains("planned move"),
         "{check}"
     );
-    assert_eq!(
-        ["availability zone 1", "  can't fail over"]
-            .map(|name| row(name).matches("no end").count()),
-        [0, 2]
-    );
-    let report = text("plan --availability-zone node1,node2,node3,node4");
+    // With one replica, no placement can avoid the zone.
+    let zone_loss = "plan --replicas 1 --availability-zone node1,node2,node3,node4";
+    let report = text(&format!("{zone_loss} --replace-after never"));
+    let row = report
+        .lines()
+        .find(|line| line.starts_with("availability zone 1"));
+    assert_eq!(row.unwrap().matches("no end").count(), 2);
+    let report = text(zone_loss);
     assert!(
         !report.contains("no end") && report.contains("without any replica"),
         "{report}"

@@ -12,8 +12,8 @@ use leasehold_exchange::message::PacketEncoding;
 use leasehold_exchange::packet::{PacketReader, SUPPORTED_VERSIONS, encode_packet};
 use leasehold_format::codec::delta::update_checksum;
 use leasehold_format::codec::{
-    DecodeLimits, DeltaError, DeltaFrame, DeltaLog, EncodeError, Format, LeaseBatchView, record,
-    {self},
+    self, DecodeLimits, DeltaError, DeltaFrame, DeltaLog, EncodeError, Format, LeaseBatchView,
+    record,
 };
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::digest::Digest;

@@ -27,6 +27,7 @@ fn show(view: &View, time: u64, nodes: [(&str, u64); 2]) {
         membership: Default::default(),
         kept: None,
         trusted_in_ms: None,
+        availability_zone: None,
         clock_ahead_ms: 0.0,
     };
     view.update_status(|shown| {

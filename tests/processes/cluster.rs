@@ -1,9 +1,7 @@
 //! The nine processes, and a proxy on each link between them. Drivers and nodes use TLS.
 
 use std::collections::BTreeMap;
-use std::fs::{
-    File, {self},
-};
+use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;

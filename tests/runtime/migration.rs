@@ -11,9 +11,7 @@ use leasehold_daemon::view::{Status, View};
 use leasehold_driver::catalog::record::ClusterKind;
 use leasehold_driver::catalog::settings::Layout;
 use leasehold_driver::records::verify::verify;
-use leasehold_driver::records::{
-    DELTA_PREFIX, SizeRow, decode_batch, size_range, {self},
-};
+use leasehold_driver::records::{self, DELTA_PREFIX, SizeRow, decode_batch, size_range};
 use leasehold_format::codec::Format;
 use leasehold_format::model::lease::Lease;
 use leasehold_metastorage::memory::MemoryStore;

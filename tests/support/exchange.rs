@@ -10,6 +10,7 @@ use leasehold_format::model::ids::NodeId;
 pub fn peers(now: u64) -> Vec<Peer> {
     let connected = Peer {
         service_address: None,
+        availability_zone: None,
         name: "node7".into(),
         id: NodeId::from_halves(7, 1),
         host: "rack4.example".to_owned(),
@@ -24,6 +25,7 @@ pub fn peers(now: u64) -> Vec<Peer> {
     };
     let disconnected = Peer {
         service_address: None,
+        availability_zone: None,
         name: "node8".into(),
         id: NodeId::from_halves(8, 1),
         host: "localhost".to_owned(),

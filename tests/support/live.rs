@@ -6,9 +6,7 @@ use std::thread::JoinHandle;
 use leasehold_cli::simulated::SimulatedCluster;
 use leasehold_cli::start::Start;
 use leasehold_daemon::clock::Speed;
-use leasehold_daemon::commands::{
-    CommandQueue, {self},
-};
+use leasehold_daemon::commands::{self, CommandQueue};
 use leasehold_daemon::event_loop::EventLoop;
 use leasehold_daemon::server::auth::Access;
 use leasehold_daemon::state_machine::Recovered;

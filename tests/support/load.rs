@@ -59,6 +59,7 @@ pub fn show(view: &View) {
             membership: Default::default(),
             kept: None,
             trusted_in_ms: None,
+            availability_zone: None,
             clock_ahead_ms: 0.0,
         });
     }

@@ -1,11 +1,7 @@
 //! `leasehold backup` and `leasehold restore`.
 
-use std::fs::{
-    File, OpenOptions, {self},
-};
-use std::io::{
-    BufReader, IsTerminal, Read, Write, {self},
-};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufReader, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,12 +9,13 @@ use clap::Args;
 use indicatif::ProgressBar;
 use leasehold_daemon::recovery::store_path;
 use leasehold_driver::catalog::Catalog;
-use leasehold_driver::catalog::record::ClusterKind;
+use leasehold_driver::catalog::record::{ClusterKind, ClusterRecord};
 use leasehold_driver::records::cluster::{read_catalog, swap_record};
-use leasehold_driver::records::copy::copy_cluster;
+use leasehold_driver::records::copy::{check_not_nested, copy_cluster};
 use leasehold_driver::records::{BATCH_KEY, DELTA_PREFIX, RecordError, StoredState};
 use leasehold_embed::clock::wall_clock;
 use leasehold_embed::random_seed;
+use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::time::MICROS_PER_MILLI;
 use leasehold_metastorage::store::{Entry, Revision};
 use leasehold_stores::backup::{BackupReadError, BackupReader, BackupSummary, WriteError, export};
@@ -27,13 +24,12 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use crate::args::store::EtcdSource;
-use crate::init::confirm_drivers_stopped;
+use crate::generation::{Confirmation, GenerationArgs, ask_drivers_stopped};
 use crate::input::Input;
 use crate::live;
-use crate::output::{
-    CommandError, Context, already_exists, count, counted, print_message, {self},
-};
+use crate::output::{self, CommandError, Context, already_exists, count, counted, print_message};
 use crate::query::{Source, SourceArgs, TEMP_PREFIX};
+use crate::start::init::new_cluster_id;
 
 /// Copy the stored data at one revision into a file
 ///
@@ -248,12 +244,16 @@ impl Write for BackupOutput {
 /// etcd they get new ones, and the sizes of batches are merged into buckets of 10 minutes.
 ///
 /// A cluster of real processes comes back with its id, in a new generation. Its old drivers must be
-/// stopped. Its nodes may continue to run: the drivers wait for the lease interval of the backup,
-/// or for that of their flags if it is longer.
+/// stopped. Its nodes may continue to run: the drivers wait until their leases have expired. That takes
+/// 2.5 minutes, unless you give --longest-lease.
+///
+/// To try a backup while the cluster runs, use --new-cluster-id.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold restore leasehold.backup --data leasehold-again
   leasehold restore leasehold.backup --store etcd://10.0.0.1:2379/prod
+  leasehold restore leasehold.backup --longest-lease 5s      a short wait
+  leasehold restore leasehold.backup --new-cluster-id --data drill
   leasehold restore leasehold.backup --dry-run      verifies the backup
   ssh host cat leasehold.backup | leasehold restore - --data leasehold-again")]
 #[command(mut_arg("store", |flag| flag.help("Restore into this empty prefix: etcd://HOST:PORT,HOST:PORT/PREFIX")))]
@@ -273,6 +273,11 @@ pub(crate) struct Restore {
     /// Confirm without a question that all drivers of the cluster are stopped
     #[arg(long, short)]
     yes: bool,
+    #[command(flatten)]
+    generation: GenerationArgs,
+    /// Make a copy with a new cluster id, for a drill. The original may run: no node of one follows a driver of the other
+    #[arg(long, conflicts_with_all = ["longest_lease", "dry_run"])]
+    new_cluster_id: bool,
     /// Verify the backup without creating a data directory
     #[arg(long, conflicts_with_all = ["data", "store"])]
     dry_run: bool,
@@ -283,7 +288,7 @@ pub(crate) struct Restore {
 
 impl Restore {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let input = Input::new(self.file);
+        let input = Input::new(self.file.clone());
         let name = input.name();
         let backup = BackupReader::new(BufReader::new(input.open()?)).context(&name)?;
         if self.dry_run {
@@ -298,6 +303,9 @@ impl Restore {
         }
         // For etcd the backup is first restored into a temporary directory, so that a damaged one writes nothing.
         let etcd = self.etcd.open()?;
+        if let Some((etcd, address)) = etcd.as_ref().zip(self.etcd.address()) {
+            check_not_nested(&**etcd).context(address)?;
+        }
         let temporary = std::env::temp_dir().join(format!("leasehold-restore-{:x}", random_seed()));
         let directory = NewDataDirectory::prepare(if etcd.is_some() {
             &temporary
@@ -316,14 +324,7 @@ impl Restore {
             .unwrap_or_default();
         let is_real = record.identity.is_initialized() && record.kind != ClusterKind::Imported;
         if is_real {
-            confirm_drivers_stopped(
-                record.identity.id,
-                &old.as_ref()
-                    .map(|catalog| catalog.settings().timings)
-                    .unwrap_or_default(),
-                self.yes,
-            )?;
-            record.begin_generation(wall_clock() / MICROS_PER_MILLI);
+            self.set_identity(&mut record)?;
         }
         let identity = record.identity;
         let catalog = Catalog::new(record);
@@ -351,11 +352,16 @@ impl Restore {
                 ("data", self.data.display().to_string())
             }
         };
+        let wait_ms = catalog.earlier_generation_wait_ms();
+        if let Some(wait_ms) = wait_ms {
+            print_message(&self.generation.describe_wait(wait_ms));
+        }
         if self.json {
             let mut document = contents.json(flag, &place);
             if is_real {
                 document["cluster_id"] = json!(identity.id);
                 document["generation"] = json!(identity.generation);
+                document["wait_ms"] = json!(wait_ms);
             }
             return output::print_json(&document);
         }
@@ -370,6 +376,31 @@ impl Restore {
             ),
             _ => format!("{contents}; continue with `leasehold run --data {place}`\n"),
         })
+    }
+
+    /// Makes the record that of a new generation, or that of a copy with a new id.
+    fn set_identity(&self, record: &mut ClusterRecord) -> Result<(), CommandError> {
+        let confirmation = if self.new_cluster_id {
+            Confirmation::NewClusterId
+        } else if self.yes {
+            Confirmation::DriversStopped
+        } else {
+            ask_drivers_stopped(record.identity.id, true)?
+        };
+        match confirmation {
+            Confirmation::DriversStopped => record.begin_generation(
+                wall_clock() / MICROS_PER_MILLI,
+                self.generation.longest_lease,
+            ),
+            Confirmation::NewClusterId => {
+                record.identity = ClusterIdentity {
+                    id: new_cluster_id(),
+                    generation: 0,
+                };
+                record.earlier_lease_ms = None;
+            }
+        }
+        Ok(())
     }
 }
 

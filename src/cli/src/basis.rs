@@ -45,13 +45,14 @@ pub(crate) const SIMULATED: &[&str] = &[
 ];
 
 /// The settings that follow from stored leases. Those of a file describe a new cluster, and don't override them.
-const SIZE: [&str; 7] = [
+const SIZE: [&str; 8] = [
     "tables",
     "partitions",
     "zones",
     "zone-partitions",
     "nodes",
     "node-names",
+    "availability-zones",
     "replicas",
 ];
 

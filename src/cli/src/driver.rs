@@ -18,6 +18,7 @@ use leasehold_scenario::settings::Origin;
 
 use crate::args::ProtocolArgs;
 use crate::args::given::Given;
+use crate::generation::GenerationArgs;
 use crate::output::{CommandError, counted, print_message, warn};
 use crate::service::{ServiceArgs, check_real_settings};
 use crate::start::Start;
@@ -35,6 +36,7 @@ const REAL_TIME: Speed = Speed::Times(1.0);
 /// `leasehold init`; only --store memory needs none. A given setting changes the stored one for all drivers.
 /// The clocks of all machines must agree within --max-skew.
 #[derive(Debug, Args)]
+#[command(mut_arg("longest_lease", |flag| flag.requires("cluster_id").hide_short_help(true)))]
 #[command(after_help = "Examples:
   leasehold driver                           the only driver, on sled
   leasehold driver --config leasehold.toml   settings from a file
@@ -53,6 +55,8 @@ pub(crate) struct DriverArgs {
     #[arg(long, hide_short_help = true, value_name = "ID")]
     cluster_id: Option<ClusterId>,
     #[command(flatten)]
+    generation: GenerationArgs,
+    #[command(flatten)]
     protocol: ProtocolArgs,
 
     #[command(flatten)]
@@ -64,6 +68,9 @@ impl DriverArgs {
         let live = self.service.log.start()?;
         check_real_settings(given)?;
         let is_in_memory = self.service.store.name() == "memory";
+        if self.generation.longest_lease.is_some() && !is_in_memory {
+            return Err(CommandError::Usage("a driver takes --longest-lease only with --store memory: give it to `leasehold restore` or `leasehold init`".to_owned()));
+        }
         let mut given = given.clone();
         if !is_in_memory {
             remove_size(&mut given)?;
@@ -76,9 +83,12 @@ impl DriverArgs {
                 settings: given.settings.values(),
                 cluster_id: self.cluster_id,
                 old_drivers_stopped: true,
+                longest_lease_ms: self.generation.longest_lease,
                 change_cluster: false,
             };
-            initialize(&request, &context.store)?;
+            if let Some(wait_ms) = initialize(&request, &context.store)?.wait_ms {
+                print_message(&self.generation.describe_wait(wait_ms));
+            }
         }
         match find_cluster(&*context.store.store) {
             // Another driver may repair a shared record.
@@ -113,7 +123,12 @@ impl DriverArgs {
         });
         exchange.min_version = versions.min;
         exchange.max_version = versions.max;
-        let recovered = start.into_driver(self.protocol.host(), context.store.is_shared);
+        let is_new_cluster = is_in_memory && self.cluster_id.is_none();
+        let recovered = start.into_driver(
+            self.protocol.host(),
+            context.store.is_shared,
+            is_new_cluster,
+        );
         let catalog = recovered.machine.catalog();
         let settings = catalog.settings();
         let groups = counted(catalog.tables().group_count(), "lease");
@@ -124,10 +139,9 @@ impl DriverArgs {
             "cluster {cluster}\ndriver for {groups}, {format}, layout {layout}\nlistening on {url}"
         ));
         if catalog.members().names().is_empty() {
-            let nodes = counted(catalog.members().count() as u64, "node");
             let flags = self.service.access.node_flags();
             print_message(&format!(
-                "waiting for {nodes}; start each with:\n  leasehold node --name NAME --driver {url}{flags}"
+                "waiting for nodes; start each with:\n  leasehold node --name NAME --driver {url}{flags}"
             ));
         }
 

@@ -1,22 +1,15 @@
 //! `leasehold init`: creates a cluster of real processes.
 
-use std::io::{
-    IsTerminal, Write, {self},
-};
-
 use clap::Args;
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::init::{InitRequest, Initialized};
 use leasehold_daemon::recovery;
-use leasehold_driver::catalog::duration::millis_text;
-use leasehold_driver::catalog::timings::Timings;
 use leasehold_format::model::identity::ClusterId;
 
 use crate::args::given::Given;
+use crate::generation::{GenerationArgs, ask_drivers_stopped};
 use crate::live;
-use crate::output::{
-    CommandError, Context, counted, {self},
-};
+use crate::output::{self, CommandError, counted};
 use crate::query::SourceArgs;
 use crate::service::{check_new_cluster, check_real_settings};
 use crate::start::init::initialize;
@@ -27,16 +20,17 @@ use crate::start::init::initialize;
 /// an etcd prefix, or with the --url of a driver that waits on an empty store.
 ///
 /// If the store is lost and there is no backup, --cluster-id brings the cluster back in a new
-/// generation. Give the size and the timings that it had. Its nodes may continue to run: the drivers
-/// wait until their leases have expired.
+/// generation. Give the size that it had. Its nodes may continue to run: the drivers wait until their
+/// leases have expired. That takes 2.5 minutes, unless you give --longest-lease.
 #[derive(Debug, Args)]
 #[command(
     mut_arg("url", |flag| flag.help("URL of a driver that waits for its cluster")),
+    mut_arg("longest_lease", |flag| flag.requires("cluster_id")),
     mut_arg("data", |flag| flag.help("Data directory of the driver")),
     mut_arg("store", |flag| flag.help("The etcd of the drivers: etcd://HOST:PORT,HOST:PORT/PREFIX")),
     after_help = "Examples:
   leasehold init --tables 40                    in ./leasehold-data
-  leasehold init --tables 40 --nodes 5 --store etcd://10.0.0.1:2379/prod
+  leasehold init --tables 40 --store etcd://10.0.0.1:2379/prod
   leasehold init --tables 40 --url http://127.0.0.1:7117
   leasehold init --change-cluster --replicas 5 --store etcd://10.0.0.1/prod
 
@@ -49,6 +43,8 @@ pub(crate) struct Init {
     /// Confirm without a question that they are
     #[arg(long, short, requires = "cluster_id")]
     yes: bool,
+    #[command(flatten)]
+    generation: GenerationArgs,
     /// Change the stored cluster to the given size and settings. Prints what is created and dropped
     #[arg(long)]
     change_cluster: bool,
@@ -66,13 +62,14 @@ impl Init {
         if !self.change_cluster {
             check_new_cluster(given)?;
         }
-        if let Some(id) = self.cluster_id {
-            confirm_drivers_stopped(id, &given.settings.to_scenario()?.timings, self.yes)?;
+        if let Some(id) = self.cluster_id.filter(|_| !self.yes) {
+            ask_drivers_stopped(id, false)?;
         }
         let request = InitRequest {
             settings: given.settings.values(),
             cluster_id: self.cluster_id,
             old_drivers_stopped: true,
+            longest_lease_ms: self.generation.longest_lease,
             change_cluster: self.change_cluster,
         };
         let (cluster, place): (Initialized, _) = match self.target.running_instance()? {
@@ -95,6 +92,9 @@ impl Init {
                 "LEASEHOLD_CLUSTER_ID has another id than this cluster: change it for drivers and nodes",
             );
         }
+        if let Some(wait_ms) = cluster.wait_ms.filter(|_| self.cluster_id.is_some()) {
+            output::print_message(&self.generation.describe_wait(wait_ms));
+        }
         if self.json {
             return output::print_json(&serde_json::json!(cluster));
         }
@@ -103,47 +103,11 @@ impl Init {
             .iter()
             .for_each(|note| output::print_message(note));
         output::print(&format!(
-            "cluster {}, generation {}\n{} with {} each, for {}\nstored in {place}\n",
+            "cluster {}, generation {}\n{} with {} each\nstored in {place}\n",
             cluster.cluster_id,
             cluster.generation,
             counted(cluster.groups, "partition"),
-            counted(cluster.replicas.into(), "replica"),
-            counted(cluster.nodes, "node")
+            counted(cluster.replicas.into(), "replica")
         ))
-    }
-}
-
-/// Asks on the terminal whether the drivers of a cluster are stopped, unless `--yes` has confirmed it.
-pub(crate) fn confirm_drivers_stopped(
-    id: ClusterId,
-    timings: &Timings,
-    is_confirmed: bool,
-) -> Result<(), CommandError> {
-    let [interval, skew] = [timings.lease_interval_ms, timings.max_skew_ms].map(millis_text);
-    let _ = writeln!(
-        io::stderr(),
-        "The drivers will wait for old leases of {interval}, with a clock skew of {skew}.\nIf these were longer last, start them with that --lease-interval and --max-skew."
-    );
-    if is_confirmed {
-        return Ok(());
-    }
-    let risk = format!(
-        "this begins a new generation of cluster {id}\nIf one of its old drivers still runs, partitions can have two servers."
-    );
-    if !io::stdin().is_terminal() {
-        return Err(CommandError::Usage(format!(
-            "{risk}\nStop them all, and confirm that with --yes. Nothing was changed."
-        )));
-    }
-    let _ = write!(io::stderr(), "{risk}\nAre they all stopped? [y/N] ");
-    let mut answer = String::new();
-    io::stdin()
-        .read_line(&mut answer)
-        .context("standard input")?;
-    match &*answer.trim().to_lowercase() {
-        "y" | "yes" => Ok(()),
-        _ => Err(CommandError::Failed(
-            "not confirmed; nothing was changed".to_owned(),
-        )),
     }
 }

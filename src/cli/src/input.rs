@@ -1,18 +1,12 @@
 //! Input files of commands: a file or standard input, and the payload in it.
 
 use std::fs::File;
-use std::io::{
-    IsTerminal, Read, {self},
-};
+use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use leasehold_format::bom::strip_bom;
-use leasehold_format::codec::breakdown::{
-    SizeBreakdown, {self},
-};
-use leasehold_format::codec::{
-    Decoded, Format, record, {self},
-};
+use leasehold_format::codec::breakdown::{self, SizeBreakdown};
+use leasehold_format::codec::{self, Decoded, Format, record};
 use leasehold_stores::backup::is_backup;
 
 use crate::output::{CommandError, Context, warn};

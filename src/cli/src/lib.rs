@@ -20,6 +20,7 @@ mod counted;
 pub mod daemon_input;
 mod driver;
 mod formats;
+mod generation;
 mod help;
 pub mod import;
 mod init;

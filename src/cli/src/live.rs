@@ -4,13 +4,9 @@
 //! lines.
 
 use std::fs;
-use std::io::{
-    IsTerminal, {self},
-};
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{
-    RecvTimeoutError, {self},
-};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -23,9 +19,9 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::output::{
-    BlockingWriter, CommandError, Context, LogFormat, MessageWriter, StatusLineGuard, Table, bytes,
-    clear_status_line, count, counted, decimal, fraction_of_naive, is_json, misread_warning,
-    print_message, wrapped_text, {self},
+    self, BlockingWriter, CommandError, Context, LogFormat, MessageWriter, StatusLineGuard, Table,
+    bytes, clear_status_line, count, counted, decimal, fraction_of_naive, is_json, misread_warning,
+    print_message, wrapped_text,
 };
 use crate::output_queue;
 use crate::signals::Signals;
@@ -160,7 +156,12 @@ fn describe_outages(status: &Status) -> String {
     match (status.outages + status.open_outages, status.outage) {
         // A planned move, or an outage that is not certain yet.
         (0, Some(period)) => format!(
-            "\nno recorded outage, but some partitions were not served for {} s",
+            "\nno recorded outage, but some partitions were not served for {}{} s",
+            if period.is_upper_bound {
+                "at most "
+            } else {
+                ""
+            },
             decimal(period.longest_ms as f64 / 1e3, 3),
         ),
         (0, None) if status.served == status.groups => "; no outage".to_owned(),
@@ -415,6 +416,7 @@ mod tests {
                 to: None,
                 groups: 1_000_000,
                 longest_ms: 600_000,
+                is_upper_bound: false,
             }),
             ..Status::default()
         };
@@ -468,6 +470,7 @@ mod tests {
             to: None,
             groups: 25,
             longest_ms: 8_700,
+            is_upper_bound: false,
         });
         let present = "\n3 outages: partitions were not served for at most 8.7 s so far";
         assert_eq!(describe_outages(&status), present);

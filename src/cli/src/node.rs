@@ -12,12 +12,8 @@ use leasehold_exchange::packet::SUPPORTED_VERSIONS;
 use leasehold_format::model::identity::ClusterId;
 
 use crate::args::tls::{TlsArgs, server_url};
-use crate::args::{
-    ProtocolArgs, {self},
-};
-use crate::live::{
-    LogArgs, {self},
-};
+use crate::args::{self, ProtocolArgs};
+use crate::live::{self, LogArgs};
 use crate::output::{CommandError, count, counted, print_message};
 
 /// Run one node of a cluster of real processes
@@ -46,6 +42,9 @@ pub(crate) struct NodeArgs {
     /// first
     #[arg(long, value_name = "NAME", value_parser = args::parse_name)]
     name: String,
+    /// Availability zone of this machine. The replicas of a partition are in as many different zones as possible
+    #[arg(long, value_name = "NAME")]
+    availability_zone: Option<String>,
     /// Address at which clients reach the service next to this node, in any form. `/v1/route` returns it
     #[arg(long, value_name = "ADDRESS")]
     advertise: Option<String>,
@@ -104,6 +103,7 @@ impl NodeArgs {
             versions,
             listen_address: Some(address),
             advertise: self.advertise,
+            availability_zone: self.availability_zone,
             confirms_readiness: false,
             has_health_checks: self.service_health.is_some(),
         })?;

@@ -1,9 +1,7 @@
 //! Output of commands: results and JSON on standard output, messages and errors on standard error.
 
 use std::fmt::Display;
-use std::io::{
-    BufWriter, IsTerminal, StdoutLock, Write, {self},
-};
+use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};

@@ -1,14 +1,10 @@
 //! A queue in front of standard error, for long-running commands. A full pipe or a stopped terminal
 //! then blocks only the thread of the queue, and costs lines instead of leases.
 
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{
-    RecvTimeoutError, {self},
-};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 

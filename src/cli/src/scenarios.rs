@@ -12,9 +12,7 @@ use leasehold_scenario::settings::{FileError, Origin, SettingsFile};
 use serde_json::{Value, json};
 
 use crate::input::{MAX_SCENARIO_BYTES, read_text};
-use crate::output::{
-    CommandError, Context, {self},
-};
+use crate::output::{self, CommandError, Context};
 
 macro_rules! built_in {
     ($($name:literal)*) => {
@@ -55,6 +53,7 @@ built_in! {
     "unreachable-node"
     "upgrade"
     "watch-lag"
+    "zone-loss"
 }
 
 /// List the built-in scenarios, or print one as a template

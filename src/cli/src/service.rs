@@ -8,15 +8,11 @@ use std::time::Duration;
 use clap::Args;
 use leasehold_daemon::DaemonError;
 use leasehold_daemon::clock::Speed;
-use leasehold_daemon::commands::{
-    Command, CommandQueue, {self},
-};
+use leasehold_daemon::commands::{self, Command, CommandQueue};
 use leasehold_daemon::event_loop::EventLoop;
 use leasehold_daemon::format_sampler::FormatSampler;
 use leasehold_daemon::init::Initializer;
-use leasehold_daemon::recovery::{
-    Instance, StoreKind, store_path, {self},
-};
+use leasehold_daemon::recovery::{self, Instance, StoreKind, store_path};
 use leasehold_daemon::server::auth::Access;
 use leasehold_daemon::server::waiting::serve_until_initialized;
 use leasehold_daemon::server::{Service, serve};
@@ -37,9 +33,7 @@ use crate::args::AccessArgs;
 use crate::args::given::Given;
 use crate::args::store::StoreArgs;
 use crate::daemon_input::parse_operation;
-use crate::live::{
-    LogArgs, {self},
-};
+use crate::live::{self, LogArgs};
 use crate::output::{CommandError, Context, print_message};
 use crate::query::ensure_restored;
 use crate::signals::Signals;

@@ -1,8 +1,6 @@
 //! Signals that end a command.
 
-use std::fmt::{
-    Display, {self},
-};
+use std::fmt::{self, Display};
 use std::io;
 
 #[cfg(unix)]

@@ -164,6 +164,11 @@ impl StateMachine for SimulatedCluster {
                 id: node.id(),
                 state: state.to_owned(),
                 membership: self.cluster.member_states().of(&node.name),
+                availability_zone: self
+                    .cluster
+                    .member_states()
+                    .availability_zone(&node.name)
+                    .cloned(),
                 kept: KeptLeases::of(self.cluster.kept_by(&node.name)),
                 trusted_in_ms: self.cluster.trusted_in_ms(&node.name),
                 leases: node.id().and_then(|id| held.get(&id).copied()).unwrap_or(0),
@@ -294,5 +299,6 @@ fn unserved_period(period: &serving::UnservedPeriod) -> UnservedPeriod {
         to: period.to.map(|to| to / MICROS_PER_MILLI),
         groups: period.groups as u64,
         longest_ms: period.longest / MICROS_PER_MILLI,
+        is_upper_bound: false,
     }
 }

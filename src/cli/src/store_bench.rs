@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::clock::Speed;
-use leasehold_daemon::recovery::{
-    StoreKind, {self},
-};
+use leasehold_daemon::recovery::{self, StoreKind};
 use leasehold_driver::records::renewals::{QuietRenewals, RenewalError, make_batch};
 use leasehold_embed::clock::monotonic as now;
 use leasehold_format::model::workload::RENEWAL_INTERVAL_MS;

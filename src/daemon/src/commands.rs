@@ -82,7 +82,7 @@ pub enum Command {
 /// An input of a driver's process that a simulated cluster does not have.
 #[derive(Debug)]
 pub enum DriverCommand {
-    /// A node has connected from an address. With a client certificate, its name must be one of these.
+    /// A node has connected from an address. If its credentials limit its name, that must be one of these.
     Connected(ConnectionId, Socket, IpAddr, Option<Vec<String>>),
     /// An event of the socket of a node.
     Socket(ConnectionId, SocketEvent),

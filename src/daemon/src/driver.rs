@@ -269,7 +269,7 @@ impl StateMachine for DriverRuntime {
     fn on_command(&mut self, at: Micros, command: DriverCommand) {
         self.advance_to(at);
         match command {
-            DriverCommand::Connected(id, socket, peer, certified_names) => {
+            DriverCommand::Connected(id, socket, peer, allowed_names) => {
                 self.connections.insert(
                     id,
                     Connection {
@@ -278,7 +278,7 @@ impl StateMachine for DriverRuntime {
                         timer_at: 0,
                     },
                 );
-                self.step(DriverInput::Connected(id, certified_names));
+                self.step(DriverInput::Connected(id, allowed_names));
             }
             DriverCommand::Socket(id, SocketEvent::Received(bytes, _permit)) => {
                 self.step(DriverInput::Received(id, &bytes));
@@ -334,14 +334,24 @@ impl StateMachine for DriverRuntime {
                 )
             })
             .collect();
-        let reporting = members.values().filter(|member| member.status.is_some());
+        let placement = self.driver.placement();
+        let time_ms = self.time_ms(self.now);
+        let served = |member: &Member| member.served_count(time_ms);
         let held_by = |member: &Member| held.get(&member.id).copied().unwrap_or(0);
-        let served = |member: &Member| member.status.map_or(0, |status| status.served);
+        // A holder that the active driver counts as up has confirmed its leases, or does not serve.
+        let reporting = members.values().filter(|member| {
+            member.status.is_some() && (placement.role().is_active() || served(member) > 0)
+        });
         status.served = reporting
             .clone()
             .map(served)
             .fold(0, u64::saturating_add)
             .min(status.groups);
+        let oldest_report = reporting
+            .clone()
+            .filter(|member| served(member) > 0)
+            .map(|member| member.heard_at)
+            .min();
         status.unknown = (status.accepted - reporting.map(held_by).sum::<u64>())
             .min(status.groups - status.served);
         let node_status = |name: &NodeName| {
@@ -363,6 +373,7 @@ impl StateMachine for DriverRuntime {
                 id: member.filter(|_| state != "down").map(|member| member.id),
                 state: state.to_owned(),
                 membership: states.of(name),
+                availability_zone: states.availability_zone(name).cloned(),
                 leases: member.map_or(0, served),
                 kept: KeptLeases::of(self.driver.placement().kept_by(name)),
                 trusted_in_ms: self.driver.placement().trusted_in_ms(name),
@@ -379,12 +390,15 @@ impl StateMachine for DriverRuntime {
             ClockState::Wrong(ahead_ms) => {
                 Some(format!("this driver's clock is off by {ahead_ms} ms"))
             }
-            _ => None,
-        };
+            _ => placement.remaining_wait_ms().filter(|_| status.served == 0 && self.catalog.record().earlier_lease_ms.is_some()).map(|wait_ms| {
+format!("new leases wait for {} s more, until those of the previous generation have expired", wait_ms.div_ceil(1_000))
+}),
+};
         if let Err(reason) = self.driver.endpoint().check_generation() {
             status.error = Some(reason.to_string());
         }
-        self.served.update(self.now, status);
+        let reported_ms = oldest_report.map_or(status.time, |at| self.time_ms(at));
+        self.served.update(self.now, reported_ms, status);
         self.served.missing_since
     }
 
@@ -418,8 +432,8 @@ impl StateMachine for DriverRuntime {
 struct ServedGroups {
     /// The highest number so far, without groups that were dropped.
     highest: u64,
-    /// Since when the number is lower, cluster time in milliseconds.
-    lower_since: Option<u64>,
+    /// The last time at which the nodes have reported that number, cluster time in milliseconds.
+    complete_at: Option<u64>,
     /// The highest number of groups that were certainly not served since then.
     lost: u64,
     /// Since when some group is certainly not served, also one that is new.
@@ -427,13 +441,14 @@ struct ServedGroups {
 }
 
 impl ServedGroups {
-    /// Writes the present period into the status, or one that has just ended.
-    fn update(&mut self, now: Micros, status: &mut Status) {
+    /// Writes the present period into the status, or one that has just ended. `reported_ms` is the time of the oldest
+    /// report in `status.served`.
+    fn update(&mut self, now: Micros, reported_ms: u64, status: &mut Status) {
         let possible = status.served + status.unknown;
         self.missing_since = (possible < status.groups).then(|| self.missing_since.unwrap_or(now));
         self.highest = self.highest.max(status.served).min(status.groups);
         self.lost = self.lost.max(self.highest.saturating_sub(possible));
-        let from = *self.lower_since.get_or_insert(status.time);
+        let from = *self.complete_at.get_or_insert(reported_ms);
         let to = (status.served >= self.highest).then_some(status.time);
         if self.lost > 0 {
             status.outage = Some(UnservedPeriod {
@@ -441,10 +456,11 @@ impl ServedGroups {
                 to,
                 groups: self.lost,
                 longest_ms: status.time.saturating_sub(from),
+                is_upper_bound: true,
             });
         }
         if to.is_some() {
-            self.lower_since = None;
+            self.complete_at = Some(reported_ms);
             self.lost = 0;
         }
     }

@@ -22,6 +22,8 @@ pub struct InitRequest {
     pub cluster_id: Option<ClusterId>,
     /// Confirms that no driver of that cluster runs. Required with `cluster_id`.
     pub old_drivers_stopped: bool,
+    /// With `cluster_id`: the longest lease interval that the lost cluster has had, milliseconds. By default the longest valid one.
+    pub longest_lease_ms: Option<u64>,
     /// Whether stored tables, replicas and settings may be changed.
     pub change_cluster: bool,
 }
@@ -35,8 +37,9 @@ pub struct Initialized {
     pub generation: u64,
     /// Number of partitions.
     pub groups: u64,
-    /// Number of nodes that the drivers expect.
-    pub nodes: u64,
+    /// After `cluster_id`: how long the first driver waits for the leases of the previous generation, milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_ms: Option<u64>,
     /// Number of replicas of each partition.
     pub replicas: u32,
     /// The changes of what the store had before.

@@ -36,8 +36,13 @@ impl ProcessSettings {
         } else {
             document.insert("node_names".to_owned(), json!(names));
         }
+        document.insert(
+            "availability_zones".to_owned(),
+            json!(catalog.members().availability_zones()),
+        );
         if let Some(Value::Object(size)) = document.get_mut("cluster") {
-            size.insert("nodes".to_owned(), catalog.members().count().into());
+            let nodes = names.len().max(catalog.record().replicas as usize);
+            size.insert("nodes".to_owned(), nodes.into());
             size.insert("replicas".to_owned(), catalog.record().replicas.into());
         }
         settings

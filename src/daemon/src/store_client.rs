@@ -12,7 +12,7 @@ use leasehold_driver::outages::{OutageProgress, OutageRecord};
 use leasehold_driver::records::request::{StoreReply, StoreRequest};
 use leasehold_driver::records::watch::{WatchDecoder, WatchedRevision};
 use leasehold_driver::records::{
-    LEASE_PREFIX, ReadError, SizeRow, StoredState, outages, size_key, {self},
+    self, LEASE_PREFIX, ReadError, SizeRow, StoredState, outages, size_key,
 };
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_embed::clock::monotonic as now;

@@ -16,7 +16,7 @@ use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::identity::ClusterIdentity;
-use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
+use leasehold_format::model::ids::{AvailabilityZone, GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
 use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
 use leasehold_sketch::statistics::KeySnapshot;
@@ -442,7 +442,7 @@ pub struct Status {
     pub groups: u64,
     /// Leases in the stored batch.
     pub leases: u64,
-    /// Groups that a node serves now. For a driver, the sum of what the nodes report.
+    /// Groups that a node serves now. For a driver, the sum of what the nodes report, while the renewal that each has confirmed is valid.
     pub served: u64,
     /// Groups of which that is not known: they have a valid lease, but its holder does not report to this driver.
     #[serde(default)]
@@ -578,6 +578,9 @@ pub struct UnservedPeriod {
     pub groups: u64,
     /// The longest time without a server of one group, milliseconds.
     pub longest_ms: u64,
+    /// Whether the period and `longest_ms` are upper bounds. A driver knows only the heartbeats of its nodes before and after it.
+    #[serde(default)]
+    pub is_upper_bound: bool,
 }
 
 /// The status of a node.
@@ -595,6 +598,9 @@ pub struct NodeStatus {
     /// Its part in the cluster. A removed node is not listed.
     #[serde(default)]
     pub membership: MemberState,
+    /// Its availability zone, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub availability_zone: Option<AvailabilityZone>,
     /// If it is draining: the leases that no other node can take. A standby driver does not know them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept: Option<KeptLeases>,

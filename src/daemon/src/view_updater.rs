@@ -866,22 +866,19 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
             "a stored value is damaged, and counts as lost: {damage}"
         ),
         DriverEvent::StateLost(evidence) => warn!(driver, "the store has lost writes: {evidence}"),
-        DriverEvent::WaitingForNodes {
-            nodes,
-            remaining_ms,
-        } => {
-            let nodes = if nodes.is_empty() {
-                "not connected yet".to_owned()
-            } else {
-                nodes.join(", ")
-            };
-            warn!(
-                driver,
-                nodes,
-                remaining_ms,
-                "new leases wait until these nodes report their leases, or until those have expired"
-            );
-        }
+        DriverEvent::WaitingForLostLeases { remaining_ms } => info!(
+            driver,
+            remaining_ms, "new leases wait until those that the store may have lost have expired"
+        ),
+        DriverEvent::LatencyNearTakeover {
+            latency_ms,
+            takeover_ms,
+        } => warn!(
+            driver,
+            latency_ms,
+            takeover_ms,
+            "a store call took half of the takeover time or more: drivers can replace each other without a fault"
+        ),
         DriverEvent::StoreSlow(true) => {
             warn!(
                 driver,

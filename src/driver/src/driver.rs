@@ -28,13 +28,13 @@ use crate::catalog::members::{MAX_NODES, MemberState};
 use crate::catalog::settings::ClusterSettings;
 use crate::catalog::timings::Timings;
 use crate::clock::{ClockState, DriverClock};
-use crate::ledger::lost::ClusterProcesses;
 use crate::member_changes::MemberChanges;
 use crate::membership::{Member, Membership};
 use crate::messages::{ClockReadings, DriverEvent, Input, Output};
 use crate::placement::PlacementDriver;
 use crate::record_sync::{RecordSync, SyncOutput};
 use crate::records::request::StoreReply;
+use crate::step::ClusterProcesses;
 
 /// Interval at which a driver reads the cluster record if other drivers may change it, milliseconds.
 const SHARED_POLL_MS: u64 = 500;
@@ -55,8 +55,6 @@ pub struct DriverConfig {
     pub has_other_drivers: bool,
     /// A number in which the drivers differ, so that their epochs do.
     pub nonce: u16,
-    /// A lower bound of `MemberStates::joins`, in case the store has lost nodes.
-    pub known_joins: usize,
 }
 
 impl DriverConfig {
@@ -65,7 +63,6 @@ impl DriverConfig {
         let settings = catalog.settings();
         ConnectionConfig {
             cluster: catalog.record().identity,
-            node_count: catalog.members().joins() as u64,
             host: self.host.clone(),
             versions: self.versions,
             batching: self.batching,
@@ -106,7 +103,7 @@ pub enum DriverInput<'a> {
     Placement(Input),
     /// A command, which gets one [`DriverOutput::Answer`].
     Command(CommandId, AdminCommand),
-    /// A node has connected. With a client certificate, its name must be one of these.
+    /// A node has connected. If its credentials limit its name, that must be one of these.
     Connected(ConnectionId, Option<Vec<String>>),
     /// Bytes have arrived from a node.
     Received(ConnectionId, &'a [u8]),
@@ -154,8 +151,6 @@ pub struct Driver {
     announced: Option<Timings>,
     membership: Membership,
     member_changes: MemberChanges,
-    /// Number of earlier processes of nodes that may still hold leases.
-    displaced: usize,
     /// The nodes that watch the store and are up.
     watchers: Topology,
     /// These, and the connected nodes that are up.
@@ -193,7 +188,6 @@ impl Driver {
             config,
             membership: Membership::default(),
             member_changes: MemberChanges::default(),
-            displaced: 0,
             watchers: Topology::default(),
             topology: Topology::default(),
             clock: DriverClock::default(),
@@ -204,8 +198,13 @@ impl Driver {
             received: Vec::new(),
         };
         driver.reconfigure();
-        driver.update_members();
         driver
+    }
+
+    /// Sets whether the cluster has never had an active driver. No node can then hold a lease that the store has lost, so this
+    /// driver does not wait for such leases when it first becomes active. A store can't show that: it may have been restored.
+    pub fn set_new_cluster(&mut self, is_new: bool) {
+        self.placement.set_new_cluster(is_new);
     }
 
     /// The tables, members and settings that the driver follows.
@@ -292,12 +291,17 @@ impl Driver {
                 self.step_placement(clocks, Input::Start, out);
             }
             DriverInput::Placement(Input::Reply(id, reply)) if RecordSync::is_own(id) => {
-                let members = |catalog: &Catalog| {
-                    self.member_changes
-                        .apply_due(now_ms, catalog, &self.topology, &self.placement)
+                let due_changes = |catalog: &Catalog| {
+                    self.member_changes.apply_due(
+                        now_ms,
+                        catalog,
+                        &self.topology,
+                        &self.placement,
+                        &self.endpoint,
+                    )
                 };
                 self.record
-                    .on_reply(now_ms, id, reply, &self.topology, members);
+                    .on_reply(now_ms, id, reply, &self.topology, due_changes);
             }
             DriverInput::Placement(Input::Topology(watchers)) => {
                 self.watchers = *watchers;
@@ -312,6 +316,12 @@ impl Driver {
                 self.report_membership(clocks, out);
                 self.check_clock(clocks, out);
                 self.step_placement(clocks, Input::Tick, out);
+                self.member_changes.count_downtimes(
+                    now_ms,
+                    &self.catalog,
+                    &self.topology,
+                    &self.placement,
+                );
                 self.poll_record(now_ms);
             }
             DriverInput::Placement(input) => {
@@ -344,10 +354,10 @@ impl Driver {
                 let snapshot = Input::SetStorageFormat(self.settings().store.storage_format());
                 self.execute(clocks, id, Ok(snapshot), out);
             }
-            DriverInput::Connected(id, certified_names) => {
+            DriverInput::Connected(id, allowed_names) => {
                 self.endpoint.add_connection(now, id);
-                if let Some(names) = certified_names {
-                    self.endpoint.set_certified_names(id, names);
+                if let Some(names) = allowed_names {
+                    self.endpoint.set_allowed_names(id, names);
                 }
                 self.ready.insert(id);
             }
@@ -392,6 +402,7 @@ impl Driver {
             &self.catalog,
             &self.topology,
             &self.placement,
+            &self.endpoint,
         ) {
             Some(_) => 0,
             None if self.config.has_other_drivers => SHARED_POLL_MS,
@@ -411,11 +422,7 @@ impl Driver {
             let old = std::mem::replace(&mut self.catalog, new.clone());
             out.push(DriverOutput::Catalog);
             self.review_members(clocks);
-            if new.record().identity != old.record().identity {
-                self.config.known_joins = 0;
-            }
             self.reconfigure();
-            self.update_members();
             let draining = new.members().draining();
             let changes = new.changes_since(&old);
             let format = new.settings().store.storage_format();
@@ -502,7 +509,7 @@ impl Driver {
         }
     }
 
-    /// Passes on the settings of the record. They take effect without an interruption.
+    /// Passes on the settings and the number of nodes in the record. They take effect without an interruption.
     fn reconfigure(&mut self) {
         let settings = self.catalog.settings();
         let retention = self.catalog.retention();
@@ -511,6 +518,14 @@ impl Driver {
         self.placement
             .reconfigure(timings, rules, settings.balance, retention);
         self.placement.set_detection(settings.failures.detection_ms);
+        self.placement
+            .set_earlier_lease(self.catalog.record().earlier_lease_ms);
+        if !self.trusts_store() {
+            self.placement.set_members(ClusterProcesses {
+                nodes: self.catalog.members().count(),
+                has_other_drivers: self.config.has_other_drivers,
+            });
+        }
         self.announced = None;
     }
 
@@ -532,7 +547,13 @@ impl Driver {
             return;
         };
         let elapsed = clocks.monotonic.saturating_sub(last.monotonic);
-        let pause = elapsed.saturating_sub(self.placement.timings().tick_ms * MICROS_PER_MILLI);
+        // Without a pause, a tick or the heartbeat of any node arrives within this time.
+        let longest_idle_ms = self
+            .placement
+            .timings()
+            .tick_ms
+            .min(self.settings().failures.detection_ms / 2);
+        let pause = elapsed.saturating_sub(longest_idle_ms * MICROS_PER_MILLI);
         if pause > 0 {
             self.membership.skip(pause);
         }
@@ -661,11 +682,6 @@ impl Driver {
         if self.catalog.members().of(&node.name) == MemberState::Removed {
             return;
         }
-        let node_count = heartbeat.node_count.min(u32::MAX.into()) as usize;
-        if node_count > self.config.known_joins {
-            self.config.known_joins = node_count;
-            self.update_members();
-        }
         // The store may have lost the batch that the node has.
         let batch_time = status.leases.batch_time;
         self.clock.stored_ms = self
@@ -728,32 +744,7 @@ impl Driver {
         }
     }
 
-    /// Passes the members on. Nodes may know of more nodes than a store that has lost writes.
-    fn update_members(&mut self) {
-        let members = self.catalog.members();
-        let nodes = members.names();
-        let lost = self.config.known_joins.saturating_sub(members.joins());
-        if !self.trusts_store() {
-            self.placement.set_members(ClusterProcesses {
-                node_count: if members.has_unknown_nodes {
-                    usize::MAX
-                } else {
-                    members.count().max(nodes.len() + lost) + self.displaced
-                },
-                nodes: nodes.into(),
-                has_other_drivers: self.config.has_other_drivers,
-            });
-        }
-    }
-
     fn report_membership(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
-        let since = clocks
-            .monotonic
-            .saturating_sub(self.placement.expiry_ms() * MICROS_PER_MILLI);
-        let displaced = self.membership.displaced_since(since);
-        if std::mem::replace(&mut self.displaced, displaced) != displaced {
-            self.update_members();
-        }
         let changes = self.membership.take_changes();
         if !changes.is_empty() {
             out.extend(changes.into_iter().map(|(node, is_up)| {

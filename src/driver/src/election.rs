@@ -67,7 +67,7 @@ pub(crate) struct Election {
     /// The last takeover request that the store refused. If it was sent several times, an earlier
     /// copy may have succeeded, and the reply to that copy may arrive later.
     refused: Option<TakeoverRequest>,
-    /// See [`LostLeases::last_known_expiration`].
+    /// The latest expiration of the leases that this driver knew when it last stepped down. Imported leases can outlast a wait.
     last_known_expiration: Option<HybridTimestamp>,
 }
 
@@ -123,8 +123,7 @@ impl Election {
         }
         match &mut self.state {
             State::Standby => {
-                let reach = self.takeover.impaired_reach(step.now, &step.timings);
-                if reach.is_some() {
+                if self.takeover.is_probe_due(step) {
                     step.send_periodic(StoreRequest::Probe);
                 }
                 self.takeover.request_if_due(roster, step);
@@ -190,6 +189,9 @@ impl Election {
             }
             return;
         };
+        if let Some(sent_at) = finished.success_sent_at {
+            self.takeover.check_latency(sent_at, step);
+        }
         if let (Some(leadership), Some(sent_at)) = (self.leadership_mut(), finished.success_sent_at)
             && !matches!(finished.request, StoreRequest::Probe)
         {
@@ -271,7 +273,9 @@ impl Election {
                         sent_at: step.store.last_success_sent_at.unwrap_or(0),
                         answered_at: step.now,
                     },
-                    last_known_expiration: self.last_known_expiration,
+                    held_until: self
+                        .last_known_expiration
+                        .map(|expiration| expiration.plus_millis(step.timings.max_skew_ms + 1)),
                     ..LostLeases::default()
                 };
                 let leadership =
@@ -298,9 +302,11 @@ impl Election {
         let mut tenure = leadership.tenure;
         let written = ledger.revision();
         let stored = stored.revision;
-        step.emit(DriverEvent::StateLost(format!(
+        if stored < written {
+            step.emit(DriverEvent::StateLost(format!(
             "the batch of revision {written} is gone, the newest readable one has revision {stored}"
         )));
+        }
         tenure.last_tick = None;
         self.step_down(State::Reading(ledger.own(), tenure, step.now), step);
         step.send(StoreRequest::Read);

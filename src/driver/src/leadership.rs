@@ -78,8 +78,6 @@ pub(crate) struct Leadership {
     wait_monitor: WaitMonitor,
     /// Whether no batch has been planned since the last tick. With a slow store, a write can be pending at every tick.
     are_grants_due: bool,
-    /// Whether groups without a lease wait until a grant is no longer [too early](WaitMonitor::is_grant_too_early).
-    are_grants_deferred: bool,
     /// See [`Renewals::since`].
     renewed_since: HybridTimestamp,
     /// Whether the store answers too late to renew leases in time.
@@ -113,7 +111,6 @@ impl Leadership {
             without_candidate: 0,
             wait_monitor: WaitMonitor::default(),
             are_grants_due: false,
-            are_grants_deferred: false,
             renewed_since: HybridTimestamp::MIN,
             is_store_slow: false,
             reach_check: None,
@@ -127,15 +124,25 @@ impl Leadership {
         let removed = interrupted.filter(|group| stored.delta_log.batch().get(*group).is_none());
         term.leases.removed.extend(removed);
         step.recorder.outages.activate(outages, step.time_ms());
-        term.load(&stored, roster, step);
+        step.in_force.on_read(stored.waits, step.now);
+        term.load(&stored, step.unknown_leases_ms(), roster, step);
         term
     }
 
-    /// Replaces the leases by the stored ones, and offers those that are not accepted yet.
-    fn load(&mut self, stored: &StoreContents, roster: &Roster, step: &mut Step<'_>) {
-        step.in_force.on_read(stored.waits, step.now);
+    /// Replaces the leases by the stored ones, and offers those that are not accepted yet. See [`Ledger::load`] for `unknown_ms`.
+    fn load(
+        &mut self,
+        stored: &StoreContents,
+        unknown_ms: u64,
+        roster: &Roster,
+        step: &mut Step<'_>,
+    ) {
         step.update_timings(true);
-        let time = self.leases.ledger.load(stored, &mut step.environment());
+
+        let time = self
+            .leases
+            .ledger
+            .load(stored, unknown_ms, &mut step.environment());
         self.writer.load(stored);
         self.leases.recheck_all(roster);
         step.recorder
@@ -238,7 +245,7 @@ impl Leadership {
             return Some(0);
         }
         let reached = roster.health.reached_nodes(&step.timings);
-        if reached as usize >= members.nodes.len() {
+        if reached as usize >= members.nodes {
             return None;
         }
         let rechecks = self.leases.rechecks;
@@ -280,11 +287,11 @@ impl Leadership {
         let is_retry = self.writer.is_stuck(step.now, &step.timings)
             && !bug_enabled(Bug::FailedWriteNotRepeated);
         let are_waits_due = !step.trusts_store() && step.in_force.is_write_due();
-        let are_grants_due = std::mem::take(&mut self.are_grants_due) || self.are_grants_deferred;
-        self.are_grants_deferred = are_grants_due
-            && !self.leases.ungranted.is_empty()
-            && self.is_grant_too_early(time, roster);
+        let are_grants_due = std::mem::take(&mut self.are_grants_due);
         let ledger = &self.leases.ledger;
+        let wait = ledger.lost().wait.as_ref();
+        let has_unknown_holders = wait.is_some_and(|wait| wait.unknown_until.is_some());
+
         let mut plan = RenewalPlanner {
             leases: &self.leases,
             roster,
@@ -292,13 +299,15 @@ impl Leadership {
             moves: &self.moves,
             draft: ledger.draft(time, last_tick, &step.timings, step.rules),
             has_even_shares: step.has_even_shares,
-            is_confirmable: ledger.lost().wait.as_ref().is_some_and(|wait| {
-                time >= wait.since_on_all_clocks
+            are_grants_deferred: has_unknown_holders,
+            is_confirmable: wait.is_some_and(|wait| {
+                !has_unknown_holders
+                    && time >= wait.since_on_all_clocks
                     && wait.batches.last() < Some(&wait.since_on_all_clocks)
             }),
             timings: &step.timings,
             rules: step.rules,
-            are_grants_due: are_grants_due && !self.are_grants_deferred,
+            are_grants_due,
             is_write_forced: is_retry || are_waits_due || self.writer.snapshot_requested,
             time,
             last_tick,
@@ -307,8 +316,8 @@ impl Leadership {
         plan.cause.confirmation |=
             (is_retry || are_waits_due) && plan.cause == WriteCause::default();
         plan.cause.snapshot = self.writer.snapshot_requested;
-        if plan.is_held_back || self.are_grants_deferred {
-            self.wait_monitor.warn(ledger.lost(), time, step);
+        if plan.is_held_back {
+            self.wait_monitor.report(ledger.lost(), time, step);
         }
         self.offers.is_full = plan.is_full;
         self.without_candidate = plan.without_candidate;
@@ -326,11 +335,6 @@ impl Leadership {
         self.tenure.heartbeat_sent_at = Some(step.now);
         step.send(StoreRequest::Write(Box::new(write)));
         true
-    }
-
-    fn is_grant_too_early(&self, time: HybridTimestamp, roster: &Roster) -> bool {
-        let lost = self.leases.ledger.lost();
-        self.wait_monitor.is_grant_too_early(lost, &roster.up, time)
     }
 
     /// Writes at once, not only at the next tick. After a pause of the driver, the overdue tick is handled first.
@@ -403,7 +407,9 @@ impl Leadership {
                 self.renewed_since = renewals.map_or(step.time(), |renewals| renewals.since);
                 self.on_batch_stored(write, plan, roster, step);
             }
-            StoreReply::Conflict(stored) if stored.revision < write.previous_revision => {
+            StoreReply::Conflict(stored)
+                if stored.revision < write.previous_revision || stored.loss.is_some() =>
+            {
                 return Some(stored);
             }
             StoreReply::Conflict(stored) => {
@@ -411,7 +417,9 @@ impl Leadership {
                 if stored.epoch != write.epoch {
                     return Some(stored);
                 }
-                self.load(&stored, roster, step);
+                step.in_force.on_read(stored.waits, step.now);
+                // The epoch is unchanged, so only the known holders can have leases that the store has lost.
+                self.load(&stored, 0, roster, step);
             }
             StoreReply::Unavailable(reason) | StoreReply::Unencodable(reason) => {
                 step.emit(DriverEvent::WriteFailed(reason));
@@ -477,26 +485,26 @@ impl Leadership {
         }
     }
 
-    /// Handles the leases of a report. They may end the wait, or allow deferred grants.
+    /// Handles the leases of a report. They may end the wait.
     pub(crate) fn on_leases(&mut self, report: &NodeReport, roster: &Roster, step: &mut Step<'_>) {
+        if !self.is_waiting() {
+            return;
+        }
         let leases = &report.leases;
-        if self.is_waiting() && leases.batch_time.is_some() {
-            self.wait_monitor.record_report(report.node);
-        }
-        if self.is_waiting()
+        let known_until = self.leases.ledger.lost().held_until;
+        let is_first = self.with_ledger(step, |ledger, env| {
+            ledger.on_report(report.node, leases, env)
+        });
+        if let Some(until) = leases.held_until.filter(|until| *until > report.sent)
+            && self.leases.ledger.lost().held_until > known_until
             && let Some(node) = roster.up.name_of(report.node)
-            && self.with_ledger(step, |ledger, env| ledger.on_report(node, leases, env))
         {
-            if let Some(until) = leases.held_until.filter(|until| *until > report.sent) {
-                let left_ms = until.physical() - report.sent.physical();
-                let text =
-                    format!("{node} holds leases that are not stored, for {left_ms} ms more");
-                step.emit(DriverEvent::StateLost(text));
-            }
-            self.publish_after_wait(roster, step);
+            let left_ms = until.physical() - report.sent.physical();
+            let text = format!("{node} holds leases that are not stored, for {left_ms} ms more");
+            step.emit(DriverEvent::StateLost(text));
         }
-        if self.are_grants_deferred && !self.is_grant_too_early(step.time(), roster) {
-            self.renew_between_ticks(roster, step);
+        if is_first {
+            self.publish_after_wait(roster, step);
         }
     }
 

@@ -3,36 +3,79 @@
 //! | a node | change |
 //! |---|---|
 //! | is up, and has no replicas | it joins |
+//! | is up, and names another availability zone | it gets that zone |
 //! | is down for `replace-after` | it is *replaced*: its replicas go to other nodes |
 //! | stops or its service is down, and no other replica of some group can serve | it is replaced at once |
 //! | is replaced, is down for `replace-after`, and no lease names it | it is *forgotten* |
 //! | is being removed, and no lease names it | it is removed |
 //!
-//! A replaced node may only be cut off, so it still counts in the wait for lost leases. Drivers can reach different nodes. So a
-//! standby only adds new ones.
+//! Drivers can reach different nodes. So a standby only adds new ones, and only the active driver counts for how long a node is
+//! down. It stores that time now and then, and the next active driver continues from there.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use leasehold_exchange::endpoint::Endpoint;
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
 use crate::catalog::Catalog;
+use crate::catalog::members::MemberState;
 use crate::catalog::members::MemberState::{Forgotten, Joining, Removed, Removing, Replaced};
-use crate::catalog::members::MemberStates;
+use crate::catalog::record::ClusterRecord;
 use crate::placement::PlacementDriver;
 
 /// A driver that has reached no node replaces none for this time after the first one is back, milliseconds.
 const RECONNECT_MS: u64 = 10_000;
 
+/// Shortest time that a node is down before that is stored, or stored again, milliseconds.
+const MIN_STORED_MS: u64 = 10_000;
+
+/// The first step instead of [`MIN_STORED_MS`] for a node that a driver has never seen up. That driver may end again soon.
+const FIRST_STORED_MS: u64 = 2_000;
+
+/// For how long a member has been down, as the active driver counts it. Times are milliseconds.
+#[derive(Clone, Copy, Debug, Default)]
+struct Downtime {
+    is_down: bool,
+    /// Whether this driver has seen the node up.
+    was_up: bool,
+    /// The part that earlier drivers have stored.
+    inherited: u64,
+    /// The part that this driver has counted.
+    counted: u64,
+    /// Further time in which no node at all was up. It is dropped when a member returns: then the driver was cut off.
+    isolated: u64,
+}
+
+impl Downtime {
+    fn total(self) -> u64 {
+        self.inherited.saturating_add(self.counted)
+    }
+
+    /// Whether the record must get this time instead of `stored`. The steps grow, so a long `replace-after` takes few writes.
+    fn must_replace(self, stored: u64, replace_after: u64) -> bool {
+        let shortest = if self.was_up {
+            MIN_STORED_MS
+        } else {
+            (self.counted / 2).clamp(FIRST_STORED_MS, MIN_STORED_MS)
+        };
+        let step = shortest.min(replace_after / 4).max(self.counted / 20);
+        self.total() < stored || (stored < replace_after && self.total() >= stored + step)
+    }
+}
+
 /// Times are those of the monotonic clock, milliseconds.
 #[derive(Debug, Default)]
 pub(crate) struct MemberChanges {
-    /// The members that are not up.
-    down_since: BTreeMap<NodeName, u64>,
+    /// Each member, while the driver is active.
+    downtimes: BTreeMap<NodeName, Downtime>,
+    counted_at: u64,
+    /// Whether no node is up.
+    is_isolated: bool,
     /// The nodes with replicas that have announced their end, or whose service is down.
     handing_over: Vec<NodeName>,
     /// Since when some node with replicas can serve.
@@ -58,13 +101,9 @@ impl MemberChanges {
                 .is_some_and(|id| placement.is_service_down(id))
         };
         let is_up = |name: &NodeName| topology.id_of(name).is_some();
-        let down = catalog
-            .members()
-            .iter()
-            .filter(|(name, state)| state.is_in_cluster() && !is_up(name));
-        let since = |name: &NodeName| self.down_since.get(name).copied().unwrap_or(now);
+        self.count_downtimes(now, catalog, topology, placement);
         *self = Self {
-            down_since: down.map(|(name, _)| (name.clone(), since(name))).collect(),
+            downtimes: std::mem::take(&mut self.downtimes),
             handing_over: topology
                 .leaving()
                 .filter(|name| catalog.nodes().binary_search(name).is_ok())
@@ -78,17 +117,70 @@ impl MemberChanges {
                 .then(|| self.can_replace_since.unwrap_or(now)),
             replaced_at_once: OnceCell::new(),
             catalog: Some(catalog.clone()),
+            ..*self
         };
     }
 
-    /// The members of a catalog after the changes that are due. `None` if there are none.
+    /// Adds the time since the last call to the members that were down. Call it at each tick.
+    pub(crate) fn count_downtimes(
+        &mut self,
+        now: u64,
+        catalog: &Catalog,
+        topology: &Topology,
+        placement: &PlacementDriver,
+    ) {
+        // A paused driver receives no heartbeats.
+        let elapsed = now
+            .saturating_sub(self.counted_at)
+            .min(2 * placement.timings().tick_ms);
+        self.counted_at = now;
+        let was_isolated = std::mem::replace(&mut self.is_isolated, topology.is_empty());
+        if !placement.role().is_active() {
+            self.downtimes.clear();
+            return;
+        }
+        let members = catalog.members();
+        self.downtimes
+            .retain(|name, _| members.get(name).is_some_and(MemberState::is_in_cluster));
+        let mut has_any_returned = false;
+        for (name, _) in members.iter().filter(|(_, state)| state.is_in_cluster()) {
+            let downtime = self
+                .downtimes
+                .entry(name.clone())
+                .or_insert_with(|| Downtime {
+                    inherited: members.down_ms(name),
+                    ..Downtime::default()
+                });
+            if topology.id_of(name).is_some() {
+                has_any_returned |= downtime.is_down;
+                *downtime = Downtime {
+                    was_up: true,
+                    ..Downtime::default()
+                };
+            } else if !downtime.is_down {
+                downtime.is_down = true;
+            } else if was_isolated {
+                downtime.isolated += elapsed;
+            } else {
+                downtime.counted += elapsed;
+            }
+        }
+        if has_any_returned {
+            for downtime in self.downtimes.values_mut() {
+                downtime.isolated = 0;
+            }
+        }
+    }
+
+    /// The record after the changes that are due. `None` if there are none.
     pub(crate) fn apply_due(
         &self,
         now: u64,
         catalog: &Catalog,
         topology: &Topology,
         placement: &PlacementDriver,
-    ) -> Option<MemberStates> {
+        endpoint: &Endpoint,
+    ) -> Option<ClusterRecord> {
         let old = catalog.members();
         let is_active = placement.role().is_active();
         let mut members = Cow::Borrowed(old);
@@ -103,7 +195,16 @@ impl MemberChanges {
                 }
                 _ => {}
             }
+            if let Some(peer) = endpoint.last_peer(&node.name)
+                && (is_active || old.get(&node.name).is_none_or(|state| state == Joining))
+                && old.availability_zone(&node.name) != peer.availability_zone.as_ref()
+            {
+                members
+                    .to_mut()
+                    .set_availability_zone(&node.name, peer.availability_zone.clone());
+            }
         }
+        let mut earlier_lease_ms = catalog.record().earlier_lease_ms;
         if is_active
             && self
                 .catalog
@@ -118,9 +219,16 @@ impl MemberChanges {
             }
             for name in self
                 .replaced_at_once
-                .get_or_init(|| self.to_replace_for_stops(catalog))
+                .get_or_init(|| self.to_replace_for_stops(catalog, topology))
             {
                 members.to_mut().replace(name);
+            }
+            if let Some(limit) = catalog.settings().failures.replace_after_ms {
+                for (name, downtime) in &self.downtimes {
+                    if downtime.must_replace(old.down_ms(name), limit) {
+                        members.to_mut().set_down_ms(name, downtime.total());
+                    }
+                }
             }
             for name in self.overdue(now, catalog) {
                 match old.of(name) {
@@ -129,14 +237,19 @@ impl MemberChanges {
                     _ => members.to_mut().replace(name),
                 }
             }
-            if old.has_unknown_nodes && placement.knows_all_leases() {
-                members.to_mut().has_unknown_nodes = false;
+            if placement.knows_all_leases() {
+                earlier_lease_ms = None;
             }
         }
-        match members {
-            Cow::Borrowed(_) => None,
-            Cow::Owned(members) => Some(members),
+        if matches!(members, Cow::Borrowed(_))
+            && earlier_lease_ms == catalog.record().earlier_lease_ms
+        {
+            return None;
         }
+        Some(ClusterRecord {
+            earlier_lease_ms,
+            ..catalog.with_members(members.into_owned())
+        })
     }
 
     /// The nodes that are down for `replace-after`, if others can take their replicas.
@@ -150,16 +263,16 @@ impl MemberChanges {
                     .is_some_and(|since| now >= since + RECONNECT_MS.min(*limit))
                     && !bug_enabled(Bug::DeadNodeKept)
             });
-        self.down_since
-            .iter()
-            .filter_map(move |(name, since)| (now >= since + limit?).then_some(name))
+        self.downtimes.iter().filter_map(move |(name, downtime)| {
+            let down_ms = downtime.total().saturating_add(downtime.isolated);
+            (downtime.is_down && down_ms >= limit?).then_some(name)
+        })
     }
 
     /// The stopping nodes, if a group of theirs has no replica that is up. If it would then get only nodes that are down, these too.
-    fn to_replace_for_stops(&self, catalog: &Catalog) -> Vec<NodeName> {
-        let is_down = |name: &NodeName| {
-            self.down_since.contains_key(name) || self.handing_over.contains(name)
-        };
+    fn to_replace_for_stops(&self, catalog: &Catalog, topology: &Topology) -> Vec<NodeName> {
+        let is_down =
+            |name: &NodeName| topology.id_of(name).is_none() || self.handing_over.contains(name);
         let down: Vec<_> = catalog
             .nodes()
             .iter()

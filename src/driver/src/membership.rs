@@ -22,10 +22,23 @@ pub struct Member {
     /// Its last status; `None` if it has been silent for the detection time.
     pub status: Option<HeartbeatStatus>,
     /// Monotonic time of its last heartbeat, microseconds.
-    heard_at: u64,
+    pub heard_at: u64,
 }
 
 impl Member {
+    /// Number of groups that it serves by its last report; 0 if the renewal in that report has expired. `time_ms` is cluster time.
+    pub fn served_count(&self, time_ms: u64) -> u64 {
+        let is_valid = |status: &HeartbeatStatus| {
+            status
+                .leases
+                .expiration
+                .is_some_and(|expiration| expiration.physical() > time_ms)
+        };
+        self.status
+            .filter(is_valid)
+            .map_or(0, |status| status.served)
+    }
+
     /// Whether this incarnation or the previous one has this id and has announced its end.
     pub fn has_left(&self, id: NodeId) -> bool {
         (self.id == id && self.is_leaving) || self.predecessor == Some(id)
@@ -42,8 +55,6 @@ pub(crate) struct Membership {
     timeout: u64,
     /// When that time-out was last passed to [`expire`](Self::expire).
     timeout_given_at: u64,
-    /// When each process was last up that has not announced its end and has a successor. It may only be cut off.
-    displaced_at: Vec<u64>,
 }
 
 impl Membership {
@@ -53,12 +64,6 @@ impl Membership {
 
     pub(crate) fn take_changes(&mut self) -> Vec<(Incarnation, bool)> {
         std::mem::take(&mut self.changes)
-    }
-
-    /// Number of earlier processes of nodes that were up at this time or later.
-    pub(crate) fn displaced_since(&mut self, since: u64) -> usize {
-        self.displaced_at.retain(|at| *at >= since);
-        self.displaced_at.len()
     }
 
     /// Records a heartbeat. Returns false if the node can't serve, because the round trip is too long.
@@ -101,13 +106,10 @@ impl Membership {
                 id,
                 is_up,
                 is_leaving,
-                heard_at,
                 ..
             } = std::mem::replace(member, new);
             if is_leaving {
                 member.predecessor = Some(id);
-            } else {
-                self.displaced_at.push(now.min(heard_at + self.timeout));
             }
             if is_up {
                 let name = node.name.clone();

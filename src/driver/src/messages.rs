@@ -158,14 +158,19 @@ pub enum DriverEvent {
     /// The stored cluster record can't be decoded. Contains the reason.
     RecordUnreadable(String),
     /// New leases wait, because nodes may hold leases that the store has lost.
-    WaitingForNodes {
-        /// The known nodes that have not reported what they hold.
-        nodes: Vec<NodeName>,
+    WaitingForLostLeases {
         /// The longest time that the driver still waits, milliseconds.
         remaining_ms: u64,
     },
     /// The store answers the active driver too late to renew leases in time (true), or in time again.
     StoreSlow(bool),
+    /// A store call has taken half of the takeover time or more.
+    LatencyNearTakeover {
+        /// Its duration, milliseconds.
+        latency_ms: u64,
+        /// The takeover time, milliseconds.
+        takeover_ms: u64,
+    },
     /// This standby replaces the active driver, because it reaches more nodes.
     ReachesMoreNodes {
         /// Number of nodes that this driver reaches.

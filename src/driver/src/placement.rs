@@ -19,7 +19,6 @@ use crate::catalog::settings::{BalanceConfig, BalancePolicy};
 use crate::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use crate::catalog::timings::Timings;
 use crate::election::{Election, Role};
-use crate::ledger::lost::ClusterProcesses;
 use crate::ledger::waits::TimingsInForce;
 use crate::messages::{ClockReadings, DriverEvent, Input, Output, RequestId};
 use crate::moves::balance::Balancer;
@@ -29,7 +28,7 @@ use crate::records::outages::PRUNE_EVERY;
 use crate::records::request::{StoreReply, StoreRequest};
 use crate::roster::Roster;
 use crate::roster::health::has_valid_leases;
-use crate::step::Step;
+use crate::step::{ClusterProcesses, Step, UnknownLeases};
 use crate::store_link::StoreLink;
 use crate::takeover::ReachReport;
 
@@ -44,6 +43,7 @@ pub struct PlacementDriver {
     balance: BalanceConfig,
     format: StorageFormat,
     members: Option<ClusterProcesses>,
+    unknown_leases: UnknownLeases,
     /// The clocks at the last step.
     clocks: ClockReadings,
     clock: HybridClock,
@@ -62,6 +62,7 @@ impl PlacementDriver {
             balance: BalanceConfig::default(),
             format,
             members: None,
+            unknown_leases: UnknownLeases::default(),
             clocks: ClockReadings::default(),
             clock: HybridClock::new(timings.max_skew_ms),
             election: Election::default(),
@@ -110,6 +111,16 @@ impl PlacementDriver {
     /// lost](crate::ledger::lost), and a standby that reaches more nodes replaces it.
     pub(crate) fn set_members(&mut self, members: ClusterProcesses) {
         self.members = Some(members);
+    }
+
+    /// Sets whether the cluster has not run before. That ends when this driver becomes active.
+    pub(crate) fn set_new_cluster(&mut self, is_new: bool) {
+        self.unknown_leases.is_new_cluster = is_new;
+    }
+
+    /// Sets the longest lease interval of an earlier generation whose leases may still be valid, milliseconds.
+    pub(crate) fn set_earlier_lease(&mut self, lease_ms: Option<u64>) {
+        self.unknown_leases.earlier_lease_ms = lease_ms;
     }
 
     /// Sets a number in which drivers differ. It is added to the logical part of the time of a takeover: otherwise two takeovers
@@ -206,9 +217,17 @@ impl PlacementDriver {
         })
     }
 
-    /// Time after which all present leases have expired on every clock, milliseconds.
-    pub(crate) fn expiry_ms(&self) -> u64 {
-        self.in_force.waits().expiry_ms()
+    /// For how long the active driver still waits at most for leases that the store may have lost, milliseconds.
+    pub fn remaining_wait_ms(&self) -> Option<u64> {
+        let wait = self
+            .election
+            .leadership()?
+            .leases
+            .ledger
+            .lost()
+            .wait
+            .as_ref()?;
+        Some(wait.ends_at.saturating_sub(self.clocks.monotonic))
     }
 
     /// Number of negotiations about new leases.
@@ -238,7 +257,8 @@ impl PlacementDriver {
             rules: self.rules,
             balance: &self.balance,
             format: &mut self.format,
-            members: self.members.as_ref(),
+            members: self.members,
+            unknown_leases: self.unknown_leases,
             store: &mut self.store,
             recorder: &mut self.recorder,
             outputs: out,
@@ -250,6 +270,7 @@ impl PlacementDriver {
         };
         dispatcher.handle(input);
         dispatcher.store_outages();
+        self.unknown_leases.is_new_cluster &= !self.role().is_active();
         if self.timings().tick_ms != tick_ms {
             self.roster.health.reset_ticks();
             self.recorder.ticked_at = None;

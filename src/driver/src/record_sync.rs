@@ -3,7 +3,7 @@
 //! A round reads the record, and then replaces it by compare-and-set, once for each of these:
 //!
 //! 1. what the store has lost or damaged;
-//! 2. nodes that have joined or left;
+//! 2. nodes that have joined or left, and the other changes of `member_changes.rs`;
 //! 3. each command that arrived before the round, validated against the version that it replaces.
 //!
 //! A command is answered when a stored version lists its id. So it is applied once, also if a reply is lost.
@@ -19,7 +19,6 @@ use leasehold_metastorage::store::Bytes;
 use crate::catalog::Catalog;
 use crate::catalog::command::{AdminError, AdminResult, Answer, CommandId, RecordChange};
 use crate::catalog::error::InvalidRecord;
-use crate::catalog::members::MemberStates;
 use crate::catalog::record::ClusterRecord;
 use crate::messages::{DriverEvent, RequestId};
 use crate::records::RecordError;
@@ -178,14 +177,14 @@ impl RecordSync {
         Ok(is_lost)
     }
 
-    /// Handles a reply, and continues the round. `members` returns the members if nodes have joined or left.
+    /// Handles a reply, and continues the round. `due_changes` returns the next record, if it changes without a command.
     pub(crate) fn on_reply(
         &mut self,
         now: u64,
         id: RequestId,
         reply: StoreReply,
         topology: &Topology,
-        members: impl Fn(&Catalog) -> Option<MemberStates>,
+        due_changes: impl Fn(&Catalog) -> Option<ClusterRecord>,
     ) {
         let stored = match (self.pending.as_ref().filter(|_| id == self.id), reply) {
             (Some(StoreRequest::SwapRecord { new, .. }), StoreReply::Committed(_)) => {
@@ -230,8 +229,7 @@ impl RecordSync {
         self.pending = None;
         self.read_at = self.sent_at;
         self.find_outcome();
-        let next = members(&self.catalog)
-            .map(|members| self.catalog.with_record(self.catalog.with_members(members)));
+        let next = due_changes(&self.catalog).map(|record| self.catalog.with_record(record));
         match next.or_else(|| self.apply_next(topology)) {
             Some(next) => {
                 let request = StoreRequest::SwapRecord {

@@ -31,6 +31,8 @@ pub(crate) struct RenewalPlanner<'a> {
     pub draft: Draft<'a>,
     /// Whether new leases go to the nodes that have less than their share.
     pub has_even_shares: bool,
+    /// Whether a grant would be in vain, because its lease would start before the end of the wait for lost leases.
+    pub are_grants_deferred: bool,
     /// Whether nodes could confirm this batch, and so end the wait for lost leases.
     pub is_confirmable: bool,
     pub timings: &'a Timings,
@@ -61,7 +63,7 @@ pub(crate) struct RenewalPlan {
     pub without_candidate: usize,
     /// Whether a group has to wait for a grant, because too many offers are in flight.
     pub is_full: bool,
-    /// Whether an accepted lease is not published yet, because the store may have lost leases.
+    /// Whether a lease is not granted or published yet, because the store may have lost leases.
     pub is_held_back: bool,
 }
 
@@ -89,7 +91,7 @@ impl RenewalPlanner<'_> {
         }
         if self.are_grants_due {
             for group in self.leases.ungranted.iter() {
-                if plan.is_full {
+                if plan.is_full || self.defer_grant(&mut plan) {
                     break;
                 }
                 let predecessor = Predecessor {
@@ -148,7 +150,9 @@ impl RenewalPlanner<'_> {
     /// Grants the next lease of a group whose accepted lease is not prolonged, once that lease has
     /// expired on every clock. A prepared successor gets it as soon as the holder is done.
     fn plan_ended(&mut self, plan: &mut RenewalPlan, row: &Row) {
+        // A node does not serve a new lease from the first batch of a term.
         if self.draft.handover_start(row).is_some()
+            && self.leases.ledger.has_batch_in_term()
             && let Some(successor) = self.moves.handovers.ready_successor(row, self.roster)
         {
             if self.draft.hand_over(row, successor) {
@@ -156,7 +160,10 @@ impl RenewalPlanner<'_> {
             }
             return;
         }
-        if self.draft.next_start(row).is_none() || self.must_wait_for_grant(plan, row) {
+        if self.draft.next_start(row).is_none()
+            || self.defer_grant(plan)
+            || self.must_wait_for_grant(plan, row)
+        {
             return;
         }
         let lease = self.leases.batch().lease(row);
@@ -193,6 +200,9 @@ impl RenewalPlanner<'_> {
             _ if is_valid => return,
             _ => None,
         };
+        if self.defer_grant(plan) {
+            return;
+        }
         let lease = self.leases.batch().lease(row);
         // The group's previous accepted lease had expired when this one was granted.
         let expiration =
@@ -214,6 +224,12 @@ impl RenewalPlanner<'_> {
             is_first_lease,
         };
         self.plan_grant(plan, group, predecessor);
+    }
+
+    /// Returns whether grants are deferred, and records in the plan that one is.
+    fn defer_grant(&self, plan: &mut RenewalPlan) -> bool {
+        plan.is_held_back |= self.are_grants_deferred;
+        self.are_grants_deferred
     }
 
     /// Whether the group of an accepted lease has a candidate, but the batch has no room for another grant.

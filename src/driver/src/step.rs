@@ -5,13 +5,31 @@ use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
 use crate::catalog::rules::Rules;
 use crate::catalog::settings::BalanceConfig;
 use crate::catalog::storage_policy::StorageFormat;
-use crate::catalog::timings::Timings;
-use crate::ledger::lost::{ClusterProcesses, Environment};
+use crate::catalog::timings::{Timings, earlier_generation_wait_ms};
+use crate::ledger::lost::Environment;
 use crate::ledger::waits::TimingsInForce;
 use crate::messages::{DriverEvent, Output};
 use crate::recorder::Recorder;
 use crate::records::request::StoreRequest;
 use crate::store_link::{ResendTimer, StoreLink};
+
+/// The processes of a cluster, whether they are up or not.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ClusterProcesses {
+    /// Number of nodes in the cluster record.
+    pub nodes: usize,
+    /// Whether other drivers may use the store.
+    pub has_other_drivers: bool,
+}
+
+/// The leases that processes may hold although a driver that becomes active does not find them in the store.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct UnknownLeases {
+    /// Whether there can be none, because the cluster has not run before.
+    pub is_new_cluster: bool,
+    /// See [`ClusterRecord::earlier_lease_ms`](crate::catalog::record::ClusterRecord::earlier_lease_ms).
+    pub earlier_lease_ms: Option<u64>,
+}
 
 /// The [clocks](crate#clocks), the settings and the outputs of one step.
 #[derive(Debug)]
@@ -27,7 +45,8 @@ pub(crate) struct Step<'a> {
     /// Whether leases go to the nodes that have less than their share.
     pub has_even_shares: bool,
     pub format: &'a mut StorageFormat,
-    pub members: Option<&'a ClusterProcesses>,
+    pub members: Option<ClusterProcesses>,
+    pub unknown_leases: UnknownLeases,
     pub store: &'a mut StoreLink,
     pub recorder: &'a mut Recorder,
     pub outputs: &'a mut Vec<Output>,
@@ -50,12 +69,25 @@ impl Step<'_> {
 
     pub(crate) fn environment(&mut self) -> Environment<'_> {
         Environment {
+            trusts_store: self.trusts_store(),
+            has_other_drivers: self.has_other_drivers(),
             now: self.now,
             physical: self.physical,
             clock: self.clock,
             timings: &self.timings,
-            members: self.members,
             wait_ms: self.in_force.waits().expiry_ms(),
+        }
+    }
+
+    /// The time after which all leases have expired that a driver does not find when it reads the store now, milliseconds.
+    pub(crate) fn unknown_leases_ms(&self) -> u64 {
+        let waits = self.in_force.waits();
+        match self.unknown_leases.earlier_lease_ms {
+            Some(lease_ms) => waits
+                .expiry_ms()
+                .max(earlier_generation_wait_ms(lease_ms, waits.max_skew_ms)),
+            None if self.unknown_leases.is_new_cluster => 0,
+            None => waits.expiry_ms(),
         }
     }
 
@@ -64,10 +96,16 @@ impl Step<'_> {
         self.timings = self.in_force.timings(is_active);
     }
 
-    /// Whether the store is assumed never to lose a write. The driver then needs no list of members: it does not wait for lost
+    /// Whether the store is assumed never to lose a write. The driver then does not wait for lost
     /// leases, stores no waits, and reports no slow store to its standbys.
     pub(crate) fn trusts_store(&self) -> bool {
         self.members.is_none()
+    }
+
+    /// Whether another driver may have been active without this one noticing it.
+    pub(crate) fn has_other_drivers(&self) -> bool {
+        self.members
+            .is_some_and(|members| members.has_other_drivers)
     }
 
     pub(crate) fn heartbeat_interval_ms(&self) -> u64 {

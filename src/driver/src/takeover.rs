@@ -5,6 +5,9 @@
 //! watch lags. The store therefore checks again: it commits a takeover only if no heartbeat was
 //! stored since the last one that the standby has seen.
 //!
+//! A takeover begins with a wait for lost leases, so it should not follow an outage of the store. A standby therefore sends probes
+//! when heartbeats are late, and takes over only after one has succeeded.
+//!
 //! A driver that reaches no replica of some group stores with its heartbeats how many nodes it reaches. It stores 0 if
 //! the store answers it too late to renew leases in time. A standby replaces it if for twice the takeover time it has
 //! reached more nodes, and the store has answered its probes quickly. Each such takeover raises the number, so drivers
@@ -19,6 +22,9 @@ use crate::messages::DriverEvent;
 use crate::records::request::StoreRequest;
 use crate::roster::Roster;
 use crate::step::Step;
+
+/// Minimum time between two warnings about the latency of the store, milliseconds.
+const WARNING_INTERVAL_MS: u64 = 60_000;
 
 /// What a standby knows of the active driver. Times are monotonic milliseconds.
 #[derive(Debug, Default)]
@@ -39,6 +45,8 @@ pub(crate) struct Takeover {
     pub activation_delay_ms: u64,
     /// Since when this standby reaches more nodes.
     reaches_more_since: Option<u64>,
+    /// When this driver has last warned about the latency of the store.
+    warned_at: Option<u64>,
 }
 
 /// The number of nodes that the active driver reaches.
@@ -63,8 +71,41 @@ impl Takeover {
         (now < seen_at + timings.takeover_ms).then_some(nodes)
     }
 
+    /// Warns if a store call that has just succeeded took half of the takeover time. With longer calls, drivers can replace each
+    /// other without any fault.
+    pub(crate) fn check_latency(&mut self, sent_at: u64, step: &mut Step<'_>) {
+        let latency_ms = step.now.saturating_sub(sent_at);
+        let takeover_ms = step.timings.takeover_ms;
+        let is_due = self
+            .warned_at
+            .is_none_or(|at| step.now >= at + WARNING_INTERVAL_MS);
+        if step.has_other_drivers() && 2 * latency_ms >= takeover_ms && is_due {
+            self.warned_at = Some(step.now);
+            step.emit(DriverEvent::LatencyNearTakeover {
+                latency_ms,
+                takeover_ms,
+            });
+        }
+    }
+
     fn is_silent(&self, now: u64, timings: &Timings) -> bool {
         self.epoch == 0 || now >= self.heartbeat_seen_at + timings.takeover_ms
+    }
+
+    /// Whether to send a probe at this tick, because the active driver is impaired, or may count as silent at the next tick.
+    pub(crate) fn is_probe_due(&self, step: &Step<'_>) -> bool {
+        let timings = &step.timings;
+        let is_late =
+            step.now + 3 * timings.tick_ms / 2 >= self.heartbeat_seen_at + timings.takeover_ms;
+        (is_late && step.has_other_drivers()) || self.impaired_reach(step.now, timings).is_some()
+    }
+
+    /// Whether the store has worked while the active driver was silent.
+    fn has_store_worked(&self, step: &Step<'_>) -> bool {
+        let late_from = self.heartbeat_seen_at + step.timings.heartbeat_ms;
+        self.epoch == 0
+            || !step.has_other_drivers()
+            || step.store.last_success_sent_at >= Some(late_from)
     }
 
     /// Requests the epoch if the active driver is silent, or reaches fewer nodes.
@@ -90,7 +131,9 @@ impl Takeover {
             .map_or(0, |report| now.min(report.seen_at + timings.tick_ms));
         let heartbeat = match fewer.zip(self.reaches_more_since) {
             _ if self.is_forbidden || step.store.undecided_since().is_some() => return,
-            _ if self.is_silent(now, &timings) => Some(self.heartbeat),
+            _ if self.is_silent(now, &timings) && self.has_store_worked(step) => {
+                Some(self.heartbeat)
+            }
             Some((active, since)) if reported_until >= since + 2 * timings.takeover_ms => {
                 step.emit(DriverEvent::ReachesMoreNodes { own, active });
                 None

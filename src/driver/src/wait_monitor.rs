@@ -1,11 +1,7 @@
 //! [`WaitMonitor`]: the policy during a wait for [lost leases](crate::ledger::lost). It notices a wait that takes
-//! long, and decides from when a grant is worth its write.
-
-use std::collections::BTreeSet;
+//! long.
 
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::ids::NodeId;
-use leasehold_format::model::topology::Topology;
 
 use crate::catalog::timings::Timings;
 use crate::ledger::lost::LostLeases;
@@ -22,10 +18,8 @@ pub(crate) struct WaitMonitor {
     restarts: u32,
     /// When these gaps ended.
     restarted_at: Option<GapEnds>,
-    /// The term of the last warning.
+    /// The term of the last report.
     reported_term: u64,
-    /// The nodes that have reported until when they may have held lost leases.
-    reporting_nodes: BTreeSet<NodeId>,
 }
 
 /// When the first and the last of several gaps ended.
@@ -36,25 +30,6 @@ struct GapEnds {
 }
 
 impl WaitMonitor {
-    pub(crate) fn record_report(&mut self, node: NodeId) {
-        self.reporting_nodes.insert(node);
-    }
-
-    /// Whether a lease that is granted at `time` may have to be granted again after the wait, because of a node that is `up`.
-    /// That is the normal case for the maximum skew after the start of a node: an earlier process may have served until then.
-    pub(crate) fn is_grant_too_early(
-        &self,
-        lost: &LostLeases,
-        up: &Topology,
-        time: HybridTimestamp,
-    ) -> bool {
-        lost.wait.is_some()
-            && (Some(time) <= lost.held_until
-                || up
-                    .nodes()
-                    .any(|node| !self.reporting_nodes.contains(&node.id)))
-    }
-
     pub(crate) fn record_restart(&mut self, now: u64) {
         self.restarted_at
             .get_or_insert(GapEnds {
@@ -72,21 +47,21 @@ impl WaitMonitor {
         self.restarts > MAX_RESTARTS && self.restarted_at.is_some_and(is_long)
     }
 
-    /// Reports the nodes that have not confirmed the term within the takeover time, once in each term.
-    pub(crate) fn warn(&mut self, lost: &LostLeases, time: HybridTimestamp, step: &mut Step<'_>) {
-        if let (Some(wait), Some(members)) = (&lost.wait, step.members)
-            && self.reported_term != lost.term
-            && HybridTimestamp::from_checked(lost.term).before(time, step.timings.takeover_ms)
-            && !wait.is_confirmed_by_all(members)
-        {
+    /// Reports that new leases wait, once in each term: at once if confirmations can't end the wait, otherwise after the
+    /// takeover time.
+    pub(crate) fn report(&mut self, lost: &LostLeases, time: HybridTimestamp, step: &mut Step<'_>) {
+        let Some(wait) = &lost.wait else {
+            return;
+        };
+        let is_long = wait.unknown_until.is_some()
+            || HybridTimestamp::from_checked(lost.term).before(time, step.timings.takeover_ms);
+        // While the store does not answer, each tick begins a term.
+        let is_confirmed = step.now < lost.confirmation.answered_at + step.timings.takeover_ms
+            || !step.has_other_drivers();
+        if is_long && is_confirmed && self.reported_term != lost.term {
             self.reported_term = lost.term;
-            let missing = members
-                .nodes
-                .iter()
-                .filter(|name| !wait.confirmed.contains(*name));
-            step.recorder.outages.record_wait_for_nodes(time.physical());
-            step.emit(DriverEvent::WaitingForNodes {
-                nodes: missing.cloned().collect(),
+            step.recorder.outages.record_wait(time.physical());
+            step.emit(DriverEvent::WaitingForLostLeases {
                 remaining_ms: wait.ends_at.saturating_sub(step.now),
             });
         }

@@ -1,36 +1,42 @@
 //! An exhaustive model of leases when the store is restored from a backup. It runs no code of the product.
 //!
 //! The model has one partition, two drivers, two nodes, and one restore to any earlier contents. At first node 0 serves
-//! a fresh lease of driver 0. Batches to nodes can be late, reordered or lost. Run the tests with `--nocapture` to see
+//! a fresh lease of driver 0. Node 1 joins with its first lease, so a backup may lack it. A driver that takes over has just
+//! started, and knows only the store. Batches to nodes can be late, reordered or lost. Run the tests with `--nocapture` to see
 //! the numbers of states and the counterexamples.
 //!
 //! # Rules
 //!
 //! * A driver begins the **wait** for lost leases after a takeover, after a conflict, and while its epoch is doubtful.
-//!   During the wait it prolongs an unexpired lease, but grants none. The wait ends after a lease interval, or when both
-//!   nodes have confirmed a batch written since and their `held_until` has passed.
+//!   During the wait it prolongs an unexpired lease, but grants none. The wait lasts for the longest lease that the driver
+//!   knows of. In a new generation that is the longest possible one.
+//! * After a conflict, or if the epoch was doubtful for less than a takeover and a lease, the wait ends earlier: when the holders
+//!   that the driver knows have confirmed a batch written since, and their `held_until` has passed.
 //! * Each wait begins a **term**. In the first batch that a node applies of a term, it keeps only the lease that it is
 //!   serving. It refuses any other lease, even if later batches prolong it.
 //!
 //! # Bounds
 //!
-//! A lease lasts 3 ticks, and a takeover needs 2 ticks of silence. Any number of steps fit in a tick. Each test allows
-//! 3 or 4 ticks, 3 or 4 writes and takeovers in total, and up to 2 **slow** requests. The store executes a slow request
+//! A lease lasts 3 ticks, a longer one 5, and a takeover needs 2 ticks of silence. Any number of steps fit in a tick. Each test
+//! allows 3 to 6 ticks, 3 or 4 writes and takeovers in total, and up to 2 **slow** requests. The store executes a slow request
 //! at any time, repeatedly or never, and its reply can be late or lost. Heartbeats are not limited.
 //!
 //! # Left out
 //!
 //! * Clock skew. Done only saves the wait for the skew, so a handover and a replacement are the same write here: at the
 //!   expiration, or later. Offers, Ready and denials are left out too.
-//! * A wait that ends by time after a takeover. It needs 5 ticks.
 //! * Takeovers from a driver that still sends heartbeats, and late copies of a takeover request.
-//! * Restarts, nodes that watch the store, and a second restore.
+//! * Restarts of nodes, nodes that watch the store, and a second restore.
 //! * Revisions that a restored store uses again: a write compares the whole contents.
 
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 const LEASE_TICKS: u8 = 3;
 const TAKEOVER_TICKS: u8 = 2;
+const LONG_LEASE_TICKS: u8 = 5;
+
+/// In a gap of this length, another driver can take over and end its wait.
+const LONG_GAP_TICKS: u8 = TAKEOVER_TICKS + LEASE_TICKS;
 
 /// The slots of a driver's pending requests.
 const READ_OR_WRITE: usize = 0;
@@ -48,7 +54,10 @@ struct Protocol {
     has_terms: bool,
     uses_held_until: bool,
     doubt: Doubt,
+    early_end: EarlyEnd,
     restore: Restore,
+    has_restarts: bool,
+    may_lengthen_leases: bool,
     max_timestamp: Timestamp,
     max_ticks: u8,
     /// The store executes and acknowledges all other requests at once.
@@ -65,12 +74,25 @@ enum Doubt {
     AckOrSendGap,
 }
 
+/// The confirmations that end a wait early.
+#[derive(Clone, Copy, PartialEq)]
+enum EarlyEnd {
+    /// The confirmations of the nodes in the store, in any wait.
+    KnownNodes,
+    /// The confirmations of the known holders, except after a takeover.
+    HoldersAfterAnyGap,
+    /// The confirmations of the known holders, except after a takeover or a gap of [`LONG_GAP_TICKS`].
+    HoldersAfterShortGap,
+}
+
 #[derive(Clone, Copy, PartialEq)]
 enum Restore {
     /// Takes no time. Replies of the old store that are in flight are lost.
     DropsReplies,
     /// Takes at least one tick. Each reply, also an earlier one, takes at most one tick or is lost.
     OutlastsReplies,
+    /// `leasehold restore`: all drivers end. The next ones may wait for the longest possible lease.
+    NewGeneration { waits_for_longest: bool },
 }
 
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
@@ -86,6 +108,10 @@ struct Record {
     epoch: Timestamp,
     written_at: Timestamp,
     lease: Lease,
+    has_node_1: bool,
+    has_long_leases: bool,
+    /// Whether a driver must still wait for the longest leases of an earlier generation.
+    waits_for_longest: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
@@ -117,6 +143,8 @@ struct Driver {
     wait_since: Timestamp,
     /// Remaining ticks of the wait for each node. A confirmation shortens them to the node's `held_until`.
     wait_ticks: [u8; 2],
+    /// Remaining ticks of the wait that no confirmation shortens.
+    unknown_ticks: u8,
     ticks_since_ack: u8,
     ticks_since_acked_send: u8,
     pending: [Option<Request>; 2],
@@ -161,6 +189,8 @@ enum Plan {
     /// Writes the lease unchanged, so that the nodes have a batch to confirm.
     Rewrite,
     Prolong,
+    /// Prolongs the lease, and makes all leases longer from now on.
+    Lengthen,
     GrantTo(u8),
 }
 
@@ -171,6 +201,8 @@ enum Action {
     BackUp,
     Restore,
     ExecuteStaleWrite,
+    /// The process of a driver ends. It starts again as a standby.
+    Restart(usize),
     /// Sends a slow request.
     Send(usize, Plan),
     /// `Send`, `Execute` and `Reply` in one step.
@@ -178,6 +210,8 @@ enum Action {
     /// The store executes a copy of a pending request.
     Execute(usize, usize),
     Reply(usize, usize),
+    /// The store refuses a copy of a pending write, and the driver gives it up. If another copy was executed, it begins a wait.
+    Refuse(usize),
     Apply(usize, Batch),
 }
 
@@ -185,15 +219,19 @@ fn count_down(ticks: &mut u8) {
     *ticks = ticks.saturating_sub(1);
 }
 
-fn count_up(ticks: &mut u8) {
-    *ticks = TAKEOVER_TICKS.min(*ticks + 1);
+impl Record {
+    fn lease_ticks(&self) -> u8 {
+        if self.has_long_leases {
+            LONG_LEASE_TICKS
+        } else {
+            LEASE_TICKS
+        }
+    }
 }
 
 impl Driver {
-    fn begin_wait(&mut self, clock: Timestamp) {
-        self.term = None;
-        self.wait_since = clock;
-        self.wait_ticks = [LEASE_TICKS; 2];
+    fn is_waiting(&self) -> bool {
+        self.wait_ticks != [0; 2] || self.unknown_ticks > 0
     }
 }
 
@@ -245,12 +283,15 @@ impl State {
         let driver = self.drivers[index].as_mut()?;
         let (mut record, mut request) = (driver.known, Request::default());
         record.written_at = self.clock;
+        record.has_long_leases |= plan == Plan::Lengthen;
         if plan != Plan::Rewrite {
-            record.lease.ticks_left = LEASE_TICKS;
+            record.lease.ticks_left = record.lease_ticks();
         }
         if let Plan::GrantTo(holder) = plan {
             record.lease.holder = holder;
             record.lease.token = self.clock;
+            record.has_node_1 |= holder == 1;
+            record.waits_for_longest = false;
         }
         request.write = (!matches!(plan, Plan::TakeOver | Plan::Heartbeat)).then_some(record);
         request.has_send_gap = driver.ticks_since_acked_send >= TAKEOVER_TICKS;
@@ -288,6 +329,47 @@ impl State {
 }
 
 impl Protocol {
+    /// Begins a wait after a takeover, after a conflict, or because the epoch is doubtful.
+    fn begin_wait(&self, driver: &mut Driver, clock: Timestamp, has_taken_over: bool) {
+        driver.term = None;
+        driver.wait_since = clock;
+        let known = driver.known;
+        let ticks = if has_taken_over && known.waits_for_longest {
+            LONG_LEASE_TICKS
+        } else {
+            known.lease_ticks()
+        };
+        let is_whole = match self.early_end {
+            EarlyEnd::KnownNodes => false,
+            EarlyEnd::HoldersAfterAnyGap => has_taken_over,
+            EarlyEnd::HoldersAfterShortGap => {
+                has_taken_over || driver.ticks_since_acked_send >= LONG_GAP_TICKS
+            }
+        };
+        if is_whole {
+            driver.unknown_ticks = driver.unknown_ticks.max(ticks);
+            driver.wait_ticks = [0; 2];
+        } else if self.early_end == EarlyEnd::KnownNodes {
+            driver.wait_ticks = [ticks, if known.has_node_1 { ticks } else { 0 }];
+        } else {
+            let written = driver.pending[READ_OR_WRITE].and_then(|request| request.write);
+            for record in written.into_iter().chain([known]) {
+                driver.wait_ticks[usize::from(record.lease.holder)] =
+                    ticks.max(record.lease_ticks());
+            }
+        }
+    }
+
+    /// Counts a tick, but only as far as any rule can tell the difference.
+    fn count_up(&self, ticks: &mut u8) {
+        let limit = if self.max_ticks >= LONG_GAP_TICKS {
+            LONG_GAP_TICKS
+        } else {
+            TAKEOVER_TICKS
+        };
+        *ticks = limit.min(*ticks + 1);
+    }
+
     fn is_doubtful(&self, driver: &Driver) -> bool {
         match self.doubt {
             Doubt::Never => false,
@@ -306,10 +388,11 @@ impl Protocol {
         }
         for driver in state.drivers.iter_mut().flatten() {
             driver.wait_ticks.iter_mut().for_each(count_down);
-            count_up(&mut driver.ticks_since_ack);
-            count_up(&mut driver.ticks_since_acked_send);
+            count_down(&mut driver.unknown_ticks);
+            driver.ticks_since_ack = TAKEOVER_TICKS.min(driver.ticks_since_ack + 1);
+            self.count_up(&mut driver.ticks_since_acked_send);
             for request in driver.pending.iter_mut().flatten() {
-                count_up(&mut request.age);
+                self.count_up(&mut request.age);
                 if self.restore == Restore::OutlastsReplies {
                     request.reply.take_if(|_| request.is_reply_late);
                     request.is_reply_late = request.reply.is_some();
@@ -320,23 +403,29 @@ impl Protocol {
 
     fn on_reply(&self, state: &mut State, index: usize, slot: usize) -> Option<()> {
         let driver = state.drivers[index].as_mut()?;
-        let request = driver.pending[slot].take()?;
+        let request = driver.pending[slot]?;
         let stored = request.reply?;
         // `next_state` has checked the other conditions after the previous step.
         if self.doubt == Doubt::AckOrSendGap && request.has_send_gap {
-            driver.begin_wait(state.clock);
+            self.begin_wait(driver, state.clock, false);
         }
         driver.ticks_since_ack = 0;
         driver.ticks_since_acked_send = request.age;
         if slot == HEARTBEAT {
+            driver.pending[slot] = None;
             return Some(());
         }
-        if request.write == Some(stored) {
-            driver.batch_time = stored.written_at;
-        } else {
-            // A conflict, or the read after a takeover.
-            driver.begin_wait(state.clock);
+        match request.write {
+            Some(write) if write == stored => driver.batch_time = stored.written_at,
+            // A conflict.
+            Some(_) => self.begin_wait(driver, state.clock, false),
+            // The read after a takeover.
+            None => {
+                driver.known = stored;
+                self.begin_wait(driver, state.clock, true);
+            }
         }
+        driver.pending[slot] = None;
         driver.known = stored;
         state.last_term += u8::from(driver.term.is_none());
         state.batches.push(Batch {
@@ -357,6 +446,9 @@ impl Protocol {
         for slot in &mut state.drivers {
             let Some(driver) = slot else { continue };
             let request = driver.pending[READ_OR_WRITE];
+            if is_last {
+                driver.unknown_ticks = 0;
+            }
             if is_last || driver.wait_ticks == [0; 2] {
                 driver.wait_ticks = [0; 2];
                 driver.wait_since = 0;
@@ -444,12 +536,20 @@ impl Model for Protocol {
         let has_stale_write = state.is_restored && state.stale_write.is_some();
         allow(Action::ExecuteStaleWrite, is_up && has_stale_write);
         for (index, driver) in state.drivers.iter().enumerate() {
+            allow(
+                Action::Restart(index),
+                self.has_restarts && driver.is_some(),
+            );
             // A replaced driver gets no replies. It could only step down, which equals doing nothing.
             let has_epoch = driver.is_some_and(|driver| driver.known.epoch == state.store.epoch);
             for (slot, request) in driver.iter().flat_map(|driver| driver.pending).enumerate() {
                 let Some(request) = request else { continue };
                 allow(Action::Execute(index, slot), is_up && has_epoch);
                 allow(Action::Reply(index, slot), request.reply.is_some());
+                allow(
+                    Action::Refuse(index),
+                    request.write.is_some() && request.reply.is_none(),
+                );
             }
             let mut allow_plan = |plan, is_allowed| {
                 let may_be_slow = state.slow_requests < self.max_slow_requests;
@@ -463,12 +563,16 @@ impl Model for Protocol {
             allow_plan(Plan::Heartbeat, driver.pending[HEARTBEAT].is_none());
             if driver.pending[READ_OR_WRITE].is_none() && has_timestamp {
                 let has_expired = driver.known.lease.ticks_left == 0;
-                let is_waiting = driver.wait_ticks != [0; 2];
+                let is_waiting = driver.is_waiting();
                 allow_plan(
                     Plan::Rewrite,
-                    is_waiting && driver.batch_time <= driver.wait_since,
+                    driver.wait_ticks != [0; 2] && driver.batch_time <= driver.wait_since,
                 );
                 allow_plan(Plan::Prolong, !has_expired);
+                allow_plan(
+                    Plan::Lengthen,
+                    self.may_lengthen_leases && !has_expired && !driver.known.has_long_leases,
+                );
                 allow_plan(Plan::GrantTo(0), has_expired && !is_waiting);
                 allow_plan(Plan::GrantTo(1), has_expired && !is_waiting);
             }
@@ -489,6 +593,10 @@ impl Model for Protocol {
                 state.store = state.backup.take()?;
                 state.is_restored = true;
                 state.is_store_down = self.restore == Restore::OutlastsReplies;
+                if let Restore::NewGeneration { waits_for_longest } = self.restore {
+                    state.store.waits_for_longest = waits_for_longest;
+                    state.drivers = [None; 2];
+                }
                 let drivers = state.drivers.iter_mut().flatten();
                 for request in drivers.flat_map(|driver| &mut driver.pending).flatten() {
                     request
@@ -496,7 +604,21 @@ impl Model for Protocol {
                         .take_if(|_| self.restore == Restore::DropsReplies);
                 }
             }
-            Action::ExecuteStaleWrite => state.store = state.stale_write?,
+            Action::ExecuteStaleWrite => {
+                state.store = Record {
+                    // It is in the cluster record, which is another key.
+                    waits_for_longest: state.store.waits_for_longest,
+                    ..state.stale_write?
+                };
+            }
+            Action::Refuse(index) => {
+                let driver = state.drivers[index].as_mut()?;
+                if state.store != driver.known {
+                    self.begin_wait(driver, state.clock, false);
+                }
+                driver.pending[READ_OR_WRITE] = None;
+            }
+            Action::Restart(index) => state.drivers[index] = None,
             Action::Send(index, plan) => {
                 state.slow_requests += 1;
                 state.send(index, plan)?;
@@ -512,7 +634,7 @@ impl Model for Protocol {
         }
         for driver in state.drivers.iter_mut().flatten() {
             if self.is_doubtful(driver) {
-                driver.begin_wait(state.clock);
+                self.begin_wait(driver, state.clock, false);
             }
         }
         // An early takeover is allowed where no restore can lose it. This merges states.
@@ -567,7 +689,10 @@ const PROTOCOL: Protocol = Protocol {
     has_terms: true,
     uses_held_until: true,
     doubt: Doubt::AckOrSendGap,
+    early_end: EarlyEnd::HoldersAfterShortGap,
     restore: Restore::OutlastsReplies,
+    has_restarts: false,
+    may_lengthen_leases: false,
     max_timestamp: 4,
     max_ticks: 4,
     max_slow_requests: 1,
@@ -596,6 +721,68 @@ fn the_rules_are_safe() {
         config.max_slow_requests = 2;
     })
     .assert_properties();
+}
+
+/// Time for a takeover, a whole wait, a restore, and the return of the first driver.
+fn allow_long_gap(config: &mut Protocol) {
+    config.has_restarts = true;
+    config.max_ticks = 6;
+    config.max_slow_requests = 0;
+}
+
+fn allow_longer_leases(config: &mut Protocol) {
+    config.has_restarts = true;
+    config.may_lengthen_leases = true;
+    config.max_ticks = 5;
+    config.max_timestamp = 3;
+    config.max_slow_requests = 0;
+}
+
+#[test]
+fn the_rules_are_safe_with_restarts_long_gaps_and_longer_leases() {
+    check(allow_long_gap).assert_properties();
+    let checker = check(|config| {
+        allow_longer_leases(config);
+        config.restore = Restore::NewGeneration {
+            waits_for_longest: true,
+        };
+    });
+    checker.assert_properties();
+}
+
+/// Node 1 joins and gets the lease. The store loses both, and only node 0 confirms to the next driver.
+#[test]
+fn confirmations_of_the_known_nodes_do_not_suffice_after_a_restart() {
+    assert_two_servers(|config| {
+        config.early_end = EarlyEnd::KnownNodes;
+        config.has_restarts = true;
+        config.max_slow_requests = 0;
+    });
+}
+
+/// The driver has never stopped. But during its gap, another one has given the lease to node 1.
+#[test]
+fn confirmations_do_not_suffice_after_a_long_gap() {
+    assert_two_servers(|config| {
+        allow_long_gap(config);
+        config.early_end = EarlyEnd::HoldersAfterAnyGap;
+    });
+}
+
+/// The backup is from before the leases became longer. docs/OPERATIONS.md has the second case as an assumption.
+#[test]
+fn longer_leases_need_a_new_generation_that_waits_for_the_longest() {
+    for restore in [
+        Restore::NewGeneration {
+            waits_for_longest: false,
+        },
+        Restore::OutlastsReplies,
+    ] {
+        assert_two_servers(|config| {
+            allow_longer_leases(config);
+            config.restore = restore;
+        });
+    }
 }
 
 /// Two slow heartbeats hide a takeover: the store executes the first one early and the second one late.

@@ -14,16 +14,28 @@ const MIN_TOKEN_LENGTH: usize = 16;
 pub struct BearerTokens(Reloaded<Arc<[BearerToken]>>);
 
 /// `Debug` hides the secret.
+#[derive(Clone)]
 pub struct BearerToken {
     /// The token itself.
     pub secret: String,
+    /// The name after it. A named token with the role `node` can join only as the node with this name.
+    pub name: Option<String>,
+    /// Its line in the file, from 1.
+    line: usize,
+}
+
+impl BearerToken {
     /// What the log shows in place of the secret.
-    pub name: String,
+    pub fn label(&self) -> String {
+        self.name
+            .clone()
+            .unwrap_or_else(|| format!("of line {}", self.line))
+    }
 }
 
 impl fmt::Debug for BearerToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.name)
+        f.write_str(&self.label())
     }
 }
 
@@ -46,8 +58,11 @@ impl BearerTokens {
     /// One token that never changes.
     pub fn fixed(token: &str) -> Self {
         let secret = token.to_owned();
-        let name = "without a name".to_owned();
-        Self(Reloaded::fixed(Arc::new([BearerToken { secret, name }])))
+        Self(Reloaded::fixed(Arc::new([BearerToken {
+            secret,
+            name: None,
+            line: 1,
+        }])))
     }
 
     #[doc(hidden)]
@@ -63,8 +78,8 @@ fn parse(text: &str) -> Result<Arc<[BearerToken]>, String> {
             continue;
         }
         let (secret, name) = match line.split_once(char::is_whitespace) {
-            Some((secret, name)) => (secret, name.trim().to_owned()),
-            None => (line, format!("of line {number}")),
+            Some((secret, name)) => (secret, Some(name.trim().to_owned())),
+            None => (line, None),
         };
         if secret.len() < MIN_TOKEN_LENGTH || !secret.chars().all(|c| c.is_ascii_graphic()) {
             return Err(format!(
@@ -75,6 +90,7 @@ fn parse(text: &str) -> Result<Arc<[BearerToken]>, String> {
         tokens.push(BearerToken {
             secret: secret.to_owned(),
             name,
+            line: number,
         });
     }
     if tokens.is_empty() {

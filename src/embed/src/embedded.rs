@@ -50,6 +50,8 @@ pub struct NodeOptions {
     pub tls: Tls,
     /// Where clients reach this program, in any form: 1 to 255 bytes. [`EmbeddedNode::find_holder`] returns it.
     pub advertise: Option<String>,
+    /// The availability zone of this machine: 1 to 255 bytes. The replicas of a partition are in as many different ones as possible.
+    pub availability_zone: Option<String>,
     /// Whether a new lease waits until the program has answered [`LeaseEvent::Preparing`](super::events::LeaseEvent::Preparing).
     /// Otherwise the node is ready at once.
     pub confirms_readiness: bool,
@@ -77,6 +79,7 @@ impl NodeOptions {
             token: None,
             tls: Tls::default(),
             advertise: None,
+            availability_zone: None,
             confirms_readiness: false,
             has_health_checks: false,
             host: host_name(),
@@ -167,7 +170,13 @@ impl EmbeddedNode {
                 "an advertised address must have 1 to 255 bytes and no control characters",
             );
         }
+        if !options.availability_zone.as_deref().is_none_or(is_name) {
+            return invalid(
+                "an availability zone must have 1 to 255 bytes and no control characters",
+            );
+        }
         let config = NodeConfig {
+            availability_zone: options.availability_zone.map(Into::into),
             service: ServiceConfig {
                 address: options.advertise,
                 is_checked: options.has_health_checks,

@@ -178,6 +178,7 @@ mod tests {
             id: NodeId::from_halves(1, 1),
         };
         let config = NodeConfig {
+            availability_zone: None,
             cluster: None,
             host: "host".to_owned(),
             versions: SUPPORTED_VERSIONS,

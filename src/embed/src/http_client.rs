@@ -2,9 +2,7 @@
 
 use std::error::Error;
 use std::fmt;
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,9 +12,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderMap, HeaderValue, UPGRADE};
 use hyper::http::request::Builder;
-use hyper::upgrade::{
-    Upgraded, {self},
-};
+use hyper::upgrade::{self, Upgraded};
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{HttpConnector, HttpInfo};

@@ -8,9 +8,7 @@ use std::ops::Range;
 
 use leasehold_format::bom::strip_bom;
 use leasehold_format::codec::bits::{BitReader, BitWriter};
-use leasehold_format::codec::reader::{
-    Reader, invalid, {self},
-};
+use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::codec::{DecodeError, integers};
 use leasehold_format::model::ids::{GroupId, GroupKind, IdError};
 use leasehold_format::model::lease::Request;

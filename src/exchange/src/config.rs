@@ -26,8 +26,6 @@ pub const MIN_QUEUE_BYTES: u64 = 4096;
 pub struct ConnectionConfig {
     /// The driver's cluster.
     pub cluster: ClusterIdentity,
-    /// Number of the cluster's nodes.
-    pub node_count: u64,
     /// Name of the driver's machine. Packets to nodes on the same machine are not compressed.
     pub host: String,
     /// Protocol versions that the driver supports.

@@ -36,8 +36,8 @@ pub(crate) struct DriverConnection {
     pub opened_at: u64,
     /// The generation of the driver's cluster that the node follows.
     pub generation: u64,
-    /// The names in the node's client certificate, if it must have one.
-    pub certified_names: Option<Vec<String>>,
+    /// The names that the node's token and certificate allow, if these limit them.
+    pub allowed_names: Option<Vec<String>>,
     /// The leases that were sent last.
     pub last_sent: Option<StoredLeases>,
     unsent: Option<UnsentUpdate>,
@@ -66,7 +66,7 @@ impl DriverConnection {
             peer: None,
             opened_at: now,
             generation: 0,
-            certified_names: None,
+            allowed_names: None,
             last_sent: None,
             unsent: None,
             offers: Batcher::new(batching),
@@ -90,7 +90,7 @@ impl DriverConnection {
             let message = NodeMessage::read(body, node.unwrap_or(NodeId::from_halves(0, 0)))?;
             match &message {
                 NodeMessage::Hello(hello) if node.is_none() => {
-                    match accept(connection, hello, config, self.certified_names.as_deref()) {
+                    match accept(connection, hello, config, self.allowed_names.as_deref()) {
                         Ok(()) => {
                             self.generation = hello.cluster.map_or(0, |cluster| cluster.generation);
                             *peer = Some(hello.clone());
@@ -154,6 +154,7 @@ impl DriverConnection {
             host: hello.host.clone(),
             address: hello.address.clone(),
             service_address: hello.service_address.clone(),
+            availability_zone: hello.availability_zone.clone(),
             locality: self.inner.locality,
             version: self.inner.version,
             supported_versions: hello.versions,
@@ -176,13 +177,7 @@ impl DriverConnection {
 
     /// If the send queue is empty, fills it with everything that is due. `time` is cluster time, and `latest` has
     /// the leases to publish.
-    pub(crate) fn fill_queue(
-        &mut self,
-        now: u64,
-        time: u64,
-        node_count: u64,
-        latest: Option<&PublishedLeases>,
-    ) {
+    pub(crate) fn fill_queue(&mut self, now: u64, time: u64, latest: Option<&PublishedLeases>) {
         self.inner.check_idle_timeout(now);
         if self.inner.queued_bytes() > 0 || !self.inner.is_open() {
             return;
@@ -197,7 +192,6 @@ impl DriverConnection {
             let heartbeat = Heartbeat {
                 requested_at,
                 time,
-                node_count,
                 status: None,
             };
             self.inner.send_heartbeat(now, heartbeat, intervals);
@@ -253,16 +247,19 @@ fn accept(
     connection: &mut Connection,
     hello: &Hello,
     config: &ConnectionConfig,
-    certified_names: Option<&[String]>,
+    allowed_names: Option<&[String]>,
 ) -> Result<(), String> {
     let name = &hello.node.name;
     if let Some(names) =
-        certified_names.filter(|names| !names.iter().any(|certified| **certified == **name))
+        allowed_names.filter(|names| !names.iter().any(|allowed| **allowed == **name))
     {
-        return Err(format!(
-            "the client certificate is for {}, not for `{name}`",
-            names.join(", ")
-        ));
+        return Err(match names {
+            [] => "the client's token and certificate have no node name in common".to_owned(),
+            names => format!(
+                "the client's token or certificate is for {}, not for `{name}`",
+                names.join(", ")
+            ),
+        });
     }
     let version = negotiate("driver", config.versions, hello.versions)
         .map_err(|incompatible| incompatible.to_string())?;

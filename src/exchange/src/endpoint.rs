@@ -135,9 +135,9 @@ impl Endpoint {
     }
 
     /// Accepts only a node with one of these names on a connection.
-    pub fn set_certified_names(&mut self, id: ConnectionId, names: Vec<String>) {
+    pub fn set_allowed_names(&mut self, id: ConnectionId, names: Vec<String>) {
         if let Some(connection) = self.connections.get_mut(&id) {
-            connection.certified_names = Some(names);
+            connection.allowed_names = Some(names);
         }
     }
 
@@ -149,6 +149,11 @@ impl Endpoint {
             .filter(|connection| connection.inner.is_open())?
             .peer
             .as_ref()
+    }
+
+    /// The process that has connected last under a name, unless the node is forgotten.
+    pub fn last_peer(&self, name: &str) -> Option<&Peer> {
+        self.peers.get(name)
     }
 
     /// Sends the node a reason, and closes its connection.
@@ -355,7 +360,7 @@ impl Endpoint {
     pub fn poll_transmit(&mut self, now: u64, time: u64, id: ConnectionId) -> Option<Bytes> {
         let connection = self.connections.get_mut(&id)?;
         let latest = self.latest.as_ref().filter(|_| self.active);
-        connection.fill_queue(now, time, self.config.node_count, latest);
+        connection.fill_queue(now, time, latest);
         connection.inner.next_packet()
     }
 

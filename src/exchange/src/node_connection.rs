@@ -51,8 +51,6 @@ pub struct NodeConnection {
     stops: Batcher<StopProlongation>,
     /// The latest cluster time that the driver has sent.
     cluster_time: u64,
-    /// The number of nodes that the node knows of, for the next heartbeats.
-    node_count: u64,
     /// The status of the node, for the next heartbeats.
     status: Option<HeartbeatStatus>,
 }
@@ -70,7 +68,6 @@ impl NodeConnection {
             offer_answers: Batcher::new(batching),
             stops: Batcher::new(batching),
             cluster_time: 0,
-            node_count: 0,
             status: None,
         }
     }
@@ -134,11 +131,10 @@ impl NodeConnection {
     }
 
     /// Sets what heartbeats say about the node.
-    pub fn set_status(&mut self, node_count: u64, mut status: HeartbeatStatus) {
+    pub fn set_status(&mut self, mut status: HeartbeatStatus) {
         status
             .done_until
             .take_if(|_| self.version() < Some(HANDOVER_VERSION));
-        self.node_count = node_count;
         self.status = Some(status);
     }
 
@@ -189,7 +185,6 @@ impl NodeConnection {
                 let heartbeat = Heartbeat {
                     requested_at: now,
                     time: self.cluster_time,
-                    node_count: self.node_count,
                     status: self.status,
                 };
                 self.inner.send_heartbeat(now, heartbeat, 1);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_format::model::ids::{NodeId, NodeName};
+use leasehold_format::model::ids::{AvailabilityZone, NodeId, NodeName};
 
 use crate::compression::{Compression, Locality};
 use crate::packet::{PacketKind, Version, VersionRange};
@@ -20,6 +20,8 @@ pub struct Peer {
     pub address: Option<String>,
     /// Where clients reach its service.
     pub service_address: Option<String>,
+    /// Its availability zone, if it has one.
+    pub availability_zone: Option<AvailabilityZone>,
     /// Whether the node runs on the driver's machine.
     pub locality: Locality,
     /// Negotiated protocol version.

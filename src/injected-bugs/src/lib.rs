@@ -81,7 +81,6 @@ bugs! {
     SuccessorNotChecked "a prepared successor gets the lease although it has left the topology",
     StaleLeaseServed "a node serves a lapsed lease again although the term has changed",
     FailedWriteNotRepeated "a driver whose last write has failed waits for a reason to write again",
-    ShortenedLeaseNotReported "a node does not report a lease whose renewal the store has lost",
     RemovedTooEarly "a lease is removed 1 ms before it has expired on every clock",
     WallClockIgnored "a node trusts its monotonic clock after its machine was frozen",
     RecordWithoutCondition "a driver replaces the cluster record without comparing it",
@@ -92,7 +91,8 @@ bugs! {
     ZombieEndsSuccessor "the process of a node that has connected last replaces the others, although it is older",
     DeadNodeKept "a node that never comes back keeps its replicas",
     ReplacedNodeNotRestored "a node that has lost its replicas does not get them back when it returns",
-    UnknownNodesIgnored "a new generation of a cluster waits only for the nodes in its record",
+    EarlierGenerationIgnored "a new generation of a cluster waits only for leases as long as its own",
+    LongGapConfirmed "after a long gap in the store's replies, a driver waits only for the holders that it knows",
 }
 
 impl Bug {

@@ -7,9 +7,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::mvcc::{
-    Cursor, History, Limits, Position, Version, {self},
-};
+use crate::mvcc::{self, Cursor, History, Limits, Position, Version};
 use crate::notify::{Deadline, Monitor};
 use crate::store::{
     Bytes, CrashableStore, Entry, Metastorage, Outcome, Range, Revision, StoreError, Transaction,

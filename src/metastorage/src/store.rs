@@ -238,6 +238,15 @@ pub trait Metastorage: Send + Sync {
         None
     }
 
+    /// If the keys of this store have a prefix in a shared one: another prefix that has one of these keys, and that lies inside or
+    /// around the own. Prefixes that this client may not read are skipped.
+    ///
+    /// # Errors
+    /// If the store can't be read.
+    fn find_nested_prefix(&self, _keys: &[&[u8]]) -> Result<Option<String>, StoreError> {
+        Ok(None)
+    }
+
     /// Whether writes are durable only after [`sync`](Self::sync). After a crash such a store has the state of an
     /// earlier moment, not before the last sync.
     fn defers_sync(&self) -> bool {

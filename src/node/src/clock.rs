@@ -74,7 +74,9 @@ impl ClusterClock {
         if requested_at == 0 || round_trip.is_none_or(|time| time > self.max_round_trip) {
             return SampleResult::Ignored;
         }
-        let bounds = (offset(time, received_at), offset(time, requested_at));
+        // The bounds are those at the request, and the clocks drift until the driver replies.
+        let latest = received_at.saturating_add((received_at - requested_at) / DRIFT_PERIOD);
+        let bounds = (offset(time, latest), offset(time, requested_at));
         let (Some(min), Some(max)) = bounds else {
             return SampleResult::Ignored;
         };

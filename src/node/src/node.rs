@@ -23,12 +23,11 @@ use leasehold_exchange::packet::{Version, VersionRange};
 use leasehold_format::model::diff::{LeaseChanges, LeaseUpdate};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
-use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
+use leasehold_format::model::ids::{AvailabilityZone, GroupId, Incarnation, NodeName};
 use leasehold_format::model::lease::{
     Lease, LeaseGranted, LeaseGrantedResponse, LeaseId, Ready, Request, StopProlongation, window_at,
 };
 use leasehold_format::model::time::{MICROS_PER_MILLI, SHORT_LEASE_MS, scaled};
-use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_sketch::statistics::KeySnapshot;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -65,6 +64,8 @@ pub enum NodeEnd {
 pub struct NodeConfig {
     /// Name of its machine, which decides about compression.
     pub host: String,
+    /// Its availability zone. The replicas of a partition are in as many different ones as possible.
+    pub availability_zone: Option<AvailabilityZone>,
     /// Supported protocol versions.
     pub versions: VersionRange,
     /// Batching and compression of its packets.
@@ -118,8 +119,6 @@ pub struct Node {
     service: Service,
     /// The load window that is being measured; `None` until cluster time is known.
     window: Option<u64>,
-    /// The highest number of nodes that a driver has sent.
-    node_count: u64,
     is_leaving: bool,
     pauses: PauseDetector,
     wall_clock_steps: WallClockSteps,
@@ -217,7 +216,6 @@ impl Node {
             random: ChaCha8Rng::seed_from_u64(seed),
             held: None,
             window: None,
-            node_count: 0,
             is_leaving: false,
             pauses: PauseDetector::default(),
             wall_clock_steps: WallClockSteps::default(),
@@ -287,7 +285,6 @@ impl Node {
         }
         self.cluster = Some(offered);
         if offered.generation > own.generation {
-            self.node_count = 0;
             for other in (0..self.links.len()).filter(|other| *other != driver) {
                 if let Some(link) = open_link(&mut self.links, other)
                     && let Some(DriverView { welcome, .. }) = link.driver
@@ -336,6 +333,7 @@ impl Node {
             age: self.age(now),
             address,
             service_address: self.config.service.address.clone(),
+            availability_zone: self.config.availability_zone.clone(),
         };
         let mut connection = NodeConnection::new(now, hello, &self.config.batching);
         if self.is_leaving {
@@ -449,7 +447,7 @@ impl Node {
                 });
             open_link(&mut self.links, driver)?
                 .connection
-                .set_status(self.node_count, status);
+                .set_status(status);
         }
         open_link(&mut self.links, driver)?
             .connection
@@ -557,7 +555,6 @@ impl Node {
     }
 
     fn on_time(&mut self, now: u64, driver: usize, heartbeat: &Heartbeat) {
-        self.node_count = self.node_count.max(heartbeat.node_count);
         let had_time = self.has_time_of(now, driver);
         let Some(link) = open_link(&mut self.links, driver) else {
             return;
@@ -1003,9 +1000,6 @@ impl HeldLeases {
     ) -> Self {
         let start_ms = start_time / MICROS_PER_MILLI;
         let mut replica = Replica::new(incarnation, view.welcome.max_skew_ms);
-        replica
-            .right
-            .set_start_time(HybridTimestamp::MIN.plus_millis(start_ms));
         if is_leaving {
             replica.leave(start_ms, 0);
         }
@@ -1047,9 +1041,7 @@ impl HeldLeases {
             self.term = source;
             self.stale = StaleLeases::find(&update.batch, &self.replica, self.serving_time(now));
             // The changes of a new term omit the renewals that the store has lost.
-            if !bug_enabled(Bug::ShortenedLeaseNotReported) {
-                self.replica.right.compare_next_update();
-            }
+            self.replica.right.compare_next_update();
         }
         let mut usable = update.clone();
         if self.stale.is_empty() {

@@ -54,11 +54,6 @@ impl Right {
         }
     }
 
-    /// Records that an earlier incarnation may have served until this time.
-    pub(crate) fn set_start_time(&mut self, time: HybridTimestamp) {
-        self.held_until = self.held_until.max(Some(time));
-    }
-
     /// The leases of the newest revision that the node has applied.
     pub fn batch(&self) -> &LeaseBatch {
         &self.batch

@@ -46,7 +46,16 @@ impl Scenario {
             ..ClusterRecord::default()
         };
         record.tables.set(&self.cluster.objects());
+        self.set_availability_zones(&mut record.members);
         record
+    }
+
+    /// Gives the members their availability zones, as a driver does when the nodes connect.
+    #[doc(hidden)]
+    pub fn set_availability_zones(&self, members: &mut MemberStates) {
+        for name in members.names() {
+            members.set_availability_zone(&name, self.availability_zone_of(&name).cloned());
+        }
     }
 
     /// The catalog with which a simulation begins.
@@ -81,7 +90,6 @@ impl Scenario {
             batching: self.exchange.batching_config(),
             has_other_drivers: self.cluster.drivers > 1,
             nonce: 100 * index as u16,
-            known_joins: 0,
         }
     }
 
@@ -90,6 +98,7 @@ impl Scenario {
     pub fn node_config(&self, index: usize, exchange_version: Version) -> NodeConfig {
         NodeConfig {
             host: host(index),
+            availability_zone: None,
             versions: VersionRange {
                 max: exchange_version,
                 ..SUPPORTED_VERSIONS

@@ -49,6 +49,7 @@ impl Scenario {
             }
             _ if action.node_command().is_some() && !rules.hands_over_leases => OWN_MODEL,
             Action::LongRequests
+            | Action::TimedRequests
             | Action::WrongClock
             | Action::FreezeNode
             | Action::FailService

@@ -3,13 +3,13 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use leasehold_format::model::time::Micros;
 use rand::RngExt;
 
-use crate::Action::{
-    *, {self},
-};
+use crate::Action::{self, *};
 use crate::generator::Generator;
 use crate::process::{ACTIVE, STANDBY};
+use crate::tolerance::Tolerances;
 use crate::{Operation, Scenario, Trigger};
 
 /// The operations of one incident. Their times count from its begin.
@@ -32,12 +32,13 @@ impl<'a> Incident<'a> {
         kind: fn(&mut Self),
     ) -> Vec<Operation> {
         let mut nodes: Vec<_> = scenario
-            .process_names()
+            .all_process_names()
             .nodes()
             .iter()
             .map(|name| name.to_string())
             .collect();
-        nodes.rotate_left(generator.rng.random_range(0..scenario.cluster.nodes) as usize);
+        let first = generator.rng.random_range(0..nodes.len() as u32);
+        nodes.rotate_left(first as usize);
         let waits_for_batch = !generator.is_one_in(4);
         let mut incident = Self {
             generator,
@@ -67,14 +68,15 @@ impl<'a> Incident<'a> {
 
     /// An incident of any kind.
     pub(crate) fn any(&mut self) {
-        match self.generator.rng.random_range(0..16) {
+        match self.generator.rng.random_range(0..20) {
             0..5 => self.split(),
             5 => self.lost_takeover(),
             6..8 => self.power_failure(),
-            8..10 => self.impaired_driver(),
-            10 => self.slow_node(),
-            11..13 => self.fault_during_recovery(),
-            13..15 => self.flapping(),
+            8..11 => self.impaired_driver(),
+            11..13 => self.slow_node(),
+            13..15 => self.fault_during_recovery(),
+            15..17 => self.flapping(),
+            17 => self.join_during_split(),
             _ => self.wrong_clock(),
         }
     }
@@ -99,6 +101,94 @@ impl<'a> Incident<'a> {
         ]);
         let down = self.time(2..=300);
         self.add(action, BEGIN, down);
+    }
+
+    /// Faults at the limit of the [`Tolerances`], one after the other. The timings may first become longer.
+    pub(crate) fn small_faults(&mut self) {
+        let mut scenario = self.scenario.clone();
+        let mut at = BEGIN;
+        if self.generator.is_one_in(3) {
+            let percent = self.one_of(&[200, 400]);
+            self.add(Action::ScaleTimings, at, BEGIN).percent = Some(percent);
+            scenario = scenario.scaled(percent);
+            at += Duration::from_millis(2 * scenario.timings.lease_interval_ms + 1_000);
+        }
+        let tolerances = Tolerances::of(&scenario);
+        let interval = Duration::from_millis(scenario.timings.lease_interval_ms);
+        let has_standby = scenario.cluster.drivers > 1;
+        if tolerances.stall == 0 {
+            return self.operations.clear();
+        }
+        for _ in 0..8 {
+            let node = self.nodes[self.generator.rng.random_range(0..self.nodes.len())].clone();
+            let percent = self.generator.rng.random_range(70..=100);
+            let part = |limit: Micros| Duration::from_millis((limit * percent / 100_000).max(1));
+            let operation = match self.generator.rng.random_range(0..6) {
+                0 => self.add(StallStore, at, part(tolerances.stall)),
+                1 => self.add(PauseDriver, at, part(tolerances.stall)),
+                2 => {
+                    let limit = if has_standby {
+                        tolerances.standby_pause
+                    } else {
+                        tolerances.stall
+                    };
+                    let pause = self.add(PauseDriver, at, part(limit));
+                    pause.target = has_standby.then(|| STANDBY.to_owned());
+                    pause
+                }
+                3 => {
+                    let mut ends = [&node, "drivers"];
+                    ends.rotate_left(self.one_of(&[0, 1]));
+                    self.link(Clog, ends, at, part(tolerances.clog))
+                }
+                _ => {
+                    let slow = self.add(Action::SlowNode, at, 3 * interval / 2);
+                    slow.node = Some(node);
+                    slow.delay = Some(part(tolerances.delay));
+                    slow
+                }
+            };
+            at += operation.duration() + interval + self.time(10..=60);
+        }
+        // A node that only a standby can't reach keeps its leases and its replicas.
+        if has_standby && self.generator.is_one_in(2) {
+            let node = self.nodes[0].clone();
+            let at = (at / 2).min(Duration::from_secs(60));
+            self.operations.retain(|operation| operation.at < at);
+            self.link(Partition, [&node, STANDBY], at, Duration::from_secs(90));
+        }
+    }
+
+    /// The leases become longer, and the cluster is brought back with the first timings. A driver restarts during the wait.
+    pub(crate) fn new_generation(&mut self) {
+        let node = self.nodes[0].clone();
+        let lost_at = self.time(100..=400);
+        let down = self.time(1..=20);
+        let length = self.time(100..=600);
+        self.add(Action::ScaleTimings, BEGIN, BEGIN).percent = Some(self.one_of(&[200, 400]));
+        self.link(Partition, [&node, "drivers"], lost_at, length);
+        self.add(Action::RecreateCluster, lost_at, down);
+        let restart_at = lost_at + self.time(40..=150);
+        self.add(RestartDriver, restart_at, down);
+    }
+
+    /// The active driver is cut off from the store for long. Meanwhile a node joins that only the other drivers reach, and gets
+    /// leases. Then the store loses all of that.
+    fn join_during_split(&mut self) {
+        if self.scenario.cluster.drivers == 1 {
+            return self.power_failure();
+        }
+        let node = format!("node{}", self.nodes.len() + 1);
+        let end = self.time(250..=450);
+        let down = self.time(1..=2);
+        let joined_at = self.time(0..=60);
+        self.link(Partition, [ACTIVE, "store"], BEGIN, end + down);
+        self.link(Partition, [&node, ACTIVE], BEGIN, 2 * end);
+        let join = self.add(Action::AddNode, joined_at, BEGIN);
+        join.node = Some(node.clone());
+        join.target = Some("driver2".to_owned());
+        self.link(Partition, [&node, "drivers"], end, end);
+        self.add(RestoreStore, end, down).age = Some(end);
     }
 
     /// The store loses the last batch, while leases move or are removed.
@@ -198,8 +288,17 @@ impl<'a> Incident<'a> {
     /// The active driver is cut off from the store, and each node from some drivers. When the driver is back, the store loses the
     /// writes of that time, or its leases.
     fn split(&mut self) {
-        let outlasts_leases = self.scenario.cluster.drivers > 1 && self.generator.is_one_in(2);
-        let end = self.time(if outlasts_leases { 110..=140 } else { 10..=110 });
+        // A renewal that is sent during the split is valid until 150 %. A successor may be able to finish its wait before.
+        let timings = self.scenario.timings;
+        let waited =
+            110 + 100 * (timings.takeover_ms + 2 * timings.max_skew_ms) / timings.lease_interval_ms;
+        let outlasts_wait =
+            self.scenario.cluster.drivers > 1 && waited < 140 && !self.generator.is_one_in(4);
+        let end = self.time(if outlasts_wait {
+            waited..=140
+        } else {
+            10..=140
+        });
         let down = self.time(1..=2);
         if self.scenario.cluster.drivers > 1 {
             let action = self.one_of(&[Cut, Clog]);
@@ -214,6 +313,7 @@ impl<'a> Incident<'a> {
                 0 => self.link(Partition, [&node, "drivers"], end, long),
                 1 => self.link(Partition, [&node, ACTIVE], BEGIN, end + long),
                 2 => self.link(Partition, [&node, STANDBY], BEGIN, end + long),
+                _ if outlasts_wait => self.link(Partition, [&node, STANDBY], BEGIN, end + long),
                 _ => self.link(Partition, [&node, STANDBY], BEGIN, short),
             };
         }

@@ -20,6 +20,7 @@ mod scenario;
 mod sections;
 pub mod settings;
 mod swarm;
+mod tolerance;
 mod world_rules;
 
 pub use crate::expectation::{Expectation, Limit, Measure, Unit};
@@ -27,6 +28,10 @@ pub use crate::initial_state::{InitialState, holder_ids};
 pub use crate::operation::{Action, CrashPoint, Operation, Swarm, Trigger};
 pub use crate::process::{ACTIVE, Process, ProcessNames, ProcessSelector, STANDBY};
 pub use crate::scenario::{Scenario, key_named, keys};
+#[doc(hidden)]
+pub use crate::sections::RETRANSMIT_DELAY;
 pub use crate::sections::{Clocks, ClusterShape, Exchange, Load, NetworkSettings, ScenarioError};
 pub(crate) use crate::sections::{TableError, from_table, nearest_name};
+#[doc(hidden)]
+pub use crate::tolerance::Tolerances;
 pub use crate::world_rules::{StoreMajority, WorldRules};

@@ -627,6 +627,8 @@ actions! {
     WrongStore "wrong-store" ["target", "for"],
     /// The store is lost and all drivers stop. They come back with a new generation of the cluster as it was at the start.
     RecreateCluster "recreate-cluster" ["down"],
+    /// A sidecar asks a node for the token of each group that it serves. These requests end by themselves, at their deadlines.
+    TimedRequests "timed-requests" ["node"],
 }
 
 impl Action {
@@ -681,6 +683,7 @@ impl Action {
                 | Self::Hotspot
                 | Self::ScaleTimings
                 | Self::RollingRestart
+                | Self::TimedRequests
         ) && self.node_command().is_none()
     }
 

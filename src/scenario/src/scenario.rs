@@ -2,11 +2,13 @@
 //!
 //! Its serialized form is that of JSON reports. For files see [`settings`](crate::settings).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_driver::catalog::duration::millis_text;
 use leasehold_driver::catalog::duration::optional_text;
+use leasehold_driver::catalog::node_names::UnknownNode;
 use leasehold_driver::catalog::rules::{Model, Rules};
 use leasehold_driver::catalog::setting::{Key, check_ranges};
 use leasehold_driver::catalog::settings::{
@@ -15,7 +17,9 @@ use leasehold_driver::catalog::settings::{
 use leasehold_driver::catalog::tables::Objects;
 use leasehold_driver::catalog::timings::Timings;
 use leasehold_driver::settings;
-use leasehold_format::model::ids::NodeName;
+use leasehold_exchange::message::is_name;
+use leasehold_format::model::ids::{AvailabilityZone, NodeName};
+use leasehold_format::model::time::MICROS_PER_MILLI;
 
 use crate::expectation::Expectation;
 use crate::initial_state::{InitialState, holder_ids};
@@ -74,6 +78,10 @@ settings! {
         /// Names of the first nodes. The others are numbered.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         node_names: Vec<NodeName> = Vec::new() => key("node-names", Plain, World);
+        /// The nodes of each availability zone. The replicas of a partition are in as many different zones as possible.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        availability_zones: BTreeMap<AvailabilityZone, Vec<NodeName>> = BTreeMap::new()
+            => key("availability-zones", Plain, World);
         /// Size of the cluster.
         cluster: ClusterShape = ClusterShape::default();
         /// Timings of the protocol.
@@ -279,6 +287,7 @@ impl Scenario {
         self.validate_cluster_settings()?;
 
         self.network.validate()?;
+        self.validate_takeover()?;
         if self.duration.is_some_and(|duration| duration.is_zero()) {
             return invalid("duration must not be 0".to_owned());
         }
@@ -317,6 +326,7 @@ impl Scenario {
             }
         }
         let names = self.all_process_names();
+        self.validate_availability_zones(&names)?;
         for operation in &self.operations {
             let result = operation.validate(&names);
             let result = result.and_then(|()| self.check_effect(operation, &names));
@@ -326,6 +336,54 @@ impl Scenario {
             })?;
         }
         Ok(())
+    }
+
+    /// Checks that a standby can't miss the heartbeats of the active driver without a fault.
+    fn validate_takeover(&self) -> Result<(), ScenarioError> {
+        let timings = &self.timings;
+        let interval_ms = timings.heartbeat_ms.next_multiple_of(timings.tick_ms);
+        let variation_ms = 2 * (self.network.max_us - self.network.min_us) / MICROS_PER_MILLI;
+        let min_ms = interval_ms + variation_ms;
+        if self.cluster.drivers == 1
+            || !self.rules().restricts_timings
+            || timings.takeover_ms > min_ms
+        {
+            return Ok(());
+        }
+        Err(ScenarioError(format!(
+            "takeover = {} must be above heartbeat + 2 x the range of network-delay = {}: otherwise the drivers replace each \
+             other without any fault. Choose a longer takeover, and if necessary a longer lease-interval",
+            millis_text(timings.takeover_ms),
+            millis_text(min_ms)
+        )))
+    }
+
+    fn validate_availability_zones(&self, names: &ProcessNames) -> Result<(), ScenarioError> {
+        let invalid = |reason: String| Err(ScenarioError(format!("availability-zones: {reason}")));
+        let mut seen = BTreeSet::new();
+        for (zone, nodes) in &self.availability_zones {
+            if !is_name(zone) {
+                return invalid(format!(
+                    "{zone:?} must have 1 to 255 bytes and no control characters"
+                ));
+            }
+            for node in nodes {
+                // A stored cluster keeps the names of its nodes if it becomes smaller.
+                if !names.nodes().contains(node) && !self.node_names.contains(node) {
+                    return invalid(UnknownNode::new(node, names.nodes()).to_string());
+                }
+                if !seen.insert(node) {
+                    return invalid(format!("{node} is listed twice: a node is in one zone"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The availability zone of a node, if it has one.
+    pub fn availability_zone_of(&self, node: &NodeName) -> Option<&AvailabilityZone> {
+        let mut zones = self.availability_zones.iter();
+        Some(zones.find(|(_, nodes)| nodes.contains(node))?.0)
     }
 
     /// Checks that nodes or drivers can run in processes of their own.

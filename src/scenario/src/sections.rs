@@ -18,6 +18,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 use thiserror::Error;
 
+/// Time until a lost or held-back part of a simulated stream is sent again, microseconds.
+pub const RETRANSMIT_DELAY: u64 = 200_000;
+
 /// Maximum delay of a message or of a store request, microseconds.
 const MAX_DELAY_US: u64 = 15_000_000;
 
@@ -128,8 +131,7 @@ settings! {
         zones: u32 = 0 => key("zones", Number, Shape).range(0, 10_000_000);
         /// Partitions per zone.
         zone_partitions: u32 = 25 => key("zone-partitions", Number, Shape).range(1, 1_000_000);
-        /// Number of nodes. For `driver` the minimum: more can join, and while fewer are connected, new leases wait 6 s
-        /// after a takeover.
+        /// Number of nodes. Any number of real nodes can join, so for `init` and `driver` it only limits the replicas.
         nodes: u32 = 3 => key("nodes", Number, Shape).range(1, 1_000);
         /// Replicas per partition. At most the number of nodes.
         replicas: u32 = 3 => key("replicas", Number, Shape).range(1, 1_000);

@@ -3,7 +3,8 @@
 //! written to a file, replayed and shortened.
 //!
 //! Most bugs need several faults within seconds. So most operations belong to a **burst**, which begins at a time or at an
-//! event of the protocol. Each seed also has one or two [`Incident`]s. One seed in seven has only an everyday fault.
+//! event of the protocol. Each seed also has one or two [`Incident`]s. Some seeds have only an everyday fault, only small
+//! faults, or only a new generation. In one seed of three, a node joins before most faults.
 //!
 //! See Groce et al., "Swarm Testing" (ISSTA 2012): tests that each leave out some features find more than tests
 //! that have them all.
@@ -196,18 +197,33 @@ impl Scenario {
             swarm.restore_fixed(self, &mut scenario);
             swarm.fit_detection_and_delay(&mut scenario);
         }
+        if swarm.settings
+            && scenario.availability_zones.is_empty()
+            && scenario.initial_state.is_none()
+        {
+            Generator::new(seed ^ 0x5A6F_6E65_7300_0000).draw_availability_zones(&mut scenario);
+        }
+        let joins = Generator::new(seed ^ 0x4A6F_696E_7300_0000).draw_join(&scenario, &swarm);
+        scenario.operations.extend(joins);
         let percent = generator.rng.random_range(3..=21);
         let bursts: Vec<_> = (0..generator.rng.random_range(1..=swarm.max_per_kind))
             .map(|_| generator.draw_burst(&swarm))
             .collect();
-        let names = scenario.process_names();
+        let names = scenario.all_process_names();
         let mut drawn = Vec::new();
         let is_valid = |operation: &Operation| {
             operation.validate(&names).is_ok() && scenario.check_effect(operation, &names).is_ok()
         };
         for action in Action::ALL
             .iter()
-            .filter(|action| ![Action::WrongClock, Action::ScaleTimings].contains(action))
+            .filter(|action| {
+                ![
+                    Action::WrongClock,
+                    Action::ScaleTimings,
+                    Action::TimedRequests,
+                ]
+                .contains(action)
+            })
             .filter(|action| {
                 ADDED_KINDS.iter().all(|(added, _)| added != *action) && !MISTAKES.contains(action)
             })
@@ -230,6 +246,17 @@ impl Scenario {
             drawn = vec![kind];
         }
         let mut drawn = drawn.concat();
+        let alone =
+            Generator::new(seed ^ 0x416C_6F6E_6500_0000).draw_lone_incident(&scenario, &swarm);
+        if !alone.is_empty()
+            && alone
+                .iter()
+                .all(|operation| is_valid(operation) && !swarm.without.contains(&operation.action))
+        {
+            scenario.operations.extend(alone);
+            scenario.operations.sort_by_key(|operation| operation.at);
+            return scenario;
+        }
         if !swarm.single {
             for operation in &mut drawn {
                 generator.move_to_burst(operation, &bursts, &scenario.timings);
@@ -302,8 +329,21 @@ impl Scenario {
                     )
                 });
             }
+            drawn.extend(Generator::new(seed ^ 0x5369_6465_6361_7200).draw_sidecar(&swarm));
+            // An incident can add a node, and name it in its other operations.
+            let names = Scenario {
+                operations: [&scenario.operations[..], &drawn].concat(),
+                ..scenario.clone()
+            }
+            .all_process_names();
+            let may_add_nodes =
+                scenario.rules().hands_over_leases && !swarm.without.contains(&Action::AddNode);
             drawn.retain(|operation| {
-                is_valid(operation) && !swarm.without.contains(&operation.action)
+                let is_about_new_node = may_add_nodes
+                    && operation.validate(&names).is_ok()
+                    && scenario.check_effect(operation, &names).is_ok();
+                (is_valid(operation) || is_about_new_node)
+                    && !swarm.without.contains(&operation.action)
             });
             let all = drawn.clone();
             drawn.retain(|operation| {
@@ -372,6 +412,62 @@ impl Generator {
         }
     }
 
+    /// In one of four seeds, the nodes are in two availability zones.
+    fn draw_availability_zones(&mut self, scenario: &mut Scenario) {
+        if self.is_one_in(4) && scenario.rules().spreads_replicas {
+            for (index, node) in scenario.process_names().nodes().iter().enumerate() {
+                let zone = if index % 2 == 0 { "east" } else { "west" };
+                scenario
+                    .availability_zones
+                    .entry(zone.into())
+                    .or_default()
+                    .push(node.clone());
+            }
+        }
+    }
+
+    /// A node that joins early enough to hold leases when faults hit it.
+    fn draw_join(&mut self, scenario: &Scenario, swarm: &Swarm) -> Option<Operation> {
+        let is_allowed = scenario.rules().hands_over_leases
+            && !swarm.single
+            && !swarm.without.contains(&Action::AddNode);
+        let latest_ms = (swarm.from + (swarm.until - swarm.from) / 8).as_millis() as u64;
+        let join = Operation {
+            node: Some(format!("node{}", scenario.cluster.nodes + 1)),
+            ..Operation::new(
+                Duration::from_millis(self.rng.random_range(latest_ms / 8..=latest_ms)),
+                Action::AddNode,
+            )
+        };
+        (is_allowed && self.is_one_in(3)).then_some(join)
+    }
+
+    /// In one of six seeds, sidecars ask the nodes for tokens all the time.
+    fn draw_sidecar(&mut self, swarm: &Swarm) -> Option<Operation> {
+        let requests = Operation {
+            every: Some(self.millis(100..=400)),
+            ..Operation::new(swarm.from, Action::TimedRequests)
+        };
+        (self.is_one_in(6) || swarm.always.contains(&Action::TimedRequests)).then_some(requests)
+    }
+
+    /// The operations of a seed that has no others. Most seeds get none.
+    fn draw_lone_incident(&mut self, scenario: &Scenario, swarm: &Swarm) -> Vec<Operation> {
+        if swarm.single || !swarm.always.is_empty() {
+            return Vec::new();
+        }
+        let at = swarm.from + Duration::from_millis(3 * scenario.timings.lease_interval_ms);
+        let kind = match self.rng.random_range(0..40) {
+            0 => Incident::new_generation,
+            1..8 => Incident::small_faults,
+            _ => return Vec::new(),
+        };
+        let mut operations = Incident::draw(self, scenario, at, kind);
+        operations
+            .retain(|operation| operation.at + operation.after.unwrap_or_default() <= swarm.until);
+        operations
+    }
+
     /// Makes the timings longer and shorter again, around some of the `others`.
     fn draw_timing_changes(
         &mut self,
@@ -435,7 +531,7 @@ impl Generator {
         if !is_drawn || is_beyond_assumptions || swarm.single || swarm.without.contains(&action) {
             return Vec::new();
         }
-        let names = scenario.process_names();
+        let names = scenario.all_process_names();
         let interval_ms = scenario.timings.lease_interval_ms;
         let times: Vec<_> = others.iter().map(|operation| operation.at).collect();
         (0..self.rng.random_range(1..=swarm.max_per_kind))
@@ -570,7 +666,7 @@ impl Generator {
             match *setting {
                 "node" => {
                     // An added node is a new one, or one that may have been removed.
-                    let count = scenario.cluster.nodes + u32::from(action == Action::AddNode);
+                    let count = names.nodes().len() as u32 + u32::from(action == Action::AddNode);
                     let number = self.rng.random_range(1..=count.max(1));
                     operation.node = Some(name(ProcessSelector::One(Process::Node(
                         number as usize - 1,
@@ -655,7 +751,7 @@ impl Generator {
     }
 
     fn process(&mut self, scenario: &Scenario, with_store: bool) -> Process {
-        let nodes = scenario.cluster.nodes;
+        let nodes = scenario.all_process_names().nodes().len() as u32;
         let drivers = scenario.cluster.drivers;
         let drawn = self
             .rng

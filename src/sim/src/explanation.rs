@@ -13,6 +13,7 @@ use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::{Action, Process};
 use serde::Serialize;
 
+use crate::check::Budgets;
 use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
 use crate::cluster::network::FaultKind;
@@ -50,6 +51,7 @@ pub struct Explanation {
     drift_ppm: u64,
     has_fast_restore: bool,
     has_hidden_freeze: bool,
+    is_latency_unsteady: bool,
 }
 
 /// The lowest and the highest offset of several clocks, microseconds.
@@ -92,6 +94,11 @@ impl Explanation {
             (
                 self.has_fast_restore,
                 "a restore is faster than a reply of the store".to_owned(),
+            ),
+            (
+                self.is_latency_unsteady,
+                "the latency of store calls varies by more than the takeover time allows"
+                    .to_owned(),
             ),
         ];
         all.into_iter()
@@ -158,6 +165,7 @@ impl Observer for Explanation {
                     .push(entry(cluster, "all faults end".to_owned()));
             }
             ClusterEvent::Driver(index, DriverEvent::Active { .. }) => {
+                self.is_latency_unsteady = !Budgets::of(cluster.first_scenario()).is_latency_steady;
                 format!("{} becomes active", Process::Driver(*index))
             }
             ClusterEvent::Driver(index, DriverEvent::SteppedDown) => {
@@ -234,6 +242,7 @@ impl Observer for Explanation {
         let drivers = cluster.drivers();
         self.max_skew_ms = scenario.timings.max_skew_ms;
         self.drift_ppm = scenario.clocks.drift_ppm;
+
         let drivers = drivers
             .iter()
             .filter(|driver| driver.is_active())

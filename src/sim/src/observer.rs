@@ -4,7 +4,7 @@ use leasehold_driver::records::RecordError;
 use leasehold_driver::records::request::StoreReply;
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::diff::LeaseUpdate;
-use leasehold_metastorage::store::{Metastorage, Revision};
+use leasehold_metastorage::store::{Bytes, Metastorage, Revision};
 use leasehold_sketch::statistics::KeySnapshot;
 
 use crate::cluster::Cluster;
@@ -40,6 +40,10 @@ pub trait Observer {
     /// The store has lost acknowledged writes: it was restored from a backup, or keys were deleted.
     #[doc(hidden)]
     fn on_writes_lost(&mut self, _cluster: &Cluster, _store: &dyn Metastorage) {}
+
+    /// These keys were deleted or damaged. It follows [`on_writes_lost`](Self::on_writes_lost).
+    #[doc(hidden)]
+    fn on_values_lost(&mut self, _cluster: &Cluster, _keys: &[Bytes]) {}
 
     /// An event of the watch could not be decoded, and the stored batch was read instead.
     #[doc(hidden)]

@@ -102,7 +102,7 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
         MoveAssignments | Resign | Hotspot | ScaleTimings | ConcurrentWrite | DrainNode
         | ResumeNode | AddNode | RemoveNode => &[LeaseMoved],
         StartNode | CreateTables | DropTables => &[LeaseMoved],
-        Duplicate | Compact | ZombieNode | LongRequests => &[],
+        Duplicate | Compact | ZombieNode | LongRequests | TimedRequests => &[],
     };
     causes.contains(&cause)
 }

@@ -10,7 +10,7 @@ use leasehold_driver::records::request::{
 };
 use leasehold_driver::records::watch::WatchDecoder;
 use leasehold_driver::records::{
-    EPOCH_KEY, LEASE_PREFIX, ReadError, StoredState, decode_time, is_batch_key, {self},
+    self, EPOCH_KEY, LEASE_PREFIX, ReadError, StoredState, decode_time, is_batch_key,
 };
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::codec::naive_size;
@@ -303,7 +303,15 @@ impl Simulation {
         success: Vec<Op>,
         observers: &mut [&mut dyn Observer],
     ) -> Result<(), SimulationError> {
-        if success.is_empty() {
+        let keys: Vec<_> = success
+            .iter()
+            .map(
+                |(Op::Put(key, _) | Op::Delete(key) | Op::Get(key) | Op::GetPrefix(key))| {
+                    key.clone()
+                },
+            )
+            .collect();
+        if keys.is_empty() {
             return Ok(());
         }
         let revision = self
@@ -315,6 +323,7 @@ impl Simulation {
             .revision;
         for observer in observers.iter_mut() {
             observer.on_writes_lost(&self.cluster, &*self.store);
+            observer.on_values_lost(&self.cluster, &keys);
         }
         let latency = self.cluster.scenario().network.store_us;
         let completed_at = self.cluster.complete_concurrent_write(latency, revision);

@@ -542,7 +542,9 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
         ClusterEvent::OperationRefused(reason) => Entry::cluster(format!("refused: {reason}")),
         ClusterEvent::Ready(_)
         | ClusterEvent::StopRequested(_)
-        | ClusterEvent::LongRequests(..) => return None,
+        | ClusterEvent::LongRequests(..)
+        | ClusterEvent::TimedRequests(..)
+        | ClusterEvent::NewGeneration => return None,
         ClusterEvent::Topology(index, topology)
             if !cluster.scenario().world_rules().nodes_watch_store =>
         {
@@ -609,13 +611,12 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
         DriverEvent::RecordUnreadable(reason) => reason.clone(),
         DriverEvent::RecordRestored => "has stored the lost cluster record again".to_owned(),
         DriverEvent::StateLost(evidence) => format!("the store has lost writes: {evidence}"),
-        DriverEvent::WaitingForNodes {
-            nodes,
-            remaining_ms,
-        } => format!(
-            "new leases wait up to {remaining_ms} ms for [{}]",
-            nodes.join(", ")
-        ),
+        DriverEvent::WaitingForLostLeases { remaining_ms } => {
+            format!("new leases wait up to {remaining_ms} ms, until any lost ones have expired")
+        }
+        DriverEvent::LatencyNearTakeover { latency_ms, .. } => {
+            format!("a store call took {latency_ms} ms, which is near the takeover time")
+        }
         DriverEvent::StoreSlow(true) => "the store answers too late for renewals".to_owned(),
         DriverEvent::BalancingPaused => "the store is too slow for balancing".to_owned(),
         DriverEvent::StoreSlow(false) => "the store answers in time again".to_owned(),

@@ -79,20 +79,6 @@ const SHORTER_LEASES: &str = "
     ]
 ";
 
-/// The cluster is brought back without a node that is cut off and holds leases. The others restart, and so know no old lease.
-const UNKNOWN_NODE: &str = "
-duration = '1m'
-cluster = { tables = 4, partitions = 5 }
-operation = [
-    { at = '5s', do = 'add-node', node = 'late' },
-    { at = '30s', on = 'write', after = '100ms', do = 'partition', from = 'late', to = 'drivers', for = '20s' },
-    { at = '30s', on = 'write', after = '100ms', do = 'recreate-cluster', down = '100ms' },
-    { at = '30s', on = 'write', after = '100ms', do = 'restart-node', node = 'node1', down = '100ms' },
-    { at = '30s', on = 'write', after = '100ms', do = 'restart-node', node = 'node2', down = '100ms' },
-    { at = '30s', on = 'write', after = '100ms', do = 'restart-node', node = 'node3', down = '100ms' },
-]
-";
-
 /// The scenario that finds a bug.
 fn scenario_of(bug: Bug) -> &'static str {
     match bug {
@@ -100,7 +86,6 @@ fn scenario_of(bug: Bug) -> &'static str {
         Bug::OfferSentOnce => LOST_OFFERS,
         Bug::EarlierWaitsIgnored => SHORTER_LEASES,
         Bug::WrongClockIgnored => FAST_CLOCK,
-        Bug::UnknownNodesIgnored => UNKNOWN_NODE,
         _ => DEFAULT_SWARM,
     }
 }
@@ -128,11 +113,8 @@ fn with_many_nodes(scenario: &Scenario) -> Scenario {
 
 /// Returns the number of runs until a bug violates an invariant with many nodes. `short` has done so with few.
 fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
-    if matches!(
-        bug,
-        Bug::TooManyIdsPacked | Bug::EarlierWaitsIgnored | Bug::UnknownNodesIgnored
-    ) {
-        // One has no effect with more than 8 nodes. For the others, each node must be restarted or cut off.
+    if matches!(bug, Bug::TooManyIdsPacked | Bug::EarlierWaitsIgnored) {
+        // One has no effect with more than 8 nodes. For the other, each node must be restarted or cut off.
         return Some(0);
     }
     let swarm = parse(scenario_of(bug));
@@ -291,13 +273,7 @@ fn no_violation_without_an_injected_bug_in_a_few_seeds() {
 }
 
 fn assert_no_violation(seeds: u64) {
-    for text in [
-        SHORTER_LEASES,
-        RESTARTS,
-        LOST_OFFERS,
-        FAST_CLOCK,
-        UNKNOWN_NODE,
-    ] {
+    for text in [SHORTER_LEASES, RESTARTS, LOST_OFFERS, FAST_CLOCK] {
         let swarm = parse(text);
         for seed in 0..seeds {
             let (_, result) = run_seed(&swarm, seed);
@@ -315,19 +291,9 @@ fn each_known_hole_is_found_without_its_mend_and_only_then() {
             Invariant::OneServer,
         ),
         (
-            "resent-write-two-servers",
-            Bug::StaleLeaseServed,
-            Invariant::OneServer,
-        ),
-        (
             "stuck-driver",
             Bug::FailedWriteNotRepeated,
             Invariant::ServedInTime,
-        ),
-        (
-            "guard-deadline",
-            Bug::ShortenedLeaseNotReported,
-            Invariant::OneServer,
         ),
     ] {
         let file = format!(

@@ -15,9 +15,7 @@ use thiserror::Error;
 
 use crate::binary::{BinaryReader, BinaryWriter};
 use crate::chunks::{Chunks, Selection, SnapshotWriter};
-use crate::json::{
-    JsonWriter, {self},
-};
+use crate::json::{self, JsonWriter};
 use crate::statistics::KeySnapshot;
 
 /// An encoding of snapshots.

@@ -8,9 +8,7 @@
 //! block that is missing, moved or from another backup. (A CRC that also covers the previous CRC no
 //! longer depends on the bytes before it.)
 
-use std::io::{
-    ErrorKind, Read, Write, {self},
-};
+use std::io::{self, ErrorKind, Read, Write};
 
 use leasehold_format::codec::reader;
 use leasehold_metastorage::mvcc::Limits;

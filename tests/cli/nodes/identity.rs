@@ -100,14 +100,54 @@ fn lost_cluster_is_brought_back_only_after_a_confirmation() {
         assert!(failure(&run(&[command, &["--data", data]].concat()), 2).contains("--yes"));
         assert!(!std::path::Path::new(data).exists());
         assert!(
-            failure(&run(&[command, &["--data", data, "--yes"]].concat()), 0)
-                .contains("will wait for old leases")
+            failure(
+                &run(&[command, &["--data", data, "--yes", "--longest-lease", "2s"]].concat()),
+                0
+            )
+            .contains("no --lease-interval above 2s")
         );
         driver = Instance::start_at(&driver.url, &["--store", "sled", "--data", data]);
         let cluster = driver.until_held().cluster.unwrap();
         assert!(cluster.id == last.id && cluster.generation > last.generation);
         last = cluster;
     }
+}
+
+#[test]
+fn restored_cluster_waits_for_the_longest_leases_and_a_copy_is_another_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let [restored, copy, backup] =
+        ["restored", "copy", "backup"].map(|name| folder.path().join(name).display().to_string());
+    let production = Instance::start(&[]);
+    let _node = Node::start(&production, "a", &[]);
+    let original = production.until_held().cluster.unwrap();
+    text(&run(&["backup", &backup, "--url", &production.url]));
+    assert!(failure(&run(&["restore", &backup, "--data", &copy]), 2).contains("--new-cluster-id"));
+
+    let result = json(&run(&[
+        "restore",
+        &backup,
+        "--data",
+        &copy,
+        "--new-cluster-id",
+        "--json",
+    ]));
+    assert!(result["cluster_id"] != original.id.to_string() && result["wait_ms"].is_null());
+    let drill = Instance::start(&["--store", "sled", "--data", &copy]);
+    let (code, log) = Node::start(&drill, "b", &["--driver", &production.url]).wait();
+    assert_eq!(code, Some(1), "{log}");
+    assert_eq!(production.until_held().error, None);
+
+    let output = run(&["restore", &backup, "--data", &restored, "--yes"]);
+    assert!(failure(&output, 0).contains("until the longest"));
+    let driver = Instance::start(&["--store", "sled", "--data", &restored]);
+    let _node = Node::start(&driver, "c", &[]);
+    driver.until("it says why it grants nothing", |status| {
+        status
+            .error
+            .as_ref()
+            .is_some_and(|error| error.contains("previous generation"))
+    });
 }
 
 #[test]

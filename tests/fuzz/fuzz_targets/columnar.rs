@@ -1,8 +1,8 @@
 #![no_main]
 //! `columnar` with a corrected checksum: a view and the decoded batch have the same leases.
 
-use leasehold_format::codec::{
-    DecodeLimits, Format, LeaseBatchView, {self},
+use leasehold_format::codec::{self, 
+    DecodeLimits, Format, LeaseBatchView,
 };
 use leasehold_format::model::ids::{GroupId, GroupKind};
 use libfuzzer_sys::fuzz_target;

@@ -1,8 +1,8 @@
 #![no_main]
 //! Decodes arbitrary bytes in the detected format and encodes the result again.
 
-use leasehold_format::codec::{
-    DecodeLimits, EncodeError, breakdown, record, {self},
+use leasehold_format::codec::{self, 
+    DecodeLimits, EncodeError, breakdown, record,
 };
 use libfuzzer_sys::fuzz_target;
 

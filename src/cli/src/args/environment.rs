@@ -20,6 +20,7 @@ const SERVER_FLAGS: &[&str] = &[
     "driver",
     "name",
     "host",
+    "availability-zone",
     "advertise",
     "service-health",
     "cluster-id",

@@ -42,7 +42,7 @@ pub(crate) fn name_parser<T: Copy + Send + Sync + 'static, const N: usize>(
 #[derive(Debug, Args)]
 pub(crate) struct TokenArgs {
     /// File with the tokens of nodes and drivers. They allow to read, and to join as a node. Each line is TOKEN, or TOKEN
-    /// NAME for the log. This process sends the first one. Changes of token and TLS files need no restart
+    /// NAME to join only as that node. This process sends the first one. Changes of token and TLS files need no restart
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// File with tokens that only allow to read, for example /metrics

@@ -11,9 +11,7 @@ use std::sync::Arc;
 use clap::Args;
 use leasehold_daemon::DaemonError;
 use leasehold_daemon::clock::Speed;
-use leasehold_daemon::recovery::{
-    StoreKind, {self},
-};
+use leasehold_daemon::recovery::{self, StoreKind};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_stores::etcd_options::{EtcdAddress, EtcdOptions, User};
 

@@ -35,9 +35,7 @@ use crate::basis::{Basis, ClusterArgs, SIMULATED};
 use crate::check::progress::{Progress, explain, print_transcript};
 use crate::check::report::{CampaignInfo, ViolationReport};
 use crate::check::stores::SimulatedStore;
-use crate::output::{
-    CommandError, print_message, warn, {self},
-};
+use crate::output::{self, CommandError, print_message, warn};
 use crate::signals::EndSignal;
 use crate::{live, scenarios};
 

@@ -19,8 +19,8 @@ use serde_json::{Value, json};
 use crate::build_info;
 use crate::check::{expectations, metrics, outages};
 use crate::output::{
-    CommandError, Context, Table, count, counted, decimal, misread_warning, short_duration,
-    wrapped_list, wrapped_text, {self},
+    self, CommandError, Context, Table, count, counted, decimal, misread_warning, short_duration,
+    wrapped_list, wrapped_text,
 };
 
 /// Settings and duration of a campaign.

@@ -4,16 +4,12 @@ pub(crate) mod compare;
 mod csv_leases;
 pub(crate) mod inspect;
 
-use std::io::{
-    IsTerminal, Write, {self},
-};
+use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use leasehold_format::bom::strip_bom;
-use leasehold_format::codec::{
-    Format, record, {self},
-};
+use leasehold_format::codec::{self, Format, record};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;

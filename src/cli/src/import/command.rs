@@ -12,13 +12,13 @@ use leasehold_stores::sled::{SledOptions, SledStore};
 use crate::args::ignite::IgniteArgs;
 use crate::backup::NewDataDirectory;
 use crate::import::{
-    ImportError, Importer, MAX_BATCH_BYTES, NOT_FLUSHED, ObjectSummary, Summary, {self},
+    self, ImportError, Importer, MAX_BATCH_BYTES, NOT_FLUSHED, ObjectSummary, Summary,
 };
 use crate::input::{Input, Payload, read_limited};
 use crate::live;
 use crate::output::{
-    CommandError, Context, StatusLineGuard, bytes, count, counted, short_duration, utc_seconds,
-    {self},
+    self, CommandError, Context, StatusLineGuard, bytes, count, counted, short_duration,
+    utc_seconds,
 };
 
 const READ_BUFFER_BYTES: usize = 64 << 10;

@@ -10,9 +10,7 @@ use leasehold_driver::catalog::timings::Timings;
 use leasehold_driver::records::cluster::swap_record;
 use leasehold_embed::clock::wall_clock;
 use leasehold_format::bom::strip_bom;
-use leasehold_format::codec::{
-    Decoded, Format, {self},
-};
+use leasehold_format::codec::{self, Decoded, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind};
@@ -25,9 +23,7 @@ use uuid::Uuid;
 
 use crate::counted::{count, counted};
 use crate::import::configuration::LeaseSettings;
-use crate::import::dump::{
-    CLUSTER_ID_KEY, DumpEntry, INVOKE_PREFIX, LEASES_KEY, Line, {self},
-};
+use crate::import::dump::{self, CLUSTER_ID_KEY, DumpEntry, INVOKE_PREFIX, LEASES_KEY, Line};
 use crate::import::history::History;
 use crate::import::metadata;
 use crate::import::outages::DumpOutages;

@@ -9,9 +9,7 @@ use std::sync::Arc;
 
 use leasehold_driver::catalog::timings::Timings;
 use leasehold_driver::outages::{DriverState, GroupState, Groups, OutageDetector, OutageRecord};
-use leasehold_driver::records::outages::{
-    MAX_OUTAGES, {self},
-};
+use leasehold_driver::records::outages::{self, MAX_OUTAGES};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupSet;
 use leasehold_format::model::topology::Assignments;

@@ -5,6 +5,7 @@ mod report;
 mod side_by_side;
 mod sweep;
 
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -16,7 +17,9 @@ use clap::Args;
 use leasehold_driver::catalog::duration::parse_millis;
 use leasehold_driver::catalog::setting::parse_bytes;
 use leasehold_embed::clock::{monotonic, wall_clock};
+use leasehold_format::model::ids::{AvailabilityZone, NodeName};
 use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_scenario::ProcessNames;
 use leasehold_scenario::Scenario;
 use leasehold_scenario::settings::Origin;
 use leasehold_sim::SimulationError;
@@ -32,9 +35,7 @@ use serde_json::{Value, json};
 use crate::args::given::Given;
 use crate::basis::{Basis, ClusterArgs, SIMULATED};
 use crate::live;
-use crate::output::{
-    CommandError, Context, StatusLineGuard, count, print_message, {self},
-};
+use crate::output::{self, CommandError, Context, StatusLineGuard, count, print_message};
 use crate::plan::report::Report;
 
 const STORAGE: &str = "Stored bytes";
@@ -73,7 +74,8 @@ pub(crate) struct Plan {
     scenario: Option<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Nodes that fail together. Can be repeated [default: every third node, if there are more than 3]
+    /// The nodes of an availability zone, which fail together. Can be repeated. A stored cluster keeps its replicas, a new one spreads
+    /// them over these zones [default: the zones of the cluster; without any, every third node fails]
     #[arg(long, value_name = "NODE,…", conflicts_with = "sweep")]
     availability_zone: Vec<String>,
     /// Also show a pause of a node that lasts this long [default with ignite-3: 10s]
@@ -126,7 +128,7 @@ impl Plan {
         }
         let stored = self.cluster.load()?;
         let models = given.for_each_model()?;
-        let bases = models.iter().map(|given| Self::basis(&stored, given));
+        let bases = models.iter().map(|given| self.basis(&stored, given));
         let mut bases: Vec<_> = bases.collect::<Result<_, _>>()?;
         live::abort_on_signal()?;
         let has_only_zones = bases
@@ -155,11 +157,14 @@ impl Plan {
     }
 
     /// The cluster with the given settings and without faults, validated.
-    fn basis(stored: &Basis, given: &Given) -> Result<Basis, CommandError> {
+    fn basis(&self, stored: &Basis, given: &Given) -> Result<Basis, CommandError> {
         let mut basis = stored.with(&given.settings)?;
         let scenario = &mut basis.scenario;
         scenario.operations = Vec::new();
         scenario.swarm = None;
+        if !self.availability_zone.is_empty() {
+            scenario.availability_zones = self.given_zones(&scenario.process_names())?;
+        }
         scenario.validate().map_err(|error| given.error(error))?;
         match scenario.objects().into_values().map(u64::from).sum() {
             1..=MAX_PARTITIONS => Ok(basis),
@@ -169,6 +174,29 @@ impl Plan {
                 count(MAX_PARTITIONS)
             ))),
         }
+    }
+
+    /// The zones of `--availability-zone`. Their names are numbers.
+    fn given_zones(
+        &self,
+        names: &ProcessNames,
+    ) -> Result<BTreeMap<AvailabilityZone, Vec<NodeName>>, CommandError> {
+        let mut zones = BTreeMap::new();
+        for (zone, number) in self.availability_zone.iter().zip(1..) {
+            let indexes: Result<Vec<_>, _> = zone.split(',').map(|name| names.node(name)).collect();
+            let indexes = indexes
+                .map_err(|why| CommandError::Usage(format!("--availability-zone: {why}")))?;
+            let nodes = names
+                .nodes()
+                .iter()
+                .enumerate()
+                .filter(|(index, _)| indexes.contains(index));
+            zones.insert(
+                number.to_string().into(),
+                nodes.map(|(_, name)| name.clone()).collect(),
+            );
+        }
+        Ok(zones)
     }
 
     /// Prints the report of one model, or those of several side by side.
@@ -209,7 +237,6 @@ impl Plan {
         Ok(Report {
             basis,
             trial,
-            has_given_zones: !self.availability_zone.is_empty(),
             now_ms: match self.cluster.flag() {
                 Some(_) => trial.state.time.physical(),
                 None => wall_clock() / MICROS_PER_MILLI,
@@ -248,20 +275,13 @@ impl Plan {
         let mut failures = vec![Failure::Nodes {
             nodes: node.clone(),
         }];
-        for zone in &self.availability_zone {
-            let indexes: Result<Vec<_>, _> = zone.split(',').map(|name| names.node(name)).collect();
-            let indexes = indexes
-                .map_err(|why| CommandError::Usage(format!("--availability-zone: {why}")))?;
-            let nodes = names
-                .nodes()
-                .iter()
-                .enumerate()
-                .filter(|(index, _)| indexes.contains(index));
+        let zones = &trial.scenario.availability_zones;
+        for nodes in zones.values().filter(|nodes| !nodes.is_empty()) {
             failures.push(Failure::Nodes {
-                nodes: nodes.map(|(_, name)| name.clone()).collect(),
+                nodes: nodes.clone(),
             });
         }
-        if self.availability_zone.is_empty() && names.nodes().len() > 3 {
+        if zones.is_empty() && names.nodes().len() > 3 {
             failures.push(Failure::Nodes {
                 nodes: names.nodes().iter().step_by(3).cloned().collect(),
             });

@@ -19,8 +19,8 @@ use serde_json::{Value, json};
 
 use crate::basis::{Basis, SIMULATED};
 use crate::output::{
-    Table, bytes, count, counted, decimal, first_names, short_duration, table, utc, wrapped_list,
-    wrapped_text, {self},
+    self, Table, bytes, count, counted, decimal, first_names, short_duration, table, utc,
+    wrapped_list, wrapped_text,
 };
 
 /// No date is printed for a limit that is further away: 100 years.
@@ -43,8 +43,6 @@ pub(crate) struct Report<'a> {
     pub trial: &'a Trial,
     /// Time of the cluster's state, milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// Whether the user has named the availability zones.
-    pub has_given_zones: bool,
     pub margin: Margin,
     pub cliffs: Vec<Cliff>,
     /// Empty if leases lapse without a failure.
@@ -217,7 +215,13 @@ impl Report<'_> {
                 Failure::Nodes { nodes } => match short_name(nodes) {
                     Some(node) => format!("crash of {node}"),
                     None if index == 0 => "crash of a node".to_owned(),
-                    None => format!("availability zone {index}"),
+                    None => match nodes
+                        .first()
+                        .and_then(|node| self.trial.scenario.availability_zone_of(node))
+                    {
+                        Some(zone) => format!("availability zone {zone}"),
+                        None => format!("availability zone {index}"),
+                    },
                 },
             };
             (name, cost)
@@ -305,7 +309,7 @@ impl Report<'_> {
             );
         }
         let cluster = self.trial.scenario.cluster;
-        if !self.has_given_zones {
+        if self.trial.scenario.availability_zones.is_empty() {
             let zone = if cluster.nodes > 3 {
                 "every third node"
             } else {
@@ -316,7 +320,10 @@ impl Report<'_> {
                 "Assumed: an availability zone has {zone} (see --availability-zone)."
             );
         }
-        if !self.trial.has_known_replicas && cluster.replicas < cluster.nodes {
+        let catalog = &self.trial.state.catalog;
+        let is_spread = catalog.members().has_availability_zones()
+            && self.trial.scenario.rules().spreads_replicas;
+        if !self.trial.has_known_replicas && !is_spread && cluster.replicas < cluster.nodes {
             let replicas = counted(cluster.replicas.into(), "replica");
             let _ = writeln!(
                 notes,

@@ -1,15 +1,11 @@
 //! `leasehold leases`: prints leases, or follows their changes with `--watch`.
 
-use std::io::{
-    BufRead, IsTerminal, Write, {self},
-};
+use std::io::{self, BufRead, IsTerminal, Write};
 use std::num::NonZero;
 
 use clap::Args;
 use leasehold_daemon::server::api::leases::{LeaseQuery, LeasesQuery};
-use leasehold_daemon::server::api::{
-    LeaseDetails, LeaseEntry, {self},
-};
+use leasehold_daemon::server::api::{self, LeaseDetails, LeaseEntry};
 use leasehold_daemon::view::LeaseInfo;
 use leasehold_driver::catalog::node_names::check_node;
 use leasehold_driver::records::sizes::BucketWidth;

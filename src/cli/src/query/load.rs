@@ -1,8 +1,6 @@
 //! `leasehold hot`: prints the load of nodes, tables and keys, and proposes where to split tables.
 
-use std::io::{
-    BufRead, BufReader, Read, Write, {self},
-};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 

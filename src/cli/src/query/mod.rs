@@ -13,9 +13,7 @@ pub(crate) mod verify;
 
 use std::fmt::Display;
 use std::fs;
-use std::io::{
-    BufRead, BufReader, Read, {self},
-};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

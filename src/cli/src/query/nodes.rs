@@ -1,8 +1,6 @@
 //! `leasehold nodes`: lists the nodes, and drains, resumes, adds or removes one.
 
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::thread;
 use std::time::Duration;
 
@@ -17,9 +15,7 @@ use leasehold_embed::clock::monotonic;
 use leasehold_scenario::Scenario;
 
 use crate::args::parse_name;
-use crate::live::{
-    progress_bar, {self},
-};
+use crate::live::{self, progress_bar};
 use crate::output::{
     CommandError, Context, StatusLineGuard, Table, count, counted, decimal, print_with, write_json,
 };
@@ -376,6 +372,10 @@ fn print_nodes(out: &mut impl Write, nodes: &[NodeStatus]) -> io::Result<()> {
     let average = average(nodes);
     Table::of(nodes)
         .left("node", |node| node.name.to_string())
+        .left("availability zone", |node| {
+            node.availability_zone.as_deref().unwrap_or("-").to_owned()
+        })
+        .only_if(nodes.iter().any(|node| node.availability_zone.is_some()))
         .left("state", |node| node.state.clone())
         .left("membership", |node| node.membership.name().to_owned())
         .right("leases", |node| match &*node.state {
@@ -420,6 +420,7 @@ mod tests {
             membership,
             kept: None,
             trusted_in_ms: None,
+            availability_zone: None,
             leases,
             starts: 1,
             clock_ahead_ms: 0.0,

@@ -14,8 +14,7 @@ use serde_json::json;
 
 use crate::outage_table::{duration, marked_duration, outage_table};
 use crate::output::{
-    CommandError, count, counted, more_in_json, utc, utc_seconds, wrapped_list, wrapped_text,
-    {self},
+    self, CommandError, count, counted, more_in_json, utc, utc_seconds, wrapped_list, wrapped_text,
 };
 use crate::query::leases::has_lease;
 use crate::query::range::TimeRangeArgs;

@@ -1,8 +1,6 @@
 //! `leasehold verify`: checks everything in a store.
 
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 
 use clap::Args;
 use leasehold_driver::catalog::duration::parse_millis;

@@ -2,6 +2,7 @@
 
 use leasehold_daemon::DaemonError;
 use leasehold_daemon::init::InitError;
+use leasehold_driver::records::copy::NestedPrefixError;
 use leasehold_driver::records::{ReadError, RecordError};
 use leasehold_metastorage::store::StoreError;
 use leasehold_scenario::ScenarioError;
@@ -53,6 +54,15 @@ impl From<StartError> for InitError {
             StartError::Scenario(_) | StartError::ClusterMismatch(_) => Self::Invalid(message),
             StartError::Daemon(DaemonError::Store(_)) => Self::Unavailable(message),
             StartError::RecordMissing(_) | StartError::Daemon(_) => Self::Refused(message),
+        }
+    }
+}
+
+impl From<NestedPrefixError> for StartError {
+    fn from(error: NestedPrefixError) -> Self {
+        match error {
+            NestedPrefixError::Nested(_) => DaemonError::Identity(error.to_string()).into(),
+            NestedPrefixError::Store(error) => error.into(),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Creates a cluster of real processes, changes its size, or brings a lost one back.
 
+use std::ops::RangeInclusive;
+
 use leasehold_daemon::DaemonError;
 use leasehold_daemon::init::{InitRequest, Initialized};
 use leasehold_daemon::store_client::OpenStore;
@@ -12,11 +14,16 @@ use leasehold_embed::clock::wall_clock;
 use leasehold_embed::random_seed;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::time::{MAX_LEASE_INTERVAL_MS, MIN_LEASE_INTERVAL_MS};
 use leasehold_metastorage::store::{Metastorage, Range};
 use leasehold_scenario::ScenarioError;
 use leasehold_scenario::settings::{Origin, Settings};
 
 use crate::start::{Start, StartError, wait_for_running_drivers};
+
+/// The valid lease intervals, milliseconds.
+pub(crate) const LEASE_INTERVALS_MS: RangeInclusive<u64> =
+    MIN_LEASE_INTERVAL_MS..=MAX_LEASE_INTERVAL_MS;
 
 /// An id that no other cluster has.
 pub(crate) fn new_cluster_id() -> ClusterId {
@@ -37,6 +44,15 @@ pub(crate) fn initialize(
     {
         return Err(ScenarioError(
             "`cluster_id` must be the id of a cluster, and needs `old_drivers_stopped`".to_owned(),
+        )
+        .into());
+    }
+    if request
+        .longest_lease_ms
+        .is_some_and(|millis| request.cluster_id.is_none() || !LEASE_INTERVALS_MS.contains(&millis))
+    {
+        return Err(ScenarioError(
+            "`longest_lease_ms` must be a valid lease interval, and needs `cluster_id`".to_owned(),
         )
         .into());
     }
@@ -61,7 +77,7 @@ pub(crate) fn initialize(
                 cluster_id: record.identity.id,
                 generation: record.identity.generation,
                 groups: record.tables.group_count(),
-                nodes: record.members.count() as u64,
+                wait_ms: start.catalog.earlier_generation_wait_ms(),
                 replicas: record.replicas,
                 notes: start.notes,
             });
@@ -129,7 +145,7 @@ fn plan(
         |record| {
             record.identity.id = id;
             if request.cluster_id.is_some() {
-                record.begin_generation(wall_clock() / MICROS_PER_MILLI);
+                record.begin_generation(wall_clock() / MICROS_PER_MILLI, request.longest_lease_ms);
             }
         },
     )

@@ -11,14 +11,14 @@ use leasehold_daemon::driver::DriverRuntime;
 use leasehold_daemon::init::check_initialized;
 use leasehold_daemon::state_machine::Recovered;
 use leasehold_driver::catalog::Catalog;
+use leasehold_driver::catalog::members::MemberStates;
 use leasehold_driver::catalog::record::{ClusterKind, ClusterRecord};
 use leasehold_driver::catalog::settings::StoredSettings;
 use leasehold_driver::records::cluster::{RECORD_KEY, swap_record};
+use leasehold_driver::records::copy::check_not_nested;
 use leasehold_driver::records::request::StoreReply;
 use leasehold_driver::records::watch::WatchedRevision;
-use leasehold_driver::records::{
-    ReadError, RecordError, StoredState, outages, {self},
-};
+use leasehold_driver::records::{self, ReadError, RecordError, StoredState, outages};
 use leasehold_driver::{Driver, DriverConfig};
 use leasehold_embed::{clock, random_seed};
 use leasehold_exchange::packet::SUPPORTED_VERSIONS;
@@ -35,6 +35,11 @@ use crate::daemon_input::process_settings;
 use crate::simulated::SimulatedCluster;
 pub use crate::start::error::StartError;
 use crate::start::resize::resize;
+
+/// A driver can't see that its store has become an older one, so it would not wait for the longer leases.
+const LONGER_LEASES_NOTE: &str = "the leases become longer. If you restore a snapshot of etcd or a copy of the data\n\
+    directory from before now, run `leasehold init --cluster-id` on it before you\n\
+    start a driver. `leasehold restore` needs no such step";
 
 /// Gives running drivers the time to store a lost record again, before this process changes a shared store. Blocks for 2 s.
 #[allow(clippy::disallowed_methods, reason = "it waits for real processes")]
@@ -92,6 +97,9 @@ impl Start {
         may_resize: bool,
         finish: impl FnOnce(&mut ClusterRecord),
     ) -> Result<Self, StartError> {
+        if old.is_none() {
+            check_not_nested(store)?;
+        }
         let data = StoredData::read(store)?;
         // An outage can be stored long after the last batch.
         let outage_time =
@@ -137,13 +145,17 @@ impl Start {
             record.settings.operations_from = time;
         }
         if kind == ClusterKind::Real {
-            let nodes = given
-                .is_given("nodes")
-                .then_some(given.to_scenario()?.cluster.nodes);
-            expect_real_nodes(&mut record, nodes, &mut notes);
-        } else if record.members.names().is_empty() {
-            record.kind = kind;
-            record.members = scenario.new_record().members;
+            // Real nodes join when they connect.
+            if std::mem::replace(&mut record.kind, kind) != kind {
+                record.members = MemberStates::default();
+                record.pinned = Arc::default();
+            }
+        } else {
+            if record.members.names().is_empty() {
+                record.kind = kind;
+                record.members = scenario.new_record().members;
+            }
+            scenario.set_availability_zones(&mut record.members);
         }
         finish(&mut record);
         match &old {
@@ -215,11 +227,12 @@ impl Start {
         self.recovered(SimulatedCluster::new(cluster), event)
     }
 
-    /// Starts a driver on the machine `host`.
+    /// Starts a driver on the machine `host`. See [`Driver::set_new_cluster`] for `is_new_cluster`.
     pub(crate) fn into_driver(
         self,
         host: String,
         has_other_drivers: bool,
+        is_new_cluster: bool,
     ) -> Recovered<DriverRuntime> {
         let config = DriverConfig {
             host,
@@ -227,8 +240,10 @@ impl Start {
             nonce: random_seed() as u16,
             ..self.scenario.driver_config(0, SUPPORTED_VERSIONS.max)
         };
+        let mut driver = Driver::new(self.catalog.clone(), config);
+        driver.set_new_cluster(is_new_cluster);
         let driver = DriverRuntime::start(
-            Driver::new(self.catalog.clone(), config),
+            driver,
             process_settings(&self.scenario),
             self.scenario.exchange.queue_bytes,
         );
@@ -319,6 +334,11 @@ fn continue_record(
             .iter()
             .map(|change| format!("changing {change}")),
     );
+    if kind == ClusterKind::Real
+        && scenario.timings.lease_interval_ms > first.timings.lease_interval_ms
+    {
+        notes.push(LONGER_LEASES_NOTE.to_owned());
+    }
     if record.settings.keeps_history() {
         notes.push(
             "retention is unknown: no history is deleted until a run has --retain".to_owned(),
@@ -331,28 +351,6 @@ fn continue_record(
         format!("`{name}` of the scenario is not used: it could delete stored history")
     }));
     Ok((settings, record))
-}
-
-/// Makes a record that of real processes, of which `--nodes` are expected.
-fn expect_real_nodes(record: &mut ClusterRecord, nodes: Option<u32>, notes: &mut Vec<String>) {
-    if std::mem::replace(&mut record.kind, ClusterKind::Real) != ClusterKind::Real {
-        record.members.min_nodes = std::mem::take(&mut record.members).count() as u32;
-        record.pinned = Arc::default();
-    }
-    let members = &mut record.members;
-    if let Some(nodes) = nodes.filter(|nodes| *nodes != members.min_nodes) {
-        notes.push(format!(
-            "changing nodes from {} to {nodes}",
-            members.min_nodes
-        ));
-        members.min_nodes = nodes;
-    }
-    let expected = members.count();
-    let known = members.names().len();
-    if expected > known && members.joins() > known {
-        notes.push(format!("--nodes is {expected}, but the cluster has {known}, so new leases wait after each takeover: \
-             run `leasehold init --change-cluster --nodes {known}`"));
-    }
 }
 
 /// The first cluster time after a stored time.

@@ -6,9 +6,7 @@ use leasehold_driver::catalog::Catalog;
 use leasehold_driver::catalog::record::ClusterKind;
 use leasehold_driver::catalog::setting::Scope;
 use leasehold_driver::records::cluster::RECORD_KEY;
-use leasehold_driver::records::{
-    HEARTBEAT_KEY, RecordError, StoredState, decode_time, {self},
-};
+use leasehold_driver::records::{self, HEARTBEAT_KEY, RecordError, StoredState, decode_time};
 use leasehold_metastorage::store::{Entry, Metastorage, Range};
 use leasehold_scenario::settings::{Settings, stored};
 use leasehold_scenario::{InitialState, Scenario};

@@ -1,6 +1,7 @@
 //! Authorization of requests.
 //!
 //! * Each route needs an `AccessRole`. A client gets its role from its token or its certificate.
+//! * A connection of a node and an event stream end when their credentials no longer give the role.
 //! * A server without credentials listens on a loopback address only. Each of its clients is an administrator.
 //! * Pages of other origins can't call routes that need more than a reader: a browser sends its certificate for them too.
 //! * A server that only this machine can reach accepts `localhost` and IP addresses as host. Otherwise a web page
@@ -8,16 +9,19 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use leasehold_embed::bearer::BearerTokens;
+use leasehold_embed::bearer::{BearerToken, BearerTokens};
+use leasehold_embed::clock::wall_clock;
 use leasehold_embed::sockets::CONNECT_PATH;
 use leasehold_embed::tls::{ClientCertificate, Tls};
 use subtle::ConstantTimeEq;
+use tokio_stream::{Stream, StreamExt};
 use tracing::{Instrument, Span, debug, field, info, info_span};
 
 use crate::server::extract::{ApiError, PeerAddress};
@@ -45,11 +49,62 @@ pub struct Access {
     pub local_only: bool,
 }
 
+/// Time between two checks of the credentials of a connection that stays open.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// What a client has sent to prove its role.
+#[derive(Clone, Default)]
+struct Credentials {
+    token: Option<String>,
+    certificate: Option<ClientCertificate>,
+}
+
+impl Credentials {
+    fn of(request: &Request) -> Self {
+        Self {
+            token: bearer_token(request.headers()).map(str::to_owned),
+            certificate: request.extensions().get().cloned(),
+        }
+    }
+}
+
 /// The sender of a request.
 struct Caller {
     role: AccessRole,
     /// Its credentials, without secrets.
     name: String,
+    /// The names under which it may join as a node. `None` allows any.
+    node_names: Option<Vec<String>>,
+}
+
+/// The permission of a request. Each authorized request has it as an extension.
+#[derive(Clone)]
+pub(crate) struct Permission {
+    access: Arc<Access>,
+    credentials: Credentials,
+    required: AccessRole,
+    /// The names under which the client may join as a node. `None` allows any.
+    pub node_names: Option<Vec<String>>,
+}
+
+impl Permission {
+    /// Returns when the client has lost the permission: its token was deleted or bound to another name, or its certificate has expired.
+    pub(crate) async fn revoked(self) {
+        loop {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+            let caller = self.access.authenticate(&self.credentials);
+            if caller.role < self.required || caller.node_names != self.node_names {
+                return;
+            }
+        }
+    }
+
+    /// Ends a stream when the permission is [revoked](Self::revoked).
+    pub(crate) fn limit<T>(self, stream: impl Stream<Item = T>) -> impl Stream<Item = T> {
+        let revoked = tokio_stream::once(self).then(Self::revoked);
+        let items = stream.map(Some).chain(tokio_stream::once(None));
+        items.merge(revoked.map(|()| None)).map_while(|item| item)
+    }
 }
 
 impl Access {
@@ -69,28 +124,31 @@ impl Access {
         self.tokens().next().is_some() || self.tls.verifies_clients()
     }
 
-    /// The role and the name of a token. One that is in several files has the lowest of their roles.
-    pub fn find_token(&self, secret: &str) -> Option<(AccessRole, String)> {
+    /// The role of a token, and its entry in a file. One that is in several files has the lowest of their roles.
+    pub fn find_token(&self, secret: &str) -> Option<(AccessRole, BearerToken)> {
         self.tokens().find_map(|(role, tokens)| {
             let tokens = tokens.current();
             let token = tokens
                 .iter()
                 .find(|token| token.secret.as_bytes().ct_eq(secret.as_bytes()).into())?;
-            Some((role, token.name.clone()))
+            Some((role, token.clone()))
         })
     }
 
-    /// A client with a token and a certificate has the higher of their roles.
-    fn authenticate(&self, request: &Request) -> Caller {
+    /// A client with a token and a certificate has the higher of their roles, and the node names that both allow. With an expired
+    /// certificate it has no role: a new connection would be refused.
+    fn authenticate(&self, credentials: &Credentials) -> Caller {
         if !self.has_credentials() {
             return Caller {
                 role: AccessRole::Admin,
                 name: "a local client".to_owned(),
+                node_names: None,
             };
         }
         let mut role = AccessRole::Anonymous;
         let mut names = Vec::new();
-        if let Some(certificate) = request.extensions().get::<ClientCertificate>() {
+        let mut node_names = None;
+        if let Some(certificate) = &credentials.certificate {
             let named = certificate
                 .organizations
                 .iter()
@@ -101,16 +159,31 @@ impl Access {
                 .map_or(AccessRole::Reader, |_| AccessRole::Anonymous);
             role = named.max().unwrap_or(default);
             names.push(format!("certificate {}", certificate.names.join(",")));
+            node_names = Some(certificate.names.clone());
         }
-        if let Some((of_token, name)) =
-            bearer_token(request.headers()).and_then(|token| self.find_token(token))
+        if let Some((of_token, token)) = credentials
+            .token
+            .as_deref()
+            .and_then(|token| self.find_token(token))
         {
             role = role.max(of_token);
-            names.push(format!("{of_token} token {name}"));
+            names.push(format!("{of_token} token {}", token.label()));
+            if let Some(bound) = token.name.filter(|_| of_token == AccessRole::Node) {
+                let allowed = node_names.get_or_insert_with(|| vec![bound.clone()]);
+                allowed.retain(|name| *name == bound);
+            }
+        }
+        let expires_at = credentials
+            .certificate
+            .as_ref()
+            .and_then(|certificate| certificate.expires_at);
+        if expires_at.is_some_and(|seconds| wall_clock() / 1_000_000 > seconds) {
+            role = AccessRole::Anonymous;
         }
         Caller {
             role,
             name: names.join(" and "),
+            node_names,
         }
     }
 
@@ -152,7 +225,7 @@ impl Access {
 /// Middleware that refuses unauthorized requests, and logs the senders of those that can change the cluster.
 pub(super) async fn check(
     State(access): State<Arc<Access>>,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
     let method = request.method();
@@ -168,7 +241,12 @@ pub(super) async fn check(
         // The router's fallback responds with an error.
         None => AccessRole::Reader,
     };
-    let Caller { role, name: by } = access.authenticate(&request);
+    let credentials = Credentials::of(&request);
+    let Caller {
+        role,
+        name: by,
+        node_names,
+    } = access.authenticate(&credentials);
     let from = request
         .extensions()
         .get()
@@ -187,6 +265,12 @@ pub(super) async fn check(
         info!(%method, path, by, from, "request authorized");
         span = info_span!("request", by, from);
     }
+    request.extensions_mut().insert(Permission {
+        access,
+        credentials,
+        required,
+        node_names,
+    });
     let response = next.run(request).instrument(span).await;
     Ok(([("leasehold-role", role.name())], response).into_response())
 }
@@ -242,7 +326,7 @@ mod tests {
         access
             .authorize(
                 request.headers(),
-                access.authenticate(&request).role,
+                access.authenticate(&Credentials::of(&request)).role,
                 required,
             )
             .is_ok()
@@ -287,15 +371,51 @@ mod tests {
             let certificate = ClientCertificate {
                 names: Vec::new(),
                 organizations: vec![organization.to_owned()],
+                expires_at: None,
             };
             let request = Request::builder()
                 .extension(certificate)
                 .header(AUTHORIZATION, format!("Bearer {token}"));
             assert_eq!(
-                access.authenticate(&request.body(().into()).unwrap()).role,
+                access
+                    .authenticate(&Credentials::of(&request.body(().into()).unwrap()))
+                    .role,
                 role
             );
         }
+    }
+
+    #[tokio::test]
+    async fn permission_ends_when_the_certificate_expires() {
+        let access = Arc::new(Access {
+            token: Some(BearerTokens::fixed("secret")),
+            ..Access::default()
+        });
+        let credentials = Credentials {
+            token: None,
+            certificate: Some(ClientCertificate {
+                names: vec!["a".to_owned()],
+                organizations: vec!["leasehold:node".to_owned()],
+                expires_at: Some(wall_clock() / 1_000_000 + 1),
+            }),
+        };
+        let Caller {
+            role, node_names, ..
+        } = access.authenticate(&credentials);
+        assert_eq!(role, AccessRole::Node);
+        let permission = Permission {
+            access: access.clone(),
+            credentials: credentials.clone(),
+            required: role,
+            node_names,
+        };
+        tokio::time::timeout(Duration::from_secs(60), permission.revoked())
+            .await
+            .unwrap();
+        assert_eq!(
+            access.authenticate(&credentials).role,
+            AccessRole::Anonymous
+        );
     }
 
     #[test]

@@ -7,9 +7,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use axum::body::Bytes;
-use axum::extract::{
-    FromRequest, FromRequestParts, Request, {self},
-};
+use axum::extract::{self, FromRequest, FromRequestParts, Request};
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, HeaderName, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::request::Parts;

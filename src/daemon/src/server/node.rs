@@ -29,20 +29,12 @@ use crate::server::app::RequestMetrics;
 use crate::server::auth::Access;
 use crate::server::connections::serve_connections;
 use crate::server::extract::{ApiError, Json, NoParameters, NumberOrLatest, Path, Query};
-use crate::server::memory::{
-    MemoryBudget, {self},
-};
-use crate::server::metrics::{
-    ClientRequestMetrics, {self},
-};
-use crate::server::openapi::{
-    RouteMethod, {self},
-};
+use crate::server::memory::{self, MemoryBudget};
+use crate::server::metrics::{self, ClientRequestMetrics};
+use crate::server::openapi::{self, RouteMethod};
 use crate::server::probes::Probe;
 use crate::server::routes::{method_not_allowed, with_layers};
-use crate::server::sidecar::{
-    HeldLease, {self},
-};
+use crate::server::sidecar::{self, HeldLease};
 use crate::view::stall_error;
 
 /// Client requests that are served at once. The node handles no packet meanwhile.

@@ -4,9 +4,7 @@
 //! `openapi.json` contains the rest: general information, path parameters, errors, and operations of scenarios.
 
 use axum::handler::Handler;
-use axum::routing::{
-    MethodRouter, {self},
-};
+use axum::routing::{self, MethodRouter};
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use schemars::{JsonSchema, Schema, SchemaGenerator};

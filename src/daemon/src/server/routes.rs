@@ -27,16 +27,10 @@ use crate::server::api::{
     operations, outages, sizes, status, tables,
 };
 use crate::server::app::{App, RequestMetrics};
-use crate::server::auth::{
-    Access, {self},
-};
+use crate::server::auth::{self, Access};
 use crate::server::extract::ApiError;
-use crate::server::memory::{
-    Accounted, MemoryBudget, {self},
-};
-use crate::server::openapi::{
-    RouteMethod, reference, {self},
-};
+use crate::server::memory::{self, Accounted, MemoryBudget};
+use crate::server::openapi::{self, RouteMethod, reference};
 use crate::server::probes::Probe;
 use crate::server::{dashboard, metrics};
 use crate::view::{Status, View};

@@ -16,6 +16,7 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio_stream::StreamExt;
 
+use crate::server::auth::Permission;
 use crate::server::connections::ConnectionSlot;
 use crate::server::extract::{ApiError, IdPath, Json, NoParameters, Query};
 
@@ -86,6 +87,7 @@ pub(crate) async fn route(
 pub(crate) async fn events(
     State(node): State<NodeHandle>,
     Extension(slot): Extension<ConnectionSlot>,
+    Extension(permission): Extension<Permission>,
     Query(NoParameters {}): Query<NoParameters>,
 ) -> Result<impl IntoResponse, ApiError> {
     let permit = STREAMS
@@ -108,6 +110,6 @@ pub(crate) async fn events(
     });
     Ok((
         slot.release(),
-        Sse::new(events).keep_alive(KeepAlive::default()),
+        Sse::new(permission.limit(events)).keep_alive(KeepAlive::default()),
     ))
 }

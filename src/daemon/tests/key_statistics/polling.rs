@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use leasehold_daemon::commands::{
-    Command, DriverCommand, {self},
-};
+use leasehold_daemon::commands::{self, Command, DriverCommand};
 use leasehold_daemon::node_client::NodeDirectory;
 use leasehold_daemon::node_client::poller::{PollingConfig, StatisticsPoller};
 use leasehold_daemon::view::{NodeLoad, Status, View};
@@ -37,6 +35,7 @@ pub(crate) fn peer(node: &TestNode) -> Peer {
 pub(crate) fn peer_at(node: &Incarnation, address: SocketAddr) -> Peer {
     Peer {
         service_address: None,
+        availability_zone: None,
         name: node.name.clone(),
         id: node.id,
         host: "here".to_owned(),

@@ -39,6 +39,7 @@ impl TestNode {
     ) -> Self {
         let incarnation = incarnation(number);
         let config = NodeConfig {
+            availability_zone: None,
             cluster: None,
             host: "host".to_owned(),
             versions: SUPPORTED_VERSIONS,

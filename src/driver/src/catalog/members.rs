@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_exchange::message::{NAME_RULES, is_name};
-use leasehold_format::model::ids::{GroupId, NodeName};
+use leasehold_format::model::ids::{AvailabilityZone, GroupId, NodeName};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::command::{AdminError, NodeCommand};
@@ -76,22 +76,24 @@ impl MemberState {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct MemberStates {
     nodes: BTreeMap<NodeName, Entry>,
-    /// Number of nodes that the drivers expect at least, although they may not have connected yet.
-    pub min_nodes: u32,
-    /// Whether any number of other nodes may hold leases of an earlier generation.
-    pub has_unknown_nodes: bool,
-    /// The joins of the nodes whose entries were deleted.
-    deleted_joins: u32,
+    /// How often the entries of forgotten nodes were deleted.
+    #[serde(default)]
+    deletions: u32,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 struct Entry {
     /// The state that commands have set.
     state: MemberState,
     /// How often the node has joined.
     joins: u32,
     presence: Presence,
-    /// How often `presence` has changed. It orders the entries of two records.
+    /// For how long the node has been down while a driver was active, milliseconds. It lags behind that driver's count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    down_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    availability_zone: Option<AvailabilityZone>,
+    /// How often the three fields above have changed. It orders the entries of two records.
     changes: u32,
 }
 
@@ -122,18 +124,21 @@ impl Entry {
     }
 
     fn set_presence(&mut self, presence: Presence) {
-        let is_changed = std::mem::replace(&mut self.presence, presence) != presence;
-        self.changes = self.changes.saturating_add(is_changed.into());
+        if self.presence != presence {
+            self.presence = presence;
+            self.count_change();
+        }
+    }
+
+    fn count_change(&mut self) {
+        self.changes = self.changes.saturating_add(1);
     }
 }
 
 impl MemberStates {
     /// These nodes as plain members.
     pub fn new(names: &[NodeName]) -> Self {
-        let mut members = Self {
-            min_nodes: names.len() as u32,
-            ..Self::default()
-        };
+        let mut members = Self::default();
         for name in names {
             members.join(name);
         }
@@ -178,9 +183,67 @@ impl MemberStates {
         nodes.into_iter().map(|(name, _)| name.clone()).collect()
     }
 
-    /// Their number, including those that are expected.
+    /// Number of the nodes that may hold leases.
     pub fn count(&self) -> usize {
-        self.names().len().max(self.min_nodes as usize)
+        self.iter()
+            .filter(|(_, state)| state.is_in_cluster())
+            .count()
+    }
+
+    /// The availability zone of a node, if it has one.
+    pub fn availability_zone(&self, name: &str) -> Option<&AvailabilityZone> {
+        self.nodes.get(name)?.availability_zone.as_ref()
+    }
+
+    /// The nodes of each availability zone, as [`names`](Self::names) lists them.
+    pub fn availability_zones(&self) -> BTreeMap<AvailabilityZone, Vec<NodeName>> {
+        let mut zones = BTreeMap::<_, Vec<_>>::new();
+        for name in self.names() {
+            if let Some(zone) = self.availability_zone(&name) {
+                zones.entry(zone.clone()).or_default().push(name);
+            }
+        }
+        zones
+    }
+
+    /// Whether any node has an availability zone.
+    pub fn has_availability_zones(&self) -> bool {
+        self.nodes
+            .values()
+            .any(|entry| entry.availability_zone.is_some())
+    }
+
+    /// Sets the availability zone of a node. It has no effect for an unknown node.
+    pub fn set_availability_zone(&mut self, name: &str, zone: Option<AvailabilityZone>) {
+        if let Some(entry) = self
+            .nodes
+            .get_mut(name)
+            .filter(|entry| entry.availability_zone != zone)
+        {
+            entry.availability_zone = zone;
+            entry.count_change();
+        }
+    }
+
+    /// The stored time for which a node has been down, milliseconds.
+    pub(crate) fn down_ms(&self, name: &str) -> u64 {
+        self.nodes
+            .get(name)
+            .and_then(|entry| entry.down_ms)
+            .unwrap_or(0)
+    }
+
+    pub(crate) fn set_down_ms(&mut self, name: &str, down_ms: u64) {
+        if let Some(entry) = self.nodes.get_mut(name) {
+            entry.down_ms = Some(down_ms).filter(|millis| *millis > 0);
+            entry.count_change();
+        }
+    }
+
+    pub(super) fn has_valid_names(&self) -> bool {
+        self.nodes.iter().all(|(name, entry)| {
+            is_name(name) && entry.availability_zone.as_deref().is_none_or(is_name)
+        })
     }
 
     /// The nodes whose leases move to others on command.
@@ -200,20 +263,14 @@ impl MemberStates {
         nodes.map(|(name, _)| name.clone()).collect()
     }
 
-    /// How often a node has joined. Unlike the number of nodes, this never decreases.
-    pub fn joins(&self) -> usize {
-        let joins = self.nodes.values().map(|member| member.joins);
-        joins
-            .chain([self.deleted_joins])
-            .map(|count| count as usize)
-            .sum()
-    }
-
     /// Gives replicas to a node that is new or has returned. A drain continues.
     pub(crate) fn join(&mut self, name: &NodeName) {
         let is_new = !self.get(name).is_some_and(MemberState::is_in_cluster);
         let entry = self.nodes.entry(name.clone()).or_default();
-        entry.joins = entry.joins.saturating_add(is_new.into());
+        if is_new {
+            entry.joins = entry.joins.saturating_add(1);
+            entry.down_ms = None;
+        }
         entry.set_presence(Presence::Present);
         if entry.state == MemberState::Joining {
             entry.state = MemberState::Member;
@@ -227,41 +284,33 @@ impl MemberStates {
         }
     }
 
-    /// Forgets a node that holds no lease. `min_nodes` stays, because the node may only be cut off.
+    /// Forgets a node that holds no lease.
     pub(crate) fn forget(&mut self, name: &NodeName) {
         if self.with_state(MemberState::Forgotten).count() >= MAX_FORGOTTEN {
-            let before = self.joins();
             self.nodes.retain(|_, member| !member.is_forgotten());
-            self.deleted_joins = self
-                .deleted_joins
-                .saturating_add((before - self.joins()) as u32);
+            self.deletions = self.deletions.saturating_add(1);
         }
         if let Some(entry) = self.nodes.get_mut(name) {
             entry.set_presence(Presence::Forgotten);
+            entry.down_ms = None;
         }
     }
 
-    /// Sets a state that commands lead to. After a removal the drivers expect one node less.
+    /// Sets a state that commands lead to.
     pub(crate) fn set(&mut self, name: &NodeName, state: MemberState) {
-        let entry = self.nodes.entry(name.clone()).or_default();
-        if std::mem::replace(&mut entry.state, state).is_in_cluster()
-            && state == MemberState::Removed
-            && self.min_nodes as usize > self.names().len().max(1)
-        {
-            self.min_nodes -= 1;
-        }
+        self.nodes.entry(name.clone()).or_default().state = state;
     }
 
     /// Adds the joins that only another version has, because those nodes may hold leases. If both versions have the same
     /// commands, also adds its completed removals.
     pub(super) fn merge(&mut self, other: &Self, has_same_commands: bool) {
         use MemberState::{Joining, Member, Removed, Removing};
-        self.has_unknown_nodes &= other.has_unknown_nodes;
-        let has_deleted_more = self.deleted_joins > other.deleted_joins;
-        if self.deleted_joins < other.deleted_joins {
+
+        let has_deleted_more = self.deletions > other.deletions;
+        if self.deletions < other.deletions {
             self.nodes
                 .retain(|name, member| !member.is_forgotten() || other.nodes.contains_key(name));
-            self.deleted_joins = other.deleted_joins;
+            self.deletions = other.deletions;
         }
         for (name, other) in &other.nodes {
             if has_deleted_more
@@ -270,9 +319,14 @@ impl MemberStates {
             {
                 continue;
             }
-            let own = self.nodes.entry(name.clone()).or_insert(*other);
+            let own = self
+                .nodes
+                .entry(name.clone())
+                .or_insert_with(|| other.clone());
             if (own.joins, own.changes) < (other.joins, other.changes) {
                 own.presence = other.presence;
+                own.down_ms = other.down_ms;
+                own.availability_zone.clone_from(&other.availability_zone);
                 own.changes = other.changes;
             }
             if own.joins < other.joins {

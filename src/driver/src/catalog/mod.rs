@@ -34,6 +34,7 @@ use crate::catalog::record::ClusterRecord;
 use crate::catalog::settings::ClusterSettings;
 use crate::catalog::storage_policy::RetentionConfig;
 use crate::catalog::tables::Tables;
+use crate::catalog::timings::{Waits, earlier_generation_wait_ms};
 
 /// A record with what follows from it: its encoding, its parsed settings, and the replicas of its groups.
 #[derive(PartialEq, Debug)]
@@ -98,6 +99,14 @@ impl Catalog {
     /// The settings.
     pub const fn settings(&self) -> &ClusterSettings {
         &self.settings
+    }
+
+    /// How long the next active driver waits for the leases of an earlier generation, milliseconds. `None` if one has done so.
+    pub fn earlier_generation_wait_ms(&self) -> Option<u64> {
+        let timings = self.settings.timings;
+        let wait_ms =
+            earlier_generation_wait_ms(self.record.earlier_lease_ms?, timings.max_skew_ms);
+        Some(wait_ms.max(Waits::of(timings).expiry_ms()))
     }
 
     /// How long history is kept.
@@ -282,16 +291,17 @@ impl Catalog {
         Ok(next)
     }
 
-    /// The replicas of a group while each moves to the next node.
+    /// The replicas of a group while each moves to the next node of its availability zone.
     fn moving(&self, group: GroupId) -> Assignment {
         let stable = self.assignment(group).stable;
-        let nodes = self.nodes();
+        let zone_of = |name: &NodeName| self.members().availability_zone(name);
         let next = |replica: &AssignedReplica| {
-            nodes
+            let mut nodes = self
+                .nodes()
                 .iter()
-                .find(|node| **node > replica.name)
-                .or(nodes.first())
-                .cloned()
+                .filter(|node| zone_of(node) == zone_of(&replica.name));
+            let first = nodes.clone().next();
+            nodes.find(|node| **node > replica.name).or(first).cloned()
         };
         Assignment {
             pending: Assignment::stable(stable.iter().filter_map(next)).stable,
@@ -439,6 +449,38 @@ mod tests {
     }
 
     #[test]
+    fn replicas_are_spread_over_availability_zones_and_few_move() {
+        for (replicas, expected) in [(2, [0, 1, 1]), (3, [1, 1, 1]), (5, [1, 2, 2])] {
+            let plain = catalog_with(9, replicas, 500);
+            let mut members = plain.members().clone();
+            for (name, zone) in plain.nodes().iter().zip("aaaabbbcc".chars()) {
+                members.set_availability_zone(name, Some(zone.to_string().into()));
+            }
+            let spread = plain.with_record(plain.with_members(members));
+            let without = with_state(&spread, "node1", MemberState::Removing);
+            for catalog in [&spread, &without] {
+                for assignment in catalog.assignments().values() {
+                    let zones = assignment
+                        .stable
+                        .iter()
+                        .map(|replica| catalog.members().availability_zone(&replica.name));
+                    let mut counts = ["a", "b", "c"].map(|name| {
+                        zones
+                            .clone()
+                            .filter(|zone| *zone == Some(&name.into()))
+                            .count()
+                    });
+                    counts.sort_unstable();
+                    assert_eq!(counts, expected);
+                }
+            }
+            for (group, _) in without.changes_since(&spread) {
+                assert!(spread.has_replica_on(group, &"node1".into()));
+            }
+        }
+    }
+
+    #[test]
     fn only_the_removal_of_a_running_node_needs_another_to_take_its_leases() {
         let single = catalog_with(3, 1, 25);
         for (down, is_accepted) in [("", true), ("node1", true), ("node2", false)] {
@@ -472,7 +514,7 @@ mod tests {
                 node(&once, command, name, "").unwrap().members(),
                 once.members()
             );
-            assert_eq!(once.members().joins(), 3);
+            assert_eq!(once.members().count(), 3);
         }
     }
 
@@ -485,7 +527,7 @@ mod tests {
             [&first, &drained].map(|catalog| with_state(catalog, "new", MemberState::Member));
         assert_eq!(drained.record().merge(joined.record()), *both.record());
         assert_eq!(joined.record().merge(drained.record()), *both.record());
-        recreated.begin_generation(0);
+        recreated.begin_generation(0, None);
         for known in [first.record(), drained.record()] {
             assert_eq!(known.merge(&recreated), recreated);
             assert_eq!(recreated.merge(known), recreated);
@@ -493,11 +535,19 @@ mod tests {
     }
 
     #[test]
+    fn new_generation_keeps_the_unfinished_wait_of_the_previous_one() {
+        let mut record = catalog().record().clone();
+        record.begin_generation(0, Some(60_000));
+        record.begin_generation(0, Some(5_000));
+        assert_eq!(record.earlier_lease_ms, Some(60_000));
+    }
+
+    #[test]
     fn record_that_no_driver_could_follow_is_refused() {
         let changes: [fn(&mut ClusterRecord); 4] = [
             |record| record.replicas = 0,
             |record| record.history.clear(),
-            |record| record.members.min_nodes = u32::MAX,
+            |record| record.earlier_lease_ms = Some(u64::MAX),
             |record| record.members.set(&"".into(), MemberState::Member),
         ];
         for change in changes {
@@ -555,7 +605,7 @@ mod tests {
                 last = next;
             }
         }
-        assert_eq!((last.members().joins(), last.members().count()), (603, 3));
+        assert_eq!(last.members().count(), 3);
         assert!(last.members().iter().count() < 300);
     }
 }

@@ -1,9 +1,9 @@
-//! [`Placement`]: the replicas of each group, as a function of the seed and the nodes.
+//! [`Placement`]: the replicas of each group, as a function of the seed, the nodes and their availability zones.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use leasehold_format::model::ids::{GroupId, NodeName};
+use leasehold_format::model::ids::{AvailabilityZone, GroupId, NodeName};
 use leasehold_format::model::topology::{AssignedReplica, Assignment};
 use leasehold_format::model::workload::SplitMix64;
 
@@ -12,6 +12,9 @@ const SLOTS: u64 = 16_384;
 
 /// Rendezvous hashing (Thaler and Ravishankar, 1998): each slot ranks the nodes by a hash, and takes the first ones. So the
 /// result does not depend on the order in which nodes came and went, and only the replicas of a removed or added node move.
+///
+/// With availability zones, the second node of a zone ranks after the first ones of all zones, and so on. A node without a zone is
+/// a zone of its own.
 #[derive(Debug)]
 pub(super) struct Placement {
     seed: u64,
@@ -19,6 +22,8 @@ pub(super) struct Placement {
     replicas: usize,
     /// Of the names of the nodes.
     hashes: Vec<u64>,
+    /// For each node, the index of the first node in its availability zone.
+    zones: Vec<usize>,
     /// Computed on first use.
     slots: Vec<OnceLock<Arc<[AssignedReplica]>>>,
     /// Each distinct set, by the indexes of its nodes. Slots share them.
@@ -27,13 +32,27 @@ pub(super) struct Placement {
 
 impl PartialEq for Placement {
     fn eq(&self, other: &Self) -> bool {
-        (self.seed, &self.nodes, self.replicas) == (other.seed, &other.nodes, other.replicas)
+        self.seed == other.seed
+            && self.nodes == other.nodes
+            && self.zones == other.zones
+            && self.replicas == other.replicas
     }
 }
 
 impl Placement {
-    pub(crate) fn new(seed: u64, nodes: Vec<NodeName>, replicas: u32) -> Self {
+    /// `nodes` must ascend. `zones` has the availability zone of each.
+    pub(crate) fn new(
+        seed: u64,
+        nodes: Vec<NodeName>,
+        zones: &[Option<&AvailabilityZone>],
+        replicas: u32,
+    ) -> Self {
+        let mut first_nodes = BTreeMap::new();
+        let zones = zones.iter().enumerate().map(|(index, zone)| {
+            zone.map_or(index, |zone| *first_nodes.entry(zone).or_insert(index))
+        });
         Self {
+            zones: zones.collect(),
             seed,
             replicas: nodes.len().min(replicas as usize),
             hashes: nodes.iter().map(|name| SplitMix64::hash(0, name)).collect(),
@@ -46,18 +65,8 @@ impl Placement {
     pub(crate) fn replicas(&self, group: GroupId) -> &Arc<[AssignedReplica]> {
         let slot = SplitMix64::new(self.seed ^ group.packed()).below(SLOTS);
         self.slots[slot as usize].get_or_init(|| {
-            let ranks = self
-                .hashes
-                .iter()
-                .map(|hash| SplitMix64::new(hash ^ slot).next());
-            let mut best: Vec<_> = ranks.zip(0..).collect();
-            if self.replicas < best.len() {
-                best.select_nth_unstable(self.replicas);
-                best.truncate(self.replicas);
-            }
-            best.sort_unstable();
             let mut sets = self.sets.lock().unwrap_or_else(PoisonError::into_inner);
-            let set = sets.entry(best.iter().map(|(_, node)| *node).collect());
+            let set = sets.entry(self.choose_nodes(slot));
             set.or_insert_with_key(|nodes| {
                 Assignment::stable(nodes.iter().map(|index| self.nodes[*index].clone())).stable
             })
@@ -65,7 +74,37 @@ impl Placement {
         })
     }
 
-    /// Fits replicas that were placed otherwise to a change of the nodes. A new node replaces one if the hash chooses it.
+    /// The indexes of the nodes of a slot. Each round takes the best remaining node of each availability zone.
+    fn choose_nodes(&self, slot: u64) -> Vec<usize> {
+        let rank = |hash: &u64| SplitMix64::new(hash ^ slot).next();
+        let mut remaining: Vec<_> = self.hashes.iter().map(rank).map(Some).collect();
+        let mut chosen = Vec::with_capacity(self.replicas);
+        while chosen.len() < self.replicas {
+            let mut best_by_zone = vec![None; self.nodes.len()];
+            for (node, (rank, zone)) in remaining.iter().zip(&self.zones).enumerate() {
+                if let Some(rank) = *rank
+                    && best_by_zone[*zone].is_none_or(|best| (rank, node) < best)
+                {
+                    best_by_zone[*zone] = Some((rank, node));
+                }
+            }
+            let mut round: Vec<_> = best_by_zone.into_iter().flatten().collect();
+            let missing = self.replicas - chosen.len();
+            if missing < round.len() {
+                round.select_nth_unstable(missing);
+                round.truncate(missing);
+            }
+            round.sort_unstable();
+            for (_, node) in round {
+                remaining[node] = None;
+                chosen.push(node);
+            }
+        }
+        chosen
+    }
+
+    /// Fits replicas that were placed otherwise to a change of the nodes. A new node replaces one if the hash chooses it, and so
+    /// does a node of an availability zone that has fewer replicas.
     pub(crate) fn refit(&self, group: GroupId, set: &mut Arc<[AssignedReplica]>, before: &Self) {
         let hashed = self.replicas(group);
         let is_in = |placement: &Self, replica: &AssignedReplica| {
@@ -79,6 +118,16 @@ impl Placement {
                 fitted.push(replica.clone());
             }
         }
+        let mut counts = BTreeMap::<_, usize>::new();
+        let mut by_round = Vec::new();
+        for replica in fitted {
+            let node = self.nodes.binary_search(&replica.name).ok();
+            let round = counts.entry(node.map(|node| self.zones[node])).or_default();
+            by_round.push((*round, replica));
+            *round += 1;
+        }
+        by_round.sort_by_key(|(round, _)| *round);
+        let mut fitted: Vec<_> = by_round.into_iter().map(|(_, replica)| replica).collect();
         fitted.truncate(set.len() + self.replicas.saturating_sub(before.replicas));
         if !set.is_empty() && *fitted != **set {
             *set = fitted.into();

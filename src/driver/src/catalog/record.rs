@@ -4,10 +4,10 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use leasehold_exchange::message::is_name;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::ids::{GroupId, GroupKind};
+use leasehold_format::model::time::MAX_LEASE_INTERVAL_MS;
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -44,6 +44,10 @@ pub struct ClusterRecord {
     pub tables: Tables,
     /// The nodes.
     pub members: MemberStates,
+    /// While nodes may hold leases of an earlier generation: the longest lease interval that those can have, milliseconds. The
+    /// driver that has waited for them removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_lease_ms: Option<u64>,
     /// The settings.
     pub settings: StoredSettings,
     /// The groups whose replicas are not placed by hash, because they were imported or moved.
@@ -97,10 +101,16 @@ impl ClusterRecord {
         parts.is_some_and(|(field, rest)| field == checksum_field(rest))
     }
 
-    /// Makes this the record of a cluster that is brought back at a time, milliseconds since the Unix epoch.
-    pub fn begin_generation(&mut self, time_ms: u64) {
+    /// Makes this the record of a cluster that is brought back at a time, milliseconds since the Unix epoch. The cluster has had no
+    /// lease interval above `longest_lease_ms` since this record was stored. Without it, any valid one is assumed.
+    pub fn begin_generation(&mut self, time_ms: u64, longest_lease_ms: Option<u64>) {
         self.identity.generation = time_ms.max(self.identity.generation.saturating_add(1));
-        self.members.has_unknown_nodes = !bug_enabled(Bug::UnknownNodesIgnored);
+        // The generation before may not have finished its own wait.
+        let lease_ms = longest_lease_ms.unwrap_or(MAX_LEASE_INTERVAL_MS);
+        self.earlier_lease_ms = self
+            .earlier_lease_ms
+            .max(Some(lease_ms))
+            .filter(|_| !bug_enabled(Bug::EarlierGenerationIgnored));
     }
 
     /// The latest version.
@@ -133,6 +143,9 @@ impl ClusterRecord {
                 "its history is empty or not in ascending order".to_owned(),
             ));
         }
+        if self.earlier_lease_ms > Some(MAX_LEASE_INTERVAL_MS) {
+            return Err(InvalidRecord("`earlier_lease_ms` is not valid".to_owned()));
+        }
         // The batches of an imported cluster can be read although it can't be simulated.
         if self.kind != ClusterKind::Real {
             return Ok(());
@@ -142,9 +155,7 @@ impl ClusterRecord {
             "model"
         } else if !(1..=MAX_NODES).contains(&(self.replicas as usize)) {
             "replicas"
-        } else if self.members.min_nodes as usize > MAX_NODES
-            || !self.members.iter().all(|(name, _)| is_name(name))
-        {
+        } else if !self.members.has_valid_names() {
             "members"
         } else {
             return Ok(settings.validate(self.tables.count(GroupKind::Zone) as usize)?);
@@ -180,6 +191,7 @@ impl ClusterRecord {
             (stored.clone(), self)
         };
         merged.tables.last_id = merged.tables.last_id.max(other.tables.last_id);
+        merged.earlier_lease_ms = merged.earlier_lease_ms.min(other.earlier_lease_ms);
         merged
             .members
             .merge(&other.members, self.version() == stored.version());
@@ -187,7 +199,17 @@ impl ClusterRecord {
     }
 
     pub(super) fn placement(&self) -> Placement {
-        Placement::new(self.seed, self.members.with_replicas(), self.replicas)
+        let nodes = self.members.with_replicas();
+        let is_spread = self.members.has_availability_zones()
+            && self
+                .settings
+                .parse()
+                .is_ok_and(|settings| settings.model.rules().spreads_replicas);
+        let zones: Vec<_> = nodes
+            .iter()
+            .map(|name| self.members.availability_zone(name).filter(|_| is_spread))
+            .collect();
+        Placement::new(self.seed, nodes, &zones, self.replicas)
     }
 
     /// Gives each leaseholder a replica of its group, unless the group is pinned already.

@@ -47,6 +47,8 @@ pub struct Rules {
     /// The driver spreads new leases over the nodes. Otherwise it tries the previous holder, or the same node for all
     /// groups, and that node names the leader.
     pub spreads_offers: bool,
+    /// The replicas of a group are in as many availability zones as possible. Otherwise the zones have no effect.
+    pub spreads_replicas: bool,
     /// Unanswered offers are repeated, and their number is limited. Otherwise an offer is sent once, and its node
     /// keeps it during an election. If it is lost, the group waits for the acceptance limit.
     pub repeats_offers: bool,
@@ -78,6 +80,7 @@ impl Rules {
         writes_only_at_ticks: false,
         prolongs_within_skew: false,
         spreads_offers: true,
+        spreads_replicas: true,
         repeats_offers: true,
         tracks_node_health: true,
         waits_for_lost_leases: true,
@@ -93,6 +96,7 @@ impl Rules {
         writes_only_at_ticks: true,
         prolongs_within_skew: true,
         spreads_offers: false,
+        spreads_replicas: false,
         repeats_offers: false,
         tracks_node_health: false,
         waits_for_lost_leases: false,

@@ -53,9 +53,10 @@ impl ClusterSettings {
             .collect()
     }
 
-    /// Interval between the heartbeats of a connection, milliseconds.
+    /// Interval between the heartbeats of a connection, milliseconds. A node confirms each renewal well before the previous one expires.
     pub fn connection_heartbeat_ms(&self) -> u64 {
-        (self.failures.detection_ms / 4).clamp(1, 1_000)
+        let interval_ms = (self.failures.detection_ms / 4).min(self.timings.lease_interval_ms / 4);
+        interval_ms.clamp(1, 1_000)
     }
 
     /// Checks the settings for a cluster with this number of zones.

@@ -289,6 +289,12 @@ impl Waits {
     }
 }
 
+/// The time after which the leases of an earlier generation have expired on every clock, milliseconds. `lease_ms` is their longest
+/// lease interval. Their maximum skew is not known, but was below a quarter of that.
+pub const fn earlier_generation_wait_ms(lease_ms: u64, max_skew_ms: u64) -> u64 {
+    lease_ms + lease_ms / 4 + 2 * max_skew_ms + 1
+}
+
 /// A violated constraint between timings.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]

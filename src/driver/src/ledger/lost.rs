@@ -7,34 +7,22 @@
 //!
 //! 1. **A node takes into another term only the leases that it is serving.** These have had no successor. It does not serve
 //!    the other accepted leases of that batch, which are *stale*, and asks for new ones (`stale.rs` of the node).
-//! 2. **A driver begins a term with a wait**, in which it prolongs leases, but publishes no new one. The wait ends when all
-//!    nodes have confirmed a batch of this term, or when the lease interval and twice the maximum skew have passed. It never
-//!    ends before a lost lease that a node has reported has expired.
+//! 2. **A driver begins a term with a wait**, in which it prolongs leases, but publishes no new one. The wait lasts for the
+//!    lease interval and twice the maximum skew, and until each lost lease that a node reports has expired.
+//! 3. **The wait can end earlier only for a driver that has stayed active, without a long gap in the store's replies.**
+//!    By rule 2, no other driver can have published a lease. So it suffices that the known holders confirm the term.
 //!
-//! New leases are granted and offered during the wait, but granted again if they start before the end of a lease that may be
-//! lost. So fencing tokens still grow.
-//!
-//! This crate's `tests/lost_writes_model.rs` checks the rule exhaustively. docs/OPERATIONS.md lists what it assumes.
+//! A new lease starts after the wait, so fencing tokens still grow. This crate's `tests/lost_writes_model.rs` checks the rule
+//! exhaustively. docs/OPERATIONS.md lists what it assumes.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
-use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::AppliedLeases;
+use leasehold_injected_bugs::{Bug, bug_enabled};
 
 use crate::catalog::timings::Timings;
-
-/// The processes of a cluster, whether they are up or not.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct ClusterProcesses {
-    /// Names of the nodes.
-    pub nodes: Arc<[NodeName]>,
-    /// Number of nodes. It is above the number of names if nodes may exist whose names are not known.
-    pub node_count: usize,
-    /// Whether other drivers may use the store.
-    pub has_other_drivers: bool,
-}
 
 /// All that the safety rules read of their driver.
 #[derive(Debug)]
@@ -47,8 +35,9 @@ pub(crate) struct Environment<'a> {
     pub timings: &'a Timings,
     /// Length of the wait for lost leases, from the [waits in force](crate::ledger::waits).
     pub wait_ms: u64,
-    /// `None` if the store is trusted never to lose a write. Then there is no wait.
-    pub members: Option<&'a ClusterProcesses>,
+    /// Whether the store is assumed never to lose a write. Then there are no terms.
+    pub trusts_store: bool,
+    pub has_other_drivers: bool,
 }
 
 /// Decides when a term begins, and when its wait ends.
@@ -60,10 +49,10 @@ pub(crate) struct LostLeases {
     pub wait: Option<Wait>,
     /// The last request that has confirmed the epoch.
     pub confirmation: EpochConfirmation,
-    /// The latest expiration of the leases that this driver knew when it last stepped down.
-    pub last_known_expiration: Option<HybridTimestamp>,
     /// A lease that is lost may have lasted until this time.
     pub held_until: Option<HybridTimestamp>,
+    /// The holders in the last committed batch, and in the last one that was sent to the store.
+    pub holders: BTreeSet<NodeId>,
 }
 
 /// A successful request that had the epoch as its condition. Its times are the monotonic clock's, milliseconds.
@@ -73,63 +62,56 @@ pub(crate) struct EpochConfirmation {
     pub answered_at: u64,
 }
 
-/// The wait for lost leases at the start of a term.
+/// The wait for lost leases at the start of a term. Times without a type are the monotonic clock's, milliseconds.
 #[derive(Debug)]
 pub(crate) struct Wait {
     /// Lost batches were written before this time, on every clock.
     pub since_on_all_clocks: HybridTimestamp,
-    /// The start of the wait on the monotonic clock, milliseconds.
     began_at: u64,
-    /// The time on that clock at which the wait ends although some node has not confirmed the term.
+    /// When the wait ends without confirmations.
     pub ends_at: u64,
+    /// Set while any process may hold leases: until this time. Confirmations can't end the wait before.
+    pub unknown_until: Option<u64>,
     /// Times of the batches that the driver has written in this term.
     pub batches: Vec<HybridTimestamp>,
-    /// The nodes that have applied one of these batches.
-    pub confirmed: BTreeSet<NodeName>,
-}
-
-impl Wait {
-    pub(crate) fn is_confirmed_by_all(&self, members: &ClusterProcesses) -> bool {
-        self.confirmed.len() >= members.node_count
-            && members
-                .nodes
-                .iter()
-                .all(|node| self.confirmed.contains(node))
-    }
+    /// The holders that have applied none of these batches.
+    pub unconfirmed: BTreeSet<NodeId>,
 }
 
 impl LostLeases {
-    /// Begins a term and its wait.
-    pub(crate) fn begin_term(&mut self, env: &mut Environment<'_>) {
-        if env.members.is_none() {
+    /// Begins a term and its wait. For `unknown_ms`, any process may hold leases. With 0, only the known holders may.
+    pub(crate) fn begin_term(&mut self, unknown_ms: u64, env: &mut Environment<'_>) {
+        if env.trusts_store {
             return;
         }
         let time = env.clock.now(env.physical);
-        let skew = env.timings.max_skew_ms;
         self.term = time.packed();
-        self.held_until = Some(time);
-        // Known leases last longer than the wait if they were imported.
-        let known = self
-            .last_known_expiration
-            .map_or(0, |expiration| expiration.physical());
-        let known_ms = (known + skew + 1).saturating_sub(time.physical());
-        self.wait = Some(Wait {
-            since_on_all_clocks: time.plus_millis(skew + 1),
+        self.held_until = self.held_until.max(Some(time));
+        let mut wait = Wait {
+            since_on_all_clocks: time.plus_millis(env.timings.max_skew_ms + 1),
             began_at: env.now,
-            ends_at: env.now + env.wait_ms.max(known_ms),
+            ends_at: env.now + env.wait_ms.max(unknown_ms),
+            unknown_until: (unknown_ms > 0).then_some(env.now + unknown_ms),
             batches: Vec::new(),
-            confirmed: BTreeSet::new(),
-        });
+            unconfirmed: self.holders.clone(),
+        };
+        if let Some(previous) = self.wait.take() {
+            wait.ends_at = wait.ends_at.max(previous.ends_at);
+            wait.unknown_until = wait.unknown_until.max(previous.unknown_until);
+            wait.unconfirmed.extend(previous.unconfirmed);
+        }
+        self.wait = Some(wait);
     }
 
     /// Begins a term if the store has not confirmed the epoch for the takeover time. Another driver may have been active
     /// meanwhile, and the store may have lost its takeover. Replies can be held back, so the time between requests counts too.
     pub(crate) fn check_epoch(&mut self, between_requests: u64, env: &mut Environment<'_>) {
         let gap = between_requests.max(env.now.saturating_sub(self.confirmation.answered_at));
-        if env.members.is_some_and(|members| members.has_other_drivers)
-            && gap >= env.timings.takeover_ms
-        {
-            self.begin_term(env);
+        if env.has_other_drivers && gap >= env.timings.takeover_ms {
+            let longest_gap = env.now.saturating_sub(self.confirmation.sent_at);
+            let is_short = longest_gap < env.timings.takeover_ms + env.timings.lease_interval_ms
+                || bug_enabled(Bug::LongGapConfirmed);
+            self.begin_term(if is_short { 0 } else { env.wait_ms }, env);
         }
     }
 
@@ -138,10 +120,10 @@ impl LostLeases {
         self.wait.is_none() && Some(start) <= self.held_until
     }
 
-    /// Records a node's report. Returns whether it is the node's first confirmation.
+    /// Records a node's report. Returns whether it is the first confirmation of a holder.
     pub(crate) fn record_report(
         &mut self,
-        node: &NodeName,
+        node: NodeId,
         leases: &AppliedLeases,
         skew: u64,
     ) -> bool {
@@ -152,25 +134,33 @@ impl LostLeases {
         self.held_until = self.held_until.max(held_until);
         // A lost batch may still be on its way from another driver. The node ignores it only if its time is earlier.
         let excludes_lost_batches = time >= wait.since_on_all_clocks;
-        excludes_lost_batches && wait.batches.contains(&time) && wait.confirmed.insert(node.clone())
+        excludes_lost_batches && wait.batches.contains(&time) && wait.unconfirmed.remove(&node)
     }
 
     /// Ends the wait if no lost lease can be valid any more.
     pub(crate) fn end_wait_if_safe(&mut self, env: &mut Environment<'_>) {
-        let (Some(wait), Some(members)) = (&mut self.wait, env.members) else {
+        let Some(wait) = &mut self.wait else {
             return;
         };
         // Another driver may have had longer timings earlier than this one.
-        wait.ends_at = wait.ends_at.max(wait.began_at + env.wait_ms);
+        let extension = (wait.began_at + env.wait_ms).saturating_sub(wait.ends_at);
+        wait.ends_at += extension;
+        wait.unknown_until = wait.unknown_until.map(|until| until + extension);
         let time = env.clock.now(env.physical);
         if Some(time) <= self.held_until {
             return;
         }
-        if wait.is_confirmed_by_all(members) {
-            self.wait = None;
-        } else if env.now >= wait.ends_at {
-            self.wait = None;
+        let is_over = env.now >= wait.ends_at;
+        if wait
+            .unknown_until
+            .take_if(|until| env.now >= *until)
+            .is_some()
+            || is_over
+        {
             self.held_until = Some(time);
+        }
+        if is_over || (wait.unknown_until.is_none() && wait.unconfirmed.is_empty()) {
+            self.wait = None;
         }
     }
 }
@@ -181,23 +171,18 @@ mod tests {
     use crate::catalog::timings::Waits;
 
     #[test]
-    fn unconfirmed_wait_lasts_the_lease_interval_and_twice_the_skew() {
-        let members = ClusterProcesses {
-            nodes: ["node1".into()].into(),
-            node_count: 1,
-
-            has_other_drivers: true,
-        };
+    fn wait_for_unknown_holders_lasts_the_lease_interval_and_twice_the_skew() {
         let env = &mut Environment {
             now: 0,
             physical: 0,
             clock: &mut HybridClock::new(500),
             timings: &Timings::default(),
-            members: Some(&members),
             wait_ms: Waits::of(Timings::default()).expiry_ms(),
+            trusts_store: false,
+            has_other_drivers: true,
         };
         let mut lost = LostLeases::default();
-        lost.begin_term(env);
+        lost.begin_term(env.wait_ms, env);
         for (now, is_over) in [(6_000, false), (6_001, true)] {
             env.now = now;
             env.physical = now;

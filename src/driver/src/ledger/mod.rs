@@ -10,9 +10,10 @@ use std::collections::BTreeMap;
 
 use leasehold_format::codec::Format;
 use leasehold_format::codec::delta::DeltaLog;
+use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::ids::{NodeId, NodeName};
+use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::AppliedLeases;
 use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, bug_enabled};
@@ -86,10 +87,17 @@ impl Ledger {
         &self.lost
     }
 
-    /// Takes leases that were read from the store, and begins a term. Returns a time after all their starts.
+    /// Whether a batch was committed in the current term.
+    pub(crate) fn has_batch_in_term(&self) -> bool {
+        self.own.batch_time.packed() >= self.lost.term
+    }
+
+    /// Takes leases that were read from the store, and begins a term. Any process may hold other leases for `unknown_ms`. Returns a
+    /// time after all their starts.
     pub(crate) fn load(
         &mut self,
         stored: &StoreContents,
+        unknown_ms: u64,
         env: &mut Environment<'_>,
     ) -> HybridTimestamp {
         debug_assert_eq!(stored.epoch, self.own.epoch);
@@ -102,10 +110,10 @@ impl Ledger {
             env.clock.restore(latest);
         }
         let time = env.clock.now(env.physical);
-        if bug_enabled(Bug::no_wait_after(self.revision)) {
-            return time;
+        if !bug_enabled(Bug::no_wait_after(self.revision)) {
+            self.lost.begin_term(unknown_ms, env);
         }
-        self.lost.begin_term(env);
+        self.lost.holders = holders(stored.delta_log.batch()).collect();
         time
     }
 
@@ -135,7 +143,7 @@ impl Ledger {
     /// Records the leases that a node reports. Returns whether it is the node's first confirmation, which may end the wait.
     pub(crate) fn on_report(
         &mut self,
-        node: &NodeName,
+        node: NodeId,
         leases: &AppliedLeases,
         env: &mut Environment<'_>,
     ) -> bool {
@@ -160,9 +168,8 @@ impl Ledger {
     /// Forgets the Done of nodes that hold no lease any more. A node repeats it in each report.
     pub(crate) fn forget_done(&mut self) {
         if !self.done_until.is_empty() {
-            let holders = self.delta_log.batch().lease_counts();
-            let kept =
-                holders.filter_map(|(node, _)| Some((node.id, *self.done_until.get(&node.id)?)));
+            let kept = holders(self.delta_log.batch())
+                .filter_map(|node| Some((node, *self.done_until.get(&node)?)));
             self.done_until = kept.collect();
         }
     }
@@ -196,6 +203,11 @@ impl Ledger {
             batch.set_common_expiration(common);
         }
         batch.edit(changes.leases.iter());
+        if !changes.leases.is_empty() {
+            self.lost.holders = holders(self.delta_log.batch())
+                .chain(holders(&batch))
+                .collect();
+        }
         if let Some(wait) = &mut self.lost.wait {
             wait.batches.push(time);
         }
@@ -260,7 +272,7 @@ impl Ledger {
             }
             // An earlier attempt may have been stored and seen by nodes. If the store then loses it, no conflict shows that.
             StoreReply::Unavailable(_) if is_repeated => {
-                self.lost.begin_term(env);
+                self.lost.begin_term(0, env);
                 return false;
             }
             _ => return false,
@@ -274,6 +286,10 @@ impl Ledger {
         self.check_epoch(env);
         true
     }
+}
+
+fn holders(batch: &LeaseBatch) -> impl Iterator<Item = NodeId> {
+    batch.lease_counts().map(|(node, _)| node.id)
 }
 
 fn is_unprolongable(row: &Row) -> bool {
@@ -332,10 +348,11 @@ mod tests {
             physical: 1,
             clock: &mut HybridClock::new(500),
             timings: &Timings::default(),
-            members: None,
+            trusts_store: true,
+            has_other_drivers: false,
             wait_ms: 0,
         };
-        ledger.load(&stored, env);
+        ledger.load(&stored, 0, env);
         ledger
     }
 

@@ -45,7 +45,7 @@ impl Moves {
         }
     }
 
-    /// Prepares the successors of the leases that end, and of those that begin to move. No wave begins while handovers
+    /// Prepares the successors of the leases that end, and of those that begin to move. No move begins while handovers
     /// `would_be_slow`.
     pub(crate) fn tick(
         &mut self,
@@ -65,7 +65,7 @@ impl Moves {
         {
             step.emit(DriverEvent::BalancingPaused);
         }
-        let mut moves = if now >= self.balances_from {
+        let mut moves = if now >= self.balances_from && !would_be_slow {
             self.by_load
                 .next_moves(now, time, timings.tick_ms, leases, roster)
         } else {

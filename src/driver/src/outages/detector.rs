@@ -1,7 +1,7 @@
 //! [`OutageDetector`]: finds the begin and the end of outages.
 //!
-//! An outage is opened only when it is certain: an accepted lease has expired, or a node reports that it did not serve.
-//! Its begin can be earlier than that. It ends when each of its groups has a valid lease again, or is dropped. Groups that
+//! An outage is opened when an accepted lease has expired, when a node reports that it did not serve, or when a holder has long
+//! confirmed no renewal. Its start can be earlier than that. It ends when each of its groups has a valid lease again, or is dropped. Groups that
 //! never had a lease are in no outage.
 //!
 //! All times are cluster time in milliseconds since the Unix epoch. A renewal of unchanged leases takes constant time.
@@ -20,7 +20,7 @@ use leasehold_format::model::topology::{Assignments, Topology};
 use crate::catalog::rules::{Model, Rules};
 use crate::catalog::timings::Timings;
 use crate::outages::evidence::{
-    Diagnosis, DriverState, Evidence, Lapse, ServiceDowntime, StepSetting,
+    Diagnosis, DriverState, Evidence, Lapse, MAX_REPORT_INTERVAL_MS, ServiceDowntime, StepSetting,
 };
 use crate::outages::outage::{Outage, OutageCause, OutageProgress, OutageRecord, StepKind};
 
@@ -243,13 +243,13 @@ impl OutageDetector {
         }
     }
 
-    /// Records that accepted leases are not published yet, because nodes may hold leases that the driver does not know.
-    pub(crate) fn record_wait_for_nodes(&mut self, now: u64) {
-        let text = "new leases waited for the reports of all nodes";
+    /// Records that new leases wait, because nodes may hold leases that the driver does not know.
+    pub(crate) fn record_wait(&mut self, now: u64) {
+        let text = "new leases waited until any lost ones had expired";
         for outage in &mut self.open {
             let step = self.evidence.step(
                 now,
-                StepKind::WaitForNodes,
+                StepKind::WaitForLostLeases,
                 text,
                 Some(StepSetting::LeaseInterval),
             );
@@ -304,12 +304,14 @@ impl OutageDetector {
                     .max(previous.max(recorded_until));
                 let is_missed = |expiration| expiration == stored || Some(expiration) > valid_until;
                 let held = self.served_by(id, is_missed, groups);
-                self.record_missed_renewal(id, from, held);
+                self.record_missed_renewal(id, from, held, StepKind::LeaseExpired);
             }
             None if node.has_missed_renewal && sent >= node.stale_at + min_ms / 2 => {
                 self.evidence.node_mut(id).has_missed_renewal = false;
                 self.recheck();
-                self.update_open(previous.midpoint(sent), groups);
+                // After a silence, the node has probably served only since its connection is back.
+                let expired_at = previous.max(sent.saturating_sub(MAX_REPORT_INTERVAL_MS));
+                self.update_open(expired_at.midpoint(sent), groups);
             }
             _ => {}
         }
@@ -332,11 +334,13 @@ impl OutageDetector {
         self.end(outage, to);
     }
 
+    /// Opens an outage of the `held` groups of a node whose stored leases may be valid. `evidence` is the step that shows it.
     fn record_missed_renewal(
         &mut self,
         id: NodeId,
         from: u64,
         held: Option<(Incarnation, Vec<GroupId>)>,
+        evidence: StepKind,
     ) {
         let node = self.evidence.node_mut(id);
         node.has_missed_renewal = true;
@@ -344,7 +348,12 @@ impl OutageDetector {
         let Some((holder, held)) = held else {
             return;
         };
-        let text = format!("leases expired on {}", holder.name);
+        let is_silent = evidence == StepKind::Unconfirmed;
+        let text = if is_silent {
+            format!("the last renewal that {} confirmed expired", holder.name)
+        } else {
+            format!("leases expired on {}", holder.name)
+        };
         let setting = Some(StepSetting::LeaseInterval);
         let diagnosis = Diagnosis {
             cause: if has_wrong_clock {
@@ -353,14 +362,24 @@ impl OutageDetector {
                 OutageCause::NodeStalled
             },
             from,
-            at_least: false,
-            steps: vec![
-                self.evidence
-                    .step(from, StepKind::LeaseExpired, text, setting),
-            ],
+            at_least: is_silent,
+            steps: vec![self.evidence.step(from, evidence, text, setting)],
         };
         self.interrupt(diagnosis, from, holder, held);
         self.publish_changes(from);
+    }
+
+    /// Opens an outage for each holder that is still in the topology, but has stopped to confirm renewals. The driver prolongs its
+    /// leases if no other replica can take them, so they don't expire in the store.
+    fn find_silent(&mut self, now: u64, groups: Groups<'_>) {
+        if !self.rules.tracks_node_health {
+            return;
+        }
+        for (id, confirmed_until) in self.evidence.silent_nodes(now) {
+            let from = confirmed_until.max(self.recorded_until);
+            let held = self.served_by(id, |_| true, groups);
+            self.record_missed_renewal(id, from, held, StepKind::Unconfirmed);
+        }
     }
 
     /// A node and its groups whose expiration matches and that are in no outage; `None` if there are none.
@@ -459,7 +478,10 @@ impl OutageDetector {
         match self.lost_until {
             Some(until) if until <= now => self.interrupt_lost(until, groups),
             Some(_) => {}
-            None => self.find_expired(now, groups),
+            None => {
+                self.find_expired(now, groups);
+                self.find_silent(now, groups);
+            }
         }
         self.update_open(now, groups);
     }

@@ -20,7 +20,7 @@ const MAX_STATES: usize = 64;
 const FORGET_NODE_MS: u64 = 600_000;
 
 /// Nodes report at least this often, milliseconds.
-const MAX_REPORT_INTERVAL_MS: u64 = 1_000;
+pub(super) const MAX_REPORT_INTERVAL_MS: u64 = 1_000;
 
 /// What a driver does at a tick, as far as that can explain a missing renewal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -174,6 +174,31 @@ impl Evidence {
         let max_ms = 2 * self.timings.lease_interval_ms;
         let renewals = applied.filter(|batch| batch.expiration < batch.time + max_ms);
         renewals.map(|batch| batch.expiration).max()
+    }
+
+    /// The nodes that are up, and have sent no report for so long that they count as unreachable. With each, the time from which it
+    /// has no confirmed lease that is in no outage. Nodes with a missed renewal are left out.
+    pub(crate) fn silent_nodes(&self, now: u64) -> Vec<(NodeId, u64)> {
+        let silent = self.nodes.iter().filter_map(|(id, node)| {
+            let reported_at = node
+                .reported_at
+                .filter(|_| node.is_up && !node.has_missed_renewal)?;
+            let applied = node.applied?;
+            let confirmed_until = applied
+                .expiration
+                .min(applied.time + self.timings.lease_interval_ms);
+            let is_silent =
+                now > reported_at + self.timings.unreachable_after_ms() + MAX_REPORT_INTERVAL_MS;
+            is_silent.then(|| {
+                (
+                    *id,
+                    confirmed_until
+                        .max(node.recorded_until)
+                        .max(node.served_again_at),
+                )
+            })
+        });
+        silent.collect()
     }
 
     /// Records a report that was sent at `sent`. Returns the time of the previous one, or `None` if this one is older.

@@ -126,9 +126,10 @@ pub enum StepKind {
     DriverPaused,
     DriverActive,
     LeaseExpired,
+    Unconfirmed,
     SkewOver,
     NoReplica,
-    WaitForNodes,
+    WaitForLostLeases,
     Offered,
     OfferedAgain,
     Accepted,
@@ -189,6 +190,10 @@ impl OutageRecord {
             }
             NoDriver if self.is_imported => {
                 "A dump shows only that no batch was written. A metastorage without a leader looks the same."
+            }
+            _ if self.time_of(StepKind::Unconfirmed).is_some() => {
+                "The outage is the time without a confirmed renewal. A holder that crashed stopped serving earlier. One \
+                 whose reports were lost may have served longer."
             }
             _ if at_least => "The holder may have stopped serving before its leases expired.",
             NodeLost | NodeRestarted => {

@@ -6,6 +6,7 @@
 use leasehold_metastorage::store::{
     Bytes, Condition, Metastorage, Op, Range, StoreError, Transaction,
 };
+use thiserror::Error;
 
 use crate::catalog::Catalog;
 use crate::records::cluster::RECORD_KEY;
@@ -21,6 +22,31 @@ pub const COPY_KEY: &[u8] = b"cluster/restoring";
 const MAX_KEYS: usize = 100;
 /// Size of the values at which a transaction is complete. etcd allows 1.5 MiB.
 const MAX_BYTES: usize = 256 << 10;
+
+/// Checks that a store is not inside or around the prefix of another cluster. Backups and deletions of the outer cluster would
+/// include the keys of the inner one. May block.
+///
+/// # Errors
+/// If it is, or if the store fails.
+pub fn check_not_nested(store: &dyn Metastorage) -> Result<(), NestedPrefixError> {
+    match store.find_nested_prefix(&[RECORD_KEY, COPY_KEY])? {
+        Some(prefix) => Err(NestedPrefixError::Nested(prefix)),
+        None => Ok(()),
+    }
+}
+
+/// Why [`check_not_nested`] has failed.
+#[derive(Debug, Error)]
+pub enum NestedPrefixError {
+    /// This prefix has a cluster.
+    #[error(
+        "the prefix {0} has another cluster, and one prefix must not be inside the other: choose another one. Nothing was changed"
+    )]
+    Nested(String),
+    /// The store has failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
 
 /// Copies `source`, which it changes, with this catalog. Replaces an unfinished copy. May block.
 ///

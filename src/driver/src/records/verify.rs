@@ -19,9 +19,7 @@ use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError,
     SIZE_BUCKET_PREFIX, SIZE_PREFIX, WAITS_KEY, decode_done, find_damage, is_batch_key,
 };
-use crate::records::outages::{
-    OUTAGE_PREFIX, {self},
-};
+use crate::records::outages::{self, OUTAGE_PREFIX};
 use crate::records::read::{ReadError, StoredState, read};
 use crate::records::sizes::{DELTA_FORMAT, SizeRow, decode_bucket, for_each_entry};
 

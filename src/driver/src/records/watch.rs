@@ -28,7 +28,7 @@ pub struct WatchedRevision {
     pub heartbeat: Option<HybridTimestamp>,
     /// Number of nodes that the active driver reaches, if its heartbeat says that these are too few.
     pub reached_nodes: Option<u32>,
-    /// The last waits that the watch has seen.
+    /// The stored waits, if the watch has seen them and they are readable.
     pub waits: Option<Waits>,
     /// Whether keys were deleted, other than the deltas that a snapshot replaces.
     pub has_deletions: bool,
@@ -77,8 +77,8 @@ impl WatchDecoder {
         let epoch = changed(EPOCH_KEY);
         let snapshot = changed(BATCH_KEY);
         let heartbeat = changed(HEARTBEAT_KEY).or(epoch);
-        if let Some(Ok(waits)) = changed(WAITS_KEY).map(decode_waits) {
-            self.waits = Some(waits);
+        if event.changes.iter().any(|change| *change.key == *WAITS_KEY) {
+            self.waits = changed(WAITS_KEY).and_then(|entry| decode_waits(entry).ok());
         }
         let mut decoded = WatchedRevision {
             revision: event.revision,

@@ -2,9 +2,7 @@
 
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::record::encode_record;
-use leasehold_format::codec::{
-    Format, {self},
-};
+use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_injected_bugs::{Bug, bug_enabled};
@@ -20,17 +18,13 @@ use crate::records::keys::{
     SIZE_PREFIX, WAITS_KEY, decode_time, decode_waits, delta_key, encode_done, encode_time,
     encode_waits, find_damage, size_key, timestamp_in_key,
 };
-use crate::records::outages::{
-    OUTAGE_PREFIX, {self},
-};
+use crate::records::outages::{self, OUTAGE_PREFIX};
 use crate::records::quota;
 use crate::records::read::{ReadError, StoredState, read_entries};
 use crate::records::request::{
     BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, StoreRequest,
 };
-use crate::records::sizes::{
-    SizeRow, {self},
-};
+use crate::records::sizes::{self, SizeRow};
 
 /// Executes a driver's request. `encoded` is the
 /// record of a batch write, if the caller has encoded it already to measure the time. May block.

@@ -5,7 +5,7 @@ use std::sync::Barrier;
 use leasehold_driver::records::checksum::with_checksum;
 use leasehold_driver::records::request::{RecordKind, StoreReply, StoreRequest, WriteCause};
 use leasehold_driver::records::sizes::{
-    BucketWidth, MERGED_BUCKET_MS, ReportError, SizeReport, SizeSummary, SizeSums, {self},
+    self, BucketWidth, MERGED_BUCKET_MS, ReportError, SizeReport, SizeSummary, SizeSums,
 };
 use leasehold_driver::records::verify::verify;
 use leasehold_driver::records::{

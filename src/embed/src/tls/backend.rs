@@ -135,8 +135,8 @@ impl Tls {
         };
         let stream = TlsAcceptor::from(config).accept(stream).await?;
         let chain = stream.get_ref().1.peer_certificates();
-        let names = chain.and_then(<[_]>::first).map(client_certificate);
-        Ok((Box::new(stream), names))
+        let certificate = chain.and_then(client_certificate);
+        Ok((Box::new(stream), certificate))
     }
 }
 
@@ -319,7 +319,8 @@ fn parse_names(certificate: &CertificateDer) -> Option<(Option<String>, Vec<Gene
     Some((common.map(|name| name.value().into_owned()), alternatives))
 }
 
-fn client_certificate(certificate: &CertificateDer) -> ClientCertificate {
+fn client_certificate(chain: &[CertificateDer]) -> Option<ClientCertificate> {
+    let certificate = chain.first()?;
     let (common, alternatives) = parse_names(certificate).unwrap_or_default();
     let dns_names = alternatives.iter().filter_map(|name| match name {
         GeneralName::DnsName(name) => Some(name.to_string()),
@@ -327,10 +328,14 @@ fn client_certificate(certificate: &CertificateDer) -> ClientCertificate {
     });
     let mut names: Vec<_> = dns_names.collect();
     names.extend(common.filter(|common| !names.contains(common)));
-    ClientCertificate {
+    let validities = chain
+        .iter()
+        .filter_map(|certificate| validity(Path::new(""), certificate));
+    Some(ClientCertificate {
         names,
         organizations: organizations(certificate).unwrap_or_default(),
-    }
+        expires_at: validities.map(|validity| validity.until).min(),
+    })
 }
 
 fn organizations(certificate: &CertificateDer) -> Option<Vec<String>> {

@@ -33,6 +33,8 @@ pub struct ClientCertificate {
     pub names: Vec<String>,
     /// The organizations (`O`) of its subject.
     pub organizations: Vec<String>,
+    /// When it expires, or the first certificate of its chain does, seconds since the Unix epoch.
+    pub expires_at: Option<u64>,
 }
 
 /// When the certificates of a file are valid, seconds since the Unix epoch.

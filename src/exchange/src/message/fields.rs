@@ -5,9 +5,7 @@
 use std::collections::BTreeMap;
 
 use leasehold_format::codec::bits::{BitReader, BitWriter};
-use leasehold_format::codec::integers::{
-    Int, {self},
-};
+use leasehold_format::codec::integers::{self, Int};
 use leasehold_format::codec::reader::{Reader, invalid};
 use leasehold_format::codec::{DecodeError, groups};
 use leasehold_format::model::hlc::HybridTimestamp;

@@ -7,7 +7,7 @@ use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::Reader;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
-use leasehold_format::model::ids::{Incarnation, NodeId};
+use leasehold_format::model::ids::{AvailabilityZone, Incarnation, NodeId};
 use leasehold_format::model::lease::{AppliedLeases, NodeReport, Pause};
 
 use crate::compression::CompressionLevel;
@@ -25,6 +25,9 @@ const NO_OFFSET: i64 = i64::MIN;
 
 /// Size of a [`HeartbeatStatus`] up to its `done_until`.
 const STATUS_BYTES_WITH_DONE: usize = 12 * 8;
+
+/// The third field of a [`Heartbeat`]. A reader ignores it.
+const RESERVED: u64 = 0;
 
 /// Flag of a [`HeartbeatStatus`].
 const SERVICE_DOWN: u64 = 1;
@@ -46,6 +49,8 @@ pub struct Hello {
     pub address: Option<String>,
     /// Where clients reach its service.
     pub service_address: Option<String>,
+    /// Its availability zone, if it has one.
+    pub availability_zone: Option<AvailabilityZone>,
 }
 
 impl Hello {
@@ -59,13 +64,17 @@ impl Hello {
         if let Some(cluster) = self.cluster {
             put_cluster(out, cluster);
         }
-        let texts = [&self.address, &self.service_address];
+        let texts = [
+            self.address.as_deref(),
+            self.service_address.as_deref(),
+            self.availability_zone.as_deref(),
+        ];
         let count = texts
             .iter()
             .rposition(|text| text.is_some())
             .map_or(0, |last| last + 1);
         for text in texts.into_iter().take(count) {
-            put_text(out, text.as_deref().unwrap_or_default());
+            put_text(out, text.unwrap_or_default());
         }
     }
 
@@ -84,18 +93,22 @@ impl Hello {
                 0 => None,
                 _ => Some(read_cluster(reader)?),
             },
-            address: read_address(reader)?,
-            service_address: read_address(reader)?,
+            address: read_appended(reader, "address")?,
+            service_address: read_appended(reader, "address")?,
+            availability_zone: read_appended(reader, "availability zone")?.map(Into::into),
         })
     }
 }
 
-/// Reads an appended address. An empty one is none.
-fn read_address(reader: &mut Reader<'_>) -> Result<Option<String>, DecodeError> {
+/// Reads an appended text. An empty one is none.
+fn read_appended(
+    reader: &mut Reader<'_>,
+    field: &'static str,
+) -> Result<Option<String>, DecodeError> {
     match reader.rest() {
         [] => Ok(None),
-        [0, 0, ..] => read_text(reader, "address").map(|_| None),
-        _ => Ok(Some(read_plain_name(reader, "address")?.to_owned())),
+        [0, 0, ..] => read_text(reader, field).map(|_| None),
+        _ => Ok(Some(read_plain_name(reader, field)?.to_owned())),
     }
 }
 
@@ -173,8 +186,6 @@ pub struct Heartbeat {
     /// Cluster time, microseconds since the Unix epoch. A node returns the latest time that it has
     /// received, which shows the driver that the node reads its packets.
     pub time: u64,
-    /// Number of the cluster's nodes. A node returns the highest that it has received.
-    pub node_count: u64,
     /// The state of the node. `None` from a driver.
     pub status: Option<HeartbeatStatus>,
 }
@@ -295,7 +306,7 @@ impl Heartbeat {
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         put_u64(out, self.requested_at);
         put_u64(out, self.time);
-        put_u64(out, self.node_count);
+        put_u64(out, RESERVED);
         if let Some(status) = &self.status {
             status.write(out);
         }
@@ -303,10 +314,12 @@ impl Heartbeat {
 
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
         let reader = &mut Reader::new(bytes);
+        let requested_at = reader.u64("request time")?;
+        let time = reader.u64("time")?;
+        reader.u64("reserved field")?;
         Ok(Self {
-            requested_at: reader.u64("request time")?,
-            time: reader.u64("time")?,
-            node_count: reader.u64("number of nodes")?,
+            requested_at,
+            time,
             status: match reader.rest() {
                 [] => None,
                 _ => Some(HeartbeatStatus::read(reader)?),
@@ -361,6 +374,7 @@ mod tests {
     fn address_of_hello_is_optional() {
         let mut hello = Hello {
             service_address: None,
+            availability_zone: None,
             age: 1,
             cluster: Some(ClusterIdentity::default()),
             node: Incarnation {

@@ -39,12 +39,11 @@ fn handshake() -> Harness {
     harness.driver.reconfigure(
         harness.now,
         ConnectionConfig {
-            node_count: 3,
             lease_interval_ms: 5_000,
             ..harness.driver.config().clone()
         },
     );
-    harness.node.set_status(4, status());
+    harness.node.set_status(status());
     harness.deliver_packets();
     harness
 }
@@ -58,17 +57,14 @@ fn fields_equal_the_golden_file_and_are_delivered() {
     let current: String = lines.collect();
     let golden = golden_file("tests/data/appended-fields.hex", current.as_bytes());
     assert_eq!(String::from_utf8(golden).unwrap(), current);
-    let [NodeEvent::Welcome(welcome), .., NodeEvent::Time(reply)] = &harness.node_events[..] else {
+    let [NodeEvent::Welcome(welcome), .., NodeEvent::Time(_)] = &harness.node_events[..] else {
         panic!("{:?}", harness.node_events);
     };
-    assert_eq!((welcome.lease_interval_ms, reply.node_count), (5_000, 3));
+    assert_eq!(welcome.lease_interval_ms, 5_000);
     let Some(NodeMessage::Heartbeat(heartbeat)) = harness.node_messages.last() else {
         panic!("{:?}", harness.node_messages);
     };
-    assert_eq!(
-        (heartbeat.node_count, heartbeat.status),
-        (4, Some(status()))
-    );
+    assert_eq!(heartbeat.status, Some(status()));
 }
 
 /// Whether the receiver of such a packet continues.
@@ -119,7 +115,7 @@ fn pause_is_appended_to_the_status() {
     });
     harness
         .node
-        .set_status(4, HeartbeatStatus { pause, ..status() });
+        .set_status(HeartbeatStatus { pause, ..status() });
     harness.deliver_packets();
     let appended = &harness.packets[3].1[HEADER + 97..];
     assert_eq!(hex::encode(appended), "b0040000000000000300000000000000");

@@ -60,7 +60,7 @@ fn transcript(version: u8) -> String {
             done_until: Some(at(10_000)),
             ..HeartbeatStatus::default()
         };
-        harness.node.set_status(3, status);
+        harness.node.set_status(status);
         harness.node.request_heartbeat(now);
         harness.run_for_ms(10);
         let (events, messages) = (&harness.node_events, &harness.node_messages);

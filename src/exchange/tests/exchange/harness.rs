@@ -128,7 +128,6 @@ impl Harness {
     ) -> Self {
         let mut driver = Endpoint::new(ConnectionConfig {
             cluster: Default::default(),
-            node_count: 0,
             host: "here".into(),
             versions: driver_versions,
             batching: BatchingConfig {
@@ -144,6 +143,7 @@ impl Harness {
         driver.add_connection(START_US, CONNECTION);
         let hello = Hello {
             service_address: None,
+            availability_zone: None,
             age: 1_000,
             cluster: None,
             node,

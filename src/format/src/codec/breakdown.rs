@@ -2,12 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::codec::columnar::{
-    MAX_START_OFFSET, {self},
-};
-use crate::codec::compact::{
-    HAS_CANDIDATE, HOLE, LOGICAL, OWN_EXPIRATION, {self},
-};
+use crate::codec::columnar::{self, MAX_START_OFFSET};
+use crate::codec::compact::{self, HAS_CANDIDATE, HOLE, LOGICAL, OWN_EXPIRATION};
 pub use crate::codec::format::Purpose;
 use crate::codec::format::{DecodeError, Decoded, Format};
 use crate::codec::reader::Reader;

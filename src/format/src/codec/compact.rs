@@ -11,9 +11,7 @@ use crate::codec::dictionary;
 use crate::codec::format::{
     DecodeError, Decoded, EncodeError, Format, MAX_PACKED, is_ambiguous_in_v1,
 };
-use crate::codec::reader::{
-    Reader, invalid, out_of_range, put, {self},
-};
+use crate::codec::reader::{self, Reader, invalid, out_of_range, put};
 use crate::codec::varint_words::{Code, read_pair, read_times};
 use crate::model::batch::{LeaseBatch, most_frequent};
 use crate::model::dictionary::{Dictionary, UsedEntries};

@@ -6,8 +6,7 @@
 //! and no other decoder reads them. docs/FORMATS.md describes them.
 
 use crate::codec::compact::{
-    ACCEPTED, HAS_CANDIDATE, HOLE, Header, LOGICAL, OWN_EXPIRATION, PACKED_SHIFT, PROLONGABLE,
-    {self},
+    self, ACCEPTED, HAS_CANDIDATE, HOLE, Header, LOGICAL, OWN_EXPIRATION, PACKED_SHIFT, PROLONGABLE,
 };
 use crate::codec::format::{DecodeError, EncodeError, Format};
 use crate::codec::reader::{Reader, invalid, put};

@@ -12,6 +12,9 @@ use uuid::Uuid;
 /// The name of a node. It stays the same when the node restarts.
 pub type NodeName = Arc<str>;
 
+/// The name of an availability zone: a set of nodes that can fail together. It is no zone of Ignite, which is a set of partitions.
+pub type AvailabilityZone = Arc<str>;
+
 /// The id of an incarnation. A node draws a new one at each start.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]

@@ -240,8 +240,8 @@ pub struct AppliedLeases {
     /// second case occurs while most leases of the cluster are ending, because their earlier expiration is then the common
     /// one.
     pub expiration: Option<HybridTimestamp>,
-    /// Until this time the node may have served under leases that are not in the newest batch: leases that the store has
-    /// lost, or those of an earlier incarnation.
+    /// Until this time the node may have served under leases that are not in the newest batch, such as leases that the store
+    /// has lost.
     pub held_until: Option<HybridTimestamp>,
 }
 

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_format::codec::{
-    Format, naive_size, {self},
-};
+use leasehold_format::codec::{self, Format, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::diff;
 use leasehold_format::model::hlc::HybridTimestamp;

@@ -1,8 +1,6 @@
 //! Malformed batches in the naive format are rejected with the offset and the field of the error.
 
-use leasehold_format::codec::{
-    Format, naive_row_size, {self},
-};
+use leasehold_format::codec::{self, Format, naive_row_size};
 use leasehold_test_util::vectors::vectors;
 
 /// Offsets in a record of a holder with an 11-character name and no candidate.

@@ -1,8 +1,6 @@
 //! The compact formats write a byte for each partition without a lease, up to a size limit.
 
-use leasehold_format::codec::{
-    EncodeError, Format, {self},
-};
+use leasehold_format::codec::{self, EncodeError, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::GroupId;
 use leasehold_test_util::vectors::vectors;

@@ -1,8 +1,6 @@
 //! Size of stored renewals: one snapshot, then deltas.
 
-use leasehold_format::codec::{
-    DeltaLog, Format, {self},
-};
+use leasehold_format::codec::{self, DeltaLog, Format};
 use leasehold_format::model::workload::{RenewalGenerator, Workload};
 
 /// Sizes of the snapshot and of each delta, in bytes.

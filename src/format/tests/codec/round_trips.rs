@@ -1,8 +1,6 @@
 //! Random batches round-trip in every format that supports them.
 
-use leasehold_format::codec::{
-    EncodeError, Format, breakdown, naive_row_size, naive_size, {self},
-};
+use leasehold_format::codec::{self, EncodeError, Format, breakdown, naive_row_size, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::lease::Lease;

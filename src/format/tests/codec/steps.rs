@@ -1,9 +1,7 @@
 //! The layouts between `naive` and `compact`, and their chart in the README.
 
 use leasehold_format::codec::samples::Sample;
-use leasehold_format::codec::steps::{
-    LayoutStep, LayoutSteps, {self},
-};
+use leasehold_format::codec::steps::{self, LayoutStep, LayoutSteps};
 use leasehold_format::model::shape::{Logicals, Shape, Starts};
 use leasehold_format::model::workload::Workload;
 use leasehold_format::{Format, LeaseBatch, decode, encode};

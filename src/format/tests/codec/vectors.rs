@@ -1,8 +1,6 @@
 //! Batches are encoded and decoded as in the vectors, which a reference implementation has written.
 
-use leasehold_format::codec::{
-    EncodeError, Format, breakdown, {self},
-};
+use leasehold_format::codec::{self, EncodeError, Format, breakdown};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_test_util::vectors::{LOSSY, sorted, vectors};
 

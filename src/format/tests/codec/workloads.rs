@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use leasehold_format::codec::samples::Sample;
-use leasehold_format::codec::{
-    EncodeError, Format, {self},
-};
+use leasehold_format::codec::{self, EncodeError, Format};
 use leasehold_format::model::workload::Workload;
 use serde_json::Value;
 use sha2::{Digest, Sha256};

@@ -69,10 +69,18 @@ pub fn to_layer(record: &ClusterRecord) -> Result<Settings, ScenarioError> {
             .cloned(),
     );
     let nodes = if names.is_empty() {
-        record.members.min_nodes
+        record.replicas
     } else {
         names.len() as u32
     };
+    let zones = record.members.availability_zones();
+    if !zones.is_empty() {
+        layer.set(
+            "availability-zones",
+            serde_json::json!(zones),
+            Origin::Stored,
+        )?;
+    }
     layer.set("nodes", nodes, Origin::Stored)?;
     layer.set("replicas", record.replicas.min(nodes), Origin::Stored)?;
     layer.set("node-names", serde_json::json!(names), Origin::Stored)?;

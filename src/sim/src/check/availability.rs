@@ -12,11 +12,14 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use leasehold_driver::catalog::timings::Timings;
+use leasehold_driver::records::cluster::RECORD_KEY;
 use leasehold_driver::records::request::StoreRequest;
+use leasehold_driver::records::{EPOCH_KEY, LEASE_PREFIX, is_batch_key};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metastorage::store::Bytes;
 use leasehold_scenario::{Action, Operation, Process};
 use serde::Serialize;
 
@@ -68,6 +71,7 @@ pub(crate) struct AvailabilityCheck {
 struct FaultHistory {
     /// Whether any fault was injected.
     has_faults: bool,
+    have_replicas_moved: bool,
     /// `None` until an operation changes the timings.
     scale: Option<Scale>,
     delays: RecentDelays,
@@ -221,13 +225,14 @@ impl AvailabilityCheck {
 
     pub(crate) fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         let now = cluster.now();
-        let do_replicas_move = || cluster.scenario().has_any(&[Action::MoveAssignments]);
+        self.history.have_replicas_moved |= matches!(event, ClusterEvent::ReplicasMoved);
+        let have_replicas_moved = self.history.have_replicas_moved;
         match event {
             ClusterEvent::OperationExecuted(operation) => self.on_operation(cluster, operation),
             ClusterEvent::NodeUp(_) | ClusterEvent::NodeDown(_) | ClusterEvent::DriverUp(_) => {
                 self.pending.may_faults_have_changed = true;
                 // A pending replica holds a lease only while no stable one is up.
-                self.pending.may_replicas_have_moved |= do_replicas_move();
+                self.pending.may_replicas_have_moved |= have_replicas_moved;
             }
             ClusterEvent::DriverDown(driver) => {
                 self.pending.may_faults_have_changed = true;
@@ -244,6 +249,8 @@ impl AvailabilityCheck {
                 self.pending.may_faults_have_changed = true;
                 self.allow_new_choice(now);
             }
+            // If the store loses the command, the tables come back, but their leases have been denied.
+            ClusterEvent::TablesDropped(_) => self.pending.may_replicas_have_moved = true,
             // The next holder has to wait until the requests of this node have ended.
             ClusterEvent::LongRequests(node, _, end) => {
                 if let Some(allowance) = self.allowances.nodes.get_mut(*node) {
@@ -253,7 +260,7 @@ impl AvailabilityCheck {
             ClusterEvent::ServingStarted(starts) => {
                 // A holder can lose its replica while its lease is on the way.
                 self.pending.may_replicas_have_moved |=
-                    now < self.allowances.cluster.delays_until && do_replicas_move();
+                    now < self.allowances.cluster.delays_until && have_replicas_moved;
                 self.pending
                     .ended
                     .extend(starts.iter().map(|start| GroupOutage {
@@ -272,12 +279,16 @@ impl AvailabilityCheck {
         let scenario = cluster.first_scenario();
         self.history.has_faults |= operation.action.is_fault();
         match operation.action {
-            // No lease depends on the record of outages.
-            Action::DeleteKeys | Action::DamageKey if operation.prefix() == "outage/" => {}
-            Action::RestoreStore
-            | Action::DeleteKeys
-            | Action::DamageKey
-            | Action::RecreateCluster => self.allow(now, None, FaultEvent::WritesLost),
+            Action::RestoreStore => self.allow(now, None, FaultEvent::WritesLost),
+            Action::RecreateCluster => {
+                // The new generation waits for the longest leases so far.
+                let percent =
+                    (100 * cluster.longest_lease_ms()).div_ceil(scenario.timings.lease_interval_ms);
+                if percent > 100 {
+                    self.on_scale(cluster, percent as u32);
+                }
+                self.allow(now, None, FaultEvent::WritesLost);
+            }
             Action::ScaleTimings => self.on_scale(cluster, operation.percent()),
             Action::ConcurrentWrite => self.allow_repeated_write(now),
             // A renewal has to wait for the write of the denial.
@@ -299,6 +310,20 @@ impl AvailabilityCheck {
                 self.allow_new_choice(now);
             }
             _ => {}
+        }
+    }
+
+    /// Handles keys that were deleted or damaged. No lease depends on size rows or on the record of outages.
+    pub(crate) fn on_values_lost(&mut self, now: Micros, keys: &[Bytes]) {
+        if keys.iter().any(|key| is_batch_key(key)) {
+            self.allow(now, None, FaultEvent::WritesLost);
+        } else if keys.iter().any(|key| **key == *EPOCH_KEY) {
+            self.allow_repeated_write(now);
+        } else if keys
+            .iter()
+            .any(|key| key.starts_with(LEASE_PREFIX) || **key == *RECORD_KEY)
+        {
+            self.allow(now, None, FaultEvent::BookkeepingLost);
         }
     }
 
@@ -591,7 +616,9 @@ impl AvailabilityCheck {
                 continue;
             };
             for row in replica.served_rows(time) {
-                if !replicas_of(cluster, row.group()).contains(&node.index) {
+                if !cluster.catalog().contains(row.group())
+                    || !replicas_of(cluster, row.group()).contains(&node.index)
+                {
                     self.unassigned
                         .insert(row.group(), now + self.budgets.last_expiry);
                 }

@@ -48,6 +48,23 @@ pub struct Budgets {
     pub is_latency_steady: bool,
 }
 
+/// The time from the crash of the store's leader until the other nodes serve again. `None` unless the store runs on the nodes,
+/// and the leases can still be prolonged after its election.
+pub(crate) fn election_budget(scenario: &Scenario) -> Option<Micros> {
+    let timings = &scenario.timings;
+    let network = &scenario.network;
+    // A standby acts at its ticks. Then it takes the epoch, reads the leases and renews them. The messages are those of two watches.
+    let budget = (timings.takeover_ms + timings.tick_ms) * MICROS_PER_MILLI
+        + 4 * network.max_request_us()
+        + 2 * network.max_us
+        + ROUNDING;
+    let left_ms = timings.lease_interval_ms - timings.renewal_interval_ms() + timings.max_skew_ms;
+    let can_prolong =
+        budget + scenario.clocks.max_offset_ms * MICROS_PER_MILLI <= left_ms * MICROS_PER_MILLI;
+    (scenario.world_rules().store_runs_on_nodes && scenario.cluster.drivers > 1 && can_prolong)
+        .then_some(budget)
+}
+
 impl Budgets {
     /// The budgets of a scenario at its start.
     pub fn of(scenario: &Scenario) -> Self {

@@ -4,7 +4,8 @@
 //! or reports Done while no request runs.
 //!
 //! An event of one node changes only what that node serves. So that node is asked first, and the previous servers about the
-//! groups that it serves. All nodes are also asked regularly about a few groups, whether they hold them or not.
+//! groups that it serves. All nodes are also asked regularly about a few groups, whether they hold them or not. For these groups,
+//! the guards must also agree with a node's list of its leases, and the answer of `primary` with the stored lease.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -15,11 +16,9 @@ use leasehold_format::model::group_map::{GroupMap, GroupSet};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
-use leasehold_format::model::tracker::route;
+use leasehold_format::model::tracker::{Primary, primary, route};
 use leasehold_metastorage::store::Revision;
-use leasehold_node::replica::{
-    Replica, {self},
-};
+use leasehold_node::replica::{self, Replica};
 use leasehold_scenario::{Action, Process, ProcessSelector};
 
 use crate::check::violation::{
@@ -50,6 +49,8 @@ pub(crate) struct ClientCheck {
     node: Option<usize>,
     /// Last group of the previous sample.
     last_sampled: Option<GroupId>,
+    /// Number of samples so far.
+    samples: usize,
     registers: GroupMap<Register>,
     /// Whether the event is the periodic one, after which the cluster knows which groups are served.
     is_sample: bool,
@@ -201,6 +202,10 @@ impl ClientCheck {
             }
             CheckedGroups::All => self.groups.iter().copied().collect(),
         };
+        if self.is_sample {
+            self.check_list(cluster, &groups)?;
+            check_primary(cluster, &groups, counts)?;
+        }
         for group in groups {
             if let Some(node) = self.node {
                 let Some(guard) = cluster.request(node, group) else {
@@ -242,6 +247,32 @@ impl ClientCheck {
             }
         }
         Ok(())
+    }
+
+    /// Checks that one node lists and counts the groups for which it gives guards. Each call takes the next node.
+    fn check_list(&mut self, cluster: &mut Cluster, groups: &[GroupId]) -> CheckResult {
+        self.samples += 1;
+        let index = self.samples % cluster.nodes().len();
+        if self.groups.len() > MAX_EXHAUSTIVE_LEASES {
+            return Ok(());
+        }
+        let Some((listed, count)) = cluster.nodes()[index].listed_groups(cluster.now()) else {
+            return Ok(());
+        };
+        let differing = groups
+            .iter()
+            .find(|group| listed.contains(group) != cluster.request(index, **group).is_some());
+        let second = match differing {
+            Some(group) => format!("its guards for {group} disagree"),
+            None if count != listed.len() as u64 => format!("it counts {count}"),
+            None => return Ok(()),
+        };
+        let first = format!(
+            "{} lists {} leases",
+            cluster.name_of(Process::Node(index)),
+            listed.len()
+        );
+        check_failed(Invariant::RightToServe, differing.copied(), first, second)
     }
 
     /// The next few groups to check although no event concerns them. Each call returns other ones.
@@ -303,6 +334,23 @@ impl ClientCheck {
         counts.count(Invariant::TokensGrow);
         counts.count(Invariant::NotFenced);
         self.check_succession(cluster, group, old, new)
+    }
+
+    /// Writes with the guards of requests that end by themselves, at their deadlines.
+    pub(crate) fn on_timed_requests(
+        &mut self,
+        cluster: &Cluster,
+        index: usize,
+        guards: &[(GroupId, Guard)],
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        if let Some(view) = self.node_views.get_mut(&index) {
+            view.requests.retain(|(.., end)| *end > cluster.now());
+        }
+        guards.iter().try_for_each(|&(group, guard)| {
+            let end = guard.deadline.saturating_sub(ROUNDING);
+            self.write(cluster, index, (group, guard), end, counts)
+        })
     }
 
     /// Checks a write with another token or of another node than the last one: the last guard has ended, and the token is later.
@@ -476,6 +524,40 @@ impl ClientCheck {
             check_start_and_route(replica, group, physical, counts)
         })
     }
+}
+
+/// Checks that `primary` names the holder of a stored lease exactly if that lease is valid on a clock that is ahead by the skew.
+fn check_primary(cluster: &Cluster, groups: &[GroupId], counts: &CheckCounts) -> CheckResult {
+    let Some(stored) = cluster.watched_batch() else {
+        return Ok(());
+    };
+    let batch = &stored.update.batch;
+    let skew_ms = cluster.scenario().timings.max_skew_ms;
+    let now_ms = cluster.now() / MICROS_PER_MILLI;
+    let at = HybridTimestamp::MIN.plus_millis(now_ms);
+    for &group in groups {
+        let row = batch.get(group);
+        let is_valid = row.is_some_and(|row| {
+            row.is_accepted()
+                && row.expiration(batch.common_expiration()).physical() > now_ms + skew_ms
+        });
+        let is_named = matches!(primary(batch, skew_ms, None, group, at), Primary::Held(_));
+        counts.count(Invariant::PrimaryKept);
+        if is_named != is_valid {
+            let lease = row.map(|row| batch.lease(row));
+            let answer = if is_named { "that holder" } else { "no holder" };
+            return check_failed(
+                Invariant::PrimaryKept,
+                Some(group),
+                format!(
+                    "the store has {}, and max-skew is {skew_ms} ms",
+                    describe_lease(lease.as_ref())
+                ),
+                format!("`primary` names {answer} for {}", format_time(at)),
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the clock of a node that serves a group has reached the lease's start, and that requests find the node.

@@ -39,9 +39,11 @@ pub(crate) enum FaultEvent {
     StoreOrDriversDown,
     /// The latency of the store changes, also because it goes down, or a release without handovers starts or ends.
     LatencyChanged,
-    /// The store loses writes: by a restore, or because keys are deleted or damaged.
+    /// The store loses leases: by a restore, or because their keys are deleted or damaged.
     WritesLost,
-    /// A write has to be repeated, and the store is so fast that the leases outlast that.
+    /// A value is deleted or damaged that a running driver stores again: the cluster record, its heartbeat or its waits.
+    BookkeepingLost,
+    /// A write has to be repeated, also after a loss of the epoch, and the store is so fast that the leases outlast that.
     WriteRepeated,
     /// A write has to be repeated on a slower store.
     WriteRepeatedSlowly,
@@ -85,6 +87,7 @@ impl FaultEvent {
             Self::StoreOrDriversDown => (budgets.recovery, Interrupts),
             Self::LatencyChanged => (budgets.recovery, Delays),
             Self::WritesLost => (budgets.recovery, Interrupts),
+            Self::BookkeepingLost => (budgets.recovery, Delays),
             Self::WriteRepeated => (budgets.recovery, Delays),
             Self::WriteRepeatedSlowly => (budgets.recovery, Interrupts),
         };

@@ -7,8 +7,10 @@
 //! |---|---|
 //! | `clients` | the guards that nodes give, and writes with their tokens |
 //! | `availability` | each time in which a partition is not served, against the injected `faults`. `fault_table` and `budgets` say what each fault explains, and `allowances` until when |
+//! | `single_fault` | the tighter limits of a fault that is alone, such as one within the margin of a renewal |
+//! | `lost_leases` | the wait for leases that the store may have lost |
 //! | `quiet` | drains, moves, takeovers and renewals in a cluster without faults |
-//! | `replicas` | which nodes have replicas in a cluster without faults |
+//! | `replicas` | which nodes have replicas |
 //! | `stored` | each stored batch, and the leases that drivers send to nodes; contains the model of the store |
 //! | `transitions` | the change of each lease from one batch to the next |
 //! | `messages` | answers to offers; records Ready, Done and requests not to prolong a lease |
@@ -24,21 +26,26 @@ mod commands;
 mod fault_table;
 mod faults;
 mod leadership;
+mod lost_leases;
 mod messages;
 mod quiet;
 mod replicas;
+mod single_fault;
 mod stored;
 mod tracker;
 mod transitions;
 mod violation;
 
+use std::sync::Arc;
+
+use leasehold_driver::catalog::Catalog;
 use leasehold_driver::catalog::rules::Rules;
-use leasehold_driver::messages::DriverEvent;
+use leasehold_driver::messages::{DriverEvent, Input};
 use leasehold_driver::records::request::{StoreReply, StoreRequest};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::time::Micros;
-use leasehold_metastorage::store::{Metastorage, Revision};
+use leasehold_metastorage::store::{Bytes, Metastorage, Revision};
 use leasehold_scenario::{Action, Process};
 
 use crate::check::availability::AvailabilityCheck;
@@ -47,9 +54,11 @@ pub use crate::check::budgets::Budgets;
 use crate::check::clients::ClientCheck;
 use crate::check::commands::CommandCheck;
 use crate::check::leadership::{DriverRequest, LeadershipCheck};
+use crate::check::lost_leases::WaitCheck;
 use crate::check::messages::MessageLog;
 use crate::check::quiet::QuietCheck;
 use crate::check::replicas::ReplicaCheck;
+use crate::check::single_fault::SingleFaultCheck;
 use crate::check::stored::StoreModel;
 use crate::check::tracker::TrackerLog;
 use crate::check::violation::{CheckCounts, CheckResult, check_failed};
@@ -101,6 +110,10 @@ pub struct Checker {
     replicas: ReplicaCheck,
     commands: CommandCheck,
     availability: AvailabilityCheck,
+    single_fault: SingleFaultCheck,
+    waits: WaitCheck,
+    /// The cluster record that the store is about to write.
+    new_record: Option<Arc<Catalog>>,
     counts: CheckCounts,
     violation: Option<Violation>,
 }
@@ -206,6 +219,14 @@ impl Observer for Checker {
             } => {
                 self.acknowledged = self.acknowledged.max(*revision);
             }
+            Event::Driver {
+                index,
+                input: Input::Reply(id, reply),
+                ..
+            } => {
+                self.waits
+                    .on_reply(cluster, *index, *id, reply, &self.availability.timings);
+            }
             Event::WatchSent { event, .. } => {
                 self.acknowledged = self.acknowledged.max(event.revision);
                 self.store_model.on_durable(self.acknowledged);
@@ -218,6 +239,12 @@ impl Observer for Checker {
         self.store_model.on_request(store, call);
         self.commands.on_request(call);
         self.availability.on_request(cluster, call);
+        let result = self.waits.on_request(cluster, call, &self.counts);
+        self.record(cluster, result);
+        self.new_record = match &call.request {
+            StoreRequest::SwapRecord { new, .. } => Some(new.clone()),
+            _ => None,
+        };
         self.request = DriverRequest::of(call).map(|request| RunningRequest {
             driver: call.driver,
             request,
@@ -235,6 +262,10 @@ impl Observer for Checker {
     }
 
     fn on_reply(&mut self, cluster: &Cluster, store: &dyn Metastorage, reply: &StoreReply) {
+        if let (Some(new), StoreReply::Committed(_)) = (self.new_record.take(), reply) {
+            let result = self.replicas.on_record(cluster, &new, &self.availability);
+            self.record(cluster, result);
+        }
         let result = self.commands.on_reply(store, reply, &self.counts);
         self.record(cluster, result);
         let result = self.store_model.on_reply(store, reply, &self.counts);
@@ -310,13 +341,25 @@ impl Observer for Checker {
         self.store_model.on_writes_lost(cluster, store);
         self.tracker_log.on_writes_lost(cluster);
         self.commands.on_writes_lost(store);
+        self.replicas.on_writes_lost(cluster.now());
+    }
+
+    fn on_values_lost(&mut self, cluster: &Cluster, keys: &[Bytes]) {
+        self.availability.on_values_lost(cluster.now(), keys);
     }
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         self.message_log
             .on_cluster_event(cluster, event, self.availability.faults.has_old_release);
+        let result =
+            self.single_fault
+                .on_cluster_event(cluster, event, &self.availability, &self.counts);
+        self.record(cluster, result);
         match event {
-            ClusterEvent::OperationExecuted(operation) => {
+            // Requests of clients change nothing in the cluster.
+            ClusterEvent::OperationExecuted(operation)
+                if operation.action != Action::TimedRequests =>
+            {
                 if operation.action == Action::WrongStore {
                     self.counts.count(Invariant::OneCluster);
                 }
@@ -326,6 +369,11 @@ impl Observer for Checker {
             ClusterEvent::NodeDown(name) => {
                 self.quiet.on_node_down(cluster, name, &self.availability);
             }
+            ClusterEvent::Driver(driver, DriverEvent::Active { .. }) => {
+                self.waits.on_active(cluster, *driver);
+                self.replicas.on_active(cluster.now());
+            }
+            ClusterEvent::NewGeneration => self.waits.on_new_generation(cluster),
             ClusterEvent::DriverUp(_) => {
                 self.replicas.on_driver_up(cluster.now());
                 self.quiet.on_driver_up();
@@ -342,6 +390,7 @@ impl Observer for Checker {
                 let node = (*index, *id);
                 let counts = &self.counts;
                 self.clients.on_applied(cluster, *index, *id, update);
+                self.waits.on_applied(*id, update.time);
                 let received = self
                     .store_model
                     .check_received(cluster, *index, *id, update, counts);
@@ -373,6 +422,10 @@ impl Observer for Checker {
             ClusterEvent::Answered(id, Ok(result)) => self.commands.on_acknowledged(*id, result),
             ClusterEvent::Done(node, _, until) => {
                 self.clients.on_done(cluster, *node, *until, &self.counts)
+            }
+            ClusterEvent::TimedRequests(node, guards) => {
+                self.clients
+                    .on_timed_requests(cluster, *node, guards, &self.counts)
             }
             ClusterEvent::LongRequests(node, guards, end) => guards.iter().try_for_each(|guard| {
                 self.clients

@@ -1,8 +1,13 @@
-//! [`ReplicaCheck`]: without faults, the replicas are on the nodes that run.
+//! [`ReplicaCheck`]: the replicas are on the nodes that run.
 //!
 //! The check of availability takes the replicas from the record. This one checks the record against the processes.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use leasehold_driver::catalog::Catalog;
 use leasehold_driver::catalog::members::MemberState;
+use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
 use leasehold_scenario::Operation;
 
@@ -21,6 +26,15 @@ pub(crate) struct ReplicaCheck {
     /// The last start of a driver, or the end of the last fault. A driver may not know of an earlier stop of a node.
     connected_since: Micros,
     checked_at: Micros,
+    /// When a driver or the store last had a fault, or another driver became active.
+    unsettled_at: Micros,
+    /// When each node last did not work with the active driver.
+    impaired_at: BTreeMap<usize, Micros>,
+    has_lost_writes: bool,
+    /// The last record that a driver has stored.
+    stored: Option<Arc<Catalog>>,
+    /// The last record whose replicas were compared with the availability zones.
+    spread: Option<Arc<Catalog>>,
 }
 
 impl ReplicaCheck {
@@ -33,6 +47,135 @@ impl ReplicaCheck {
 
     pub(crate) fn on_driver_up(&mut self, now: Micros) {
         self.connected_since = self.connected_since.max(now);
+        self.unsettled_at = now;
+    }
+
+    /// Records that a driver has become active.
+    pub(crate) fn on_active(&mut self, now: Micros) {
+        self.unsettled_at = now;
+    }
+
+    pub(crate) fn on_writes_lost(&mut self, now: Micros) {
+        self.unsettled_at = now;
+        self.has_lost_writes = true;
+    }
+
+    /// Checks the nodes that a stored record replaces or forgets.
+    pub(crate) fn on_record(
+        &mut self,
+        cluster: &Cluster,
+        new: &Arc<Catalog>,
+        availability: &AvailabilityCheck,
+    ) -> CheckResult {
+        let old = self.stored.replace(new.clone());
+        self.record_faults(cluster.now(), availability);
+        let old = old.as_ref().unwrap_or(cluster.catalog()).members();
+        for node in cluster.nodes() {
+            let state = new
+                .members()
+                .get(&node.name)
+                .filter(|state| Some(*state) != old.get(&node.name));
+            let since = self
+                .impaired_at
+                .get(&node.index)
+                .copied()
+                .unwrap_or(0)
+                .max(self.unsettled_at);
+            let is_working = cluster.now() > since + availability.budgets.slow_recovery;
+            let has_lease = || {
+                cluster.watched_batch().is_some_and(|stored| {
+                    let batch = &stored.update.batch;
+                    batch
+                        .lease_counts()
+                        .any(|(holder, _)| *batch.dictionary().name(holder.name) == node.name)
+                })
+            };
+            let (first, second) = match state {
+                Some(MemberState::Replaced) if is_working => (
+                    format!(
+                        "{} has worked with the active driver since {}",
+                        node.name,
+                        format_true_time(since)
+                    ),
+                    "it is replaced",
+                ),
+                Some(MemberState::Forgotten) if !self.has_lost_writes && has_lease() => (
+                    format!("{} has a stored lease", node.name),
+                    "it is forgotten",
+                ),
+                _ => continue,
+            };
+            return check_failed(Invariant::ReplicasKept, None, first, second);
+        }
+        Ok(())
+    }
+
+    /// Records when the faults last gave a driver a reason to replace a node.
+    fn record_faults(&mut self, now: Micros, availability: &AvailabilityCheck) {
+        let faults = &availability.faults;
+        let budgets = &availability.budgets;
+        if faults.is_store_down
+            || !budgets.can_renew
+            || faults
+                .drivers
+                .iter()
+                .any(|driver| *driver != DriverFaults::default())
+        {
+            self.unsettled_at = now;
+        }
+        for (index, node) in faults.nodes.iter().enumerate() {
+            let has_stopped = self
+                .faults
+                .nodes
+                .get(index)
+                .is_none_or(|before| before.stops != node.stops);
+            if has_stopped || !node.works_with(availability.active) {
+                self.impaired_at.insert(index, now);
+            }
+        }
+    }
+
+    /// Checks that the replicas which a hash places are in as many availability zones as possible.
+    fn check_spread(&mut self, cluster: &Cluster) -> CheckResult {
+        let scenario = cluster.scenario();
+        let catalog = cluster.catalog();
+        let checked = self.spread.replace(catalog.clone());
+        if scenario.availability_zones.is_empty()
+            || checked.is_some_and(|checked| Arc::ptr_eq(&checked, catalog))
+        {
+            return Ok(());
+        }
+        // A node without a zone is a zone of its own.
+        let zone_of = |node: &NodeName| scenario.availability_zone_of(node).ok_or(node.clone());
+        let zones: BTreeMap<_, _> = catalog
+            .nodes()
+            .iter()
+            .map(|node| (node, zone_of(node)))
+            .collect();
+        let available = zones.values().collect::<BTreeSet<_>>().len();
+        for group in catalog
+            .groups()
+            .filter(|group| !catalog.record().pinned.contains_key(group))
+        {
+            let replicas = catalog.assignment(group).stable;
+            let used: BTreeSet<_> = replicas
+                .iter()
+                .map(|replica| zones.get(&replica.name))
+                .collect();
+            if used.len() < available.min(replicas.len()) {
+                return check_failed(
+                    Invariant::ReplicasKept,
+                    Some(group),
+                    format!("the nodes are in {available} availability zones"),
+                    format!(
+                        "the {} replicas of {group} are in {}",
+                        replicas.len(),
+                        used.len()
+                    ),
+                );
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn check(
@@ -48,6 +191,7 @@ impl ReplicaCheck {
             return Ok(());
         }
         self.checked_at = now;
+        self.record_faults(now, availability);
         let is_impaired = availability.quiet_since().is_none()
             || faults.is_store_down
             || !budgets.can_renew
@@ -72,6 +216,7 @@ impl ReplicaCheck {
             return Ok(());
         };
         counts.count(Invariant::ReplicasKept);
+        self.check_spread(cluster)?;
         let is_overdue = cluster
             .scenario()
             .failures

@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
 use leasehold_driver::records::request::{RecordKind, StoreReply, StoreRequest};
-use leasehold_driver::records::{
-    DONE_KEY, EPOCH_KEY, StoredState, decode_done, delta_key, {self},
-};
+use leasehold_driver::records::{self, DONE_KEY, EPOCH_KEY, StoredState, decode_done, delta_key};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::model::batch::LeaseBatch;

@@ -53,19 +53,24 @@ invariants! {
     OneCluster "one-cluster"
         "a node follows no driver of another cluster, or of an earlier generation",
     ReplicasKept "replicas-kept"
-        "without faults, each running member has replicas, no node has any after it is down for replace-after, and a stopped \
-         node is not the last replica of a partition",
+        "a node that the active driver reaches keeps its replicas, and none is forgotten while it has a lease. Without faults, \
+         each running member has replicas, these are spread over the availability zones, no node has any after it is down \
+         for replace-after, and a stopped node is not the last replica of a partition",
     DrainsEnd "drains-end"
         "without faults, a draining or stopping node gives up all leases that another node can take",
     EvenShares "even-shares"
         "without faults, nodes that have all replicas get even shares of the leases",
     Quiet "quiet"
-        "without faults, no driver takes over, and leases move only on request or for even shares",
+        "without faults or with a small one, no driver takes over or counts a node as down. Without faults, leases move only on request or for even shares",
+    LostLeasesAwaited "lost-leases-awaited"
+        "a driver publishes no lease while the store may have lost a valid one: after a takeover, in a new generation, and \
+         after a gap in the store's replies unless all holders have confirmed",
     DisjointLeases "disjoint-leases"
         "accepted leases of a group do not overlap: the time between them exceeds the maximum clock \
          skew, unless the first holder was done and that is stored",
     PrimaryKept "primary-kept"
-        "no lease starts at a time for which `primary` can have named the previous holder, or no holder",
+        "`primary` names a holder exactly if its lease is valid on every clock, and no lease starts at a time for which it \
+         can have named the previous holder, or no holder",
     FinalDone "final-done"
         "a node is done with a lease only when no request runs under it, and no step of its clock can make it \
          valid again",
@@ -115,13 +120,16 @@ invariants! {
 }
 
 impl Invariant {
-    /// Why these rules do not keep the invariant; `None` if they do. All rules keep the invariants of safety.
+    /// Why these rules do not keep the invariant; `None` if they do. All rules keep those of safety for the faults that they simulate.
     pub const fn exemption(self, rules: Rules) -> Option<&'static str> {
         match self {
             Self::DrainsEnd | Self::EvenShares | Self::FinalDone | Self::RequestedDenial
                 if !rules.hands_over_leases =>
             {
                 Some("there is no handover")
+            }
+            Self::LostLeasesAwaited if !rules.waits_for_lost_leases => {
+                Some("the store loses no writes")
             }
             Self::OneCluster | Self::ReplicasKept if !rules.hands_over_leases => {
                 Some("the members are fixed")

@@ -163,7 +163,9 @@ impl Cluster {
         };
         let old = std::mem::replace(&mut self.catalog, new.clone());
         self.ctx.scenario.set_cluster_settings(new.settings());
-        self.known_joins = self.known_joins.max(new.members().joins());
+        self.longest_lease_ms = self
+            .longest_lease_ms
+            .max(new.settings().timings.lease_interval_ms);
         let dropped: Vec<_> = old.tables().groups_not_in(Some(new.tables())).collect();
         for group in dropped.iter() {
             self.leaders.remove(*group);

@@ -9,11 +9,12 @@ use bytes::Bytes;
 use leasehold_exchange::endpoint::ConnectionId;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_scenario::Process;
+use leasehold_scenario::RETRANSMIT_DELAY;
 use rand::RngExt;
 
 use crate::cluster::context::Context;
 use crate::cluster::event::{ConnectionEvent, Event};
-use crate::cluster::network::{Network, RETRANSMIT_DELAY};
+use crate::cluster::network::Network;
 
 /// All connections.
 #[derive(Debug, Default)]

@@ -7,9 +7,7 @@ use leasehold_driver::catalog::change::CatalogChange;
 use leasehold_driver::catalog::command::{AdminCommand, Answer, CommandId};
 use leasehold_driver::catalog::members::MemberState;
 use leasehold_driver::clock::ClockState;
-use leasehold_driver::messages::{
-    DriverEvent, {self},
-};
+use leasehold_driver::messages::{self, DriverEvent};
 use leasehold_driver::records::request::{StoreReply, StoreRequest};
 use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::store_call::{CallId, StoreCall};
@@ -492,6 +490,10 @@ pub enum ClusterEvent {
     StopRequested(StopProlongation),
     /// The node with this index has given guards that clients keep until a time.
     LongRequests(usize, Vec<(GroupId, Guard)>, Micros),
+    /// The node with this index has begun requests that end at the deadlines of these guards.
+    TimedRequests(usize, Vec<(GroupId, Guard)>),
+    /// All drivers were stopped, and start again with a new generation of the cluster.
+    NewGeneration,
     /// A node has a new state.
     MemberState(NodeName, MemberState),
     /// An operation of the scenario was refused, for this reason.

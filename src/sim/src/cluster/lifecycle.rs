@@ -215,7 +215,11 @@ impl Cluster {
         let delay = u64::from(is_later) * 2 * self.ctx.scenario.network.max_request_us();
         self.network.reset_stream(Process::Driver(index));
         let driver = &mut self.drivers[index];
-        driver.start(&self.ctx, self.first_catalog.clone(), self.known_joins);
+        driver.start(
+            &self.ctx,
+            self.first_catalog.clone(),
+            !self.had_active_driver,
+        );
         driver.schedule_first_inputs(&mut self.ctx, &self.topology, delay);
     }
 

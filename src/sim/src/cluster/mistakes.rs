@@ -15,7 +15,7 @@ use leasehold_node::Node;
 
 use crate::cluster::Cluster;
 use crate::cluster::context::Context;
-use crate::cluster::event::ClusterOutput;
+use crate::cluster::event::{ClusterEvent, ClusterOutput};
 
 impl Cluster {
     /// Lets the previous process of a node connect to the drivers again.
@@ -45,19 +45,22 @@ impl Cluster {
         }
     }
 
-    /// Stops all drivers and deletes the leases. They start again with a new generation of the first record, as after `restore`.
+    /// Stops all drivers and deletes the leases and the record. They start again with a new generation of the first record, as after `restore --longest-lease`.
     pub(super) fn recreate_cluster(&mut self, downtime: Micros) {
         if !self.store.accepts_writes(self.ctx.now) {
             return;
         }
         (0..self.drivers.len()).for_each(|driver| self.restart_driver(driver, downtime));
         let mut record = self.first_catalog.record().clone();
-        record.begin_generation(self.ctx.now / MICROS_PER_MILLI);
+        record.begin_generation(self.ctx.now / MICROS_PER_MILLI, Some(self.longest_lease_ms));
         self.first_catalog = Arc::new(self.first_catalog.with_record(record));
-        self.known_joins = 0;
-        self.ctx
-            .outputs
-            .push(ClusterOutput::DeleteKeys("lease/".to_owned()));
+
+        self.ctx.emit(ClusterEvent::NewGeneration);
+        for prefix in ["lease/", "cluster/"] {
+            self.ctx
+                .outputs
+                .push(ClusterOutput::DeleteKeys(prefix.to_owned()));
+        }
     }
 }
 

@@ -101,8 +101,8 @@ pub struct Cluster {
     /// The record of the driver that has last become active or stored a batch, and the index of that driver.
     catalog: Arc<Catalog>,
     writing_driver: usize,
-    /// The highest number of joins in any record. It stands for `--nodes` of a starting driver.
-    known_joins: usize,
+    /// The longest lease interval so far, milliseconds. The operator knows it.
+    longest_lease_ms: u64,
     leaders: Leaders,
     voters: Voters,
     command_ids: SplitMix64,
@@ -194,7 +194,7 @@ impl Cluster {
             first_catalog: catalog.clone(),
             catalog,
             writing_driver: 0,
-            known_joins: 0,
+            longest_lease_ms: scenario.timings.lease_interval_ms,
             command_ids: SplitMix64::new(scenario.seed ^ started_at),
             unanswered: BTreeMap::new(),
             operation_names: BTreeMap::new(),
@@ -734,6 +734,11 @@ impl Cluster {
         self.clients.unserved
     }
 
+    /// The longest lease interval so far, milliseconds.
+    pub(crate) fn longest_lease_ms(&self) -> u64 {
+        self.longest_lease_ms
+    }
+
     /// Time at which all faults have ended.
     pub(crate) fn healed_at(&self) -> Option<Micros> {
         self.healed_at
@@ -755,6 +760,21 @@ impl Cluster {
     /// The processes of the drivers, with the faults that were injected into them.
     pub(crate) fn drivers(&self) -> &[SimulatedDriver] {
         &self.drivers
+    }
+
+    /// The index of the node that a driver runs on, if it runs on one.
+    pub(crate) fn host_of_driver(&self, driver: usize) -> Option<usize> {
+        self.voters.host_of(driver)
+    }
+
+    /// Whether an injected fault still waits for a request, or for a point in the work of a driver.
+    pub(crate) fn has_armed_faults(&self) -> bool {
+        let store = &self.store.faults;
+        store.dropped_acks + store.corrupt_reads > 0
+            || self
+                .drivers
+                .iter()
+                .any(|driver| driver.crash_trigger.is_some())
     }
 
     /// The network, with the faults of its links.

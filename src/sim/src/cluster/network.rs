@@ -5,15 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use leasehold_driver::messages::Input;
 use leasehold_format::model::time::Micros;
 use leasehold_metastorage::store::Revision;
+use leasehold_scenario::RETRANSMIT_DELAY;
 use leasehold_scenario::{Process, ProcessSelector};
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
 
 use crate::cluster::context::Context;
 use crate::cluster::event::{ClusterEvent, Event};
-
-/// Time until a lost part of a stream is sent again.
-pub(crate) const RETRANSMIT_DELAY: Micros = 200_000;
 
 /// A part of a stream is lost at most this often.
 const MAX_RETRANSMITS: u64 = 10;

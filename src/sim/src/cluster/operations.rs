@@ -21,6 +21,7 @@ use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, ClusterOutput, Event};
 use crate::cluster::network::{FaultKind, LinkFault};
 use crate::cluster::process::{ActiveFaults, CrashTrigger, ServiceFault, SimulatedDriver};
+use crate::cluster::serving::Guard;
 
 /// Operations of the scenario.
 impl Cluster {
@@ -241,6 +242,10 @@ impl Cluster {
                 }
             }
             Action::RecreateCluster => self.recreate_cluster(downtime),
+            Action::TimedRequests => {
+                let node = self.select_node(operation);
+                self.begin_timed_requests(node);
+            }
             Action::LongRequests => {
                 let node = self.select_node(operation);
                 self.begin_requests(node, end);
@@ -312,6 +317,29 @@ impl Cluster {
             .emit(ClusterEvent::LongRequests(index, guards.collect(), end));
         self.ctx
             .schedule(end, Event::RequestsEnd { index, id, groups });
+    }
+
+    /// Lets a node begin a request that ends by itself to each group that it serves.
+    fn begin_timed_requests(&mut self, index: usize) {
+        if !self.nodes[index].can_answer() {
+            return;
+        }
+        let true_time = self.ctx.now;
+        let monotonic = self.nodes[index].monotonic;
+        let mut guards = Vec::new();
+        self.step_connected_node(index, |node, now| {
+            let groups: Vec<_> = node.leases(now, None).map(|lease| lease.group).collect();
+            guards.extend(groups.into_iter().filter_map(|group| {
+                let (lease, deadline) = node.begin_timed_request(now, group)?;
+                let guard = Guard {
+                    token: lease.start,
+                    expiration: lease.expiration,
+                    deadline: monotonic.time_of(deadline, true_time),
+                };
+                Some((group, guard))
+            }));
+        });
+        self.ctx.emit(ClusterEvent::TimedRequests(index, guards));
     }
 
     pub(super) fn end_requests(&mut self, index: usize, groups: &[GroupId]) {

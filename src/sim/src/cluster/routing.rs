@@ -13,9 +13,7 @@ use leasehold_format::model::lease::LeaseGranted;
 use leasehold_format::model::time::MICROS_PER_MILLI;
 use leasehold_format::model::tracker::route;
 use leasehold_metastorage::store::Revision;
-use leasehold_node::replica::{
-    DelayedInputs, {self},
-};
+use leasehold_node::replica::{self, DelayedInputs};
 use leasehold_scenario::Process;
 use leasehold_sketch::statistics::KeySnapshot;
 use rand::RngExt;
@@ -109,6 +107,13 @@ impl Cluster {
                     self.voters
                         .on_active(epoch, index, self.drivers[index].generation);
                     let is_takeover = std::mem::replace(&mut self.had_active_driver, true);
+                    for driver in self
+                        .drivers
+                        .iter_mut()
+                        .filter_map(|driver| driver.running.as_mut())
+                    {
+                        driver.set_new_cluster(false);
+                    }
                     if is_takeover && self.ctx.scenario.rules().store_elects_driver {
                         self.drivers[index].schedule_tick_after(&mut self.ctx, 0);
                     }

@@ -6,9 +6,7 @@ use leasehold_driver::catalog::settings::Layout;
 use leasehold_driver::catalog::storage_policy::StorageFormat;
 use leasehold_driver::records::{HEARTBEAT_BYTES, SizeRow};
 use leasehold_format::codec::delta::DeltaLog;
-use leasehold_format::codec::{
-    Format, record, {self},
-};
+use leasehold_format::codec::{self, Format, record};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;

@@ -63,6 +63,7 @@ impl Trial {
                 .is_some_and(|state| !state.catalog.record().has_assumed_replicas),
             scenario: Scenario {
                 node_names: scenario.node_names.clone(),
+                availability_zones: scenario.availability_zones.clone(),
                 model: scenario.model,
                 chosen_driver_hosts: Some(Vec::new()),
                 seed: scenario.seed,
@@ -110,6 +111,7 @@ impl Trial {
         let mut scenario = self.scenario.clone();
         scenario.seed = Scenario::default().seed;
         scenario.node_names.clear();
+        scenario.availability_zones.clear();
         scenario.cluster = ClusterShape {
             tables: 1,
             partitions: REDUCED_PARTITIONS,

@@ -300,6 +300,7 @@ fn random_faults_violate_no_invariant_that_the_rules_keep() {
             Invariant::ReplicasKept,
             Invariant::DrainsEnd,
             Invariant::EvenShares,
+            Invariant::LostLeasesAwaited,
             Invariant::FinalDone,
             Invariant::RequestedDenial,
             Invariant::NodeViewMatchesStore

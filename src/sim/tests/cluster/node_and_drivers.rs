@@ -39,6 +39,7 @@ fn new_node(now: u64) -> Node {
         id: NodeId::from_halves(1, now),
     };
     let config = NodeConfig {
+        availability_zone: None,
         host: "here".to_owned(),
         versions: SUPPORTED_VERSIONS,
         batching: BatchingConfig::default(),
@@ -110,7 +111,6 @@ impl Harness {
             batching: BatchingConfig::default(),
             has_other_drivers: true,
             nonce: 0,
-            known_joins: 0,
         };
         let record = ClusterRecord {
             identity: self.cluster,

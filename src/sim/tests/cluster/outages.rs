@@ -2,9 +2,7 @@
 
 use std::sync::atomic::AtomicBool;
 
-use leasehold_driver::outages::OutageCause::{
-    *, {self},
-};
+use leasehold_driver::outages::OutageCause::{self, *};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::Scenario;
 use leasehold_sim::campaign::Campaign;
@@ -255,15 +253,24 @@ fn changes_of_tables_planned_moves_and_takeovers_are_no_outages() {
 }
 
 #[test]
-fn outage_of_a_stalled_node_is_a_lower_bound() {
+fn outage_of_a_node_without_renewals_starts_when_its_leases_expire() {
     let cut = "at = '20s'\ndo = 'cut'\nfrom = 'drivers'\nto = 'node1'\nfor = '1m'";
-    let measures = run_with("[failures]\ndetection = '20s'", &[cut])
-        .result
-        .measures;
-    assert_eq!(
-        (measures.outages[0].cause, measures.outages[0].at_least),
-        (NodeStalled, true)
+    assert_outage(
+        &run_with("[failures]\ndetection = '20s'", &[cut]),
+        NodeStalled,
     );
+}
+
+/// The driver prolongs the leases all the time, because no other replica could take them.
+#[test]
+fn outage_of_silent_nodes_is_recorded_before_they_leave_the_topology() {
+    for fault in ["do = 'partition'", "do = 'cut'"] {
+        let cut = format!("at = '20s'\n{fault}\nfrom = 'drivers'\nto = 'nodes'\nfor = '40s'");
+        assert_outage(
+            &run_with("[failures]\ndetection = '1m'", &[&cut]),
+            NodeStalled,
+        );
+    }
 }
 
 #[test]

@@ -13,9 +13,7 @@ use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Metastorage, Revision};
 use leasehold_scenario::Scenario;
 use leasehold_sim::Observer;
-use leasehold_sim::campaign::{
-    RunResult, {self},
-};
+use leasehold_sim::campaign::{self, RunResult};
 use leasehold_sim::cluster::Cluster;
 use leasehold_sim::cluster::event::ClusterEvent;
 use leasehold_sketch::statistics::KeySnapshot;

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_driver::records::sizes::{
-    SizeSummary, {self},
-};
+use leasehold_driver::records::sizes::{self, SizeSummary};
 use leasehold_driver::records::{SizeRow, size_range};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::Scenario;

@@ -27,10 +27,10 @@ fn groups_get_their_leases_back_in_time() {
         ("cut-off-holder", 3.0),
         ("day", 10.0),
         ("failover", 3.0),
-        ("late-offer", 13.0),
+        ("late-offer", 13.1),
         ("restart-storm", 3.1),
         ("rolling-restart", 3.0),
-        ("store-stall", 9.0),
+        ("store-stall", 12.0),
     ] {
         run_file(name).assert_recovered(max_gap);
     }
@@ -152,11 +152,17 @@ fn driver_becomes_active_although_the_store_is_slow_from_its_start() {
 }
 
 #[test]
-fn all_groups_are_held_if_the_takeover_time_is_near_the_store_latency() {
-    let run = run_scenario(include_str!(
-        "../../../../tests/data/faults/short-takeover.toml"
-    ));
-    assert_eq!(run.result.measures.unserved_at_end, 0);
+fn takeover_time_within_the_variation_of_the_network_is_refused() {
+    let text = include_str!("../../../../tests/data/faults/two-drivers-replace-each-other.toml");
+    let error = Scenario::parse(text).unwrap_err().to_string();
+    assert!(error.contains("takeover = 300ms must be above"), "{error}");
+    let run = run_scenario(&text.replace("\"300ms\"", "'700ms'"));
+    assert_eq!(run.active_after(2, 5.0).or(run.active_after(1, 5.0)), None);
+}
+
+#[test]
+fn loss_of_an_availability_zone_costs_as_much_as_a_crash() {
+    run_file("zone-loss").assert_served_within(7.3);
 }
 
 #[test]

@@ -104,4 +104,9 @@ impl Metastorage for EtcdStore {
     fn quota_usage(&self) -> Option<QuotaUsage> {
         self.quota.read(&self.client)
     }
+
+    fn find_nested_prefix(&self, keys: &[&[u8]]) -> Result<Option<String>, StoreError> {
+        let prefix = block_on(self.client.find_nested_prefix(keys))?;
+        Ok(prefix.map(|prefix| String::from_utf8_lossy(&prefix).into_owned()))
+    }
 }

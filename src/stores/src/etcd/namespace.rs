@@ -13,6 +13,12 @@ impl Namespace {
         Self(format!("{prefix}/").into_bytes())
     }
 
+    /// The prefixes around this one, each with the slash that follows it.
+    pub(crate) fn outer_prefixes(&self) -> impl Iterator<Item = &[u8]> {
+        let prefixes = (1..self.0.len()).filter_map(|length| self.0.get(..length));
+        prefixes.filter(|prefix| prefix.ends_with(b"/"))
+    }
+
     /// A key as etcd stores it.
     pub(crate) fn with_prefix(&self, key: &[u8]) -> Vec<u8> {
         [&self.0, key].concat()

@@ -88,6 +88,59 @@ impl EtcdClient {
         Ok(entries)
     }
 
+    /// Another prefix inside or around the own that has one of these keys, with the slash that follows it.
+    pub(crate) async fn find_nested_prefix(
+        &self,
+        keys: &[&[u8]],
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        for prefix in self.namespace.outer_prefixes() {
+            for key in keys {
+                match self
+                    .read_keys([prefix, key].concat(), GetOptions::new())
+                    .await
+                {
+                    Ok(found) if !found.is_empty() => return Ok(Some(prefix.to_vec())),
+                    // The user may have a permission only for the own prefix.
+                    Ok(_) | Err(RequestError::Rejected(_)) => {}
+                    Err(error) => return Err(self.read_error(error)),
+                }
+            }
+        }
+        let own = self.namespace.with_prefix(b"");
+        let options = self
+            .namespace
+            .prefix_options(b"")
+            .with_limit(PAGE_KEYS as i64);
+        let mut start = own.clone();
+        loop {
+            let page = self.read_keys(start, options.clone()).await;
+            let page = page.map_err(|error| self.read_error(error))?;
+            let inner = page.iter().find_map(|found| {
+                let mut prefixes = keys.iter().filter_map(|key| found.strip_suffix(*key));
+                prefixes.find(|prefix| prefix.len() > own.len() && prefix.ends_with(b"/"))
+            });
+            match (inner, page.last()) {
+                (None, Some(last)) => start = [last.as_slice(), b"\0"].concat(),
+                _ => return Ok(inner.map(<[u8]>::to_vec)),
+            }
+        }
+    }
+
+    /// Reads keys without their values. `start` and the results include the prefix.
+    async fn read_keys(
+        &self,
+        start: Vec<u8>,
+        options: GetOptions,
+    ) -> Result<Vec<Vec<u8>>, RequestError> {
+        let reply = self.members.call(RetryPolicy::Repeatable, |client| {
+            let start = start.clone();
+            let options = options.clone().with_keys_only();
+            async move { kv_client(&client).get(start, Some(options)).await }
+        });
+        let reply = reply.await?;
+        Ok(reply.kvs().iter().map(|pair| pair.key().to_vec()).collect())
+    }
+
     /// The highest modification revision of the existing keys with a prefix, or 0.
     pub(crate) async fn last_put_revision(&self, prefix: &[u8]) -> Result<Revision, StoreError> {
         let options = self.namespace.prefix_options(prefix);

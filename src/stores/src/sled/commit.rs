@@ -7,9 +7,7 @@ use leasehold_metastorage::store::{Bytes, Entry, Revision};
 
 use crate::sled::chunks::ChunkedValue;
 use crate::sled::overlay::Overlay;
-use crate::sled::rows::{
-    COMPACTED_ROW, MAX_INLINE_BYTES, StoredValue, {self},
-};
+use crate::sled::rows::{self, COMPACTED_ROW, MAX_INLINE_BYTES, StoredValue};
 
 /// Size of the versions at which an import writes its commit, bytes. sled keeps unwritten data in memory.
 const IMPORT_COMMIT_BYTES: u64 = 256 << 10;

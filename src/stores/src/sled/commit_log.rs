@@ -4,9 +4,7 @@
 //! within minutes, so with this file they never reach sled.
 
 use std::fs::{File, OpenOptions};
-use std::io::{
-    Read, Write, {self},
-};
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 use leasehold_metastorage::mvcc::Position;

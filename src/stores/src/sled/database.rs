@@ -7,9 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use leasehold_metastorage::mvcc::{
-    History, Limits, Position, {self},
-};
+use leasehold_metastorage::mvcc::{self, History, Limits, Position};
 use leasehold_metastorage::notify::{Monitor, poisoned_error};
 use leasehold_metastorage::store::{Entry, Outcome, Range, Revision, StoreError, Transaction};
 use parking_lot::{FairMutex, FairMutexGuard};
@@ -24,9 +22,7 @@ use crate::sled::latest::LatestVersions;
 use crate::sled::obsolete::ObsoleteRows;
 use crate::sled::options::SledOptions;
 use crate::sled::overlay::{Overlay, Tree};
-use crate::sled::rows::{
-    Rows, {self},
-};
+use crate::sled::rows::{self, Rows};
 use crate::sled::space::SpaceChecker;
 
 /// Number of rows after which a deletion or the read of a range lets waiting commits run.

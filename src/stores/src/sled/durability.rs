@@ -1,12 +1,8 @@
 //! Files beside those of sled that show at the next start whether the store is complete: the
 //! store's marker, its last acknowledged revision, and deferred writes that sled has failed to take.
 
-use std::fs::{
-    File, OpenOptions, {self},
-};
-use std::io::{
-    Read, Seek, SeekFrom, Write, {self},
-};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use leasehold_metastorage::store::{Revision, StoreError};

@@ -3,12 +3,8 @@
 
 use std::any::Any;
 use std::cell::Cell;
-use std::io::{
-    ErrorKind, {self},
-};
-use std::panic::{
-    AssertUnwindSafe, {self},
-};
+use std::io::{self, ErrorKind};
+use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 use std::sync::{Once, OnceLock};
 

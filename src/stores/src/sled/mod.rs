@@ -30,9 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use leasehold_metastorage::mvcc::{
-    Cursor, {self},
-};
+use leasehold_metastorage::mvcc::{self, Cursor};
 use leasehold_metastorage::notify::Deadline;
 use leasehold_metastorage::store::{
     CrashableStore, Entry, Metastorage, Outcome, Range, Revision, StoreError, Transaction, Watch,

@@ -5,9 +5,7 @@ use leasehold_metastorage::mvcc;
 use leasehold_metastorage::store::{Revision, StoreError};
 
 use crate::sled::chunks::ChunkedValue;
-use crate::sled::rows::{
-    Rows, StoredValue, {self},
-};
+use crate::sled::rows::{self, Rows, StoredValue};
 
 /// The rows of some consecutive compacted revisions that no read can reach.
 #[derive(Debug, Default)]

@@ -2,12 +2,8 @@
 //! prevent sled from opening.
 
 use std::cell::Cell;
-use std::fs::{
-    File, OpenOptions, {self},
-};
-use std::io::{
-    ErrorKind, {self},
-};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -21,9 +17,7 @@ use crate::sled::durability::{StoreMarker, sync_directory};
 use crate::sled::error::{catch_panic, file_error, is_disk_full, read_error};
 use crate::sled::options::{SledOptions, sled_config};
 use crate::sled::overlay::{Overlay, Tree};
-use crate::sled::rows::{
-    Rows, {self},
-};
+use crate::sled::rows::{self, Rows};
 use crate::sled::space::{
     MIN_FREE_BYTES_TO_OPEN, check_space_to_open, disk_full_error, disk_size, free_space,
 };

@@ -1,8 +1,6 @@
 //! The format of backup files, and damaged and forged backups.
 
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 
 use leasehold_metastorage::store::{Entry, Metastorage, Range};
 use leasehold_stores::backup::{BackupReadError, BackupReader, BackupWriter};

@@ -4,9 +4,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use leasehold_driver::catalog::rules::Rules;
-use leasehold_format::codec::{
-    Format, breakdown, naive_size, {self},
-};
+use leasehold_format::codec::{self, Format, breakdown, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_scenario::Scenario;
 use serde_json::{Value, json};

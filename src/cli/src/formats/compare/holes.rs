@@ -6,9 +6,7 @@
 use std::collections::BTreeMap;
 
 use leasehold_format::codec::breakdown::count_holes;
-use leasehold_format::codec::{
-    Format, {self},
-};
+use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::lease::LeaseId;
 use serde::Serialize;

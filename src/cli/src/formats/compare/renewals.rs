@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use leasehold_driver::records::SizeRow;
 use leasehold_format::codec::delta::DeltaLog;
-use leasehold_format::codec::{
-    Format, {self},
-};
+use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::workload::{GeneratedRenewal, RenewalGenerator};
 use leasehold_scenario::Scenario;

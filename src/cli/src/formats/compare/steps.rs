@@ -1,12 +1,8 @@
 //! `leasehold compare --steps`: what each step from `naive` to `compact` saves.
 
 use indicatif::ProgressBar;
-use leasehold_format::codec::steps::{
-    LayoutStep, LayoutSteps, {self},
-};
-use leasehold_format::codec::{
-    Format, {self},
-};
+use leasehold_format::codec::steps::{self, LayoutStep, LayoutSteps};
+use leasehold_format::codec::{self, Format};
 use leasehold_sim::plan::storage::renewal_delta_bytes;
 use serde_json::{Value, json};
 

@@ -110,6 +110,7 @@ impl SubjectArgs {
         scenario.operations.clear();
         scenario.initial_state = None;
         scenario.node_names.clear();
+        scenario.availability_zones.clear();
         scenario.validate().map_err(|error| given.error(error))?;
 
         let is_generated = self.age.is_some()

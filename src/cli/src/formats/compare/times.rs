@@ -7,9 +7,7 @@ use serde_json::{Value, json};
 
 use crate::build_info;
 use crate::output::{CommandError, Table, decimal, print_json};
-use crate::timing::{
-    Task, Timing, {self},
-};
+use crate::timing::{self, Task, Timing};
 
 /// Measures with a progress bar. Each call of the result returns the time of the next task.
 pub(super) fn measure(tasks: Vec<Task<'_>>, budget: Duration) -> impl FnMut() -> Timing + use<> {

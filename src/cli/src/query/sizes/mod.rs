@@ -3,9 +3,7 @@
 mod source;
 mod text;
 
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 
 use clap::Args;
 use leasehold_daemon::server::api::Formats;

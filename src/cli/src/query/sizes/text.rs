@@ -1,8 +1,6 @@
 //! The tables and the summary of `leasehold sizes`.
 
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::time::Duration;
 
 use leasehold_daemon::server::api::Formats;

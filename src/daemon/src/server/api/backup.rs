@@ -1,8 +1,6 @@
 //! `GET /v1/backup`: a backup of all keys at one revision. The cluster continues to run.
 
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::time::Duration;
 
 use axum::Extension;

@@ -8,12 +8,8 @@ use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
-use leasehold_driver::records::{
-    BATCH_KEY, DELTA_PREFIX, sizes, {self},
-};
-use leasehold_format::codec::{
-    Format, UnknownFormat, {self},
-};
+use leasehold_driver::records::{self, BATCH_KEY, DELTA_PREFIX, sizes};
+use leasehold_format::codec::{self, Format, UnknownFormat};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Revision, StoreError};
 use schemars::JsonSchema;

@@ -7,12 +7,13 @@ use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use leasehold_embed::sockets::{PROTOCOL, Socket};
-use leasehold_embed::tls::ClientCertificate;
-use tracing::debug;
+use leasehold_embed::sockets::{PROTOCOL, Socket, SocketEvent};
+
+use tracing::{debug, warn};
 
 use crate::commands::{Command, DriverCommand};
 use crate::server::app::App;
+use crate::server::auth::Permission;
 use crate::server::extract::{ApiError, NoParameters, PeerAddress, Query};
 
 const UPGRADE_HEADERS: [(HeaderName, &str); 2] = [(CONNECTION, "upgrade"), (UPGRADE, PROTOCOL)];
@@ -21,6 +22,7 @@ const UPGRADE_HEADERS: [(HeaderName, &str); 2] = [(CONNECTION, "upgrade"), (UPGR
 pub(crate) async fn connect(
     State(app): State<App>,
     Extension(PeerAddress(peer)): Extension<PeerAddress>,
+    Extension(permission): Extension<Permission>,
     Query(NoParameters {}): Query<NoParameters>,
     mut request: Request,
 ) -> Result<Response, ApiError> {
@@ -35,10 +37,6 @@ pub(crate) async fn connect(
         let error = ApiError::new(StatusCode::UPGRADE_REQUIRED, detail);
         return Ok((UPGRADE_HEADERS, error).into_response());
     };
-    let names = request
-        .extensions_mut()
-        .remove()
-        .map(|ClientCertificate { names, .. }| names);
     let permit = app.node_permits.try_acquire_owned();
     let permit = permit.map_err(|_| ApiError::unavailable("too many nodes are connected"))?;
     tokio::spawn(async move {
@@ -48,12 +46,20 @@ pub(crate) async fn connect(
                 let post = |command| {
                     commands.send(Command::Driver(command));
                 };
-                post(DriverCommand::Connected(id, socket, peer, names));
-                transfer
-                    .run(TokioIo::new(upgraded), &|event| {
-                        post(DriverCommand::Socket(id, event));
-                    })
-                    .await;
+                post(DriverCommand::Connected(
+                    id,
+                    socket,
+                    peer,
+                    permission.node_names.clone(),
+                ));
+                let on_event = |event| post(DriverCommand::Socket(id, event));
+                tokio::select! {
+                    () = transfer.run(TokioIo::new(upgraded), &on_event) => {}
+                    () = permission.revoked() => {
+                        warn!(%peer, "the connection of a node is closed: its token or certificate is no longer valid");
+                        on_event(SocketEvent::Closed);
+                    }
+                }
             }
             Err(error) => debug!(%error, "node disconnected during the upgrade"),
         }

@@ -7,9 +7,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use leasehold_driver::catalog::node_names::check_node;
-use leasehold_driver::records::{
-    ReadError, {self},
-};
+use leasehold_driver::records::{self, ReadError};
 use leasehold_embed::embedded::Route;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};

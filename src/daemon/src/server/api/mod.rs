@@ -24,9 +24,7 @@ use leasehold_driver::records::sizes::SizeSummary;
 use leasehold_embed::statistics::Windows;
 use leasehold_exchange::packet::Version;
 use leasehold_exchange::stats::{Direction, Label, PacketStats, Peer, PeerState};
-use leasehold_format::codec::{
-    Format, {self},
-};
+use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::{GroupId, GroupKind, NodeId, NodeName, ObjectId};
 use leasehold_format::model::lease::{Lease, LeaseState};

@@ -6,9 +6,7 @@ use axum::extract::State;
 use axum::response::Response;
 use leasehold_driver::outages::OutageRecord;
 use leasehold_driver::records::ReadError;
-use leasehold_driver::records::outages::{
-    OutageFilter, OutageList, {self},
-};
+use leasehold_driver::records::outages::{self, OutageFilter, OutageList};
 use leasehold_format::model::ids::GroupSelection;
 use leasehold_metastorage::store::Metastorage;
 use schemars::JsonSchema;

@@ -17,6 +17,7 @@ use tokio_stream::wrappers::errors::BroadcastStreamRecvError::Lagged as LaggedEr
 
 use crate::server::api::{ExchangeStatus, Health, Lagged, Nodes, RenewalList, TimelineResponse};
 use crate::server::app::App;
+use crate::server::auth::Permission;
 use crate::server::connections::ConnectionSlot;
 use crate::server::extract::{ApiError, Json, NoParameters, Query};
 use crate::server::probes::Probe;
@@ -124,6 +125,7 @@ pub(crate) async fn timeline(
 pub(crate) async fn events(
     State(app): State<App>,
     Extension(slot): Extension<ConnectionSlot>,
+    Extension(permission): Extension<Permission>,
     Query(NoParameters {}): Query<NoParameters>,
 ) -> Result<impl IntoResponse, ApiError> {
     let permit = Arc::clone(&app.stream_permits).try_acquire_owned();
@@ -149,6 +151,6 @@ pub(crate) async fn events(
         };
         sse.map(|sse| sse.id(id.to_string()))
     });
-    let events = Sse::new(app.shutdown.end_stream(events));
+    let events = Sse::new(app.shutdown.end_stream(permission.limit(events)));
     Ok((slot.release(), events.keep_alive(KeepAlive::default())))
 }

@@ -98,8 +98,8 @@ function summarize() {
 }
 
 /** @param {import('./cluster.js').Outage} outage that has ended */
-const describeOutage = ({ groups, longest_ms: longest }) =>
-  `${plural(groups, 'partition')} ${groups === 1 ? 'was' : 'were'} not served for ${seconds(longest)}`;
+const describeOutage = ({ groups, longest_ms: longest, is_upper_bound: isBound }) =>
+  `${plural(groups, 'partition')} ${groups === 1 ? 'was' : 'were'} not served for ${isBound ? 'at most ' : ''}${seconds(longest)}`;
 
 /** Whether partitions are not served only because they change their holder, as after a release. */
 function isPlannedMove() {

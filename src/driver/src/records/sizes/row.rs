@@ -1,8 +1,6 @@
 //! [`SizeRow`]: how many bytes one stored batch took. docs/STORE.md describes its bytes.
 
-use leasehold_format::codec::reader::{
-    Reader, invalid, {self},
-};
+use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::codec::record::format_code;
 use leasehold_format::codec::{DecodeError, Format, naive_size};
 use leasehold_format::model::batch::LeaseBatch;

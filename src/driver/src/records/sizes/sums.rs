@@ -1,9 +1,7 @@
 //! [`SizeSums`]: exact sums of successive size rows.
 
 use leasehold_format::codec::DecodeError;
-use leasehold_format::codec::reader::{
-    Reader, invalid, {self},
-};
+use leasehold_format::codec::reader::{self, Reader, invalid};
 
 use crate::records::sizes::row::SizeRow;
 

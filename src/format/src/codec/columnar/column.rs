@@ -13,9 +13,7 @@ use crate::codec::columnar::counting::{KeyCounts, max_distinct};
 use crate::codec::columnar::estimate::{round_all, round_all_or_large};
 use crate::codec::columnar::rans::{BLOCK_SIZE, Decoder, DecoderState, Encoder};
 use crate::codec::format::DecodeError;
-use crate::codec::reader::{
-    Reader, invalid, {self},
-};
+use crate::codec::reader::{self, Reader, invalid};
 
 /// Number of keys that a [`KeyCursor`] decodes at once.
 pub(crate) const CHUNK_SIZE: usize = 512;

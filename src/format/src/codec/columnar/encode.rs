@@ -9,9 +9,7 @@ use crate::codec::columnar::counting::{KeyCounts, max_distinct};
 use crate::codec::columnar::estimate::{
     depends_on_holder, estimate_cost, round_all, round_all_or_large, sample, sample_positions,
 };
-use crate::codec::columnar::header::{
-    HEADER_SIZE, {self},
-};
+use crate::codec::columnar::header::{self, HEADER_SIZE};
 use crate::codec::columnar::rans::BLOCK_SIZE;
 use crate::codec::columnar::{MAX_START_OFFSET, expirations, logicals, positions};
 use crate::codec::format::{DecodeLimits, EncodeError};

@@ -7,9 +7,7 @@ use crate::codec::columnar::MAX_START_OFFSET;
 use crate::codec::columnar::bins::{MAX_BINS, class, number};
 use crate::codec::columnar::column::{CHUNK_SIZE, Column};
 use crate::codec::columnar::expirations::OwnExpirations;
-use crate::codec::columnar::header::{
-    HEADER_SIZE, {self},
-};
+use crate::codec::columnar::header::{self, HEADER_SIZE};
 use crate::codec::columnar::logicals::LogicalParts;
 use crate::codec::columnar::series::Series;
 use crate::codec::dictionary;

@@ -3,15 +3,11 @@
 use thiserror::Error;
 
 use crate::codec::bits::{BitReader, BitWriter, unzigzag, zigzag};
-use crate::codec::delta::columns::{
-    DeltaLease, MAX_CHANGES, {self},
-};
+use crate::codec::delta::columns::{self, DeltaLease, MAX_CHANGES};
 use crate::codec::delta::dictionary;
 use crate::codec::format::{DecodeError, DecodeErrorKind};
 use crate::codec::groups;
-use crate::codec::reader::{
-    Reader, decode_error, invalid, out_of_range, {self},
-};
+use crate::codec::reader::{self, Reader, decode_error, invalid, out_of_range};
 use crate::model::dictionary::DictionaryNode;
 use crate::model::digest::Digest;
 use crate::model::hlc::MAX_PHYSICAL;

@@ -1,8 +1,6 @@
 //! Encoded batches equal the golden files.
 
-use leasehold_format::codec::{
-    Format, LeaseBatchView, {self},
-};
+use leasehold_format::codec::{self, Format, LeaseBatchView};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use leasehold_format::model::ids::{GroupId, GroupKind, NodeId};

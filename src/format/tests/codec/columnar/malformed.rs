@@ -1,10 +1,8 @@
 //! Malformed batches are rejected with the offset of the error. `tests/decoders` covers random damage.
 
-use leasehold_format::codec::record::{
-    RecordFormatError, {self},
-};
+use leasehold_format::codec::record::{self, RecordFormatError};
 use leasehold_format::codec::{
-    DecodeError, DecodeErrorKind, DecodeLimits, Format, LeaseBatchView, {self},
+    self, DecodeError, DecodeErrorKind, DecodeLimits, Format, LeaseBatchView,
 };
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::lease::Lease;

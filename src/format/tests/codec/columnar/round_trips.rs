@@ -1,8 +1,6 @@
 //! Any batch round-trips, including its dictionary.
 
-use leasehold_format::codec::{
-    EncodeError, Format, breakdown, record, {self},
-};
+use leasehold_format::codec::{self, EncodeError, Format, breakdown, record};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use leasehold_format::model::ids::{GroupId, GroupKind, NodeId};

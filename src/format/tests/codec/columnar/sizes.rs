@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use leasehold_format::codec::samples::Sample;
-use leasehold_format::codec::{
-    Format, {self},
-};
+use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::workload::Workload;
 use serde_json::Value;

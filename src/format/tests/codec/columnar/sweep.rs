@@ -1,9 +1,7 @@
 //! The size has no jumps where the writer changes its layout: over holders, ages and table sizes, it stays
 //! near the number of random bits in the batch.
 
-use leasehold_format::codec::{
-    Format, {self},
-};
+use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId};

@@ -1,8 +1,6 @@
 //! `LeaseBatchView` finds the same leases as a decoded batch.
 
-use leasehold_format::codec::{
-    Format, LeaseBatchView, {self},
-};
+use leasehold_format::codec::{self, Format, LeaseBatchView};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::workload::Workload;

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_format::codec::{
-    DeltaFrame, DeltaLog, Format, {self},
-};
+use leasehold_format::codec::{self, DeltaFrame, DeltaLog, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::diff;
 use leasehold_format::model::digest::Digest;

@@ -7,7 +7,7 @@ use leasehold_driver::election::Role;
 use leasehold_driver::messages::{Input, Output, RequestId};
 use leasehold_driver::records::request::{StoreReply, StoreRequest};
 use leasehold_driver::store_call::StoreCall;
-use leasehold_driver::{Driver, DriverClocks, DriverConfig, DriverInput, DriverOutput};
+use leasehold_driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use leasehold_exchange::packet::Version;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_format::model::topology::Topology;
@@ -119,16 +119,14 @@ impl SimulatedDriver {
     }
 
     /// Starts a new generation.
-    pub(crate) fn start(&mut self, ctx: &Context, catalog: Arc<Catalog>, known_joins: usize) {
+    pub(crate) fn start(&mut self, ctx: &Context, catalog: Arc<Catalog>, is_new_cluster: bool) {
         self.clock_error = self.clock.error(ctx.now);
         self.has_failed = false;
-        let config = DriverConfig {
-            known_joins,
-            ..ctx
-                .scenario
-                .driver_config(self.index, self.exchange_version)
-        };
-        self.running = Some(Driver::new(catalog, config));
+        let config = ctx
+            .scenario
+            .driver_config(self.index, self.exchange_version);
+        let driver = self.running.insert(Driver::new(catalog, config));
+        driver.set_new_cluster(is_new_cluster);
         self.generation += 1;
     }
 

@@ -209,6 +209,17 @@ impl NodeProcess {
         })
     }
 
+    /// The groups that the node lists as served, and the number that it reports. `None` unless it has connections and can answer.
+    pub(crate) fn listed_groups(&self, now: Micros) -> Option<(Vec<GroupId>, u64)> {
+        let RunningNode::Connected(node) = self.running.as_ref().filter(|_| self.can_answer())?
+        else {
+            return None;
+        };
+        let local = self.monotonic.read(now);
+        let groups = node.leases(local, None).map(|lease| lease.group).collect();
+        Some((groups, node.served_count(local)))
+    }
+
     fn watcher(&mut self) -> Option<&mut Watcher> {
         match self.running.as_mut()? {
             RunningNode::Connected(_) => None,
@@ -272,6 +283,7 @@ impl NodeProcess {
         };
         self.running = Some(if self.uses_push {
             let config = NodeConfig {
+                availability_zone: scenario.availability_zone_of(&self.name).cloned(),
                 cluster: Some(ClusterIdentity {
                     id: cluster,
                     generation: 0,

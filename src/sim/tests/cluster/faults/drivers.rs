@@ -39,7 +39,7 @@ fn cluster_recovers_when_the_standby_crashes_during_its_takeover() {
         ]);
         assert_eq!(crash_count(&run), 2, "{point}");
         assert!(run.active_after(1, 30.0).is_some(), "{point}");
-        run.assert_recovered(6.0);
+        run.assert_recovered(4.0 + 6.0);
     }
 }
 
@@ -83,5 +83,5 @@ fn driver_that_stores_heartbeats_but_no_batches_is_replaced() {
     // After two lease intervals without a stored batch the driver sends no more heartbeats.
     let active = run.active_after(2, 30.0).unwrap();
     assert!((40.0..48.0).contains(&active), "{active}");
-    run.assert_recovered(15.0);
+    run.assert_recovered(10.0 + 6.0);
 }

@@ -258,3 +258,13 @@ fn no_lease_moves_if_all_services_are_down() {
     let run = simulate(3, "", &["at = '20s', do = 'fail-service', for = '40s'"; 3]);
     run.assert_no_elections_after(10.0);
 }
+
+/// The checker would find a Done before the deadline of a request.
+#[test]
+fn timed_requests_hardly_delay_a_handover() {
+    let operations = [
+        "at = '10s', every = '100ms', do = 'timed-requests', node = 'node2'",
+        "at = '21s', do = 'drain-node', node = 'node2'",
+    ];
+    assert!(longest_gap_ms(&simulate(3, "", &operations)) < 30);
+}

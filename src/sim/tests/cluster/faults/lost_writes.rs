@@ -78,25 +78,68 @@ fn batch_for_a_confirmation_renews_the_leases() {
 }
 
 #[test]
-fn new_cluster_does_not_wait_if_all_nodes_are_up() {
+fn new_cluster_does_not_wait() {
     let run = run_with_operations(&[]);
     assert!(!is_reported(&run));
     let first_served = run.result.measures.first_served.max().unwrap();
     assert!(first_served <= 1_500_000, "{first_served} µs");
 }
 
-/// The answers may arrive before the confirmations.  
+/// The store forgets a node that is cut off and holds leases. All other processes restart, so none knows of it.
 #[test]
-fn leases_are_published_before_the_next_tick_whenever_the_last_confirmation_arrives() {
-    for delay_ms in (10..=150).step_by(10) {
-        let run = run_with_operations(&[
-            "at = '400ms'\ndo = 'slow-store'\ndelay = '40ms'\nfor = '5s'",
-            &format!(
-                "at = '1400ms'\ndo = 'slow-link'\nfrom = 'drivers'\nto = 'node1'\ndelay = '{delay_ms}ms'\nfor = '5s'"
-            ),
-        ]);
-        let first_served = run.result.measures.first_served.max().unwrap();
-        assert!(first_served < 2_000_000, "{delay_ms} ms: {first_served} µs");
+fn restarted_driver_waits_for_a_holder_that_no_process_knows() {
+    let run = run_scenario(
+"duration = '2m'
+         cluster = { tables = 4, partitions = 5 }
+         operation = [
+             { at = '20s', do = 'add-node', node = 'late' },
+             { at = '50s', on = 'write', after = '50ms', do = 'partition', from = 'late', to = 'drivers', for = '30s' },
+             { at = '50s', on = 'write', after = '50ms', do = 'restart-driver', down = '200ms' },
+             { at = '50s', on = 'write', after = '50ms', do = 'restore-store', age = '40s', down = '100ms' },
+             { at = '50s', on = 'write', after = '50ms', do = 'restart-node', node = 'node1', down = '100ms' },
+             { at = '50s', on = 'write', after = '50ms', do = 'restart-node', node = 'node2', down = '100ms' },
+             { at = '50s', on = 'write', after = '50ms', do = 'restart-node', node = 'node3', down = '100ms' },
+         ]",
+);
+    assert!(run.lease_count("late", 49.0) > 0);
+    run.assert_served_within(15.0);
+}
+
+#[test]
+fn cold_start_takes_less_than_15_s() {
+    for drivers in [1, 2] {
+        let run = run_scenario(&format!(
+            "duration = '90s'
+             cluster = {{ tables = 4, partitions = 5, drivers = {drivers} }}
+             operation = [
+                 {{ at = '30s', do = 'crash-driver', target = 'driver1', down = '20s' }},
+                 {{ at = '30s', do = 'crash-driver', target = 'driver{drivers}', down = '20s' }},
+                 {{ at = '30s', do = 'restart-node', node = 'node1', down = '20s' }},
+                 {{ at = '30s', do = 'restart-node', node = 'node2', down = '20s' }},
+                 {{ at = '30s', do = 'restart-node', node = 'node3', down = '20s' }},
+             ]"
+        ));
+        assert!(run.elections(30.0..56.0).0.is_empty());
+        run.assert_served_within(20.0 + 9.0);
+    }
+}
+
+/// A takeover would begin a whole wait.
+#[test]
+fn standby_does_not_take_over_because_the_store_was_away() {
+    for fault in [
+        "do = 'crash-store'\ndown = '3s'",
+        "do = 'partition'\nfrom = 'drivers'\nto = 'store'\nfor = '4s'",
+    ] {
+        for at in (30_000..32_500).step_by(300) {
+            let run = run_with_operations(&[&format!("at = '{at}ms'\n{fault}")]);
+            assert_eq!(
+                run.active_after(1, 30.0).or(run.active_after(2, 30.0)),
+                None,
+                "{at} ms: {fault}"
+            );
+            run.assert_served_within(6.0);
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_driver::catalog::members::MemberState::{
-    Draining, Forgotten, Member, Replaced, {self},
+    self, Draining, Forgotten, Member, Replaced,
 };
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::Scenario;
@@ -18,10 +18,10 @@ fn states<const N: usize>(
     seconds: [u64; N],
 ) -> [(MemberState, bool); N] {
     let mut scenario = Scenario::parse(&format!("tables = 4\n{settings}")).unwrap();
-    scenario.operations = operations
+    let operations = operations
         .iter()
-        .map(|operation| operation.parse().unwrap())
-        .collect();
+        .map(|operation| operation.parse().unwrap());
+    scenario.operations.extend(operations);
     let mut simulation = Simulation::new(scenario, Arc::new(MemoryStore::new())).unwrap();
     let (mut checker, mut now) = (Checker::new(simulation.cluster()), 0);
     seconds.map(|at| {
@@ -130,4 +130,84 @@ fn only_replica_moves_while_its_service_is_down() {
         ),
         [(Replaced, true), (Replaced, true), (Member, true)]
     );
+}
+
+#[test]
+fn downtime_outlasts_takeovers_and_restarts() {
+    for drivers in [1, 2] {
+        let settings = format!("replicas = 1\ndrivers = {drivers}");
+        let operations = [
+            "crash-node node1 at 10s",
+            "restart-driver at 1m every 1m down 1s",
+        ];
+        assert_eq!(
+            states(&settings, &operations, [305, 400]),
+            [(Member, false), (Forgotten, true)]
+        );
+    }
+}
+
+#[test]
+fn downtime_grows_although_the_driver_restarts_every_few_seconds() {
+    let restarts = (15..=120)
+        .step_by(7)
+        .map(|at| format!("restart-driver at {at}s down 100ms"));
+    let restarts: Vec<_> = restarts.collect();
+    let mut operations = vec!["crash-node node1 at 10s"];
+    operations.extend(restarts.iter().map(String::as_str));
+    let [(state, _)] = states("replace-after = '40s'", &operations, [135]);
+    assert_ne!(state, Member);
+}
+
+#[test]
+fn time_in_which_no_driver_could_reach_a_node_does_not_count() {
+    for absence in [
+        "restart-driver at 1m down 10m",
+        "pause-driver at 1m for 10m",
+        "partition nodes to drivers at 1m for 10m",
+    ] {
+        let operations = ["crash-node node1 at 10s", absence];
+        assert_eq!(
+            states("", &operations, [890, 940]).map(|state| state.0),
+            [Member, Forgotten],
+            "{absence}"
+        );
+    }
+}
+
+#[test]
+fn downtime_starts_again_when_the_node_has_returned() {
+    let operations = [
+        "restart-node node1 at 10s down 4m",
+        "restart-driver at 270s down 1s",
+        "crash-node node1 at 270s",
+    ];
+    assert_eq!(
+        states("", &operations, [560, 590]).map(|state| state.0),
+        [Member, Forgotten]
+    );
+}
+
+#[test]
+fn nodes_with_new_names_replace_a_cluster_that_has_long_been_down() {
+    let operations = [
+        "crash-node node1 at 10s",
+        "crash-node node2 at 10s",
+        "crash-node node3 at 10s",
+        "add-node new at 10m",
+    ];
+    assert_eq!(
+        states("replicas = 1", &operations, [625]),
+        [(Forgotten, true)]
+    );
+}
+
+/// The checker compares the replicas with the zones.
+#[test]
+fn replicas_stay_spread_while_nodes_join_and_are_replaced() {
+    let settings = "nodes = 5\nreplace-after = '10s'\n\
+                    availability-zones = { a = ['node1', 'node2'], b = ['node3', 'node4'], c = ['node5', 'node6'] }\n\
+                    operation = [{ at = '40s', do = 'add-node', node = 'node6' }]";
+    let operations = ["crash-node node1 at 80s", "crash-node node5 at 80s"];
+    assert_eq!(states(settings, &operations, [200]), [(Forgotten, true)]);
 }

@@ -41,7 +41,8 @@ fn slow_store_reduces_the_renewal_margin_and_costs_no_lease() {
 fn leases_expire_only_if_the_store_stalls_for_longer_than_a_lease() {
     run_with_operation("do = 'stall-store'\nfor = '1500ms'").assert_no_elections_after(30.0);
     let long = run_with_operation("do = 'stall-store'\nfor = '8s'");
-    assert_all_leases_replaced(&long, 9.0);
+    // After so long, another driver may have granted leases that the store has lost.
+    assert_all_leases_replaced(&long, 6.0 + 6.0);
 }
 
 #[test]
@@ -50,7 +51,7 @@ fn leases_expire_only_if_the_store_is_full_for_longer_than_a_lease() {
     assert!(short.result.measures.failed_writes > 0);
     short.assert_no_elections_after(30.0);
     let long = run_with_operation("do = 'fill-store'\nfor = '8s'");
-    assert_all_leases_replaced(&long, 9.0);
+    assert_all_leases_replaced(&long, 6.0 + 6.0);
 }
 
 #[test]

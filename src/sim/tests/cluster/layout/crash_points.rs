@@ -1,16 +1,12 @@
 //! A process can crash after any revision. The leases of each revision can be read from the snapshot and
 //! contiguous deltas, without older revisions.
 
-use leasehold_driver::records::{
-    BATCH_KEY, DELTA_PREFIX, delta_key, {self},
-};
+use leasehold_driver::records::{self, BATCH_KEY, DELTA_PREFIX, delta_key};
 use leasehold_format::model::diff::diff;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Metastorage, Range};
 
-use super::support::{
-    run, run_until_deltas, {self},
-};
+use super::support::{self, run, run_until_deltas};
 
 #[test]
 fn leases_can_be_read_at_every_revision() {

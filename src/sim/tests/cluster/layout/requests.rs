@@ -8,7 +8,7 @@ use leasehold_driver::records::request::{
 };
 use leasehold_driver::records::watch::WatchDecoder;
 use leasehold_driver::records::{
-    BATCH_KEY, HEARTBEAT_KEY, SizeRow, StoredState, delta_key, execute_request, size_range, {self},
+    self, BATCH_KEY, HEARTBEAT_KEY, SizeRow, StoredState, delta_key, execute_request, size_range,
 };
 use leasehold_format::codec::Format;
 use leasehold_format::model::batch::LeaseBatch;

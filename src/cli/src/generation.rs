@@ -1,0 +1,97 @@
+//! What `restore`, `init --cluster-id` and `driver --cluster-id` share: they begin a new generation of a cluster.
+
+use std::io::{self, IsTerminal, Write};
+
+use clap::Args;
+use leasehold_driver::catalog::duration::{millis_text, parse_millis};
+use leasehold_format::model::identity::ClusterId;
+
+use crate::output::{CommandError, Context};
+use crate::start::init::LEASE_INTERVALS_MS;
+
+/// What the operator knows of the previous generation.
+#[derive(Debug, Args)]
+pub(crate) struct GenerationArgs {
+    /// The longest --lease-interval that the lost cluster has had; with a backup, since that was taken. New leases wait until such leases have
+    /// expired. With a value that is too low, partitions can have two servers [default: 2m, the longest possible]
+    #[arg(long, value_name = "DURATION", value_parser = parse_lease_interval)]
+    pub longest_lease: Option<u64>,
+}
+
+impl GenerationArgs {
+    /// The lines that say how long the first driver waits, and on what that rests.
+    pub(crate) fn describe_wait(&self, wait_ms: u64) -> String {
+        let wait = format!(
+            "New leases wait for {} after the start of a driver",
+            millis_text(wait_ms / 1_000 * 1_000)
+        );
+        match self.longest_lease {
+            Some(millis) => format!(
+                "{wait}.\nThat is safe if the lost cluster had no --lease-interval above {}.",
+                millis_text(millis)
+            ),
+            None => format!(
+                "{wait}, until the longest\npossible leases have expired. --longest-lease shortens that."
+            ),
+        }
+    }
+}
+
+/// Returns milliseconds.
+fn parse_lease_interval(text: &str) -> Result<u64, String> {
+    let millis = parse_millis(text).map_err(|error| error.to_string())?;
+    if LEASE_INTERVALS_MS.contains(&millis) {
+        return Ok(millis);
+    }
+    let [min, max] = [*LEASE_INTERVALS_MS.start(), *LEASE_INTERVALS_MS.end()].map(millis_text);
+    Err(format!("expected a lease interval from {min} to {max}"))
+}
+
+/// The answer to [`ask_drivers_stopped`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Confirmation {
+    /// All drivers of the cluster are stopped.
+    DriversStopped,
+    /// The cluster may run, and the result is a copy with a new id.
+    NewClusterId,
+}
+
+/// Asks on the terminal whether the drivers of a cluster are stopped. With `offers_copy`, a copy is another answer.
+///
+/// # Errors
+/// If the answer is no, or if there is no terminal.
+pub(crate) fn ask_drivers_stopped(
+    id: ClusterId,
+    offers_copy: bool,
+) -> Result<Confirmation, CommandError> {
+    let risk = format!(
+        "this begins a new generation of cluster {id}\nIf one of its old drivers still runs, partitions can have two servers."
+    );
+    if !io::stdin().is_terminal() {
+        let copy = if offers_copy {
+            "\nFor a drill beside the running cluster, make a copy with --new-cluster-id."
+        } else {
+            ""
+        };
+        return Err(CommandError::Usage(format!(
+            "{risk}\nStop them all, and confirm that with --yes. Nothing was changed.{copy}"
+        )));
+    }
+    let question = if offers_copy {
+        "For a drill beside the running cluster, answer c: that makes a copy with a new\ncluster id.\nAre all old drivers stopped? [y/N/c] "
+    } else {
+        "Are all old drivers stopped? [y/N] "
+    };
+    let _ = write!(io::stderr(), "{risk}\n{question}");
+    let mut answer = String::new();
+    io::stdin()
+        .read_line(&mut answer)
+        .context("standard input")?;
+    match &*answer.trim().to_lowercase() {
+        "y" | "yes" => Ok(Confirmation::DriversStopped),
+        "c" | "copy" if offers_copy => Ok(Confirmation::NewClusterId),
+        _ => Err(CommandError::Failed(
+            "not confirmed; nothing was changed".to_owned(),
+        )),
+    }
+}

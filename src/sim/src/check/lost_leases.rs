@@ -1,0 +1,271 @@
+//! [`WaitCheck`]: a driver publishes no lease while the store may have lost a valid one.
+//!
+//! A wait that is too short gives two servers only in rare races. So this check judges each wait, also if nothing was lost. It takes
+//! the times from the replies that reach a driver, and the confirmations from the batches that reach the nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_driver::catalog::timings::Timings;
+use leasehold_driver::messages::RequestId;
+use leasehold_driver::records::request::{BatchWrite, StoreReply, StoreRequest};
+use leasehold_driver::store_call::StoreCall;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, NodeId};
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_scenario::Process;
+
+use crate::check::violation::{
+    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
+};
+use crate::cluster::Cluster;
+
+/// All times are true time, unless their type says otherwise.
+#[derive(Debug, Default)]
+pub(crate) struct WaitCheck {
+    /// By the index of each driver that has sent a heartbeat or become active.
+    drivers: BTreeMap<usize, ActiveDriver>,
+    has_had_active_driver: bool,
+    /// Until this time, leases of an earlier generation may be valid.
+    earlier_generation_until: Micros,
+}
+
+/// A driver since it has last become active.
+#[derive(Debug, Default)]
+struct ActiveDriver {
+    generation: u64,
+    /// `None` before it becomes active.
+    active_since: Option<Micros>,
+    /// The heartbeats and batches that the store has received, and whose reply has not arrived.
+    pending: BTreeMap<RequestId, PendingRequest>,
+    /// The last batch that has got a final reply. Replies to further copies of it don't count.
+    finished_write: RequestId,
+    /// When the newest request with a reply was sent.
+    sent_at: Micros,
+    answered_at: Micros,
+    /// The last batch that the store has received, and the one before it.
+    batches: [LeaseBatch; 2],
+    /// Until this time, any process may hold leases.
+    unknown_until: Micros,
+    gap: Option<Gap>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PendingRequest {
+    sent_at: Micros,
+    is_write: bool,
+}
+
+/// A gap in the store's replies, in which another driver may have prolonged leases.
+#[derive(Debug)]
+struct Gap {
+    ended_at: Micros,
+    /// The other driver's batches can have times up to this one, milliseconds.
+    lost_until_ms: u64,
+    /// The holders that have received no later batch.
+    unconfirmed: BTreeSet<NodeId>,
+}
+
+/// The time after which a lease with the shortest timings of a run has expired on every clock.
+fn expiry(cluster: &Cluster) -> Micros {
+    let timings = &cluster.first_scenario().timings;
+    (timings.lease_interval_ms + 2 * timings.max_skew_ms) * MICROS_PER_MILLI
+}
+
+impl WaitCheck {
+    pub(crate) fn on_active(&mut self, cluster: &Cluster, index: usize) {
+        let now = cluster.now();
+        let has_past = std::mem::replace(&mut self.has_had_active_driver, true);
+        let generation = cluster.drivers()[index].generation;
+        // A driver sends heartbeats already while it reads the leases.
+        let mut pending = std::mem::take(&mut self.driver_mut(index, generation).pending);
+        pending.retain(|_, request| !request.is_write);
+        let driver = ActiveDriver {
+            generation,
+            pending,
+
+            active_since: Some(now),
+            sent_at: now,
+            answered_at: now,
+            unknown_until: if has_past { now + expiry(cluster) } else { 0 },
+            ..ActiveDriver::default()
+        };
+        self.drivers.insert(index, driver);
+    }
+
+    fn driver_mut(&mut self, index: usize, generation: u64) -> &mut ActiveDriver {
+        let driver = self.drivers.entry(index).or_default();
+        if driver.generation < generation {
+            *driver = ActiveDriver {
+                generation,
+                ..ActiveDriver::default()
+            };
+        }
+        driver
+    }
+
+    /// Records that all drivers were stopped for a new generation.
+    pub(crate) fn on_new_generation(&mut self, cluster: &Cluster) {
+        self.drivers.clear();
+        if self.has_had_active_driver {
+            self.earlier_generation_until =
+                cluster.now() + cluster.longest_lease_ms() * MICROS_PER_MILLI;
+        }
+    }
+
+    /// Records that a node has received a batch of this time.
+    pub(crate) fn on_applied(&mut self, node: NodeId, time: HybridTimestamp) {
+        for gap in self
+            .drivers
+            .values_mut()
+            .filter_map(|driver| driver.gap.as_mut())
+        {
+            if time.physical() > gap.lost_until_ms {
+                gap.unconfirmed.remove(&node);
+            }
+        }
+    }
+
+    /// Records a reply that a driver is about to handle. `longest` has the longest timings that may be in force.
+    pub(crate) fn on_reply(
+        &mut self,
+        cluster: &Cluster,
+        index: usize,
+        id: RequestId,
+        reply: &StoreReply,
+        longest: &Timings,
+    ) {
+        let now = cluster.now();
+        let Some(driver) = self.drivers.get_mut(&index) else {
+            return;
+        };
+        let Some(&request) = driver.pending.get(&id) else {
+            return;
+        };
+        let is_success = match reply {
+            StoreReply::Committed(_) | StoreReply::Written { .. } => true,
+            StoreReply::Conflict(_) => false,
+            StoreReply::Unknown(_) => return,
+            _ => {
+                if request.is_write {
+                    driver.finished_write = driver.finished_write.max(id);
+                }
+                return;
+            }
+        };
+        driver.pending.remove(&id);
+        let first = &cluster.first_scenario().timings;
+        // A driver does not wait for the reply to a heartbeat for longer than a lease interval.
+        let is_expected = if request.is_write {
+            id > driver.finished_write
+        } else {
+            now < request.sent_at + first.lease_interval_ms * MICROS_PER_MILLI / 2
+        };
+        // Drivers measure time in whole milliseconds.
+        let takeover = (longest.takeover_ms + 1) * MICROS_PER_MILLI;
+        let has_gap = now >= driver.answered_at + takeover
+            || (is_expected && request.sent_at >= driver.sent_at + takeover);
+        let process = &cluster.drivers()[index];
+        if let Some(running) = process.running.as_ref().filter(|_| process.is_active())
+            && is_success
+            && has_gap
+            && cluster.drivers().len() > 1
+        {
+            if now >= driver.sent_at + takeover + longest.lease_interval_ms * MICROS_PER_MILLI {
+                driver.unknown_until = now + expiry(cluster);
+            }
+            let time_ms = running.cluster_time(process.clocks(now).physical) / MICROS_PER_MILLI;
+            let [before, last] = driver.batches.each_ref().map(holders);
+            driver.gap = Some(Gap {
+                ended_at: now,
+                lost_until_ms: time_ms + first.max_skew_ms,
+                unconfirmed: &before & &last,
+            });
+        }
+        if request.is_write {
+            driver.finished_write = driver.finished_write.max(id);
+        }
+        driver.answered_at = now;
+        driver.sent_at = driver.sent_at.max(request.sent_at);
+    }
+
+    /// Checks a request that arrives at the store.
+    pub(crate) fn on_request(
+        &mut self,
+        cluster: &Cluster,
+        call: &StoreCall,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let write = match &call.request {
+            StoreRequest::Write(write) => Some(write),
+            StoreRequest::Heartbeat { .. } => None,
+            _ => return Ok(()),
+        };
+        let earlier_generation_until = self.earlier_generation_until;
+        let driver = self.driver_mut(call.driver, call.generation);
+        if driver.generation != call.generation {
+            return Ok(());
+        }
+        let request = PendingRequest {
+            sent_at: call.sent_at,
+            is_write: write.is_some(),
+        };
+        driver.pending.insert(call.id, request);
+        let is_of_tenure = driver
+            .active_since
+            .is_some_and(|since| call.sent_at > since);
+        let Some(write) = write.filter(|_| is_of_tenure && call.id > driver.finished_write) else {
+            return Ok(());
+        };
+        driver.batches = [write.delta_log.batch().clone(), write.batch.clone()];
+        let Some(group) = first_published(write) else {
+            return Ok(());
+        };
+        let sent_at = call.sent_at;
+        let reason = match driver.gap.take_if(|gap| sent_at > gap.ended_at) {
+            // It was sent before the driver could know of the gap.
+            None if driver.gap.is_some() => return Ok(()),
+            _ if sent_at < earlier_generation_until => format!(
+                "leases of an earlier generation may last until {}",
+                format_true_time(earlier_generation_until)
+            ),
+            _ if sent_at < driver.unknown_until => {
+                format!(
+                    "unknown processes may hold leases until {}",
+                    format_true_time(driver.unknown_until)
+                )
+            }
+            Some(gap)
+                if sent_at < gap.ended_at + expiry(cluster) && !gap.unconfirmed.is_empty() =>
+            {
+                format!(
+                    "a holder has got no batch that excludes lost ones since the gap in the store's replies until {}",
+                    format_true_time(gap.ended_at)
+                )
+            }
+            _ => {
+                counts.count(Invariant::LostLeasesAwaited);
+                return Ok(());
+            }
+        };
+        let name = Process::Driver(call.driver);
+        let published = format!("{name} published a lease at {}", format_true_time(sent_at));
+        check_failed(Invariant::LostLeasesAwaited, Some(group), reason, published)
+    }
+}
+
+fn holders(batch: &LeaseBatch) -> BTreeSet<NodeId> {
+    batch.lease_counts().map(|(node, _)| node.id).collect()
+}
+
+/// The first group that gets a new accepted lease by a write.
+fn first_published(write: &BatchWrite) -> Option<GroupId> {
+    let accepted_start = |batch: &LeaseBatch, group| {
+        let row = batch.get(group).filter(|row| row.is_accepted());
+        row.map(|row| row.start())
+    };
+    write.changed.iter().copied().find(|group| {
+        let start = accepted_start(&write.batch, *group);
+        start.is_some() && start != accepted_start(write.delta_log.batch(), *group)
+    })
+}

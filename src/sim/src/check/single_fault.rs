@@ -1,0 +1,250 @@
+//! [`SingleFaultCheck`]: a fault that is alone in a healthy cluster has tighter limits than those of `fault_table.rs`.
+//!
+//! | fault | limit |
+//! |---|---|
+//! | a small one, within the [`Tolerances`] of the timings in force | no interruption, no takeover, and no node counts as down |
+//! | the crash of the node that leads the store, in `ignite-3` | the partitions of the other nodes wait only for the election |
+
+use leasehold_driver::messages::DriverEvent;
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_scenario::{Action, Operation, Process, Tolerances};
+
+use crate::check::availability::AvailabilityCheck;
+use crate::check::budgets::election_budget;
+use crate::check::faults::DriverFaults;
+use crate::check::violation::{
+    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
+};
+use crate::cluster::Cluster;
+use crate::cluster::event::ClusterEvent;
+use crate::cluster::serving::ServingStart;
+
+/// All times are true time.
+#[derive(Debug, Default)]
+pub(crate) struct SingleFaultCheck {
+    /// The last fault, unless something else has happened since.
+    fault: Option<SingleFault>,
+    /// When something else has last happened: another operation, or a change of the nodes or the settings.
+    changed_at: Micros,
+}
+
+#[derive(Debug)]
+struct SingleFault {
+    operation: Operation,
+    from: Micros,
+    /// From this time on, it has no effect.
+    until: Micros,
+    limit: Limit,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Limit {
+    /// This number of nodes must stay up.
+    NoInterruption { nodes: usize },
+    /// If the crash has hit the leader of the store, `leader` is the index of its node.
+    Election {
+        leader: Option<usize>,
+        over_at: Micros,
+    },
+}
+
+impl SingleFaultCheck {
+    /// Call it before `availability` has seen the event.
+    pub(crate) fn on_cluster_event(
+        &mut self,
+        cluster: &Cluster,
+        event: &ClusterEvent,
+        availability: &AvailabilityCheck,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let now = cluster.now();
+        match event {
+            ClusterEvent::OperationExecuted(operation)
+                if operation.action != Action::TimedRequests =>
+            {
+                self.on_operation(cluster, operation, availability);
+                if self.fault.is_some() {
+                    counts.count(Invariant::ServedInTime);
+                }
+            }
+            ClusterEvent::Healed
+            | ClusterEvent::SettingsChanged(_)
+            | ClusterEvent::MemberState(..) => self.on_change(now),
+            ClusterEvent::NodeUp(_) | ClusterEvent::NodeDown(_) | ClusterEvent::DriverUp(_)
+                if !self.is_crash() =>
+            {
+                self.on_change(now)
+            }
+            _ => {}
+        }
+        match self.fault.as_mut().filter(|fault| now <= fault.until) {
+            Some(fault) => fault.check(cluster, event, availability.active),
+            None => Ok(()),
+        }
+    }
+
+    fn is_crash(&self) -> bool {
+        self.fault
+            .as_ref()
+            .is_some_and(|fault| matches!(fault.limit, Limit::Election { .. }))
+    }
+
+    fn on_change(&mut self, now: Micros) {
+        self.fault = None;
+        self.changed_at = now;
+    }
+
+    fn on_operation(
+        &mut self,
+        cluster: &Cluster,
+        operation: &Operation,
+        availability: &AvailabilityCheck,
+    ) {
+        let now = cluster.now();
+        // It has the settings of the cluster record.
+        let scenario = cluster.scenario();
+        let lease = scenario.timings.lease_interval_ms * MICROS_PER_MILLI;
+        let is_alone = match &self.fault {
+            Some(previous) => now > previous.until && !self.is_crash(),
+            None => self.is_healthy(cluster, availability),
+        };
+        let has_crash = matches!(
+            operation.action,
+            Action::CrashDriver | Action::RestartDriver | Action::CrashNode | Action::RestartNode
+        );
+        let (until, limit) = if is_alone && Tolerances::of(scenario).cover(operation, scenario) {
+            let nodes = cluster
+                .nodes()
+                .iter()
+                .filter(|node| node.id().is_some())
+                .count();
+            (
+                now + micros(operation.duration()) + lease,
+                Limit::NoInterruption { nodes },
+            )
+        } else if let Some(budget) = election_budget(scenario).filter(|_| is_alone && has_crash) {
+            (
+                now + availability.budgets.slow_recovery,
+                Limit::Election {
+                    leader: None,
+                    over_at: now + budget,
+                },
+            )
+        } else {
+            return self.on_change(now);
+        };
+        self.fault = Some(SingleFault {
+            operation: operation.clone(),
+            from: now,
+            until,
+            limit,
+        });
+    }
+
+    /// Whether all processes work with the same timings, and earlier faults have no effect any more.
+    fn is_healthy(&self, cluster: &Cluster, availability: &AvailabilityCheck) -> bool {
+        let now = cluster.now();
+        let faults = &availability.faults;
+        let mut nodes = faults.nodes.iter().zip(cluster.nodes());
+        now >= self.changed_at + 2 * availability.timings.lease_interval_ms * MICROS_PER_MILLI
+            && availability.quiet_since().is_some_and(|since| since < now)
+            && availability.timings == cluster.scenario().timings
+            && faults.store_delay + faults.link_delay == 0
+            && faults
+                .drivers
+                .iter()
+                .all(|driver| *driver == DriverFaults::default())
+            && nodes.all(|(faults, node)| {
+                faults.works_with(availability.active) || !cluster.is_member(node.index)
+            })
+            && !cluster.has_armed_faults()
+            && !cluster.scenario().has_any(&[
+                Action::StepClock,
+                Action::DriftClock,
+                Action::WrongClock,
+            ])
+    }
+}
+
+impl SingleFault {
+    fn check(
+        &mut self,
+        cluster: &Cluster,
+        event: &ClusterEvent,
+        active_driver: usize,
+    ) -> CheckResult {
+        let consequence = match (&mut self.limit, event) {
+            (_, ClusterEvent::ServingStarted(starts)) => {
+                return starts
+                    .iter()
+                    .try_for_each(|start| self.check_outage(cluster.now(), start));
+            }
+            (Limit::Election { leader, .. }, ClusterEvent::DriverDown(driver))
+                if *driver == active_driver =>
+            {
+                *leader = cluster.host_of_driver(*driver);
+                return Ok(());
+            }
+            (Limit::NoInterruption { nodes }, ClusterEvent::Topology(driver, topology))
+                if topology.len() < *nodes =>
+            {
+                format!("{} counts a node as down", Process::Driver(*driver))
+            }
+            (
+                Limit::NoInterruption { .. },
+                ClusterEvent::Driver(driver, DriverEvent::Active { .. }),
+            ) => {
+                format!("{} took over", Process::Driver(*driver))
+            }
+            _ => return Ok(()),
+        };
+        check_failed(Invariant::Quiet, None, self.describe(), consequence)
+    }
+
+    /// Checks an outage that ends now.
+    fn check_outage(&self, now: Micros, start: &ServingStart) -> CheckResult {
+        let since = now - start.unserved_for;
+        let Some(server) = start
+            .last_server
+            .filter(|server| !server.is_planned && since >= self.from && since < now)
+        else {
+            return Ok(());
+        };
+        let is_allowed = match self.limit {
+            Limit::NoInterruption { .. } => false,
+            Limit::Election { leader, over_at } => {
+                now <= over_at || leader.is_none_or(|leader| leader == usize::from(server.node))
+            }
+        };
+        if is_allowed {
+            return Ok(());
+        }
+        let outage = format!(
+            "no node has served {} from {} to {}",
+            start.group,
+            format_true_time(since),
+            format_true_time(now)
+        );
+        check_failed(
+            Invariant::ServedInTime,
+            Some(start.group),
+            self.describe(),
+            outage,
+        )
+    }
+
+    fn describe(&self) -> String {
+        let fault = format!(
+            "the only fault was `{}` at {}",
+            self.operation,
+            format_true_time(self.from)
+        );
+        match self.limit {
+            Limit::NoInterruption { .. } => format!("{fault}, which is within the margin"),
+            Limit::Election { over_at, .. } => format!(
+                "{fault}, and the election was to end by {}",
+                format_true_time(over_at)
+            ),
+        }
+    }
+}
