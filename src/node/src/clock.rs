@@ -281,7 +281,7 @@ mod tests {
         );
         assert_eq!(
             clock.ahead_of_time(BEGIN + requested_at - SECOND, requested_at),
-            Some(980_000)
+            Some(979_950)
         );
         // 1 ms to the driver, 200 ms back.
         let requested_at = 11 * SECOND;

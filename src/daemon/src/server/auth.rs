@@ -89,6 +89,7 @@ pub(crate) struct Permission {
 
 impl Permission {
     /// Returns when the client has lost the permission: its token was deleted or bound to another name, or its certificate has expired.
+    #[allow(clippy::disallowed_methods, reason = "credentials change in real time")]
     pub(crate) async fn revoked(self) {
         loop {
             tokio::time::sleep(RECHECK_INTERVAL).await;

@@ -155,7 +155,7 @@ impl WaitCheck {
         };
         driver.pending.remove(&id);
         let first = &cluster.first_scenario().timings;
-        // A driver does not wait for the reply to a heartbeat for longer than a lease interval.
+        // After half a lease interval, a driver may no longer wait for the reply to a heartbeat.
         let is_expected = if request.is_write {
             id > driver.finished_write
         } else {

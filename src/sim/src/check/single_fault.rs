@@ -73,7 +73,7 @@ impl SingleFaultCheck {
             ClusterEvent::NodeUp(_) | ClusterEvent::NodeDown(_) | ClusterEvent::DriverUp(_)
                 if !self.is_crash() =>
             {
-                self.on_change(now)
+                self.on_change(now);
             }
             _ => {}
         }
