@@ -72,6 +72,7 @@ struct FaultHistory {
     /// Whether any fault was injected.
     has_faults: bool,
     have_replicas_moved: bool,
+    has_timed_requests: bool,
     /// `None` until an operation changes the timings.
     scale: Option<Scale>,
     delays: RecentDelays,
@@ -291,6 +292,7 @@ impl AvailabilityCheck {
             }
             Action::ScaleTimings => self.on_scale(cluster, operation.percent()),
             Action::ConcurrentWrite => self.allow_repeated_write(now),
+            Action::TimedRequests => self.history.has_timed_requests = true,
             // A renewal has to wait for the write of the denial.
             Action::Resign if scenario.rules().writes_only_at_ticks => {
                 self.allow_repeated_write(now);
@@ -740,7 +742,12 @@ impl AvailabilityCheck {
             self.budgets.grant
         } else {
             // A node whose wall clock runs fast stops serving a little earlier.
-            let drift = 2 * self.budgets.clock_step * self.history.drift_ppm / 1_000_000;
+            let mut drifting = 2 * self.budgets.clock_step;
+            // The deadline of a timed request does not follow a cluster time that runs fast.
+            if self.history.has_timed_requests {
+                drifting += self.lease_interval();
+            }
+            let drift = drifting * self.history.drift_ppm / 1_000_000;
             self.budgets.handover + drift
         }
     }
