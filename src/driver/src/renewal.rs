@@ -31,7 +31,7 @@ pub(crate) struct RenewalPlanner<'a> {
     pub draft: Draft<'a>,
     /// Whether new leases go to the nodes that have less than their share.
     pub has_even_shares: bool,
-    /// Whether a grant would be in vain, because its lease would start before the end of the wait for lost leases.
+    /// Whether to grant no lease now. A lease that starts before the end of the wait for lost leases must be granted again.
     pub are_grants_deferred: bool,
     /// Whether nodes could confirm this batch, and so end the wait for lost leases.
     pub is_confirmable: bool,

@@ -33,5 +33,5 @@ pub use crate::sections::RETRANSMIT_DELAY;
 pub use crate::sections::{Clocks, ClusterShape, Exchange, Load, NetworkSettings, ScenarioError};
 pub(crate) use crate::sections::{TableError, from_table, nearest_name};
 #[doc(hidden)]
-pub use crate::tolerance::Tolerances;
+pub use crate::tolerance::{ROUNDING, Tolerances};
 pub use crate::world_rules::{StoreMajority, WorldRules};

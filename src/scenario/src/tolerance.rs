@@ -10,8 +10,8 @@ use crate::sections::RETRANSMIT_DELAY;
 /// Number of heartbeat intervals for which a connection must outlast a silence.
 const SILENT_HEARTBEATS: u64 = 15;
 
-/// Allowance for timers and clocks that count in whole milliseconds.
-const ROUNDING: Micros = 10_000;
+/// Allowance for timers and clocks that count in whole milliseconds, in microseconds.
+pub const ROUNDING: Micros = 10_000;
 
 /// The limits of a **small fault**, in microseconds: alone, it costs no lease and causes no takeover. 0 tolerates nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

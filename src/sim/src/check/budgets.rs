@@ -1,7 +1,7 @@
 //! [`Budgets`]: for how long a partition may be unserved. They follow from the settings alone.
 
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
-use leasehold_scenario::{Action, Scenario};
+use leasehold_scenario::{Action, ROUNDING, Scenario};
 
 /// Number of leases that a driver must grant in one round.
 const GRANTS_PER_ROUND: u64 = 25_000;
@@ -11,9 +11,6 @@ const IDLE_HEARTBEATS: u64 = 20;
 
 /// Time without a message after which a node must count as unreachable, unless a lease interval is longer.
 const UNREACHABLE: Micros = 5_000_000;
-
-/// Allowance for timers and clocks that count in whole milliseconds.
-const ROUNDING: Micros = 10_000;
 
 /// The budgets of a cluster, in microseconds. docs/SIMULATION.md has their default values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
