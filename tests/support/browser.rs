@@ -1,6 +1,7 @@
 //! A headless Chromium, controlled by `chromedriver` over the WebDriver protocol.
 
 use std::io::{BufRead, BufReader};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use leasehold_test_util::{RunningProcess, eventually};
@@ -25,25 +26,13 @@ impl Browser {
     /// Opens a window.
     pub fn open() -> Self {
         let folder = TempDir::new().unwrap();
-        let mut driver = Command::new("chromedriver")
-            .env("TMPDIR", folder.path())
-            .arg("--port=0")
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("chromedriver must be installed");
-        let output = BufReader::new(driver.stdout.take().unwrap());
+        let (driver, port) = eventually("chromedriver listens", || start_driver(folder.path()));
         let mut browser = Self {
-            _driver: RunningProcess(driver),
+            _driver: driver,
             session: String::new(),
             _folder: folder,
         };
-        let port = output.lines().map_while(Result::ok).find_map(|line| {
-            let (_, port) = line.split_once("successfully on port ")?;
-            Some(port.trim_end_matches('.').to_owned())
-        });
-        let url = format!("http://127.0.0.1:{}/session", port.unwrap());
+        let url = format!("http://127.0.0.1:{port}/session");
         let options = json!({
             // Containers run as root, which gets no sandbox, and often have no /dev/shm.
             "args": ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu",
@@ -130,6 +119,30 @@ impl Drop for Browser {
             let _ = ureq::delete(&self.session).call();
         }
     }
+}
+
+/// Starts `chromedriver`, and returns its port.
+///
+/// It chooses a free IPv6 port, and exits if the IPv4 port with that number is in use. The error has its output.
+fn start_driver(folder: &Path) -> Result<(RunningProcess, String), String> {
+    let mut child = Command::new("chromedriver")
+        .env("TMPDIR", folder)
+        .arg("--port=0")
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .expect("chromedriver must be installed");
+    let output = BufReader::new(child.stdout.take().unwrap());
+    let driver = RunningProcess(child);
+    let mut lines = Vec::new();
+    for line in output.lines().map_while(Result::ok) {
+        if let Some((_, port)) = line.split_once("successfully on port ") {
+            return Ok((driver, port.trim_end_matches('.').to_owned()));
+        }
+        lines.push(line);
+    }
+    Err(lines.join("\n"))
 }
 
 fn post(url: &str, body: &Value) -> Value {

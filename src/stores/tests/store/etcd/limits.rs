@@ -109,8 +109,9 @@ fn quota_usage_rises_with_writes_and_falls_after_a_compaction() {
     let usage = || store.quota_usage().unwrap();
     assert_eq!(usage().quota_bytes, 16 << 20);
     assert!(!usage().needs_compaction());
-    for _ in 0..10 {
-        put(&store, "a", &[7; 1_000_000]).unwrap();
+    // Small values: each commit of etcd copies the page with the last ones, and large copies would fill the quota.
+    for _ in 0..100 {
+        put(&store, "a", &[7; 100_000]).unwrap();
     }
     wait_until("the usage rises", || usage().needs_compaction());
     store.compact(store.revision().unwrap()).unwrap();

@@ -121,7 +121,10 @@ fn kills_during_deletion_and_defragmentation_lose_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     write_compacted_history(path);
-    let full_size = disk_size(path).unwrap();
+    // A start between two kills may defragment the file before all history is deleted. The store then leaves a file alone that has
+    // up to 8 MiB more than three times the remaining versions, which are below 1 MiB.
+    let max_size = (8 + 3) << 20;
+    assert!(disk_size(path).unwrap() > 2 * max_size);
     let mut random = SplitMix64::new(1);
     // Each child has more time, until one finishes.
     for kills in 0.. {
@@ -140,7 +143,8 @@ fn kills_during_deletion_and_defragmentation_lose_nothing() {
         let copy = SledStore::open_to_read(path, super::options(), |_| {}).unwrap();
         assert_has_last_values(&copy);
     }
-    assert!(disk_size(path).unwrap() < full_size / 4);
+    let size = disk_size(path).unwrap();
+    assert!(size < max_size, "{size} bytes");
     assert_eq!(count_rows(path), ROWS_WITHOUT_HISTORY);
 }
 
