@@ -10,6 +10,12 @@ use leasehold_format::model::workload::SplitMix64;
 /// Groups of one slot have the same replicas.
 const SLOTS: u64 = 16_384;
 
+/// Number of slots that are allocated together. A small cluster uses few slots, and each change of its record needs new ones.
+const SLOTS_PER_PAGE: usize = 64;
+
+/// The replicas of consecutive slots. Each is computed on first use.
+type SlotPage = [OnceLock<Arc<[AssignedReplica]>>; SLOTS_PER_PAGE];
+
 /// Rendezvous hashing (Thaler and Ravishankar, 1998): each slot ranks the nodes by a hash, and takes the first ones. So the
 /// result does not depend on the order in which nodes came and went, and only the replicas of a removed or added node move.
 ///
@@ -24,8 +30,8 @@ pub(super) struct Placement {
     hashes: Vec<u64>,
     /// For each node, the index of the first node in its availability zone.
     zones: Vec<usize>,
-    /// Computed on first use.
-    slots: Vec<OnceLock<Arc<[AssignedReplica]>>>,
+    /// Each page is allocated on first use.
+    pages: Vec<OnceLock<Box<SlotPage>>>,
     /// Each distinct set, by the indexes of its nodes. Slots share them.
     sets: Mutex<BTreeMap<Vec<usize>, Arc<[AssignedReplica]>>>,
 }
@@ -57,14 +63,16 @@ impl Placement {
             replicas: nodes.len().min(replicas as usize),
             hashes: nodes.iter().map(|name| SplitMix64::hash(0, name)).collect(),
             nodes,
-            slots: (0..SLOTS).map(|_| OnceLock::new()).collect(),
+            pages: vec![OnceLock::new(); SLOTS as usize / SLOTS_PER_PAGE],
             sets: Mutex::default(),
         }
     }
 
     pub(crate) fn replicas(&self, group: GroupId) -> &Arc<[AssignedReplica]> {
         let slot = SplitMix64::new(self.seed ^ group.packed()).below(SLOTS);
-        self.slots[slot as usize].get_or_init(|| {
+        let page = self.pages[slot as usize / SLOTS_PER_PAGE]
+            .get_or_init(|| Box::new([const { OnceLock::new() }; SLOTS_PER_PAGE]));
+        page[slot as usize % SLOTS_PER_PAGE].get_or_init(|| {
             let mut sets = self.sets.lock().unwrap_or_else(PoisonError::into_inner);
             let set = sets.entry(self.choose_nodes(slot));
             set.or_insert_with_key(|nodes| {
