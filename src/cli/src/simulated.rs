@@ -285,6 +285,7 @@ fn translate_event(event: ClusterEvent) -> Option<DaemonEvent> {
         ClusterEvent::OfferAnswered(..)
         | ClusterEvent::OfferReceived(..)
         | ClusterEvent::Ready(_)
+        | ClusterEvent::TermChanged(_)
         | ClusterEvent::LeasesApplied(..) => return None,
         event => {
             debug!(?event, "cluster event");

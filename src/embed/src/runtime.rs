@@ -265,7 +265,8 @@ impl NodeRuntime {
                         );
                     }
                 }
-                NodeOutput::Offered(_)
+                NodeOutput::TermChanged
+                | NodeOutput::Offered(_)
                 | NodeOutput::Ready(_)
                 | NodeOutput::Done(_)
                 | NodeOutput::Stop(_) => {}

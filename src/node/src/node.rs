@@ -83,6 +83,8 @@ pub struct NodeConfig {
 /// What a node has done. Only [`Preparing`](Self::Preparing) needs an action.
 #[derive(Debug)]
 pub enum NodeOutput {
+    /// The leases that it applies next are the first of another driver or another term.
+    TermChanged,
     /// It has received newer leases. The changes leave out stale ones.
     Applied(Arc<LeaseUpdate>, LeaseChanges),
     /// It has received an offer.
@@ -670,6 +672,9 @@ impl Node {
             return;
         }
         let is_new_source = held.driver != Some(source.driver) || held.term != source;
+        if held.term != source {
+            self.outputs.push(NodeOutput::TermChanged);
+        }
 
         // This must come before `follow`: it needs the previous driver, and the clock under which the node has served so far.
         let (usable, must_stop) = held.enter_term(now, source, &update);

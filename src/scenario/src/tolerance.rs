@@ -101,4 +101,13 @@ mod tests {
         assert_eq!(stall_ms("drivers = 2"), 480);
         assert_eq!(stall_ms("store-latency = '1s'"), 0);
     }
+
+    /// `docs/SIMULATION.md` has these limits.
+    #[test]
+    fn default_cluster_has_the_documented_limits() {
+        let tolerances = Tolerances::of(&Scenario::default());
+        let tenths = [tolerances.standby_pause, tolerances.clog, tolerances.delay]
+            .map(|limit| limit / 100_000);
+        assert_eq!(tenths, [37, 7, 8]);
+    }
 }

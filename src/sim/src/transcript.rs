@@ -584,6 +584,7 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
         ClusterEvent::OperationExecuted(_)
         | ClusterEvent::AllServed(_)
         | ClusterEvent::Topology(..)
+        | ClusterEvent::TermChanged(_)
         | ClusterEvent::LeasesApplied(..) => return None,
     })
 }

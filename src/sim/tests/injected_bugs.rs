@@ -79,6 +79,16 @@ const SHORTER_LEASES: &str = "
     ]
 ";
 
+/// A node with the only replicas keeps resigning, while its packets are delayed. Random faults rarely hit one of many nodes twice.
+const LATE_STOPS: &str = "
+    duration = '40s'
+    cluster = { tables = 4, partitions = 5, replicas = 1 }
+    operation = [
+        { at = '15s', every = '300ms', do = 'resign', node = 'node1', count = 3 },
+        { at = '15s', every = '4s', do = 'slow-link', from = 'node1', to = 'drivers', delay = '1s', for = '2s' },
+    ]
+";
+
 /// The scenario that finds a bug.
 fn scenario_of(bug: Bug) -> &'static str {
     match bug {
@@ -113,15 +123,12 @@ fn with_many_nodes(scenario: &Scenario) -> Scenario {
 
 /// Returns the number of runs until a bug violates an invariant with many nodes. `short` has done so with few.
 fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
-    if matches!(
-        bug,
-        Bug::TooManyIdsPacked | Bug::EarlierWaitsIgnored | Bug::StopWithoutStart
-    ) {
-        // The first has no effect with more than 8 nodes. For the second, each node must be restarted or cut off. The third needs
-        // about a thousand runs.
-        return Some(0);
-    }
-    let swarm = parse(scenario_of(bug));
+    let swarm = parse(match bug {
+        // The first has no effect with more than 8 nodes. For the second, each node must be restarted or cut off.
+        Bug::TooManyIdsPacked | Bug::EarlierWaitsIgnored => return Some(0),
+        Bug::StopWithoutStart => LATE_STOPS,
+        _ => scenario_of(bug),
+    });
     // In turn: the short schedule with other delays, and a new schedule.
     let scenarios = (0..DEFAULT_SEEDS).flat_map(|seed| {
         let delayed = Scenario {
@@ -274,7 +281,13 @@ fn no_violation_without_an_injected_bug_in_a_few_seeds() {
 }
 
 fn assert_no_violation(seeds: u64) {
-    for text in [SHORTER_LEASES, RESTARTS, LOST_OFFERS, FAST_CLOCK] {
+    for text in [
+        SHORTER_LEASES,
+        RESTARTS,
+        LOST_OFFERS,
+        FAST_CLOCK,
+        LATE_STOPS,
+    ] {
         let swarm = parse(text);
         for seed in 0..seeds {
             let (_, result) = run_seed(&swarm, seed);
@@ -289,7 +302,7 @@ fn each_known_hole_is_found_without_its_mend_and_only_then() {
         (
             "split-then-restore",
             Bug::StaleLeaseServed,
-            Invariant::OneServer,
+            Invariant::RightToServe,
         ),
         (
             "stuck-driver",

@@ -84,6 +84,8 @@ struct NodeView {
     lag: Option<Micros>,
     /// Group, token and end of each long request that the node has started.
     requests: Vec<(GroupId, HybridTimestamp, Micros)>,
+    /// The tokens of the node's leases that had expired when a term changed. The store may have lost a successor of such a lease.
+    stale_tokens: GroupMap<HybridTimestamp>,
 }
 
 /// What to check after the current event.
@@ -140,6 +142,28 @@ impl ClientCheck {
             && !self.is_sample
         {
             self.scope = CheckedGroups::All;
+        }
+    }
+
+    /// Records the leases that a node must not serve again, because they have expired before its new term.
+    pub(crate) fn on_term_changed(&mut self, cluster: &Cluster, index: usize) {
+        let Some(view) = self
+            .node_views
+            .get_mut(&index)
+            .filter(|_| !self.may_time_lag)
+        else {
+            return;
+        };
+        let batch = &view.batch;
+        for row in batch.rows() {
+            let expiration =
+                row.expiration(batch.common_expiration()).physical() * MICROS_PER_MILLI;
+            if row.is_accepted()
+                && Some(batch.holder_id(row)) == view.id
+                && expiration + ROUNDING < cluster.now()
+            {
+                view.stale_tokens.insert(row.group(), row.start());
+            }
         }
     }
 
@@ -477,7 +501,8 @@ impl ClientCheck {
         check_failed(Invariant::FinalDone, group, first, second)
     }
 
-    /// Checks that a node has received the lease of a guard, and that the guard does not outlast it on the slowest clock.
+    /// Checks that a node has received the lease of a guard, that the lease is not stale, and that the guard does not outlast it on the
+    /// slowest clock.
     fn check_right(
         &self,
         cluster: &Cluster,
@@ -513,6 +538,21 @@ impl ClientCheck {
                     "it gave a guard with token {}, valid until {}",
                     format_time(guard.token),
                     format_true_time(deadline)
+                ),
+            );
+        }
+        if view.is_some_and(|view| view.stale_tokens.get(&group) == Some(&guard.token)) {
+            return check_failed(
+                Invariant::RightToServe,
+                Some(group),
+                format!(
+                    "the lease of {} had expired when the term changed",
+                    cluster.name_of(Process::Node(index))
+                ),
+                format!(
+                    "it gave a guard with its token {} again at {}",
+                    format_time(guard.token),
+                    format_true_time(cluster.now())
                 ),
             );
         }

@@ -83,7 +83,6 @@ impl WaitCheck {
         let driver = ActiveDriver {
             generation,
             pending,
-
             active_since: Some(now),
             sent_at: now,
             answered_at: now,

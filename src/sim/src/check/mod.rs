@@ -373,6 +373,7 @@ impl Observer for Checker {
                 self.waits.on_active(cluster, *driver);
                 self.replicas.on_active(cluster.now());
             }
+            ClusterEvent::TermChanged(node) => self.clients.on_term_changed(cluster, *node),
             ClusterEvent::NewGeneration => self.waits.on_new_generation(cluster),
             ClusterEvent::DriverUp(_) => {
                 self.replicas.on_driver_up(cluster.now());

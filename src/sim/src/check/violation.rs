@@ -76,7 +76,8 @@ invariants! {
          valid again",
     RightToServe "right-to-serve"
         "a node gives a guard only under an accepted lease of its own id that it has received and that \
-         has started, and the deadline is not after its expiration on any clock",
+         has started, never again under one that had expired when a term changed, and the deadline is not \
+         after the expiration on any clock",
     RightTime "right-time"
         "a wrong wall clock neither moves the stored time ahead nor turns a running node's time back",
     Routed "routed"

@@ -472,6 +472,8 @@ pub enum ClusterEvent {
     DriverClock(usize, ClockState),
     /// The driver with this index adds this number of milliseconds to its machine's clock from now on.
     DriverClockMoved(usize, i64),
+    /// The leases that the node with this index applies next are the first of another driver or another term.
+    TermChanged(usize),
     /// The node with this index and id has applied leases, with these changes since the last ones that it had.
     LeasesApplied(usize, NodeId, Arc<LeaseUpdate>, LeaseChanges),
     /// The node with this index has received an offer over a connection.

@@ -194,6 +194,7 @@ impl Cluster {
 
     fn on_connected_node_output(&mut self, index: usize, output: NodeOutput) {
         match output {
+            NodeOutput::TermChanged => self.ctx.emit(ClusterEvent::TermChanged(index)),
             NodeOutput::Applied(update, changes) => {
                 self.nodes[index].report_applied(&mut self.ctx, update, &changes);
                 self.changed_nodes.push(index);
