@@ -196,7 +196,7 @@ fn named_token_joins_only_as_its_node_and_loses_its_connection_when_it_is_delete
     let line = |name| format!("{} {name}\n", token(name));
     fs::write(path.join("all"), line("a") + &line("b")).unwrap();
     fs::write(path.join("b"), line("b")).unwrap();
-    let (_driver, url, _) = start_run(&mut leasehold(
+    let (driver, url, log) = start_run(&mut leasehold(
         path,
         &format!("driver {SMALL_CLUSTER} --token-file all"),
     ));
@@ -222,4 +222,11 @@ fn named_token_joins_only_as_its_node_and_loses_its_connection_when_it_is_delete
     node.until_after(skipped, "its leases have expired", |line| {
         line["message"] == "serving" && line["groups"] == 0
     });
+    drop(driver);
+    let log = log.join().unwrap().join("\n");
+    assert!(
+        log.contains("a node is refused: the client's token"),
+        "{log}"
+    );
+    assert!(log.contains("is no longer valid node=b"), "{log}");
 }

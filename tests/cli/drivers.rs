@@ -201,3 +201,29 @@ fn prefix_inside_or_around_another_cluster_is_refused() {
     }
     assert!(init("a/bb").status.success());
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn nested_prefixes_are_not_both_created_at_once() {
+    use leasehold_driver::records::cluster::RECORD_KEY;
+    use leasehold_metastorage::store::Metastorage;
+
+    use crate::queries::run;
+
+    let etcd = Etcd::cluster(1, &[]);
+    drop(etcd.open("warm"));
+    let pairs = [1, 2, 3, 4, 5, 6].map(|number| [format!("p{number}"), format!("p{number}/inner")]);
+    let created = std::thread::scope(|scope| {
+        let start = |prefix: &String| {
+            let store = etcd.address(prefix);
+            scope.spawn(move || run(&["init", "--tables", "1", "--store", &store]))
+        };
+        let commands = pairs.each_ref().map(|pair| pair.each_ref().map(start));
+        commands.map(|pair| pair.map(|command| command.join().unwrap().status.success()))
+    });
+    for (pair, created) in pairs.into_iter().zip(created) {
+        assert_ne!(created, [true, true]);
+        let stored = pair.map(|prefix| etcd.open(&prefix).get(RECORD_KEY, None).unwrap().is_some());
+        assert_eq!(stored, created);
+    }
+}

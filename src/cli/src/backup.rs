@@ -324,6 +324,10 @@ impl Restore {
             .unwrap_or_default();
         let is_real = record.identity.is_initialized() && record.kind != ClusterKind::Imported;
         if is_real {
+            if let Some(old) = &old {
+                self.generation
+                    .check_covers(old.settings().timings.lease_interval_ms)?;
+            }
             self.set_identity(&mut record)?;
         }
         let identity = record.identity;

@@ -36,7 +36,10 @@ const REAL_TIME: Speed = Speed::Times(1.0);
 /// `leasehold init`; only --store memory needs none. A given setting changes the stored one for all drivers.
 /// The clocks of all machines must agree within --max-skew.
 #[derive(Debug, Args)]
-#[command(mut_arg("longest_lease", |flag| flag.requires("cluster_id").hide_short_help(true)))]
+#[command(mut_arg("longest_lease", |flag| {
+    let help = "With --store memory and --cluster-id: the longest --lease-interval that the lost cluster has had. With a value that is too low, partitions can have two servers [default: 2m, the longest possible]";
+    flag.requires("cluster_id").hide_short_help(true).help(help)
+}))]
 #[command(after_help = "Examples:
   leasehold driver                           the only driver, on sled
   leasehold driver --config leasehold.toml   settings from a file
@@ -69,7 +72,7 @@ impl DriverArgs {
         check_real_settings(given)?;
         let is_in_memory = self.service.store.name() == "memory";
         if self.generation.longest_lease.is_some() && !is_in_memory {
-            return Err(CommandError::Usage("a driver takes --longest-lease only with --store memory: give it to `leasehold restore` or `leasehold init`".to_owned()));
+            return Err(CommandError::Usage("a driver takes --longest-lease only with --store memory\nOtherwise give it to `leasehold restore` or `leasehold init`".to_owned()));
         }
         let mut given = given.clone();
         if !is_in_memory {

@@ -19,6 +19,18 @@ pub(crate) struct GenerationArgs {
 }
 
 impl GenerationArgs {
+    /// Refuses a `--longest-lease` below the lease interval of a backup, milliseconds.
+    pub(crate) fn check_covers(&self, stored_ms: u64) -> Result<(), CommandError> {
+        match self.longest_lease.filter(|millis| *millis < stored_ms) {
+            Some(millis) => Err(CommandError::Usage(format!(
+                "--longest-lease is {}, but the backup has a lease interval of {}\nGive at least that. Nothing was changed.",
+                millis_text(millis),
+                millis_text(stored_ms)
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// The lines that say how long the first driver waits, and on what that rests.
     pub(crate) fn describe_wait(&self, wait_ms: u64) -> String {
         let wait = format!(
@@ -64,9 +76,8 @@ pub(crate) fn ask_drivers_stopped(
     id: ClusterId,
     offers_copy: bool,
 ) -> Result<Confirmation, CommandError> {
-    let risk = format!(
-        "this begins a new generation of cluster {id}\nIf one of its old drivers still runs, partitions can have two servers."
-    );
+    let action = format!("begins a new generation of cluster {id}");
+    let risk = "If one of its old drivers still runs, partitions can have two servers.";
     if !io::stdin().is_terminal() {
         let copy = if offers_copy {
             "\nFor a drill beside the running cluster, make a copy with --new-cluster-id."
@@ -74,7 +85,7 @@ pub(crate) fn ask_drivers_stopped(
             ""
         };
         return Err(CommandError::Usage(format!(
-            "{risk}\nStop them all, and confirm that with --yes. Nothing was changed.{copy}"
+            "this {action}\n{risk}\nStop them all, and confirm that with --yes. Nothing was changed.{copy}"
         )));
     }
     let question = if offers_copy {
@@ -82,7 +93,7 @@ pub(crate) fn ask_drivers_stopped(
     } else {
         "Are all old drivers stopped? [y/N] "
     };
-    let _ = write!(io::stderr(), "{risk}\n{question}");
+    let _ = write!(io::stderr(), "This {action}\n{risk}\n{question}");
     let mut answer = String::new();
     io::stdin()
         .read_line(&mut answer)

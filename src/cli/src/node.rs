@@ -43,7 +43,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "NAME", value_parser = args::parse_name)]
     name: String,
     /// Availability zone of this machine. The replicas of a partition are in as many different zones as possible
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = args::parse_name)]
     availability_zone: Option<String>,
     /// Address at which clients reach the service next to this node, in any form. `/v1/route` returns it
     #[arg(long, value_name = "ADDRESS")]

@@ -86,6 +86,8 @@ pub enum DriverCommand {
     Connected(ConnectionId, Socket, IpAddr, Option<Vec<String>>),
     /// An event of the socket of a node.
     Socket(ConnectionId, SocketEvent),
+    /// The token or the certificate of a connection is no longer valid.
+    Revoked(ConnectionId),
     /// The load of a node in one window.
     Load(LoadReport),
 }

@@ -18,11 +18,12 @@ use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use leasehold_embed::clock::wall_clock;
 use leasehold_embed::sockets::{Socket, SocketEvent};
+use leasehold_exchange::connection::CloseReason;
 use leasehold_exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
-use tracing::warn;
+use tracing::{field, warn};
 
 use crate::commands::{AdminRequest, DriverCommand};
 use crate::event::{DaemonEvent, DaemonOutput};
@@ -51,6 +52,8 @@ pub struct DriverRuntime {
     clock_offset: i64,
     /// Whether the log has said that the cluster has a later generation.
     is_outdated: bool,
+    /// Why a node was last refused. A node that tries again is not logged again.
+    logged_refusal: Option<String>,
     served: ServedGroups,
     outputs: Vec<DaemonOutput>,
 }
@@ -77,6 +80,7 @@ impl DriverRuntime {
             now,
             clock_offset: 0,
             is_outdated: false,
+            logged_refusal: None,
             served: ServedGroups::default(),
             outputs: Vec::new(),
         };
@@ -168,6 +172,15 @@ impl DriverRuntime {
     fn close(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.remove(&id) {
             self.timers.remove(&(connection.timer_at, id));
+            let endpoint = self.driver.endpoint();
+            // A node that has joined gets an event instead.
+            if let Some(CloseReason::Refused(reason)) = endpoint.close_reason(id)
+                && endpoint.peer(id).is_none()
+                && self.logged_refusal.as_ref() != Some(reason)
+            {
+                warn!(from = %connection.peer, "a node is refused: {reason}");
+                self.logged_refusal = Some(reason.clone());
+            }
             self.step(DriverInput::Closed(id));
         }
     }
@@ -290,6 +303,18 @@ impl StateMachine for DriverRuntime {
                 }
             }
             DriverCommand::Socket(id, SocketEvent::Closed) => self.close(id),
+            DriverCommand::Revoked(id) => {
+                let node = self
+                    .driver
+                    .endpoint()
+                    .peer(id)
+                    .map(|hello| field::display(&hello.node.name));
+                warn!(
+                    node,
+                    "closing a connection: the node's token or certificate is no longer valid"
+                );
+                self.close(id);
+            }
             DriverCommand::Load(report) => self.step(DriverInput::Placement(Input::Load(report))),
         }
     }

@@ -167,12 +167,12 @@ impl EmbeddedNode {
         }
         if !options.advertise.as_deref().is_none_or(is_name) {
             return invalid(
-                "an advertised address must have 1 to 255 bytes and no control characters",
+                "an advertised address must have 1 to 255 bytes, no control characters and no space at its ends",
             );
         }
         if !options.availability_zone.as_deref().is_none_or(is_name) {
             return invalid(
-                "an availability zone must have 1 to 255 bytes and no control characters",
+                "an availability zone must have 1 to 255 bytes, no control characters and no space at its ends",
             );
         }
         let config = NodeConfig {

@@ -17,7 +17,7 @@ use leasehold_driver::catalog::settings::{
 use leasehold_driver::catalog::tables::Objects;
 use leasehold_driver::catalog::timings::Timings;
 use leasehold_driver::settings;
-use leasehold_exchange::message::is_name;
+use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_format::model::ids::{AvailabilityZone, NodeName};
 use leasehold_format::model::time::MICROS_PER_MILLI;
 
@@ -363,9 +363,7 @@ impl Scenario {
         let mut seen = BTreeSet::new();
         for (zone, nodes) in &self.availability_zones {
             if !is_name(zone) {
-                return invalid(format!(
-                    "{zone:?} must have 1 to 255 bytes and no control characters"
-                ));
+                return invalid(format!("{zone:?}: {NAME_RULES}"));
             }
             for node in nodes {
                 // A stored cluster keeps the names of its nodes if it becomes smaller.

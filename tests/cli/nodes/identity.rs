@@ -138,8 +138,32 @@ fn restored_cluster_waits_for_the_longest_leases_and_a_copy_is_another_cluster()
     assert_eq!(code, Some(1), "{log}");
     assert_eq!(production.until_held().error, None);
 
+    let too_short = [
+        "restore",
+        &backup,
+        "--data",
+        &restored,
+        "--yes",
+        "--longest-lease",
+        "1500ms",
+    ];
+    assert!(failure(&run(&too_short), 2).contains("the backup has a lease interval of 2s"));
     let output = run(&["restore", &backup, "--data", &restored, "--yes"]);
     assert!(failure(&output, 0).contains("until the longest"));
+    // A further generation does not shorten the unfinished wait.
+    let id = original.id.to_string();
+    let init = [
+        "init",
+        "--data",
+        &restored,
+        "--cluster-id",
+        &id,
+        "--yes",
+        "--longest-lease",
+        "2s",
+        "--json",
+    ];
+    assert!(json(&run(&init))["wait_ms"].as_u64() > Some(120_000));
     let driver = Instance::start(&["--store", "sled", "--data", &restored]);
     let _node = Node::start(&driver, "c", &[]);
     driver.until("it says why it grants nothing", |status| {

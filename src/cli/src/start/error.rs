@@ -2,7 +2,7 @@
 
 use leasehold_daemon::DaemonError;
 use leasehold_daemon::init::InitError;
-use leasehold_driver::records::copy::NestedPrefixError;
+use leasehold_driver::records::copy::PrefixError;
 use leasehold_driver::records::{ReadError, RecordError};
 use leasehold_metastorage::store::StoreError;
 use leasehold_scenario::ScenarioError;
@@ -58,11 +58,11 @@ impl From<StartError> for InitError {
     }
 }
 
-impl From<NestedPrefixError> for StartError {
-    fn from(error: NestedPrefixError) -> Self {
+impl From<PrefixError> for StartError {
+    fn from(error: PrefixError) -> Self {
         match error {
-            NestedPrefixError::Nested(_) => DaemonError::Identity(error.to_string()).into(),
-            NestedPrefixError::Store(error) => error.into(),
+            PrefixError::Store(error) => error.into(),
+            _ => DaemonError::Identity(error.to_string()).into(),
         }
     }
 }

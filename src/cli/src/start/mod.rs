@@ -15,7 +15,7 @@ use leasehold_driver::catalog::members::MemberStates;
 use leasehold_driver::catalog::record::{ClusterKind, ClusterRecord};
 use leasehold_driver::catalog::settings::StoredSettings;
 use leasehold_driver::records::cluster::{RECORD_KEY, swap_record};
-use leasehold_driver::records::copy::check_not_nested;
+use leasehold_driver::records::copy::{check_not_nested, confirm_not_nested};
 use leasehold_driver::records::request::StoreReply;
 use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::records::{self, ReadError, RecordError, StoredState, outages};
@@ -185,14 +185,18 @@ impl Start {
     /// Stores the record. Returns false if another driver has changed it since [`plan`](Self::plan).
     ///
     /// # Errors
-    /// If the store fails.
+    /// If the store fails, or a cluster was meanwhile created in a nested prefix.
     pub fn commit(&self, store: &dyn Metastorage) -> Result<bool, StartError> {
         store.set_lease_interval(self.scenario.timings.lease_interval_ms);
-        Ok(self.replaced.as_ref() == Some(self.catalog.encoded())
-            || matches!(
-                swap_record(store, self.replaced.clone(), &self.catalog)?,
-                StoreReply::Committed(_)
-            ))
+        if self.replaced.as_ref() == Some(self.catalog.encoded()) {
+            return Ok(true);
+        }
+        let reply = swap_record(store, self.replaced.clone(), &self.catalog)?;
+        let is_committed = matches!(reply, StoreReply::Committed(_));
+        if is_committed && self.replaced.is_none() {
+            confirm_not_nested(store, RECORD_KEY, self.catalog.encoded())?;
+        }
+        Ok(is_committed)
     }
 
     /// Starts the simulated cluster.

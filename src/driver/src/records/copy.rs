@@ -11,7 +11,7 @@ use thiserror::Error;
 use crate::catalog::Catalog;
 use crate::records::cluster::RECORD_KEY;
 use crate::records::keys::{HEARTBEAT_KEY, LEASE_PREFIX, WAITS_KEY, decode_time};
-use crate::records::read::{ReadError, read};
+use crate::records::read::read;
 use crate::records::request::{BatchWrite, StoreReply, StoreRequest};
 use crate::records::sizes::merge_transaction;
 use crate::records::write::execute_request;
@@ -28,22 +28,49 @@ const MAX_BYTES: usize = 256 << 10;
 ///
 /// # Errors
 /// If it is, or if the store fails.
-pub fn check_not_nested(store: &dyn Metastorage) -> Result<(), NestedPrefixError> {
+pub fn check_not_nested(store: &dyn Metastorage) -> Result<(), PrefixError> {
     match store.find_nested_prefix(&[RECORD_KEY, COPY_KEY])? {
-        Some(prefix) => Err(NestedPrefixError::Nested(prefix)),
+        Some(prefix) => Err(PrefixError::Nested(prefix)),
         None => Ok(()),
     }
 }
 
-/// Why [`check_not_nested`] has failed.
+/// Repeats [`check_not_nested`] after the first write to an empty prefix, and takes that write back if the prefix is nested. Of two
+/// processes that write to nested prefixes at once, at least one sees the key of the other. May block.
+///
+/// # Errors
+/// As [`check_not_nested`].
+pub fn confirm_not_nested(
+    store: &dyn Metastorage,
+    key: &[u8],
+    value: &Bytes,
+) -> Result<(), PrefixError> {
+    let result = check_not_nested(store);
+    if matches!(result, Err(PrefixError::Nested(_))) {
+        store.invoke(Transaction {
+            conditions: vec![Condition::Value(key.into(), value.clone())],
+            success: vec![Op::Delete(key.into())],
+            ..Transaction::default()
+        })?;
+    }
+    result
+}
+
+/// Why a cluster was not written to a prefix.
 #[derive(Debug, Error)]
-pub enum NestedPrefixError {
-    /// This prefix has a cluster.
+pub enum PrefixError {
+    /// This prefix, inside or around the own, has a cluster.
     #[error(
-        "the prefix {0} has another cluster, and one prefix must not be inside the other: choose another one. Nothing was changed"
+        "the prefix {0} has another cluster\nOne prefix must not be inside the other: choose another. Nothing was changed."
     )]
     Nested(String),
-    /// The store has failed.
+    /// The prefix has keys that are not those of an unfinished copy.
+    #[error("the prefix has keys already: choose an empty one")]
+    NotEmpty,
+    /// A condition of a write has failed.
+    #[error("another process writes to the prefix")]
+    ConcurrentWrite,
+    /// A store has failed.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -51,19 +78,18 @@ pub enum NestedPrefixError {
 /// Copies `source`, which it changes, with this catalog. Replaces an unfinished copy. May block.
 ///
 /// # Errors
-/// If a store fails, or `target` has other keys.
+/// If a store fails, or `target` has other keys or is nested.
 pub fn copy_cluster(
     source: &dyn Metastorage,
     catalog: &Catalog,
     target: &dyn Metastorage,
-) -> Result<(), ReadError> {
-    let refused = |reason: &str| StoreError::Unavailable(reason.to_owned());
+) -> Result<(), PrefixError> {
     let page = Range {
         limit: Some(MAX_KEYS),
         ..Range::default()
     };
     if target.get(COPY_KEY, None)?.is_none() && !target.range(&page)?.is_empty() {
-        return Err(refused("the prefix has keys already: choose an empty one").into());
+        return Err(PrefixError::NotEmpty);
     }
     let id = Bytes::from(crc32fast::hash(catalog.encoded()).to_be_bytes());
     let write = |own: Option<&Bytes>, success| {
@@ -77,9 +103,10 @@ pub fn copy_cluster(
         outcome
             .succeeded
             .then_some(())
-            .ok_or_else(|| refused("another process writes to the prefix"))
+            .ok_or(PrefixError::ConcurrentWrite)
     };
     write(None, vec![Op::Put(COPY_KEY.into(), id.clone())])?;
+    confirm_not_nested(target, COPY_KEY, &id)?;
     while let entries = target.range(&page)?
         && entries.len() > 1
     {
@@ -126,15 +153,15 @@ pub fn copy_cluster(
             StoreReply::Written { .. } => {}
             StoreReply::Unencodable(reason)
             | StoreReply::Unavailable(reason)
-            | StoreReply::Unknown(reason) => return Err(refused(&reason).into()),
-            _ => return Err(refused("another process writes to the prefix").into()),
+            | StoreReply::Unknown(reason) => return Err(StoreError::Unavailable(reason).into()),
+            _ => return Err(PrefixError::ConcurrentWrite),
         }
     }
-    Ok(write(
+    write(
         Some(&id),
         vec![
             Op::Delete(COPY_KEY.into()),
             Op::Put(RECORD_KEY.into(), catalog.encoded().clone()),
         ],
-    )?)
+    )
 }

@@ -21,11 +21,19 @@ const NO_TEXT: u16 = u16::MAX;
 const MAX_NAME: u64 = u16::MAX as u64;
 
 /// The rules of [`is_name`] for error messages.
-pub const NAME_RULES: &str = "a name must have 1 to 255 bytes and no control characters";
+pub const NAME_RULES: &str =
+    "a name must have 1 to 255 bytes, no control characters and no space at its ends";
 
-/// Whether a text is a valid name of a node or a machine.
+/// Whether a text is a valid name of a node, a machine or an availability zone.
 pub fn is_name(text: &str) -> bool {
-    (1..=255).contains(&text.len()) && !text.chars().any(char::is_control)
+    (1..=255).contains(&text.len())
+        && text.trim() == text
+        && !text.chars().any(|c| c.is_control() || is_bidi_control(c))
+}
+
+/// Whether a character changes the direction in which a terminal shows the text after it (Unicode's `Bidi_Control`).
+fn is_bidi_control(c: char) -> bool {
+    matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 pub(crate) fn put_u64(out: &mut Vec<u8>, number: u64) {
@@ -329,5 +337,20 @@ impl<'a> ColumnReader<'a> {
     /// Checks that nothing follows the last column.
     pub(crate) fn finish(self) -> Result<(), DecodeError> {
         self.bits.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_a_table_would_show_wrongly_are_invalid() {
+        for name in ["a", "eu west 1", "東京"] {
+            assert!(is_name(name), "{name:?}");
+        }
+        for name in ["", " ", "east ", "\u{a0}east", "a\nb", "a\u{202e}b"] {
+            assert!(!is_name(name), "{name:?}");
+        }
     }
 }

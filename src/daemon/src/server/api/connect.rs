@@ -7,9 +7,8 @@ use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use leasehold_embed::sockets::{PROTOCOL, Socket, SocketEvent};
-
-use tracing::{debug, warn};
+use leasehold_embed::sockets::{PROTOCOL, Socket};
+use tracing::debug;
 
 use crate::commands::{Command, DriverCommand};
 use crate::server::app::App;
@@ -55,10 +54,7 @@ pub(crate) async fn connect(
                 let on_event = |event| post(DriverCommand::Socket(id, event));
                 tokio::select! {
                     () = transfer.run(TokioIo::new(upgraded), &on_event) => {}
-                    () = permission.revoked() => {
-                        warn!(%peer, "the connection of a node is closed: its token or certificate is no longer valid");
-                        on_event(SocketEvent::Closed);
-                    }
+                    () = permission.revoked() => post(DriverCommand::Revoked(id)),
                 }
             }
             Err(error) => debug!(%error, "node disconnected during the upgrade"),
