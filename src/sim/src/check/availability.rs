@@ -14,7 +14,7 @@ use std::mem;
 use leasehold_driver::catalog::timings::Timings;
 use leasehold_driver::records::cluster::RECORD_KEY;
 use leasehold_driver::records::request::StoreRequest;
-use leasehold_driver::records::{EPOCH_KEY, LEASE_PREFIX, is_batch_key};
+use leasehold_driver::records::{EPOCH_KEY, LEASE_PREFIX, SIZE_PREFIX, is_batch_key};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::GroupId;
@@ -315,11 +315,15 @@ impl AvailabilityCheck {
         }
     }
 
-    /// Handles keys that were deleted or damaged. No lease depends on size rows or on the record of outages.
+    /// Handles keys that were deleted or damaged. The epoch and the last size row are conditions of the next write. No lease
+    /// depends on the record of outages.
     pub(crate) fn on_values_lost(&mut self, now: Micros, keys: &[Bytes]) {
         if keys.iter().any(|key| is_batch_key(key)) {
             self.allow(now, None, FaultEvent::WritesLost);
-        } else if keys.iter().any(|key| **key == *EPOCH_KEY) {
+        } else if keys
+            .iter()
+            .any(|key| **key == *EPOCH_KEY || key.starts_with(SIZE_PREFIX))
+        {
             self.allow_repeated_write(now);
         } else if keys
             .iter()
