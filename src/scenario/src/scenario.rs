@@ -6,8 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_driver::catalog::duration::millis_text;
-use leasehold_driver::catalog::duration::optional_text;
+use leasehold_driver::catalog::duration::{millis_text, optional_text};
 use leasehold_driver::catalog::node_names::UnknownNode;
 use leasehold_driver::catalog::rules::{Model, Rules};
 use leasehold_driver::catalog::setting::{Key, check_ranges};

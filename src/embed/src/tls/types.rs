@@ -33,7 +33,7 @@ pub struct ClientCertificate {
     pub names: Vec<String>,
     /// The organizations (`O`) of its subject.
     pub organizations: Vec<String>,
-    /// When it expires, or the first certificate of its chain does, seconds since the Unix epoch.
+    /// The earliest expiry of it and the other certificates of its chain, seconds since the Unix epoch.
     pub expires_at: Option<u64>,
 }
 

@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use leasehold_exchange::endpoint::ConnectionId;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
-use leasehold_scenario::Process;
-use leasehold_scenario::RETRANSMIT_DELAY;
+use leasehold_scenario::{Process, RETRANSMIT_DELAY};
 use rand::RngExt;
 
 use crate::cluster::context::Context;

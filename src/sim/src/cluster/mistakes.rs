@@ -45,7 +45,8 @@ impl Cluster {
         }
     }
 
-    /// Stops all drivers and deletes the leases and the record. They start again with a new generation of the first record, as after `restore --longest-lease`.
+    /// Stops all drivers and deletes the leases and the record. They start again with a new generation of the first record, as after
+    /// `restore --longest-lease`.
     pub(super) fn recreate_cluster(&mut self, downtime: Micros) {
         if !self.store.accepts_writes(self.ctx.now) {
             return;

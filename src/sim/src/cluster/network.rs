@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use leasehold_driver::messages::Input;
 use leasehold_format::model::time::Micros;
 use leasehold_metastorage::store::Revision;
-use leasehold_scenario::RETRANSMIT_DELAY;
-use leasehold_scenario::{Process, ProcessSelector};
+use leasehold_scenario::{Process, ProcessSelector, RETRANSMIT_DELAY};
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
 
