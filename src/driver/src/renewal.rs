@@ -33,8 +33,9 @@ pub(crate) struct RenewalPlanner<'a> {
     pub has_even_shares: bool,
     /// Whether to grant no lease now. A lease that starts before the end of the wait for lost leases must be granted again.
     pub are_grants_deferred: bool,
-    /// Whether nodes could confirm this batch, and so end the wait for lost leases.
-    pub is_confirmable: bool,
+    /// Whether a batch would shorten the time without leases: nodes could confirm it, and so end the wait for lost leases. Or it is
+    /// the first one of a wait: a driver that can't write is then replaced during its wait, not after it.
+    pub is_batch_wanted: bool,
     pub timings: &'a Timings,
     pub rules: Rules,
     /// Whether a batch is written even if no lease changes.
@@ -103,7 +104,7 @@ impl RenewalPlanner<'_> {
         }
         self.plan_stops(&mut plan);
         self.plan_moves(&mut plan);
-        plan.cause.confirmation = plan.is_held_back && self.is_confirmable;
+        plan.cause.confirmation = plan.is_held_back && self.is_batch_wanted;
         plan.cause.renewal = self.is_renewal_due(&plan, &prolongable);
         let has_new = plan.cause.published + plan.cause.handed_over > 0;
         if plan.cause.renewal {
