@@ -79,7 +79,7 @@ const SHORTER_LEASES: &str = "
     ]
 ";
 
-/// A node with the only replicas keeps resigning, while its packets are delayed. Random faults rarely hit one of many nodes twice.
+/// A node with the only replicas keeps resigning, while its packets are delayed.
 const LATE_STOPS: &str = "
     duration = '40s'
     cluster = { tables = 4, partitions = 5, replicas = 1 }
@@ -87,6 +87,35 @@ const LATE_STOPS: &str = "
         { at = '15s', every = '300ms', do = 'resign', node = 'node1', count = 3 },
         { at = '15s', every = '4s', do = 'slow-link', from = 'node1', to = 'drivers', delay = '1s', for = '2s' },
     ]
+";
+
+/// Leases are granted again after each stall of the store, while the nodes still answer the first offers.
+const LATE_ANSWERS: &str = "
+    duration = '50s'
+    cluster = { tables = 4, partitions = 5, replicas = 1, drivers = 2 }
+    detection = '5s'
+    operation = [
+        { at = '15s', do = 'slow-link', from = 'drivers', to = 'nodes', delay = '2300ms', for = '40s' },
+        { at = '15s', every = '8100ms', do = 'stall-store', for = '1400ms' },
+        { at = '15s', every = '900ms', do = 'create-tables' },
+    ]
+";
+
+/// The store is slow, and a write for a new table is pending whenever a renewal is due.
+const BUSY_SLOW_STORE: &str = "
+    duration = '1m'
+    cluster = { tables = 4, partitions = 5 }
+    store-latency = '1500ms'
+    operation = [{ at = '20s', every = '1100ms', do = 'create-tables' }]
+";
+
+/// A node restarts nine times. The leases are so short that they could return to it in between.
+const FLAPPING_NODE: &str = "
+    duration = '40s'
+    cluster = { tables = 4, partitions = 5 }
+    lease-interval = '1s'
+    max-skew = '50ms'
+    operation = [{ at = '15s', do = 'restart-storm', node = 'node3', down = '32ms', count = 9 }]
 ";
 
 /// The scenario that finds a bug.
@@ -126,7 +155,11 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
     let swarm = parse(match bug {
         // The first has no effect with more than 8 nodes. For the second, each node must be restarted or cut off.
         Bug::TooManyIdsPacked | Bug::EarlierWaitsIgnored => return Some(0),
+        // The default `check` finds these, but with many nodes its random faults need hundreds of runs.
         Bug::StopWithoutStart => LATE_STOPS,
+        Bug::ReplyMatchedByGroup => LATE_ANSWERS,
+        Bug::RenewOnlyWhenDue => BUSY_SLOW_STORE,
+        Bug::FlappingNodeIgnored => FLAPPING_NODE,
         _ => scenario_of(bug),
     });
     // In turn: the short schedule with other delays, and a new schedule.
@@ -287,6 +320,9 @@ fn assert_no_violation(seeds: u64) {
         LOST_OFFERS,
         FAST_CLOCK,
         LATE_STOPS,
+        LATE_ANSWERS,
+        BUSY_SLOW_STORE,
+        FLAPPING_NODE,
     ] {
         let swarm = parse(text);
         for seed in 0..seeds {
