@@ -141,7 +141,9 @@ impl ViewUpdater {
 
     /// Whether any leases are stored.
     pub(crate) fn has_leases(&self) -> bool {
-        self.view.leases().is_some()
+        self.view
+            .leases()
+            .is_some_and(|leases| !leases.batch.is_empty())
     }
 
     fn show_settings(&self, settings: Arc<ProcessSettings>) {

@@ -302,7 +302,7 @@ impl Leadership {
             are_grants_deferred: has_unknown_holders,
             is_batch_wanted: wait.is_some_and(|wait| {
                 if has_unknown_holders {
-                    step.has_other_drivers() && wait.batches.is_empty()
+                    step.has_other_drivers() && !self.writer.has_written
                 } else {
                     time >= wait.since_on_all_clocks
                         && wait.batches.last() < Some(&wait.since_on_all_clocks)

@@ -34,7 +34,7 @@ pub(crate) struct RenewalPlanner<'a> {
     /// Whether to grant no lease now. A lease that starts before the end of the wait for lost leases must be granted again.
     pub are_grants_deferred: bool,
     /// Whether a batch would shorten the time without leases: nodes could confirm it, and so end the wait for lost leases. Or it is
-    /// the first one of a wait: a driver that can't write is then replaced during its wait, not after it.
+    /// the first one after a takeover: a driver that can't write is then replaced during its wait, not after it.
     pub is_batch_wanted: bool,
     pub timings: &'a Timings,
     pub rules: Rules,

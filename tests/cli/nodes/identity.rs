@@ -161,9 +161,8 @@ fn restored_cluster_waits_for_the_longest_leases_and_a_copy_is_another_cluster()
         "--yes",
         "--longest-lease",
         "2s",
-        "--json",
     ];
-    assert!(json(&run(&init))["wait_ms"].as_u64() > Some(120_000));
+    assert!(failure(&run(&init), 0).contains("wait for 150s"));
     let driver = Instance::start(&["--store", "sled", "--data", &restored]);
     let _node = Node::start(&driver, "c", &[]);
     driver.until("it says why it grants nothing", |status| {
