@@ -300,13 +300,10 @@ impl Leadership {
             draft: ledger.draft(time, last_tick, &step.timings, step.rules),
             has_even_shares: step.has_even_shares,
             are_grants_deferred: has_unknown_holders,
-            is_batch_wanted: wait.is_some_and(|wait| {
-                if has_unknown_holders {
-                    step.has_other_drivers() && !self.writer.has_written
-                } else {
-                    time >= wait.since_on_all_clocks
-                        && wait.batches.last() < Some(&wait.since_on_all_clocks)
-                }
+            is_term_batch_due: wait.is_some_and(|wait| {
+                (step.has_other_drivers() || !has_unknown_holders)
+                    && time >= wait.since_on_all_clocks
+                    && wait.batches.last() < Some(&wait.since_on_all_clocks)
             }),
             timings: &step.timings,
             rules: step.rules,

@@ -33,9 +33,9 @@ pub(crate) struct RenewalPlanner<'a> {
     pub has_even_shares: bool,
     /// Whether to grant no lease now. A lease that starts before the end of the wait for lost leases must be granted again.
     pub are_grants_deferred: bool,
-    /// Whether a batch would shorten the time without leases: nodes could confirm it, and so end the wait for lost leases. Or it is
-    /// the first one after a takeover: a driver that can't write is then replaced during its wait, not after it.
-    pub is_batch_wanted: bool,
+    /// Whether the wait for lost leases still needs a batch that is newer than all lost ones. The nodes confirm that batch, and report
+    /// the leases that it lacks. And a driver that can't store it is replaced during its wait, not after it.
+    pub is_term_batch_due: bool,
     pub timings: &'a Timings,
     pub rules: Rules,
     /// Whether a batch is written even if no lease changes.
@@ -104,7 +104,7 @@ impl RenewalPlanner<'_> {
         }
         self.plan_stops(&mut plan);
         self.plan_moves(&mut plan);
-        plan.cause.confirmation = plan.is_held_back && self.is_batch_wanted;
+        plan.cause.confirmation = plan.is_held_back && self.is_term_batch_due;
         plan.cause.renewal = self.is_renewal_due(&plan, &prolongable);
         let has_new = plan.cause.published + plan.cause.handed_over > 0;
         if plan.cause.renewal {

@@ -18,8 +18,6 @@ pub(crate) struct BatchWriter {
     pub snapshot_requested: bool,
     /// Whether a batch has stored the waits since the leases were read. Standbys may have missed the earlier ones.
     pub has_stored_waits: bool,
-    /// Whether the driver has sent a batch to the store since it became active.
-    pub has_written: bool,
     /// Whether another batch is planned as soon as the pending one is stored.
     pub is_next_due: bool,
     /// Format of the stored snapshot, or the one in whose place it was chosen. `None` if there is no snapshot.
@@ -125,7 +123,7 @@ impl BatchWriter {
                 write.naive_bytes += row_size(&new.holder_name, new.proposed_candidate.as_ref());
             }
         }
-        self.has_written = true;
+
         self.pending = Some(plan);
         self.first_unstored.get_or_insert(SentWrite {
             sent_at: now,

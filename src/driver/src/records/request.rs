@@ -178,7 +178,7 @@ pub struct WriteCause {
     pub for_tables: u32,
     /// Whether an administrator requested a snapshot.
     pub snapshot: bool,
-    /// Whether the batch is written only to store new waits, to test the store, or so that the nodes confirm it: see `lost`.
+    /// Whether the batch is written only to store new waits, or so that the nodes confirm it: see `lost`.
     pub confirmation: bool,
 }
 
