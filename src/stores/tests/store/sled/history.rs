@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use leasehold_format::model::workload::SplitMix64;
 use leasehold_metastorage::store::{Metastorage, Op, Range, Revision};
-use leasehold_stores::sled::{SledStore, disk_size};
+use leasehold_stores::sled::{SledOptions, SledStore, disk_size};
 use leasehold_test_util::database::open_database;
 use leasehold_test_util::wait_until;
 
@@ -73,14 +73,22 @@ fn deletion_continues_after_a_start_and_the_next_start_returns_the_space() {
     let path = directory.path();
     write_compacted_history(path);
     let full_size = disk_size(path).unwrap();
+    // This is enough space to delete history, but not to defragment. Otherwise one of these starts could defragment a file that
+    // still has some history, and the result would be too small for another defragmentation.
+    let little_space = SledOptions {
+        free_space: |_| Ok(16 << 20),
+        log_small_commits: true,
+        ..super::options()
+    };
     wait_until("the history is deleted without a request", || {
-        let store = open_logged(path);
+        let store = SledStore::open(path, little_space.clone()).unwrap();
         std::thread::sleep(Duration::from_millis(200));
         // A slice ends with the revision that fills it, and moves to sled with the one before it at the latest.
         assert!(store.max_slice_rows() < 4_500, "{}", store.max_slice_rows());
         drop(store);
         count_rows(path) == ROWS_WITHOUT_HISTORY
     });
+    assert!(disk_size(path).unwrap() > full_size / 2);
     let store = open_logged(path);
     let size = disk_size(path).unwrap();
     assert!(size < full_size / 4, "{size} of {full_size} bytes");
