@@ -43,7 +43,7 @@ pub trait Observer {
 
     /// These keys were deleted or damaged. It follows [`on_writes_lost`](Self::on_writes_lost).
     #[doc(hidden)]
-    fn on_values_lost(&mut self, _cluster: &Cluster, _keys: &[Bytes]) {}
+    fn on_values_lost(&mut self, _cluster: &Cluster, _store: &dyn Metastorage, _keys: &[Bytes]) {}
 
     /// An event of the watch could not be decoded, and the stored batch was read instead.
     #[doc(hidden)]

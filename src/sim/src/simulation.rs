@@ -323,7 +323,7 @@ impl Simulation {
             .revision;
         for observer in observers.iter_mut() {
             observer.on_writes_lost(&self.cluster, &*self.store);
-            observer.on_values_lost(&self.cluster, &keys);
+            observer.on_values_lost(&self.cluster, &*self.store, &keys);
         }
         let latency = self.cluster.scenario().network.store_us;
         let completed_at = self.cluster.complete_concurrent_write(latency, revision);

@@ -19,7 +19,7 @@ use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
-use leasehold_metastorage::store::Bytes;
+use leasehold_metastorage::store::{Bytes, Metastorage, Range};
 use leasehold_scenario::{Action, Operation, Process};
 use serde::Serialize;
 
@@ -316,13 +316,13 @@ impl AvailabilityCheck {
     }
 
     /// Handles keys that were deleted or damaged. The epoch and the last size row are conditions of the next write. No lease
-    /// depends on the record of outages.
-    pub(crate) fn on_values_lost(&mut self, now: Micros, keys: &[Bytes]) {
+    /// depends on older size rows or on the record of outages.
+    pub(crate) fn on_values_lost(&mut self, now: Micros, store: &dyn Metastorage, keys: &[Bytes]) {
         if keys.iter().any(|key| is_batch_key(key)) {
             self.allow(now, None, FaultEvent::WritesLost);
         } else if keys
             .iter()
-            .any(|key| **key == *EPOCH_KEY || key.starts_with(SIZE_PREFIX))
+            .any(|key| **key == *EPOCH_KEY || is_last_size_row(store, key))
         {
             self.allow_repeated_write(now);
         } else if keys
@@ -796,6 +796,18 @@ fn node_event(
     } else {
         FaultEvent::OtherNodeChange
     }
+}
+
+/// Whether a key is that of the size row of the last stored batch.
+fn is_last_size_row(store: &dyn Metastorage, key: &Bytes) -> bool {
+    let last_row = Range {
+        limit: Some(1),
+        reverse: true,
+        ..Range::prefix(SIZE_PREFIX)
+    };
+    store
+        .range(&last_row)
+        .is_ok_and(|rows| rows.iter().any(|row| row.key == *key))
 }
 
 /// Whether copies of a driver's heartbeats may reach the store after its death. A standby takes them for new ones.

@@ -344,8 +344,8 @@ impl Observer for Checker {
         self.replicas.on_writes_lost(cluster.now());
     }
 
-    fn on_values_lost(&mut self, cluster: &Cluster, keys: &[Bytes]) {
-        self.availability.on_values_lost(cluster.now(), keys);
+    fn on_values_lost(&mut self, cluster: &Cluster, store: &dyn Metastorage, keys: &[Bytes]) {
+        self.availability.on_values_lost(cluster.now(), store, keys);
     }
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {

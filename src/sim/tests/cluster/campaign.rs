@@ -47,6 +47,22 @@ fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
     assert_eq!(run_campaign(&swarm, seeds, 2), summary);
 }
 
+/// With this seed, the damage hits one of the older rows. `damaged-size-row.toml` damages the last one.
+#[test]
+fn damage_of_an_older_size_row_excuses_no_interruption() {
+    let scenario = Scenario::parse(
+        "duration = '90s'
+         cluster = { tables = 4, partitions = 5, drivers = 2 }
+         network = { store-latency = '800ms' }
+         operation = [{ at = '60s', do = 'damage-key', prefix = 'sizes/' }]",
+    );
+    let summary = run_campaign(&scenario.unwrap(), 1, 1);
+    assert_eq!(summary.failed, None);
+    let time = summary.partition_time;
+    assert!(time.total_ms > 0);
+    assert_eq!(time.demanded_ms, time.total_ms);
+}
+
 /// Zones and three drivers; two nodes with one driver and long leases; many groups.
 const CLUSTERS: [&str; 3] = [
     "tables = 3\npartitions = 4\nzones = 2\nzone_partitions = 3\nnodes = 5\ndrivers = 3",
