@@ -47,6 +47,19 @@ fn slow_disk_costs_no_lease() {
     assert_renewed_with_latency(&StoreKind::Sled(folder.path().join("data")));
 }
 
+/// Each call puts the simulation 4 s behind the clock. For the simulated nodes it takes only 200 ms.
+#[test]
+fn simulation_that_is_behind_its_speed_counts_no_lease_as_expired() {
+    let store = open(&StoreKind::Memory, Speed::Times(20.0)).unwrap();
+    let live = Live::start_with(store, SCENARIO, Speed::Times(20.0), |store| {
+        store.with_faults("latency=200ms".parse().unwrap(), 1)
+    });
+    live.until("the leases are renewed", |view| view.status().renewals >= 5);
+    let status = live.server.view.status();
+    assert_eq!((status.outages, status.expired), (0, 0), "{status:?}");
+    assert!(status.margin_ms > Some(0), "{status:?}");
+}
+
 #[test]
 fn operation_that_slows_the_store_also_delays_the_nodes() {
     let store = open(&StoreKind::Memory, Speed::Times(1.0)).unwrap();

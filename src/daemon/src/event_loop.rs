@@ -378,7 +378,7 @@ impl EventLoop {
             if write.is_stored() {
                 self.working_settings = Some(self.sent_settings);
             }
-            let time = self.machine.time_ms(self.cluster_time().max(completed_at));
+            let time = self.stored_time_ms(completed_at);
             let stored = self.store.on_written_batch(write, time);
             self.view.on_stored(&*self.machine, stored);
         }
@@ -398,9 +398,7 @@ impl EventLoop {
         self.last_visible_at = self.last_visible_at.max(visible_at);
         self.machine.on_watched(self.last_visible_at, event);
         if let Some(update) = &event.update {
-            let time = self
-                .machine
-                .time_ms(self.cluster_time().max(self.last_visible_at));
+            let time = self.stored_time_ms(self.last_visible_at);
             let stored = self.store.on_watched_batch(update, time);
             self.view.on_stored(&*self.machine, stored);
         }
@@ -463,6 +461,16 @@ impl EventLoop {
         self.view.refresh(&mut *self.machine, late);
         self.store
             .write_outages(self.view.outages.take_unstored(false));
+    }
+
+    /// The time at which a batch counts as stored, if the cluster sees it from `visible_at` on. Above real time the
+    /// simulation can be behind the clock, which costs the simulated nodes no lease.
+    fn stored_time_ms(&self, visible_at: Micros) -> u64 {
+        if self.store.has_threads() {
+            self.machine.time_ms(self.cluster_time().max(visible_at))
+        } else {
+            self.machine.time_ms(visible_at)
+        }
     }
 
     /// Cluster time; at full speed that of the latest event.
