@@ -18,6 +18,14 @@ fn leases(status: &Status, name: &str) -> u64 {
     node.map_or(0, |node| node.leases)
 }
 
+/// Waits until this many nodes are connected, and all leases are held. The first nodes alone can hold them all.
+fn until_held_with_nodes(instance: &Instance, count: usize) -> Status {
+    instance.until("all nodes are connected", |status| {
+        let connected = status.nodes.iter().filter(|node| node.id.is_some());
+        connected.count() == count && are_leases_held(status)
+    })
+}
+
 fn serves(line: &Value) -> bool {
     line["message"] == "serving" && line["groups"] != 0
 }
@@ -87,7 +95,7 @@ fn nodes_can_be_upgraded_and_rolled_back_one_by_one() {
         Node::start(&instance, name, &version)
     };
     let mut nodes: Vec<_> = names.iter().map(|name| start(name, "0")).collect();
-    instance.until_held();
+    until_held_with_nodes(&instance, 3);
     for version in ["1", "0"] {
         for (name, node) in names.iter().zip(&mut nodes) {
             node.signal("TERM");
@@ -95,6 +103,7 @@ fn nodes_can_be_upgraded_and_rolled_back_one_by_one() {
             assert_eq!(code, Some(0), "{printed}");
             assert!(printed.contains("leases accepted"), "{printed}");
             *node = start(name, version);
+            node.until("it is connected", |line| line["message"] == "connected");
             let status = instance.until_held();
             assert!(status.error.is_none(), "{status:?}");
         }
@@ -133,12 +142,10 @@ fn nodes_reconnect_to_a_restarted_driver() {
     let data = ["--store", "sled", "--data", data.to_str().unwrap()];
     let mut instance = Instance::start(&data);
     let nodes = ["node1", "node2", "node3"].map(|name| Node::start(&instance, name, &[]));
-    let before = instance.until_held();
+    let before = until_held_with_nodes(&instance, 3);
     instance.kill();
     let again = Instance::start_at(&instance.url, &data);
-    let status = again.until("the nodes are connected", |status| {
-        are_leases_held(status) && status.nodes.iter().all(|node| node.id.is_some())
-    });
+    let status = until_held_with_nodes(&again, 3);
     for (old, new) in before.nodes.iter().zip(&status.nodes) {
         assert_eq!(old.id, new.id, "a node keeps its id");
     }
@@ -159,9 +166,9 @@ fn nodes_reconnect_to_a_restarted_driver() {
 
 #[test]
 fn fourth_node_joins_and_gets_leases_of_new_tables() {
-    let instance = Instance::start(&[]);
+    let instance = Instance::start(&["--lease-interval", "12s", "--detection", "1m"]);
     let _nodes = ["b", "c", "d"].map(|name| Node::start(&instance, name, &[]));
-    instance.until_held();
+    until_held_with_nodes(&instance, 3);
     let _fourth = Node::start(&instance, "a", &[]);
     instance.until("it is up", |status| {
         status.nodes.len() == 4 && status.nodes[0].state == "up"

@@ -10,7 +10,7 @@ use leasehold_daemon::view::{LeaseInfo, LiveEvent, View};
 use leasehold_driver::records::{BATCH_KEY, SizeRow, size_range};
 use leasehold_format::model::lease::Lease;
 use leasehold_metastorage::store::Metastorage;
-use leasehold_test_util::{send_signal, wait_until};
+use leasehold_test_util::{free_port, send_signal, wait_until};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -331,10 +331,7 @@ fn invalid_arguments_exit_with_code_2_and_failures_with_1() {
     ] {
         failure(&run(arguments), 2);
     }
-    // Nothing listens on the port of a listener that is gone.
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    drop(listener);
+    let url = format!("http://127.0.0.1:{}", free_port());
     let printed = failure(&run(&["sizes", "--url", &url]), 1);
     assert!(printed.starts_with(&format!("error: {url}: ")), "{printed}");
 }
@@ -428,12 +425,14 @@ fn interrupt_ends_watch() {
     assert_eq!(child.wait().unwrap().code(), Some(0));
 }
 
-/// A query reads a copy of the directory. Here it blocks on its output, because the pipe is full.
+/// A query reads a copy of the directory. Here it blocks on its output, because the socket is full.
 #[cfg(unix)]
 #[test]
 fn interrupted_query_removes_its_copy_of_a_read_only_store() {
     use std::io::Write;
+    use std::os::fd::OwnedFd;
     use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::net::UnixStream;
 
     let data = stored_cluster();
     for file in fs::read_dir(store_path(data.path())).unwrap() {
@@ -443,13 +442,13 @@ fn interrupted_query_removes_its_copy_of_a_read_only_store() {
         }
     }
     let temporary = tempfile::tempdir().unwrap();
-    let (output, mut full) = std::io::pipe().unwrap();
+    let (output, mut full) = UnixStream::pair().unwrap();
+    full.set_nonblocking(true).unwrap();
+    while full.write(b"\n").is_ok() {}
+    full.set_nonblocking(false).unwrap();
     let mut query = command(&["leases", "--data", data.path().to_str().unwrap()]);
     let query = query.env("TMPDIR", temporary.path());
-    let query = query
-        .stdout(full.try_clone().unwrap())
-        .stderr(Stdio::piped());
-    std::thread::spawn(move || full.write_all(&[0; 10 << 20]));
+    let query = query.stdout(OwnedFd::from(full)).stderr(Stdio::piped());
     let query = query.spawn().unwrap();
     let copy = || fs::read_dir(temporary.path()).unwrap().next();
     wait_until("the query copies the store", || {

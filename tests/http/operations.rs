@@ -52,7 +52,7 @@ fn crashed_node_loses_its_leases_until_it_starts() {
 #[test]
 fn node_can_be_paused() {
     let live = Live::start(SMALL);
-    let pause = json!({"do": "pause-node", "node": "node1", "for": "20s"});
+    let pause = json!({"do": "pause-node", "node": "node1", "for": "60s"});
     send(&live, "POST", "/v1/operations", &pause, 202);
     live.until("the node is paused", |view| {
         view.status().nodes[0].state == "paused"
@@ -259,7 +259,8 @@ fn changed_format_is_stored() {
 
 #[test]
 fn instance_is_degraded_as_soon_as_no_node_runs() {
-    let live = Live::start(SMALL);
+    // These leases last for at least 3 s of real time.
+    let live = Live::start(&format!("{SMALL}\n[timings]\nlease-interval = '120s'"));
     for node in ["node1", "node2", "node3"] {
         let crash = json!({"do": "crash-node", "node": node});
         send(&live, "POST", "/v1/operations", &crash, 202);

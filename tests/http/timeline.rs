@@ -104,6 +104,12 @@ fn events_are_limited_in_age_and_number() {
 fn timeline_of_a_crash() {
     let live = Live::start("[cluster]\ntables = 4\npartitions = 5");
     let url = &live.server.url;
+    let leases = |entry: &Value| entry["leases"][1].as_u64().unwrap();
+    live.until("the timeline shows the leases of the node", |_| {
+        let timeline = get(url, "/v1/timeline");
+        let holders = timeline["holders"].as_array().unwrap();
+        holders.iter().any(|entry| leases(entry) > 0)
+    });
     let crash = json!({"do": "crash-node", "node": "node2"}).to_string();
     assert_eq!(call(url, "POST", "/v1/operations", &crash).status, 202);
     live.until("the other nodes have its leases", |view| {
@@ -124,7 +130,6 @@ fn timeline_of_a_crash() {
         "{names:?}"
     );
     let holders = timeline["holders"].as_array().unwrap();
-    let leases = |entry: &Value| entry["leases"][1].as_u64().unwrap();
     assert!(holders.iter().any(|entry| leases(entry) > 0), "{holders:?}");
     assert_eq!(leases(&holders[holders.len() - 1]), 0, "{holders:?}");
 }

@@ -22,13 +22,17 @@ use crate::support::processes::Instance;
 
 const PARTITIONS: usize = 6;
 
-fn start_driver(nodes: &str) -> Instance {
-    Instance::start(&["--tables", "1", "--partitions", "6", "--nodes", nodes])
+/// For tests of the order of events. A short stall of the machine ends none of these leases.
+const LONG_LEASES: &str = "--nodes 2 --lease-interval 6s --detection 6s";
+
+fn start_driver(flags: &str) -> Instance {
+    let flags = format!("--tables 1 --partitions {PARTITIONS} {flags}");
+    Instance::start(&flags.split(' ').collect::<Vec<_>>())
 }
 
 #[tokio::test]
 async fn a_node_that_leaves_hands_its_leases_over_and_waits_for_its_requests() {
-    let driver = start_driver("2");
+    let driver = start_driver(LONG_LEASES);
     let join = |name| EmbeddedNode::join(NodeOptions::new(name, [&driver.url]));
     let test = async {
         let (a, mut events_of_a) = join("a").await.unwrap();
@@ -72,7 +76,7 @@ async fn a_node_that_leaves_hands_its_leases_over_and_waits_for_its_requests() {
 
 #[tokio::test]
 async fn a_node_gets_only_the_leases_that_its_program_is_ready_for() {
-    let driver = start_driver("2");
+    let driver = start_driver(LONG_LEASES);
     let join = |name: &str| {
         let mut options = NodeOptions::new(name, [&driver.url]);
         options.confirms_readiness = true;
@@ -217,7 +221,7 @@ fn no_acknowledged_increment_is_lost() {
             .block_on(counter::run("127.0.0.1:0", directory, &drivers))
             .unwrap();
     }
-    let (driver, directory) = (start_driver("3"), tempfile::tempdir().unwrap());
+    let (driver, directory) = (start_driver("--nodes 3"), tempfile::tempdir().unwrap());
     let start = || CounterProcess::start(directory.path().to_str().unwrap(), &driver);
     let mut processes = vec![start(), start(), start()];
     let addresses: Vec<_> = processes

@@ -1,7 +1,7 @@
 //! An etcd with other clients. Their writes leave gaps between the store's revisions, and compactions apply
 //! to all clients.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::TryRecvError;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -39,10 +39,11 @@ fn leases_are_stored_while_another_client_writes() {
     let etcd = Etcd::start(&[]);
     let other = etcd.open("other");
     let store: Arc<dyn Metastorage> = Arc::new(etcd.open("ours"));
-    let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        scope.spawn(|| {
-            while !is_over.load(Ordering::Relaxed) {
+        // The other client writes until the sender is dropped, also by a failed assertion.
+        let (_sender, receiver) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while receiver.try_recv() == Err(TryRecvError::Empty) {
                 put(&other, "a", b"noise").unwrap();
             }
         });
@@ -57,7 +58,6 @@ fn leases_are_stored_while_another_client_writes() {
             let status = run_cluster(&store, Speed::Times(20.0), Duration::from_secs(20));
             assert_eq!((status.accepted, status.expired), (10, 0));
         }
-        is_over.store(true, Ordering::Relaxed);
     });
     let rows = store.range(&Range::prefix(records::SIZE_PREFIX)).unwrap();
     let revisions: Vec<_> = rows.iter().map(|row| row.mod_revision).collect();

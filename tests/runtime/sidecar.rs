@@ -3,10 +3,10 @@
 #![cfg(unix)]
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::Command;
 
-use leasehold_test_util::{RunningProcess, TIMEOUT, eventually, send_signal};
+use leasehold_test_util::{RunningProcess, TIMEOUT, eventually, free_port, send_signal};
 
 use crate::support::processes::{Instance, Node};
 
@@ -31,9 +31,7 @@ struct Cluster {
 impl Cluster {
     fn start(script: &str) -> Self {
         let driver = Instance::start(&["--tables", "1", "--partitions", "1", "--nodes", "2"]);
-        let ports = [(); 2]
-            .map(|()| TcpListener::bind("127.0.0.1:0").unwrap())
-            .map(|listener| listener.local_addr().unwrap().port());
+        let ports = [free_port(), free_port()];
         let nodes = ports.map(|port| {
             let url = format!("http://127.0.0.1:{port}");
             Node::start(

@@ -139,7 +139,7 @@ impl Instance {
                 .then(|| &lease["holder_name"])?;
             holder.as_str().map(str::to_owned)
         };
-        let before = holder().unwrap();
+        let before = eventually("the lease is accepted", || holder().ok_or("not yet"));
         let other = if before == "node1" { "node2" } else { "node1" };
         let body = json!({"candidate": other}).to_string();
         ureq::post(format!("{url}/stop")).send(body).unwrap();

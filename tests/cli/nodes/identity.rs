@@ -134,6 +134,7 @@ fn restored_cluster_waits_for_the_longest_leases_and_a_copy_is_another_cluster()
     ]));
     assert!(result["cluster_id"] != original.id.to_string() && result["wait_ms"].is_null());
     let drill = Instance::start(&["--store", "sled", "--data", &copy]);
+    drill.until("it has read its cluster", |status| status.cluster.is_some());
     let (code, log) = Node::start(&drill, "b", &["--driver", &production.url]).wait();
     assert_eq!(code, Some(1), "{log}");
     assert_eq!(production.until_held().error, None);

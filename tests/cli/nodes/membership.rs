@@ -5,7 +5,7 @@ use crate::support::processes::{Instance, Node};
 
 #[test]
 fn nodes_are_drained_resumed_removed_and_added_again() {
-    let instance = Instance::start(&["--nodes", "2", "--replicas", "2"]);
+    let instance = Instance::start(&["--nodes", "2", "--replicas", "2", "--detection", "1m"]);
     let nodes =
         |arguments: &[&str]| run(&[&["nodes"], arguments, &["--url", &instance.url]].concat());
     assert!(text(&nodes(&[])).starts_with("No node has connected yet"));

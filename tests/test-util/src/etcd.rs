@@ -1,17 +1,15 @@
 //! etcd servers for one test. They end with the test process, even if that is killed.
 #![allow(clippy::disallowed_methods, reason = "real servers take real time")]
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 
 use leasehold_metastorage::store::{Metastorage, Op, Outcome, StoreError, Transaction};
 use leasehold_stores::etcd::EtcdStore;
 use leasehold_stores::etcd_options::EtcdOptions;
 use tempfile::TempDir;
 
-use crate::{TIMEOUT, eventually};
+use crate::{TIMEOUT, eventually, free_port};
 
 /// An etcd cluster.
 pub struct Etcd {
@@ -48,6 +46,11 @@ impl Etcd {
     /// Starts a cluster.
     pub fn cluster(count: usize, arguments: &[&str]) -> Self {
         Self::build("http", count, arguments)
+    }
+
+    /// Starts a cluster that keeps its leader during a stall of some seconds. For tests that kill no member.
+    pub fn stable_cluster(count: usize) -> Self {
+        Self::cluster(count, &["--election-timeout=5000"])
     }
 
     fn build(scheme: &str, count: usize, arguments: &[&str]) -> Self {
@@ -209,20 +212,6 @@ pub fn certificate(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../data/etcd")
         .join(name)
-}
-
-/// A free port outside the range of ephemeral ports: no outgoing connection takes it while the server is
-/// down.
-fn free_port() -> u16 {
-    static TRIED: AtomicU16 = AtomicU16::new(0);
-    let first = std::process::id() % 10_000;
-    loop {
-        let tried = TRIED.fetch_add(1, Ordering::Relaxed);
-        let port = 20_000 + (first as u16 + tried) % 12_000;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
 }
 
 /// Sets a key, without a condition.

@@ -14,10 +14,12 @@ pub mod database;
 #[cfg(feature = "etcd")]
 pub mod etcd;
 pub mod golden;
+mod port;
 mod process;
 pub mod proxy;
 pub mod vectors;
 mod wait;
 
+pub use crate::port::free_port;
 pub use crate::process::{RunningProcess, send_signal};
 pub use crate::wait::{TIMEOUT, eventually, wait_until};

@@ -265,9 +265,7 @@ async fn invalid_replies_are_reported_and_other_nodes_are_polled() {
     driver.wait_for_window("node1000", 9).await;
     for (number, (_, expected)) in (1..).zip(CASES) {
         let name = incarnation(number).name;
-        let load = driver.wait_for(&name, |load| load.error.is_some()).await;
-        let error = load.error.unwrap();
-        assert!(error.contains(expected), "{name}: {error}, not {expected}");
+        let load = driver.wait_for_error(&name, expected).await;
         assert_eq!((load.snapshot.load.window, load.received_at), (8, 1));
     }
 }

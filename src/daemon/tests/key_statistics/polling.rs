@@ -87,6 +87,16 @@ impl Driver {
         self.view.update_status(|status| status.time = time);
     }
 
+    /// Waits for an error that contains a text. On a busy machine, a time-out can precede it.
+    pub(crate) async fn wait_for_error(&self, name: &str, text: &str) -> NodeLoad {
+        let has_error = |load: &NodeLoad| {
+            load.error
+                .as_ref()
+                .is_some_and(|error| error.contains(text))
+        };
+        self.wait_for(name, has_error).await
+    }
+
     /// Waits until the load of a node fulfils a condition.
     pub(crate) async fn wait_for(
         &self,
@@ -180,20 +190,20 @@ async fn last_statistics_stay_visible_with_an_error_when_a_node_fails() {
 
     // The request is repeated until the node has the window.
     driver.end_window(10);
-    let late = driver.wait_for("node1", |load| load.error.is_some()).await;
-    assert_eq!(late.error.unwrap(), "it has not measured the last 10 s yet");
+    let late = driver
+        .wait_for_error("node1", "it has not measured the last 10 s yet")
+        .await;
     assert_eq!(late.snapshot.load.window, 9);
     node.add_window(10);
     driver.wait_for_window("node1", 10).await;
 
     drop(node);
     driver.end_window(11);
-    let silent = driver.wait_for("node1", |load| load.error.is_some()).await;
+    let silent = driver.wait_for_error("node1", "does not answer").await;
     assert_eq!(
         (silent.snapshot.load.window, silent.received_at),
         (10, 12 * WINDOW_MS - 1)
     );
-    assert!(silent.error.unwrap().contains("does not answer"));
 
     connected.state = PeerState::Disconnected("nothing was heard for 5000 ms".to_owned());
     driver.set_peers(vec![connected]);

@@ -5,15 +5,14 @@ use std::path::Path;
 
 use leasehold_format::model::workload::SplitMix64;
 use leasehold_metastorage::store::{Metastorage, Op, Range, StoreError};
-use leasehold_stores::sled::{SledOptions, SledStore};
 
 use crate::contract::run;
-use crate::sled::open_logged;
+use crate::sled::{open, open_existing, open_logged};
 
 const TRANSACTIONS: u64 = 60;
 
 fn fill(path: &Path) {
-    let store = SledStore::open(path, SledOptions::create_if_missing()).unwrap();
+    let store = open(path);
     for number in 0..TRANSACTIONS as u8 {
         let large = vec![number; 40_000];
         let key = [b'k', number % 7];
@@ -27,7 +26,7 @@ fn fill(path: &Path) {
 
 /// Reads all revisions of the large value. Returns the number of keys.
 fn read(path: &Path) -> Result<usize, StoreError> {
-    let store = SledStore::open_existing(path)?;
+    let store = open_existing(path)?;
     let compacted = store.compacted_revision()?;
     for revision in compacted + 1..=store.revision()? {
         store.get(b"large", Some(revision))?;
@@ -86,7 +85,7 @@ fn truncated_log_is_refused_until_the_revision_file_is_deleted() {
     let revision_file = earlier.join("leasehold.revision");
     fs::copy(intact.join("leasehold.revision"), &revision_file).unwrap();
     for _ in 0..2 {
-        let refused = SledStore::open_existing(&earlier);
+        let refused = open_existing(&earlier);
         let Err(StoreError::Damaged(error)) = refused else {
             panic!("{refused:?}")
         };
@@ -117,12 +116,7 @@ fn damaged_commit_log_is_refused_and_left_unchanged() {
     let intact = fs::read(&log_file).unwrap();
     // After a crash of the machine, the revision file may show no loss.
     fs::write(killed.join("leasehold.revision"), []).unwrap();
-    let is_refused = || {
-        matches!(
-            SledStore::open_existing(&killed),
-            Err(StoreError::Damaged(_))
-        )
-    };
+    let is_refused = || matches!(open_existing(&killed), Err(StoreError::Damaged(_)));
     for position in [0, 3, 30, intact.len() / 2] {
         let mut damaged = intact.clone();
         damaged[position] ^= 1;
@@ -135,7 +129,7 @@ fn damaged_commit_log_is_refused_and_left_unchanged() {
 
     let with_torn_tail = [&intact[..], &intact[..37]].concat();
     fs::write(&log_file, with_torn_tail).unwrap();
-    let repaired = SledStore::open_existing(&killed).unwrap();
+    let repaired = open_existing(&killed).unwrap();
     assert_eq!(repaired.revision(), Ok(20));
 }
 
@@ -166,7 +160,7 @@ fn revision_file_can_be_outdated_but_not_damaged() {
     flipped[3] ^= 1;
     for invalid in [&written[..11], &longer, &flipped] {
         fs::write(&revision_file, invalid).unwrap();
-        let refused = SledStore::open_existing(&intact);
+        let refused = open_existing(&intact);
         assert!(matches!(refused, Err(StoreError::Damaged(_))));
     }
 }

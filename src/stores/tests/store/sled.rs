@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use leasehold_format::model::workload::SplitMix64;
-use leasehold_metastorage::store::{Bytes, Metastorage, Op, Revision};
+use leasehold_metastorage::store::{Bytes, Metastorage, Op, Revision, StoreError};
 use leasehold_stores::sled::{SledOptions, SledStore};
 use leasehold_test_util::database::open_database;
 
@@ -26,6 +26,14 @@ fn options() -> SledOptions {
 
 pub(crate) fn open(path: &Path) -> SledStore {
     SledStore::open(path, options()).unwrap()
+}
+
+pub(crate) fn open_existing(path: &Path) -> Result<SledStore, StoreError> {
+    let options = SledOptions {
+        create_if_missing: false,
+        ..options()
+    };
+    SledStore::open(path, options)
 }
 
 pub(crate) fn open_deferred(path: &Path) -> SledStore {

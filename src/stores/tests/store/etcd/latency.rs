@@ -81,7 +81,7 @@ fn assert_write_is_watched(store: &EtcdStore, watch: &mut dyn Watch) {
 }
 
 fn test_latencies(count: usize) {
-    let etcd = Etcd::cluster(count, &[]);
+    let etcd = Etcd::stable_cluster(count);
     drop(etcd.open("warm"));
     std::thread::scope(|scope| {
         for latency in LATENCIES {

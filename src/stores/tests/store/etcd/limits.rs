@@ -124,7 +124,7 @@ fn quota_usage_rises_with_writes_and_falls_after_a_compaction() {
 #[test]
 #[ignore = "needs etcd"]
 fn members_are_defragmented_after_a_compaction() {
-    let etcd = Etcd::cluster(3, &[]);
+    let etcd = Etcd::stable_cluster(3);
     let store = etcd.open_with(&EtcdOptions {
         defragment_above: 8 << 20,
         ..etcd.options("space")

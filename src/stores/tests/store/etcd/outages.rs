@@ -46,6 +46,7 @@ fn acknowledged_writes_survive_a_killed_server() {
     let mut watch = store.watch(b"", 1).unwrap();
     let mut acknowledged = Vec::new();
     for round in 0..3 {
+        let before = eventually("etcd is ready", || store.revision());
         std::thread::scope(|scope| {
             let writer = scope.spawn(|| {
                 let mut written = Vec::new();
@@ -59,7 +60,11 @@ fn acknowledged_writes_survive_a_killed_server() {
                 }
                 written
             });
-            std::thread::sleep(Duration::from_millis(150));
+            wait_until("some writes are acknowledged", || {
+                store
+                    .revision()
+                    .is_ok_and(|revision| revision > before + 10)
+            });
             etcd.kill_member(0);
             acknowledged.extend(writer.join().unwrap());
         });
@@ -71,8 +76,8 @@ fn acknowledged_writes_survive_a_killed_server() {
         assert!(matches!(store.revision(), Err(StoreError::Unavailable(_))));
         check_events(&mut *watch, &acknowledged);
         etcd.start_member(0);
-        eventually("etcd is ready", || store.revision());
     }
+    eventually("etcd is ready", || store.revision());
     assert!(acknowledged.len() > 3);
     for (key, revision) in &acknowledged {
         let entry = store.get(key.as_bytes(), None).unwrap();
@@ -104,11 +109,11 @@ fn open_with_proxy(etcd: &Etcd) -> (EtcdStore, EtcdStore, Proxy) {
     let proxy = Proxy::start(&etcd.endpoint(0));
     let direct = etcd.open("proxy");
     let address = format!("etcd://{}/proxy", proxy.address);
-    let proxied = EtcdStore::open(&EtcdOptions {
+    let proxied = etcd.open_with(&EtcdOptions {
         timeout: Duration::from_secs(1),
         ..EtcdOptions::new(address.parse().unwrap())
     });
-    (direct, proxied.unwrap(), proxy)
+    (direct, proxied, proxy)
 }
 
 #[test]
