@@ -367,6 +367,7 @@ impl Observer for Checker {
                 self.quiet.on_operation(cluster.now(), operation);
             }
             ClusterEvent::NodeDown(name) => {
+                self.replicas.on_node_down(cluster, name);
                 self.quiet.on_node_down(cluster, name, &self.availability);
             }
             ClusterEvent::Driver(driver, DriverEvent::Active { .. }) => {

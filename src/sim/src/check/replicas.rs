@@ -50,6 +50,13 @@ impl ReplicaCheck {
         self.unsettled_at = now;
     }
 
+    /// Records the stop of a node. A planned restart can be over before the faults are compared.
+    pub(crate) fn on_node_down(&mut self, cluster: &Cluster, name: &NodeName) {
+        if let Some(node) = cluster.node(name) {
+            self.impaired_at.insert(node.index, cluster.now());
+        }
+    }
+
     /// Records that a driver has become active.
     pub(crate) fn on_active(&mut self, now: Micros) {
         self.unsettled_at = now;
