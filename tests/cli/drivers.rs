@@ -138,7 +138,19 @@ fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
     for key in [COPY_KEY, b"remains"] {
         store.invoke(Transaction::put(key, b"x".to_vec())).unwrap();
     }
-    assert!(failure(&run(&["init", "--store", &new]), 1).contains("unfinished restore"));
+    let partial = folder.path().join("partial").display().to_string();
+    for command in [
+        &["init"][..],
+        &["verify"],
+        &["sizes"],
+        &["backup", &partial],
+    ] {
+        let output = run(&[command, &["--store", &new]].concat());
+        assert!(
+            failure(&output, 1).contains("unfinished restore"),
+            "{command:?}"
+        );
+    }
     failure(
         &run(&[
             "restore",

@@ -31,6 +31,10 @@ use crate::output::{self, CommandError, Context, already_exists, count, counted,
 use crate::query::{Source, SourceArgs, TEMP_PREFIX};
 use crate::start::init::new_cluster_id;
 
+/// A node without a cluster id joins the first cluster that answers.
+const COPY_NOTE: &str = "Start the nodes of this copy with its --cluster-id. Otherwise one that reaches\n\
+    a driver of the original replaces the node that has its name there.";
+
 /// Copy the stored data at one revision into a file
 ///
 /// Copies from the running instance, which continues to work, or from the data directory if no
@@ -369,6 +373,9 @@ impl Restore {
             }
             return output::print_json(&document);
         }
+        if catalog.record().is_unused_copy {
+            print_message(COPY_NOTE);
+        }
         let contents = contents.text();
         output::print(&match (is_real, flag) {
             (true, _) => format!(
@@ -402,6 +409,7 @@ impl Restore {
                     generation: 0,
                 };
                 record.earlier_lease_ms = None;
+                record.is_unused_copy = true;
             }
         }
         Ok(())

@@ -65,6 +65,12 @@ pub(crate) fn outage_table(
     }
     if outages
         .iter()
+        .any(|outage| outage.cause == OutageCause::NodeStalled && outage.at_least)
+    {
+        text.push_str("node-stalled: if only the node's reports were lost, it served longer\n");
+    }
+    if outages
+        .iter()
         .any(|outage| outage.cause == OutageCause::NodeLost && !outage.at_least)
     {
         text.push_str(

@@ -373,7 +373,9 @@ impl From<StartError> for CommandError {
             StartError::Scenario(_) | StartError::ClusterMismatch(_) => {
                 Self::Usage(error.to_string())
             }
-            StartError::RecordMissing(_) | StartError::Daemon(_) => Self::Failed(error.to_string()),
+            StartError::RecordMissing(_) | StartError::RealCluster | StartError::Daemon(_) => {
+                Self::Failed(error.to_string())
+            }
         }
     }
 }

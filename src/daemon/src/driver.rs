@@ -206,6 +206,26 @@ impl DriverRuntime {
         }
         self.settings = Arc::new(self.settings.with_catalog(&self.catalog));
     }
+
+    /// Says that no partition is served because the driver waits for earlier leases, if that is so.
+    fn wait_error(&self, status: &Status) -> Option<String> {
+        let wait_ms = self.driver.placement().remaining_wait_ms()?;
+        if status.served > 0 {
+            None
+        } else if self.catalog.record().earlier_lease_ms.is_some() {
+            Some(format!(
+                "new leases wait for {} s more, until those of the previous generation have expired",
+                wait_ms.div_ceil(1_000)
+            ))
+        } else if status.groups > 0 && status.unknown == 0 {
+            Some(
+                "no partition is served: new leases wait until earlier ones have expired"
+                    .to_owned(),
+            )
+        } else {
+            None
+        }
+    }
 }
 
 impl StateMachine for DriverRuntime {
@@ -415,10 +435,8 @@ impl StateMachine for DriverRuntime {
             ClockState::Wrong(ahead_ms) => {
                 Some(format!("this driver's clock is off by {ahead_ms} ms"))
             }
-            _ => placement.remaining_wait_ms().filter(|_| status.served == 0 && self.catalog.record().earlier_lease_ms.is_some()).map(|wait_ms| {
-format!("new leases wait for {} s more, until those of the previous generation have expired", wait_ms.div_ceil(1_000))
-}),
-};
+            _ => self.wait_error(status),
+        };
         if let Err(reason) = self.driver.endpoint().check_generation() {
             status.error = Some(reason.to_string());
         }

@@ -2,6 +2,7 @@
 
 use leasehold_driver::catalog::Catalog;
 use leasehold_driver::records::cluster::read_catalog;
+use leasehold_driver::records::copy::COPY_KEY;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_metastorage::store::Metastorage;
 use schemars::JsonSchema;
@@ -66,9 +67,23 @@ pub type Initializer = fn(&InitRequest, &OpenStore) -> Result<Initialized, InitE
 /// Checks that a driver may run on a store. May block.
 ///
 /// # Errors
-/// If the record can't be read, or neither `init` nor `import` has created it.
+/// If the record can't be read, or neither `init`, `import` nor `restore` has created it.
 pub fn find_cluster(store: &dyn Metastorage) -> Result<(), DaemonError> {
+    check_restore_finished(store)?;
     check_initialized(read_catalog(store)?.as_ref())
+}
+
+/// Checks that a store does not have only a part of a backup. May block.
+///
+/// # Errors
+/// If a restore into it is running or was interrupted, or if the store fails.
+pub fn check_restore_finished(store: &dyn Metastorage) -> Result<(), DaemonError> {
+    match store.get(COPY_KEY, None)? {
+        Some(_) => Err(DaemonError::Identity(
+            "the store has an unfinished restore: run `leasehold restore` again".to_owned(),
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Checks that a stored record is that of real processes.

@@ -97,22 +97,37 @@ fn drain_and_settings_survive_a_kill_and_a_simulated_run() {
     ]));
     driver.kill();
     drop(nodes);
+
+    let other_folder = tempfile::tempdir().unwrap();
+    let [backup, copy] =
+        ["backup", "copy"].map(|name| other_folder.path().join(name).display().to_string());
+    let copy_store = ["--store", "sled", "--data", &copy];
     assert!(
-        run(&[
-            &["run", "--for", "1s", "--listen", "127.0.0.1:0"],
-            &store[..]
-        ]
-        .concat())
-        .status
-        .success()
+        run(&["backup", &backup, "--data", store[3]])
+            .status
+            .success()
     );
-    let driver = Instance::start(&store);
-    driver.until("b is draining", |status| {
-        status
-            .nodes
-            .iter()
-            .map(|node| node.membership.name())
-            .eq(["member", "draining"])
-    });
-    assert_eq!(driver.get("/v1/scenario")["balance"]["by"], "off");
+    assert!(
+        run(&["restore", &backup, "--data", &copy, "--new-cluster-id"])
+            .status
+            .success()
+    );
+    // Only the copy may be simulated.
+    for (store, exit_code) in [(store, 1), (copy_store, 0)] {
+        let output = run(&[
+            &["run", "--for", "1s", "--listen", "127.0.0.1:0"],
+            &store[..],
+        ]
+        .concat());
+        assert_eq!(output.status.code(), Some(exit_code), "{output:?}");
+        let driver = Instance::start(&store);
+        driver.until("b is draining", |status| {
+            status
+                .nodes
+                .iter()
+                .map(|node| node.membership.name())
+                .eq(["member", "draining"])
+        });
+        assert_eq!(driver.get("/v1/scenario")["balance"]["by"], "off");
+    }
 }

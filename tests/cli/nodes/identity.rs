@@ -175,6 +175,76 @@ fn restored_cluster_waits_for_the_longest_leases_and_a_copy_is_another_cluster()
 }
 
 #[test]
+fn simulation_refuses_a_store_whose_real_nodes_may_hold_leases() {
+    let folder = tempfile::tempdir().unwrap();
+    let [original, restored, recreated, copy, backup] =
+        ["original", "restored", "recreated", "copy", "backup"]
+            .map(|name| folder.path().join(name).display().to_string());
+    let mut driver = Instance::start(&["--store", "sled", "--data", &original]);
+    let _node = Node::start(&driver, "a", &[]);
+    let id = driver.until_held().cluster.unwrap().id.to_string();
+    text(&run(&["backup", &backup, "--url", &driver.url]));
+    driver.kill();
+    failure(&run(&["restore", &backup, "--data", &restored, "--yes"]), 0);
+    failure(
+        &run(&["init", "--data", &recreated, "--cluster-id", &id, "--yes"]),
+        0,
+    );
+    let output = run(&["restore", &backup, "--data", &copy, "--new-cluster-id"]);
+    assert!(failure(&output, 0).contains("with its --cluster-id"));
+
+    let run_on = |command: &[&str], data: &str| {
+        run(&[command, &["--listen", "127.0.0.1:0", "--data", data]].concat())
+    };
+    let simulate = |data| run_on(&["run", "--speed", "max", "--for", "20s"], data);
+    assert!(failure(&simulate(&copy), 0).contains("continuing from the stored state"));
+    failure(&run_on(&["driver", "--for", "1ms"], &copy), 0);
+    for data in [&original, &restored, &recreated, &copy] {
+        assert!(failure(&simulate(data), 1).contains("real nodes"), "{data}");
+    }
+}
+
+#[test]
+fn driver_warns_of_older_snapshots_when_leases_can_last_longer() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().to_str().unwrap();
+    failure(&run(&["init", "--tables", "1", "--data", data]), 0);
+    let driver = [
+        "driver",
+        "--for",
+        "1ms",
+        "--listen",
+        "127.0.0.1:0",
+        "--data",
+        data,
+    ];
+    for (setting, is_longer) in [
+        (["--lease-interval", "8s"], true),
+        (["--max-skew", "1s"], true),
+        (["--max-skew", "600ms"], false),
+        (["--lease-interval", "6s"], false),
+    ] {
+        let log = failure(&run(&[&driver[..], &setting].concat()), 0);
+        assert_eq!(log.contains("init --cluster-id"), is_longer, "{log}");
+    }
+}
+
+#[test]
+fn driver_is_not_healthy_while_all_partitions_wait_for_earlier_leases() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().to_str().unwrap();
+    let driver = Instance::start(&["--store", "sled", "--data", data, "--lease-interval", "2m"]);
+    let _node = Node::start(&driver, "a", &[]);
+    driver.until("it says why nothing is served", |status| {
+        status
+            .error
+            .as_ref()
+            .is_some_and(|error| error.contains("new leases wait"))
+    });
+    assert!(ureq::get(format!("{}/healthz", driver.url)).call().is_err());
+}
+
+#[test]
 fn imported_cluster_needs_no_init() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().to_str().unwrap();

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use clap::Args;
 use leasehold_daemon::DaemonError;
 use leasehold_daemon::clock::Speed;
+use leasehold_daemon::init::check_restore_finished;
 use leasehold_daemon::recovery::{self, StoreKind};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_stores::etcd_options::{EtcdAddress, EtcdOptions, User};
@@ -188,6 +189,15 @@ impl EtcdSource {
             .kind()?
             .map(|kind| recovery::open(&kind, Speed::Times(1.0)));
         Ok(opened.transpose()?.map(|open| open.store))
+    }
+
+    /// Opens the etcd like [`open`](Self::open), but refuses an unfinished restore.
+    pub(crate) fn open_to_read(&self) -> Result<Option<Arc<dyn Metastorage>>, CommandError> {
+        let store = self.open()?;
+        if let Some(store) = &store {
+            check_restore_finished(&**store)?;
+        }
+        Ok(store)
     }
 }
 

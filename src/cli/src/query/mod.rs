@@ -155,7 +155,7 @@ impl SourceArgs {
         if let Some(client) = self.instance.client()? {
             return Ok(Source::Instance(client));
         }
-        if let Some(store) = self.etcd.open()? {
+        if let Some(store) = self.etcd.open_to_read()? {
             return Ok(Source::Store(store));
         }
         open_data(&self.instance.data)
@@ -256,7 +256,7 @@ impl InstanceArgs {
 impl DataArgs {
     /// Opens the etcd, or the data directory if no instance runs on it.
     pub(crate) fn open(&self) -> Result<Arc<dyn Metastorage>, OpenStoreError> {
-        match self.etcd.open()? {
+        match self.etcd.open_to_read()? {
             Some(store) => Ok(store),
             None => open_directory(&self.data, LOCK_TIMEOUT),
         }

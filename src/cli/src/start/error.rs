@@ -24,6 +24,13 @@ pub enum StartError {
         "the store has {0} leases, but no cluster record; nothing was changed. Restore a backup, give the --tables and --partitions of these leases, or add --change-cluster to replace them"
     )]
     RecordMissing(usize),
+    /// A simulation was to continue a cluster whose real nodes may hold leases.
+    #[error(
+        "the store has a cluster of real nodes, and a simulation would\n\
+         make their leases unsafe. Nothing was changed. Use `leasehold driver`, or\n\
+         simulate a copy: `leasehold backup`, then `restore --new-cluster-id`"
+    )]
+    RealCluster,
     /// The store has failed, or has data that this process must not use.
     #[error(transparent)]
     Daemon(#[from] DaemonError),
@@ -53,7 +60,9 @@ impl From<StartError> for InitError {
         match error {
             StartError::Scenario(_) | StartError::ClusterMismatch(_) => Self::Invalid(message),
             StartError::Daemon(DaemonError::Store(_)) => Self::Unavailable(message),
-            StartError::RecordMissing(_) | StartError::Daemon(_) => Self::Refused(message),
+            StartError::RecordMissing(_) | StartError::RealCluster | StartError::Daemon(_) => {
+                Self::Refused(message)
+            }
         }
     }
 }

@@ -3,12 +3,11 @@
 use std::ops::RangeInclusive;
 
 use leasehold_daemon::DaemonError;
-use leasehold_daemon::init::{InitRequest, Initialized};
+use leasehold_daemon::init::{InitRequest, Initialized, check_restore_finished};
 use leasehold_daemon::store_client::OpenStore;
 use leasehold_driver::catalog::Catalog;
 use leasehold_driver::catalog::record::{ClusterKind, ClusterRecord};
 use leasehold_driver::records::cluster::RECORD_KEY;
-use leasehold_driver::records::copy::COPY_KEY;
 use leasehold_driver::records::{LEASE_PREFIX, RecordError};
 use leasehold_embed::clock::wall_clock;
 use leasehold_embed::random_seed;
@@ -91,6 +90,7 @@ fn plan(
     given: &Settings,
 ) -> Result<Start, StartError> {
     let refuse = |reason: &str| Err(DaemonError::Identity(reason.to_owned()).into());
+    check_restore_finished(store)?;
     let stored = store.get(RECORD_KEY, None)?.map(|entry| entry.value);
     let old = stored
         .clone()
@@ -110,9 +110,6 @@ fn plan(
         })?
         .is_empty();
     let id = match (identity.map(|identity| identity.id), request.cluster_id) {
-        _ if store.get(COPY_KEY, None)?.is_some() => {
-            return refuse("the store has an unfinished restore: run `leasehold restore` again");
-        }
         (Some(own), Some(id)) if own != id => {
             return refuse(&format!(
                 "the store has cluster {own}, not {id}; nothing was changed"

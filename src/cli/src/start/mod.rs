@@ -37,9 +37,9 @@ pub use crate::start::error::StartError;
 use crate::start::resize::resize;
 
 /// A driver can't see that its store has become an older one, so it would not wait for the longer leases.
-const LONGER_LEASES_NOTE: &str = "the leases become longer. If you restore a snapshot of etcd or a copy of the data\n\
-    directory from before now, run `leasehold init --cluster-id` on it before you\n\
-    start a driver. `leasehold restore` needs no such step";
+const LONGER_LEASES_NOTE: &str = "leases can now last longer. If you restore a snapshot of etcd or a copy of the\n\
+    data directory from before now, run `leasehold init --cluster-id` on it before\n\
+    you start a driver. `leasehold restore` needs no such step";
 
 /// Gives running drivers the time to store a lost record again, before this process changes a shared store. Blocks for 2 s.
 #[allow(clippy::disallowed_methods, reason = "it waits for real processes")]
@@ -68,7 +68,8 @@ impl Start {
     /// Reads the store, and writes nothing. `kind` is `Simulated` or `Real`.
     ///
     /// # Errors
-    /// If the store can't be read, or the settings are invalid. Unless `may_resize`, also if they have another size.
+    /// If the store can't be read, or the settings are invalid. Unless `may_resize`, also if they have another size. For a
+    /// simulation, also if real nodes may hold leases of the stored cluster.
     pub fn plan(
         store: &dyn Metastorage,
         given: &Settings,
@@ -83,6 +84,11 @@ impl Start {
             .map_err(RecordError::Cluster)?;
         if kind == ClusterKind::Real {
             check_initialized(old.as_ref())?;
+        } else if old
+            .as_ref()
+            .is_some_and(|old| old.record().may_have_real_leases())
+        {
+            return Err(StartError::RealCluster);
         }
         Self::plan_from(store, (stored, old), given, kind, may_resize, |_| {})
     }
@@ -145,6 +151,7 @@ impl Start {
             record.settings.operations_from = time;
         }
         if kind == ClusterKind::Real {
+            record.is_unused_copy = false;
             // Real nodes join when they connect.
             if std::mem::replace(&mut record.kind, kind) != kind {
                 record.members = MemberStates::default();
@@ -338,9 +345,11 @@ fn continue_record(
             .iter()
             .map(|change| format!("changing {change}")),
     );
-    if kind == ClusterKind::Real
-        && scenario.timings.lease_interval_ms > first.timings.lease_interval_ms
-    {
+    // A lease from a clock that is further ahead also lasts longer.
+    let can_leases_last_longer = scenario.timings.lease_interval_ms
+        > first.timings.lease_interval_ms
+        || scenario.timings.max_skew_ms > first.timings.max_skew_ms;
+    if kind == ClusterKind::Real && can_leases_last_longer {
         notes.push(LONGER_LEASES_NOTE.to_owned());
     }
     if record.settings.keeps_history() {

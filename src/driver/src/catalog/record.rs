@@ -48,6 +48,9 @@ pub struct ClusterRecord {
     /// driver that has waited for them removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier_lease_ms: Option<u64>,
+    /// Whether this is a restored copy with a new id, on which no real driver has started yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unused_copy: bool,
     /// The settings.
     pub settings: StoredSettings,
     /// The groups whose replicas are not placed by hash, because they were imported or moved.
@@ -105,12 +108,22 @@ impl ClusterRecord {
     /// lease interval above `longest_lease_ms` since this record was stored. Without it, any valid one is assumed.
     pub fn begin_generation(&mut self, time_ms: u64, longest_lease_ms: Option<u64>) {
         self.identity.generation = time_ms.max(self.identity.generation.saturating_add(1));
+        self.is_unused_copy = false;
         // The generation before may not have finished its own wait.
         let lease_ms = longest_lease_ms.unwrap_or(MAX_LEASE_INTERVAL_MS);
         self.earlier_lease_ms = self
             .earlier_lease_ms
             .max(Some(lease_ms))
             .filter(|_| !bug_enabled(Bug::EarlierGenerationIgnored));
+    }
+
+    /// Whether real nodes may hold leases of this cluster. A simulation must then not change its store: the next driver would take a
+    /// wait that has passed in simulated time for one that has passed for those nodes.
+    pub fn may_have_real_leases(&self) -> bool {
+        let has_real_nodes = self.kind == ClusterKind::Real && !self.members.names().is_empty();
+        let has_earlier_generation =
+            self.identity.is_initialized() && self.earlier_lease_ms.is_some();
+        (has_real_nodes && !self.is_unused_copy) || has_earlier_generation
     }
 
     /// The latest version.
