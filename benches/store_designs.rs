@@ -20,10 +20,10 @@ use etcd_client::{Client, GetOptions, LeaseGrantOptions, PutOptions, Txn, TxnOp}
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use leasehold::{Format, LeaseBatch, Row, encode};
-use leasehold_driver::records::renewals::{
+use leasehold_format::model::workload::RENEWAL_INTERVAL_MS;
+use leasehold_metadata::records::renewals::{
     QuietRenewals, RenewalError, advance_expiration, make_batch,
 };
-use leasehold_format::model::workload::RENEWAL_INTERVAL_MS;
 use leasehold_test_util::etcd::Etcd;
 use serde_json::{Value, json};
 use support::{Options, median, number};

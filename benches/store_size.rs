@@ -23,8 +23,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold_driver::records::is_batch_key;
 use leasehold_format::model::workload::SplitMix64;
+use leasehold_metadata::records::is_batch_key;
 use leasehold_metastorage::store::{Metastorage, Op, Transaction};
 use leasehold_scenario::Scenario;
 use leasehold_sim::Simulation;

@@ -103,7 +103,7 @@ pub use leasehold_embed::{
 
 // Stores.
 #[cfg(feature = "simulator")]
-pub use leasehold_driver::records::{ReadError, StoredState, read as read_leases};
+pub use leasehold_metadata::records::{ReadError, StoredState, read as read_leases};
 #[cfg(feature = "simulator")]
 pub use leasehold_metastorage::{
     memory::MemoryStore,
@@ -113,7 +113,7 @@ pub use leasehold_metastorage::{
 pub use leasehold_stores::sled::{SledOptions, SledStore};
 
 // Simulations and forecasts.
-pub use leasehold_driver::catalog::timings::Timings;
+pub use leasehold_metadata::catalog::timings::Timings;
 #[cfg(feature = "simulator")]
 pub use leasehold_scenario::{Scenario, ScenarioError};
 #[cfg(feature = "simulator")]

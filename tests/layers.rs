@@ -13,11 +13,9 @@ use std::process::Command;
 const LAYERS: &[(&str, u8)] = &[
     ("format::model", 0),
     ("format::codec", 1),
-    ("driver::catalog", 0),
-    ("driver::settings", 0),
-    ("driver::outages", 1),
-    ("driver::records", 2),
-    ("driver", 3),
+    ("metadata::catalog", 0),
+    ("metadata::outages", 1),
+    ("metadata::records", 2),
     ("sim::cluster", 0),
     ("sim", 1),
     ("sim::plan", 2),
@@ -31,6 +29,7 @@ const DETERMINISTIC: &[&str] = &[
     "metastorage::store",
     "metastorage::mvcc",
     "metastorage::faulty",
+    "metadata",
     "node",
     "driver",
     "scenario",
@@ -62,7 +61,7 @@ const UNORDERED: &[&str] = &["HashMap", "HashSet"];
 /// The safety rules. They import only each other and [`TRUSTED`].
 const SAFETY_RULES: &[&str] = &[
     "driver::ledger",
-    "driver::records::commit",
+    "metadata::records::commit",
     "node::right",
     "node::stale",
     "node::clock",
@@ -73,10 +72,10 @@ const TRUSTED: &[&str] = &[
     "injected_bugs",
     "format",
     "metastorage::store",
-    "driver::catalog::rules",
-    "driver::catalog::timings",
-    "driver::records::keys",
-    "driver::records::request",
+    "metadata::catalog::rules",
+    "metadata::catalog::timings",
+    "metadata::records::keys",
+    "metadata::records::request",
 ];
 
 /// The ways to make a lease or to change a batch. In a driver, only the safety rules have them.
@@ -174,10 +173,10 @@ fn violations(source: &Source) -> Vec<String> {
             found.push(format!("{module} is a safety rule, but imports {path}"));
         }
     }
-    if layer_of(module) == layer_of("driver")
-        && first(module) == "driver"
-        && !is_in(SAFETY_RULES, module)
-    {
+    if first(module) == "driver" && code.contains("Metastorage") {
+        found.push(format!("{module} names a store: return a request instead"));
+    }
+    if first(module) == "driver" && !is_in(SAFETY_RULES, module) {
         for change in LEASE_CHANGES
             .iter()
             .filter(|change| code.contains(**change))
@@ -325,6 +324,7 @@ fn crates_do_not_depend_on_what_they_must_not_use() {
         ("format", &["cc", "tokio", "sled", "clap"][..]),
         ("node", &["leasehold-driver", "tokio", "sled", "clap"]),
         ("driver", &["leasehold-node", "tokio", "sled", "clap"]),
+        ("metadata", &["leasehold-driver", "tokio", "sled", "clap"]),
         ("sim", &io),
         ("embed", &["leasehold-driver", "sled", "clap"]),
         ("daemon", &["leasehold-sim", "leasehold-scenario", "clap"]),
@@ -351,9 +351,10 @@ fn violations_are_found() {
             "use leasehold_exchange::config::BatchingConfig;",
         ),
         ("driver::renewal", "batch.edit(changes);"),
+        ("driver::writer", "fn write(store: &dyn Metastorage) {}"),
         (
-            "driver::records::write",
-            "use crate::{catalog, placement::PlacementDriver};",
+            "metadata::outages::detector",
+            "use crate::{catalog, records::read};",
         ),
         ("exchange::packet", "use std::collections::HashMap;"),
         (

@@ -7,9 +7,9 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use leasehold_daemon::recovery::store_path;
-use leasehold_driver::records::{BATCH_KEY, SIZE_PREFIX};
 use leasehold_format::codec::{Format, encode};
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_metadata::records::{BATCH_KEY, SIZE_PREFIX};
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Transaction};
 use leasehold_stores::sled::{SledOptions, SledStore};
 use leasehold_test_util::{RunningProcess, send_signal, wait_until};

@@ -1,6 +1,6 @@
 //! Processes that share an etcd.
 
-use leasehold_driver::records::cluster::read_catalog;
+use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_test_util::etcd::Etcd;
 use leasehold_test_util::{eventually, wait_until};
 
@@ -112,8 +112,8 @@ fn health_of_all_drivers_follows_the_store() {
 #[test]
 #[ignore = "needs etcd"]
 fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
-    use leasehold_driver::records::cluster::RECORD_KEY;
-    use leasehold_driver::records::copy::COPY_KEY;
+    use leasehold_metadata::records::cluster::RECORD_KEY;
+    use leasehold_metadata::records::copy::COPY_KEY;
     use leasehold_metastorage::store::{Metastorage, Transaction};
 
     use crate::queries::{failure, run, text};
@@ -217,7 +217,7 @@ fn prefix_inside_or_around_another_cluster_is_refused() {
 #[test]
 #[ignore = "needs etcd"]
 fn nested_prefixes_are_not_both_created_at_once() {
-    use leasehold_driver::records::cluster::RECORD_KEY;
+    use leasehold_metadata::records::cluster::RECORD_KEY;
     use leasehold_metastorage::store::Metastorage;
 
     use crate::queries::run;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use leasehold_driver::catalog::record::ClusterRecord;
-use leasehold_driver::records::cluster::read_catalog;
+use leasehold_metadata::catalog::record::ClusterRecord;
+use leasehold_metadata::records::cluster::read_catalog;
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
 

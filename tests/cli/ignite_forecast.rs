@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
 
-use leasehold_driver::catalog::rules::Model;
+use leasehold_metadata::catalog::rules::Model;
 use leasehold_sim::plan::rules::ForecastRules;
 use serde_json::{Value, json};
 use tempfile::tempdir;

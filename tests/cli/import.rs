@@ -5,8 +5,6 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
-use leasehold_driver::records::BATCH_KEY;
-use leasehold_driver::records::cluster::read_catalog;
 use leasehold_format::codec::record::decode_record;
 use leasehold_format::codec::{Format, encode};
 use leasehold_format::model::batch::LeaseBatch;
@@ -14,6 +12,8 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{Incarnation, NodeId};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::topology::{AssignedReplica, Assignment};
+use leasehold_metadata::records::BATCH_KEY;
+use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_test_util::{RunningProcess, send_signal, wait_until};
 use serde_json::{Value, json};

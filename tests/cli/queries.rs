@@ -7,8 +7,8 @@ use std::process::{Command, Output, Stdio};
 
 use leasehold_daemon::recovery::{Instance, store_path};
 use leasehold_daemon::view::{LeaseInfo, LiveEvent, View};
-use leasehold_driver::records::{BATCH_KEY, SizeRow, size_range};
 use leasehold_format::model::lease::Lease;
+use leasehold_metadata::records::{BATCH_KEY, SizeRow, size_range};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_test_util::{free_port, send_signal, wait_until};
 use serde_json::Value;

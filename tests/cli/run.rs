@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold_daemon::recovery::{Instance, store_path};
 use leasehold_daemon::view::Status;
-use leasehold_driver::records::{BATCH_KEY, SizeRow, decode_batch, size_range};
+use leasehold_metadata::records::{BATCH_KEY, SizeRow, decode_batch, size_range};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_stores::backup;
 use leasehold_stores::sled::SledStore;

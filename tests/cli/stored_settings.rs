@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use leasehold_daemon::recovery::store_path;
-use leasehold_driver::catalog::record::ClusterRecord;
-use leasehold_driver::records::cluster::{RECORD_KEY, read_catalog};
-use leasehold_driver::records::size_range;
+use leasehold_metadata::catalog::record::ClusterRecord;
+use leasehold_metadata::records::cluster::{RECORD_KEY, read_catalog};
+use leasehold_metadata::records::size_range;
 use leasehold_metastorage::store::{Metastorage, Transaction};
 use leasehold_stores::sled::SledStore;
 use serde_json::{Value, json};

@@ -2,10 +2,6 @@
 
 use std::sync::{Arc, LazyLock};
 
-use leasehold_driver::records::checksum::with_checksum;
-use leasehold_driver::records::request::{RecordKind, WriteCause};
-use leasehold_driver::records::sizes::{SizeSummary, SizeSums};
-use leasehold_driver::records::{SizeRow, size_key};
 use leasehold_exchange::chunk::Chunk;
 use leasehold_exchange::compression::{CompressionLevel, Locality};
 use leasehold_exchange::message::PacketEncoding;
@@ -22,6 +18,10 @@ use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::Request;
 use leasehold_format::model::row::Row;
 use leasehold_format::model::workload::Workload;
+use leasehold_metadata::records::checksum::with_checksum;
+use leasehold_metadata::records::request::{RecordKind, WriteCause};
+use leasehold_metadata::records::sizes::{SizeSummary, SizeSums};
+use leasehold_metadata::records::{SizeRow, size_key};
 use leasehold_metastorage::store::Entry;
 use leasehold_sketch::encoding::Encoding;
 use leasehold_sketch::statistics::{KeyStatistics, StatisticsMode};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::store_client::OpenStore;
-use leasehold_driver::records::cluster::read_catalog;
+use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::mvcc::Limits;
 use serde_json::{Value, json};

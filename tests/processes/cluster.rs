@@ -12,9 +12,9 @@ use std::{env, thread};
 
 use leasehold::{Tls, TlsFiles};
 use leasehold_daemon::server::api::Nodes;
-use leasehold_driver::outages::Outage;
-use leasehold_driver::records::outages::OutageList;
 use leasehold_embed::http_client::BlockingHttpClient;
+use leasehold_metadata::outages::Outage;
+use leasehold_metadata::records::outages::OutageList;
 use leasehold_test_util::proxy::Proxy;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -22,7 +22,7 @@ use std::env;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use leasehold_driver::outages::OutageCause;
+use leasehold_metadata::outages::OutageCause;
 use leasehold_test_util::proxy::Proxy;
 use rand::rngs::ChaCha8Rng;
 use rand::seq::SliceRandom;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_daemon::clock::Speed;
-use leasehold_driver::records::outages::MAX_OUTAGES;
-use leasehold_driver::records::request::{StoreReply, StoreRequest};
-use leasehold_driver::records::verify::verify;
-use leasehold_driver::records::{EPOCH_KEY, execute_request, size_range};
+use leasehold_metadata::records::outages::MAX_OUTAGES;
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::verify::verify;
+use leasehold_metadata::records::{EPOCH_KEY, execute_request, size_range};
 use leasehold_metastorage::store::{Metastorage, Op, Range, Transaction};
 use leasehold_stores::backup::{BackupReader, export};
 use leasehold_stores::sled::{SledOptions, SledStore};

@@ -12,7 +12,7 @@ use leasehold_daemon::server::auth::Access;
 use leasehold_daemon::state_machine::Recovered;
 use leasehold_daemon::store_client::OpenStore;
 use leasehold_daemon::view::{Status, View};
-use leasehold_driver::catalog::record::ClusterKind;
+use leasehold_metadata::catalog::record::ClusterKind;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::settings::{Origin, SettingsFile};

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use leasehold_driver::catalog::Catalog;
-use leasehold_driver::catalog::record::ClusterRecord;
-use leasehold_driver::catalog::setting::Key;
-use leasehold_driver::records::LEASE_PREFIX;
-use leasehold_driver::records::cluster::RECORD_KEY;
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::record::ClusterRecord;
+use leasehold_metadata::catalog::setting::Key;
+use leasehold_metadata::records::LEASE_PREFIX;
+use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::settings::{Origin, Settings};
 use leasehold_scenario::{Scenario, key_named};

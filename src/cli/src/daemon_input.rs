@@ -2,7 +2,7 @@
 
 use leasehold_daemon::commands::{InvalidOperation, OperationRequest};
 use leasehold_daemon::settings::ProcessSettings;
-use leasehold_driver::catalog::command::{AdminCommand, RecordChange};
+use leasehold_metadata::catalog::command::{AdminCommand, RecordChange};
 use leasehold_scenario::{Operation, Scenario};
 use serde_json::{Map, Value, json};
 

@@ -9,10 +9,10 @@ use leasehold_daemon::init::{InitRequest, find_cluster};
 use leasehold_daemon::node_client::NodeDirectory;
 use leasehold_daemon::node_client::poller::{PollingConfig, StatisticsPoller};
 use leasehold_daemon::state_machine::StateMachine;
-use leasehold_driver::catalog::record::ClusterKind;
-use leasehold_driver::catalog::setting::{Key, Scope};
 use leasehold_exchange::packet::{BINARY_STATISTICS_VERSION, VersionRange};
 use leasehold_format::model::identity::ClusterId;
+use leasehold_metadata::catalog::record::ClusterKind;
+use leasehold_metadata::catalog::setting::{Key, Scope};
 use leasehold_scenario::key_named;
 use leasehold_scenario::settings::Origin;
 

@@ -3,8 +3,8 @@
 use std::io::{self, IsTerminal, Write};
 
 use clap::Args;
-use leasehold_driver::catalog::duration::{millis_text, parse_millis};
 use leasehold_format::model::identity::ClusterId;
+use leasehold_metadata::catalog::duration::{millis_text, parse_millis};
 
 use crate::output::{CommandError, Context};
 use crate::start::init::LEASE_INTERVALS_MS;

@@ -16,7 +16,6 @@ mod backup;
 mod basis;
 mod build_info;
 mod check;
-mod counted;
 pub mod daemon_input;
 mod driver;
 mod formats;

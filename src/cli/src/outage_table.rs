@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_driver::outages::{Outage, OutageCause};
+use leasehold_metadata::outages::{Outage, OutageCause};
 
 use crate::output::{Table, count, short_duration};
 

@@ -9,14 +9,14 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::ValueEnum;
 use indicatif::ProgressBar;
-use leasehold_driver::catalog::rules::MISREAD_EXPLANATION;
 use leasehold_format::model::hlc::MAX_PHYSICAL;
+use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
 use serde::Serialize;
 use serde_json::Value;
 
-pub(crate) use crate::counted::{count, counted};
 use crate::output_queue;
 use crate::signals::EndSignal;
+pub(crate) use leasehold_metadata::text::{count, counted};
 
 /// Exit code for a wrong command line.
 pub(crate) const USAGE_EXIT_CODE: u8 = 2;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::clock::Speed;
-use leasehold_driver::catalog::record::ClusterKind;
-use leasehold_driver::catalog::settings::{BalancePolicy, Layout};
 use leasehold_format::codec::record::header_size;
 use leasehold_format::codec::{Format, naive_row_size};
+use leasehold_metadata::catalog::record::ClusterKind;
+use leasehold_metadata::catalog::settings::{BalancePolicy, Layout};
 use leasehold_scenario::Scenario;
 use leasehold_scenario::settings::Origin;
 use leasehold_scenario::settings::stored::describe_operations;

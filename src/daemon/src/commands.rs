@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use leasehold_driver::catalog::command::{AdminCommand, AdminError, Answer};
 use leasehold_embed::sockets::{Socket, SocketEvent};
 use leasehold_exchange::endpoint::ConnectionId;
 use leasehold_format::model::lease::LoadReport;
+use leasehold_metadata::catalog::command::{AdminCommand, AdminError, Answer};
 use serde_json::{Map, Value};
 use thiserror::Error;
 use tokio::sync::oneshot;

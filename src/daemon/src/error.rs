@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use leasehold_driver::records::{ReadError, RecordError};
+use leasehold_metadata::records::{ReadError, RecordError};
 use leasehold_metastorage::store::StoreError;
 use thiserror::Error;
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_driver::catalog::change::CatalogChange;
-use leasehold_driver::catalog::command::{Answer, CommandId};
 use leasehold_driver::clock::ClockState;
 use leasehold_driver::messages::DriverEvent;
 use leasehold_driver::store_call::StoreCall;
 use leasehold_exchange::connection::CloseReason;
 use leasehold_format::model::ids::{Incarnation, NodeName};
+use leasehold_metadata::catalog::change::CatalogChange;
+use leasehold_metadata::catalog::command::{Answer, CommandId};
 use leasehold_sketch::statistics::KeySnapshot;
 
 use crate::view::UnservedPeriod;

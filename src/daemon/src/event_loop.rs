@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use leasehold_driver::catalog::change::CatalogChange;
-use leasehold_driver::catalog::command::{AdminCommand, Answer, CommandId, RecordChange};
-use leasehold_driver::catalog::settings::{ClusterSettings, StoreSettings};
 use leasehold_driver::messages::DriverEvent;
-use leasehold_driver::records::request::{StoreReply, StoreRequest};
-use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::store_call::StoreCall;
 use leasehold_embed::clock::{monotonic as now, wall_clock};
 use leasehold_embed::random_seed;
 use leasehold_format::codec::Format;
 use leasehold_format::model::time::Micros;
+use leasehold_metadata::catalog::change::CatalogChange;
+use leasehold_metadata::catalog::command::{AdminCommand, Answer, CommandId, RecordChange};
+use leasehold_metadata::catalog::settings::{ClusterSettings, StoreSettings};
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::watch::WatchedRevision;
 use tracing::warn;
 
 use crate::DaemonError;

@@ -1,9 +1,9 @@
 //! The request that creates a cluster of real processes, and the check that a store has one.
 
-use leasehold_driver::catalog::Catalog;
-use leasehold_driver::records::cluster::read_catalog;
-use leasehold_driver::records::copy::COPY_KEY;
 use leasehold_format::model::identity::ClusterId;
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::records::cluster::read_catalog;
+use leasehold_metadata::records::copy::COPY_KEY;
 use leasehold_metastorage::store::Metastorage;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use leasehold_driver::catalog::settings::ClusterSettings;
 use leasehold_driver::messages::DriverEvent;
-use leasehold_driver::outages::{OutageCause, OutageDetector, OutageProgress, OutageRecord};
-use leasehold_driver::records::outages;
 use leasehold_format::model::hlc::MAX_PHYSICAL;
+use leasehold_metadata::catalog::settings::ClusterSettings;
+use leasehold_metadata::outages::{OutageCause, OutageDetector, OutageProgress, OutageRecord};
+use leasehold_metadata::records::outages;
 use tracing::{info, warn};
 
 use crate::view::{LiveEvent, View};

@@ -1,7 +1,7 @@
 //! [`ProcessSettings`]: the settings that the server uses and shows.
 
-use leasehold_driver::catalog::Catalog;
-use leasehold_driver::catalog::settings::ClusterSettings;
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::settings::ClusterSettings;
 use serde_json::{Value, json};
 
 /// The settings of a running process.

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use leasehold_driver::catalog::Catalog;
-use leasehold_driver::catalog::command::CommandId;
-use leasehold_driver::catalog::settings::ClusterSettings;
 use leasehold_driver::election::Role;
-use leasehold_driver::records::StoredState;
-use leasehold_driver::records::request::StoreReply;
-use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::store_call::CallId;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::Micros;
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::command::CommandId;
+use leasehold_metadata::catalog::settings::ClusterSettings;
+use leasehold_metadata::records::StoredState;
+use leasehold_metadata::records::request::StoreReply;
+use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metastorage::store::Revision;
 
 use crate::commands::{AdminRequest, DriverCommand};
@@ -41,7 +41,7 @@ pub trait StateMachine: Send {
     /// The settings for the server. Returns the same `Arc` until one of them changes.
     fn process_settings(&mut self) -> Arc<ProcessSettings>;
 
-    /// The [margin](leasehold_driver::catalog::timings::Timings::margin_us) of a renewal that is stored this long before
+    /// The [margin](leasehold_metadata::catalog::timings::Timings::margin_us) of a renewal that is stored this long before
     /// the expiration, microseconds.
     fn margin_us(&self, until_expiration_us: i64) -> i64 {
         self.cluster_settings()

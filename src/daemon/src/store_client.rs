@@ -8,15 +8,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use leasehold_driver::outages::{OutageProgress, OutageRecord};
-use leasehold_driver::records::request::{StoreReply, StoreRequest};
-use leasehold_driver::records::watch::{WatchDecoder, WatchedRevision};
-use leasehold_driver::records::{
-    self, LEASE_PREFIX, ReadError, SizeRow, StoredState, outages, size_key,
-};
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_embed::clock::monotonic as now;
 use leasehold_format::model::diff::LeaseUpdate;
+use leasehold_metadata::outages::{OutageProgress, OutageRecord};
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::watch::{WatchDecoder, WatchedRevision};
+use leasehold_metadata::records::{
+    self, LEASE_PREFIX, ReadError, SizeRow, StoredState, outages, size_key,
+};
 use leasehold_metastorage::faulty::{FaultyStore, StoreFaults};
 use leasehold_metastorage::store::{Metastorage, Revision, StoreError, Watch};
 use leasehold_stores::retry::Backoff;

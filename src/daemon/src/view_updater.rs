@@ -4,14 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold_driver::catalog::change::CatalogChange;
-use leasehold_driver::catalog::rules::MISREAD_EXPLANATION;
-use leasehold_driver::catalog::setting::to_text;
 use leasehold_driver::clock::ClockState;
 use leasehold_driver::messages::DriverEvent;
-use leasehold_driver::records::request::{StoreReply, StoreRequest};
-use leasehold_driver::records::watch::WatchedRevision;
-use leasehold_driver::records::{SizeRow, StoredState};
 use leasehold_embed::clock::monotonic as now;
 use leasehold_format::codec::naive_size;
 use leasehold_format::model::batch::LeaseBatch;
@@ -23,6 +17,12 @@ use leasehold_format::model::ids::{GroupKind, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
+use leasehold_metadata::catalog::change::CatalogChange;
+use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
+use leasehold_metadata::catalog::setting::to_text;
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::watch::WatchedRevision;
+use leasehold_metadata::records::{SizeRow, StoredState};
 use leasehold_sketch::statistics::KeySnapshot;
 use tracing::{Level, debug, enabled, info, warn};
 

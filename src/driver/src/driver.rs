@@ -22,19 +22,21 @@ use leasehold_format::model::lease::StopProlongation;
 use leasehold_format::model::time::MICROS_PER_MILLI;
 use leasehold_format::model::topology::Topology;
 
-use crate::catalog::Catalog;
-use crate::catalog::command::{AdminCommand, AdminError, AdminResult, Answer, CommandId};
-use crate::catalog::members::{MAX_NODES, MemberState};
-use crate::catalog::settings::ClusterSettings;
-use crate::catalog::timings::Timings;
 use crate::clock::{ClockState, DriverClock};
 use crate::member_changes::MemberChanges;
 use crate::membership::{Member, Membership};
 use crate::messages::{ClockReadings, DriverEvent, Input, Output};
 use crate::placement::PlacementDriver;
 use crate::record_sync::{RecordSync, SyncOutput};
-use crate::records::request::StoreReply;
 use crate::step::ClusterProcesses;
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::command::{
+    AdminCommand, AdminError, AdminResult, Answer, CommandId,
+};
+use leasehold_metadata::catalog::members::{MAX_NODES, MemberState};
+use leasehold_metadata::catalog::settings::ClusterSettings;
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::records::request::StoreReply;
 
 /// Interval at which a driver reads the cluster record if other drivers may change it, milliseconds.
 const SHARED_POLL_MS: u64 = 500;

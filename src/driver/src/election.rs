@@ -20,10 +20,10 @@ use crate::leadership::{Leadership, Tenure, Tick};
 use crate::ledger::lost::{EpochConfirmation, LostLeases};
 use crate::ledger::{Ledger, OwnEpoch};
 use crate::messages::{DriverEvent, RequestId};
-use crate::records::request::{Epoch, StoreContents, StoreReply, StoreRequest};
 use crate::roster::Roster;
 use crate::step::Step;
 use crate::takeover::Takeover;
+use leasehold_metadata::records::request::{Epoch, StoreContents, StoreReply, StoreRequest};
 
 /// Role of a driver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,7 +4,6 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::{NodeReport, StopProlongation};
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
-use crate::catalog::timings::Timings;
 use crate::leases::LeaseTable;
 use crate::ledger::Ledger;
 use crate::ledger::lost::Environment;
@@ -12,16 +11,17 @@ use crate::messages::DriverEvent;
 use crate::moves::Moves;
 use crate::moves::balance::Balancer;
 use crate::offers::Offers;
-use crate::outages::{GroupState, Groups, OutageDetector};
-use crate::records::request::{
-    BatchWrite, Epoch, StoreContents, StoreReply, StoreRequest, WriteCause,
-};
 use crate::renewal::{RenewalPlan, RenewalPlanner};
 use crate::roster::Roster;
 use crate::roster::health::Renewals;
 use crate::step::Step;
 use crate::wait_monitor::WaitMonitor;
 use crate::writer::BatchWriter;
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::outages::{GroupState, Groups, OutageDetector};
+use leasehold_metadata::records::request::{
+    BatchWrite, Epoch, StoreContents, StoreReply, StoreRequest, WriteCause,
+};
 
 /// The ticks and heartbeats of a driver since it has taken the epoch.
 #[derive(Clone, Copy, Debug, Default)]

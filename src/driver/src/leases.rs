@@ -13,8 +13,8 @@ use leasehold_format::model::topology::Assignment;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
 use crate::ledger::Ledger;
-use crate::records::request::BatchWrite;
 use crate::roster::{Roster, candidates, is_candidate};
+use leasehold_metadata::records::request::BatchWrite;
 
 /// The stored leases, and the groups to decide about.
 #[derive(Debug)]

@@ -2,15 +2,10 @@
 //! the metastorage as a request. `leasehold-daemon` runs it on sockets and a real store, and `leasehold-sim` in a
 //! simulated cluster.
 //!
-//! Begin at `ledger/`, the safety rules. `renewal.rs` decides when leases are renewed, and `records/write.rs`
-//! executes a request on a store, for the code that runs the driver.
-//! [`Driver`] is the whole process. docs/ARCHITECTURE.md lists the other parts, and follows one renewal through them.
+//! Begin at `ledger/`, the safety rules. `renewal.rs` decides when leases are renewed, and [`Driver`] is the whole process.
 //!
-//! Three modules describe what drivers store. Commands and the simulator read it too:
-//!
-//! * [`catalog`]: the tables, members and settings of a cluster;
-//! * [`records`]: the keys and values of leases, sizes and outages;
-//! * [`outages`]: how outages and their causes are found.
+//! The driver calls no store. The crate `leasehold-metadata` defines what is stored, and executes the driver's requests
+//! for the code that runs it.
 //!
 //! # Clocks
 //!
@@ -26,7 +21,6 @@
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
-pub mod catalog;
 pub mod clock;
 mod driver;
 pub mod election;
@@ -38,11 +32,9 @@ pub mod membership;
 pub mod messages;
 mod moves;
 pub mod offers;
-pub mod outages;
 pub mod placement;
 mod record_sync;
 mod recorder;
-pub mod records;
 mod renewal;
 mod roster;
 mod step;

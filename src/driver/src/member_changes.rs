@@ -22,11 +22,13 @@ use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
-use crate::catalog::Catalog;
-use crate::catalog::members::MemberState;
-use crate::catalog::members::MemberState::{Forgotten, Joining, Removed, Removing, Replaced};
-use crate::catalog::record::ClusterRecord;
 use crate::placement::PlacementDriver;
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::members::MemberState;
+use leasehold_metadata::catalog::members::MemberState::{
+    Forgotten, Joining, Removed, Removing, Replaced,
+};
+use leasehold_metadata::catalog::record::ClusterRecord;
 
 /// A driver that has reached no node replaces none for this time after the first one is back, milliseconds.
 const RECONNECT_MS: u64 = 10_000;

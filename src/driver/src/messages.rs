@@ -10,11 +10,11 @@ use leasehold_format::model::lease::{
 use leasehold_format::model::topology::{Assignment, Topology};
 use leasehold_metastorage::store::Revision;
 
-use crate::catalog::storage_policy::StorageFormat;
-use crate::catalog::timings::Waits;
-use crate::outages::OutageRecord;
-use crate::records::request::{StoreReply, StoreRequest, WriteCause};
-use crate::records::watch::WatchedRevision;
+use leasehold_metadata::catalog::storage_policy::StorageFormat;
+use leasehold_metadata::catalog::timings::Waits;
+use leasehold_metadata::outages::OutageRecord;
+use leasehold_metadata::records::request::{StoreReply, StoreRequest, WriteCause};
+use leasehold_metadata::records::watch::WatchedRevision;
 
 /// The clocks of the driver's machine at one step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

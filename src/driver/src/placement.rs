@@ -14,23 +14,23 @@ use leasehold_format::model::topology::{Assignment, Assignments};
 use leasehold_injected_bugs::{Bug, any_bug_enabled, bug_enabled};
 use leasehold_metastorage::store::Revision;
 
-use crate::catalog::rules::Rules;
-use crate::catalog::settings::{BalanceConfig, BalancePolicy};
-use crate::catalog::storage_policy::{RetentionConfig, StorageFormat};
-use crate::catalog::timings::Timings;
 use crate::election::{Election, Role};
 use crate::ledger::waits::TimingsInForce;
 use crate::messages::{ClockReadings, DriverEvent, Input, Output, RequestId};
 use crate::moves::balance::Balancer;
-use crate::outages::{DriverState, OutageDetector};
 use crate::recorder::Recorder;
-use crate::records::outages::PRUNE_EVERY;
-use crate::records::request::{StoreReply, StoreRequest};
 use crate::roster::Roster;
 use crate::roster::health::has_valid_leases;
 use crate::step::{ClusterProcesses, Step, UnknownLeases};
 use crate::store_link::StoreLink;
 use crate::takeover::ReachReport;
+use leasehold_metadata::catalog::rules::Rules;
+use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
+use leasehold_metadata::catalog::storage_policy::{RetentionConfig, StorageFormat};
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::outages::{DriverState, OutageDetector};
+use leasehold_metadata::records::outages::PRUNE_EVERY;
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 
 /// A placement driver. Any node can run one; the store accepts writes of at most one at a time.
 ///
@@ -527,7 +527,7 @@ impl Dispatcher<'_> {
             (Some(StoreRequest::Write(write)), StoreReply::Unknown(_))
                 if bug_enabled(Bug::UnknownOutcomeAsCommitted) =>
             {
-                let encoded = crate::records::encode(write);
+                let encoded = leasehold_metadata::records::encode(write);
                 StoreReply::Written {
                     revision: 0,
                     delta_log: encoded

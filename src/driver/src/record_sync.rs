@@ -16,13 +16,15 @@ use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metastorage::store::Bytes;
 
-use crate::catalog::Catalog;
-use crate::catalog::command::{AdminError, AdminResult, Answer, CommandId, RecordChange};
-use crate::catalog::error::InvalidRecord;
-use crate::catalog::record::ClusterRecord;
 use crate::messages::{DriverEvent, RequestId};
-use crate::records::RecordError;
-use crate::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::command::{
+    AdminError, AdminResult, Answer, CommandId, RecordChange,
+};
+use leasehold_metadata::catalog::error::InvalidRecord;
+use leasehold_metadata::catalog::record::ClusterRecord;
+use leasehold_metadata::records::RecordError;
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 
 /// The ids of these requests begin here, above those of the requests for leases.
 const FIRST_REQUEST_ID: RequestId = 1 << 62;

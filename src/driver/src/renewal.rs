@@ -11,15 +11,15 @@ use leasehold_format::model::lease::{GrantDecision, LeaseGranted};
 use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
-use crate::catalog::rules::Rules;
-use crate::catalog::timings::Timings;
 use crate::leases::LeaseTable;
 use crate::ledger::succession::{Changes, Draft};
 use crate::moves::Moves;
 use crate::offers::Offers;
 use crate::offers::negotiation::{Negotiation, Preference, Proposal, Shares, choose_holder};
-use crate::records::request::WriteCause;
 use crate::roster::{Roster, eligible_holders};
+use leasehold_metadata::catalog::rules::Rules;
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::records::request::WriteCause;
 
 /// State of the driver that a plan is made from.
 #[derive(Debug)]

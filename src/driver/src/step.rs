@@ -2,16 +2,16 @@
 
 use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
 
-use crate::catalog::rules::Rules;
-use crate::catalog::settings::BalanceConfig;
-use crate::catalog::storage_policy::StorageFormat;
-use crate::catalog::timings::{Timings, earlier_generation_wait_ms};
 use crate::ledger::lost::Environment;
 use crate::ledger::waits::TimingsInForce;
 use crate::messages::{DriverEvent, Output};
 use crate::recorder::Recorder;
-use crate::records::request::StoreRequest;
 use crate::store_link::{ResendTimer, StoreLink};
+use leasehold_metadata::catalog::rules::Rules;
+use leasehold_metadata::catalog::settings::BalanceConfig;
+use leasehold_metadata::catalog::storage_policy::StorageFormat;
+use leasehold_metadata::catalog::timings::{Timings, earlier_generation_wait_ms};
+use leasehold_metadata::records::request::StoreRequest;
 
 /// The processes of a cluster, whether they are up or not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,7 +27,7 @@ pub(crate) struct ClusterProcesses {
 pub(crate) struct UnknownLeases {
     /// Whether there can be none, because the cluster has not run before.
     pub is_new_cluster: bool,
-    /// See [`ClusterRecord::earlier_lease_ms`](crate::catalog::record::ClusterRecord::earlier_lease_ms).
+    /// See [`ClusterRecord::earlier_lease_ms`](leasehold_metadata::catalog::record::ClusterRecord::earlier_lease_ms).
     pub earlier_lease_ms: Option<u64>,
 }
 

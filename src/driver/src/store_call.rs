@@ -4,7 +4,7 @@ use leasehold_format::model::time::Micros;
 use leasehold_metastorage::store::Revision;
 
 use crate::messages::RequestId;
-use crate::records::request::StoreRequest;
+use leasehold_metadata::records::request::StoreRequest;
 
 /// A request to the store, and the driver that has sent it. A simulated cluster has several drivers in one process.
 #[derive(Clone, Debug)]

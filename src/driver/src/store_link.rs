@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 
 use crate::messages::{DriverEvent, Output, RequestId};
-use crate::records::MAX_READ_ATTEMPTS;
-use crate::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::MAX_READ_ATTEMPTS;
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 
 /// The pending store requests of one driver.
 #[derive(Debug, Default)]

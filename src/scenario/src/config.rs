@@ -1,11 +1,11 @@
 //! The cluster record and the options of processes that follow from a scenario.
 
 use leasehold_driver::DriverConfig;
-use leasehold_driver::catalog::Catalog;
-use leasehold_driver::catalog::members::MemberStates;
-use leasehold_driver::catalog::record::{ClusterRecord, RecordVersion};
-use leasehold_driver::catalog::settings::{ClusterSettings, StoredSettings};
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::members::MemberStates;
+use leasehold_metadata::catalog::record::{ClusterRecord, RecordVersion};
+use leasehold_metadata::catalog::settings::{ClusterSettings, StoredSettings};
 use leasehold_node::NodeConfig;
 use leasehold_node::service::{Readiness, ServiceConfig};
 

@@ -1,7 +1,7 @@
 //! [`Expectation`]: limits for a value that a simulation measures.
 
-use leasehold_driver::catalog::setting::parse_bytes;
 use leasehold_format::model::time::micros;
+use leasehold_metadata::catalog::setting::parse_bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::sections::ScenarioError;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use leasehold_driver::catalog::Catalog;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::LeaseId;
+use leasehold_metadata::catalog::Catalog;
 
 /// The state of an existing cluster. All its nodes are up.
 #[derive(Clone, PartialEq, Debug)]

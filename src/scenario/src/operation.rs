@@ -4,11 +4,11 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use leasehold_driver::catalog::command::NodeCommand;
-use leasehold_driver::catalog::duration::{millis_text, optional_text, text};
-use leasehold_driver::settings;
 use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version};
+use leasehold_metadata::catalog::command::NodeCommand;
+use leasehold_metadata::catalog::duration::{millis_text, optional_text, text};
+use leasehold_metadata::settings;
 use serde::{Deserialize, Serialize};
 
 use crate::process::{Process, ProcessNames, ProcessSelector};

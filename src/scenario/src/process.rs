@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use leasehold_driver::catalog::node_names::{UnknownNode, list_nodes};
 use leasehold_format::model::ids::NodeName;
+use leasehold_metadata::catalog::node_names::{UnknownNode, list_nodes};
 
 use crate::sections::ScenarioError;
 

@@ -6,19 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_driver::catalog::duration::{millis_text, optional_text};
-use leasehold_driver::catalog::node_names::UnknownNode;
-use leasehold_driver::catalog::rules::{Model, Rules};
-use leasehold_driver::catalog::setting::{Key, check_ranges};
-use leasehold_driver::catalog::settings::{
-    BalanceConfig, BalancePolicy, Failures, Layout, StoreSettings,
-};
-use leasehold_driver::catalog::tables::Objects;
-use leasehold_driver::catalog::timings::Timings;
-use leasehold_driver::settings;
 use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_format::model::ids::{AvailabilityZone, NodeName};
 use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_metadata::catalog::duration::{millis_text, optional_text};
+use leasehold_metadata::catalog::node_names::UnknownNode;
+use leasehold_metadata::catalog::rules::{Model, Rules};
+use leasehold_metadata::catalog::setting::{Key, check_ranges};
+use leasehold_metadata::catalog::settings::{
+    BalanceConfig, BalancePolicy, Failures, Layout, StoreSettings,
+};
+use leasehold_metadata::catalog::tables::Objects;
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::settings;
 
 use crate::expectation::Expectation;
 use crate::initial_state::{InitialState, holder_ids};

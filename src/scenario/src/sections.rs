@@ -3,14 +3,14 @@
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
-use leasehold_driver::catalog::duration::{micros_text, parse_millis};
-use leasehold_driver::catalog::error::SettingError;
-use leasehold_driver::catalog::tables::{MAX_GROUPS, Objects};
-use leasehold_driver::settings;
 use leasehold_exchange::compression::CompressionLevel;
 use leasehold_exchange::config::BatchingConfig;
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version};
 use leasehold_format::model::ids::GroupKind;
+use leasehold_metadata::catalog::duration::{micros_text, parse_millis};
+use leasehold_metadata::catalog::error::SettingError;
+use leasehold_metadata::catalog::tables::{MAX_GROUPS, Objects};
+use leasehold_metadata::settings;
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
 use serde::de::{DeserializeOwned, Error as _};

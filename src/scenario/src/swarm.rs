@@ -11,13 +11,13 @@
 
 use std::time::Duration;
 
-use leasehold_driver::catalog::settings::{BalancePolicy, Layout, has_tables_only};
-use leasehold_driver::catalog::timings::Timings;
 use leasehold_exchange::compression::CompressionLevel;
 use leasehold_exchange::config::MIN_QUEUE_BYTES;
 use leasehold_exchange::packet::SUPPORTED_VERSIONS;
 use leasehold_format::codec::Format;
 use leasehold_format::model::time::MAX_DRIFT_PPM;
+use leasehold_metadata::catalog::settings::{BalancePolicy, Layout, has_tables_only};
+use leasehold_metadata::catalog::timings::Timings;
 use rand::RngExt;
 
 use crate::generator::Generator;
@@ -834,7 +834,7 @@ mod tests {
     fn each_action_is_drawn_by_a_part_of_the_seeds_with_all_its_settings() {
         let swarm = swarm();
         let mut with_watchers = swarm.clone();
-        with_watchers.model = leasehold_driver::catalog::rules::Model::Ignite3;
+        with_watchers.model = leasehold_metadata::catalog::rules::Model::Ignite3;
         let drawn: Vec<_> = (0..500)
             .flat_map(|seed| [swarm.for_seed(seed), with_watchers.for_seed(seed + 500)])
             .collect();

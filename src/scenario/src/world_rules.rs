@@ -1,6 +1,6 @@
 //! [`WorldRules`]: how the simulated nodes and the store differ between the models.
 
-use leasehold_driver::catalog::rules::Model;
+use leasehold_metadata::catalog::rules::Model;
 use serde::Serialize;
 
 /// The behaviour in which the surroundings of the drivers differ between the models.

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use leasehold_driver::catalog::duration::millis_text;
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{MAX_DRIFT_PPM, MICROS_PER_MILLI, Micros, micros};
+use leasehold_metadata::catalog::duration::millis_text;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::{Action, Process};
 use serde::Serialize;

@@ -1,9 +1,9 @@
 //! [`Observer`]: receives every event of a simulation without influencing it.
 
-use leasehold_driver::records::RecordError;
-use leasehold_driver::records::request::StoreReply;
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::diff::LeaseUpdate;
+use leasehold_metadata::records::RecordError;
+use leasehold_metadata::records::request::StoreReply;
 use leasehold_metastorage::store::{Bytes, Metastorage, Revision};
 use leasehold_sketch::statistics::KeySnapshot;
 

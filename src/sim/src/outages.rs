@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use leasehold_driver::messages::DriverEvent;
-use leasehold_driver::outages::{Outage, OutageCause, OutageDetector};
 use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_metadata::outages::{Outage, OutageCause, OutageDetector};
 use leasehold_scenario::Action;
 
 use crate::cluster::Cluster;

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_driver::records::cluster::swap_record;
-use leasehold_driver::records::request::{
-    BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, WriteCause,
-};
-use leasehold_driver::records::watch::WatchDecoder;
-use leasehold_driver::records::{
-    self, EPOCH_KEY, LEASE_PREFIX, ReadError, StoredState, decode_time, is_batch_key,
-};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::codec::naive_size;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::records::cluster::swap_record;
+use leasehold_metadata::records::request::{
+    BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, WriteCause,
+};
+use leasehold_metadata::records::watch::WatchDecoder;
+use leasehold_metadata::records::{
+    self, EPOCH_KEY, LEASE_PREFIX, ReadError, StoredState, decode_time, is_batch_key,
+};
 use leasehold_metastorage::faulty::{FaultyStore, StoreFaults, corrupt_value};
 use leasehold_metastorage::store::{
     CrashableStore, Metastorage, Op, Range, Revision, StoreError, Transaction, Watch, WatchEvent,

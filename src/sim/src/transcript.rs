@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_driver::catalog::command::RecordChange;
 use leasehold_driver::clock::ClockState;
 use leasehold_driver::messages::{DriverEvent, Input};
-use leasehold_driver::records::RecordError;
-use leasehold_driver::records::request::{BatchWrite, RecordKind, StoreReply, StoreRequest};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
@@ -14,6 +11,9 @@ use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::lease::{GrantDecision, LeaseGrantedResponse};
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
+use leasehold_metadata::catalog::command::RecordChange;
+use leasehold_metadata::records::RecordError;
+use leasehold_metadata::records::request::{BatchWrite, RecordKind, StoreReply, StoreRequest};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_node::replica;
 use leasehold_scenario::{Process, ProcessSelector};

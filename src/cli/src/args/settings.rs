@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, value_parser};
-use leasehold_driver::catalog::setting::{Key, Scope};
+use leasehold_metadata::catalog::setting::{Key, Scope};
 use leasehold_scenario::settings::{Origin, Settings};
 use leasehold_scenario::{Scenario, keys};
 use serde_json::Value;

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::fmt::Write;
 
-use leasehold_driver::catalog::Catalog;
 use leasehold_format::model::ids::GroupKind;
+use leasehold_metadata::catalog::Catalog;
 use leasehold_sim::measure::{Distribution, RunMetrics};
 use serde_json::{Value, json};
 

@@ -16,9 +16,9 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 
 use clap::Args;
-use leasehold_driver::catalog::duration::duration_text;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::Micros;
+use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_scenario::settings::Origin;
 use leasehold_scenario::{Action, Operation, Scenario};
 use leasehold_sim::campaign::{

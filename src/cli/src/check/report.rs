@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_driver::catalog::Catalog;
-use leasehold_driver::catalog::rules::Model;
 use leasehold_format::model::ids::NodeName;
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::rules::Model;
 use leasehold_scenario::{Action, Scenario, StoreMajority};
 use leasehold_sim::campaign::{CampaignSummary, RunResult};
 use leasehold_sim::check::{Invariant, Omission, Violation};

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use csv::{ByteRecord, ReaderBuilder, Trim};
-use leasehold_driver::catalog::timings::Timings;
 use leasehold_format::model::batch::{LeaseBatch, most_frequent};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId, shorten};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::workload::SplitMix64;
+use leasehold_metadata::catalog::timings::Timings;
 
 use crate::query::range::parse_date;
 

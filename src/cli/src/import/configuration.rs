@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use leasehold_driver::catalog::timings::Timings;
 use leasehold_format::model::time::{MAX_LEASE_INTERVAL_MS, SHORT_LEASE_MS};
+use leasehold_metadata::catalog::timings::Timings;
 use serde::Serialize;
 
 /// The unit at the end of a key. Ignite 3.0 has the same keys without it.

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_driver::records::request::{RecordKind, WriteCause};
-use leasehold_driver::records::{BATCH_KEY, HEARTBEAT_KEY, SizeRow, encode_time, size_key};
 use leasehold_format::codec::record::encode_record;
 use leasehold_format::codec::{Decoded, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_metadata::records::request::{RecordKind, WriteCause};
+use leasehold_metadata::records::{BATCH_KEY, HEARTBEAT_KEY, SizeRow, encode_time, size_key};
 use leasehold_metastorage::store::{Bytes, Entry, Revision, StoreError};
 use leasehold_stores::sled::{HistoryWriter, SledStore};
 

@@ -5,9 +5,6 @@ use std::fmt::Display;
 use std::io::{BufRead, Read};
 use std::sync::Arc;
 
-use leasehold_driver::catalog::Catalog;
-use leasehold_driver::catalog::timings::Timings;
-use leasehold_driver::records::cluster::swap_record;
 use leasehold_embed::clock::wall_clock;
 use leasehold_format::bom::strip_bom;
 use leasehold_format::codec::{self, Decoded, Format};
@@ -16,12 +13,14 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::row::Row;
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::records::cluster::swap_record;
 use leasehold_metastorage::store::{Revision, StoreError};
 use leasehold_stores::sled::SledStore;
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::counted::{count, counted};
 use crate::import::configuration::LeaseSettings;
 use crate::import::dump::{self, CLUSTER_ID_KEY, DumpEntry, INVOKE_PREFIX, LEASES_KEY, Line};
 use crate::import::history::History;
@@ -31,6 +30,7 @@ use crate::import::rest::RestApi;
 use crate::import::running::RunningCluster;
 use crate::import::summary::{DumpCounts, Summary};
 use crate::start::stored_scenario::load_scenario;
+use leasehold_metadata::text::{count, counted};
 
 /// Maximum size of a batch, bytes. It is below the store's limit for a value: about 8,000,000 leases in a compact format.
 pub const MAX_BATCH_BYTES: u64 = 60 << 20;

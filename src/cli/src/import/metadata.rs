@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use leasehold_driver::catalog::duration::millis_text;
-use leasehold_driver::catalog::members::MemberStates;
-use leasehold_driver::catalog::record::{ClusterKind, ClusterRecord};
-use leasehold_driver::catalog::rules::Model;
-use leasehold_driver::catalog::tables::Objects;
 use leasehold_format::model::batch::{LeaseBatch, most_frequent};
 use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::row::Row;
 use leasehold_format::model::time::{MAX_LEASE_INTERVAL_MS, MIN_LEASE_INTERVAL_MS};
 use leasehold_format::model::topology::Assignments;
+use leasehold_metadata::catalog::duration::millis_text;
+use leasehold_metadata::catalog::members::MemberStates;
+use leasehold_metadata::catalog::record::{ClusterKind, ClusterRecord};
+use leasehold_metadata::catalog::rules::Model;
+use leasehold_metadata::catalog::tables::Objects;
 use leasehold_scenario::settings::Origin;
 use leasehold_scenario::settings::stored::{to_layer, to_stored};
 use leasehold_scenario::{Scenario, ScenarioError, key_named};

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use leasehold_driver::catalog::timings::Timings;
-use leasehold_driver::outages::{DriverState, GroupState, Groups, OutageDetector, OutageRecord};
-use leasehold_driver::records::outages::{self, MAX_OUTAGES};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupSet;
 use leasehold_format::model::topology::Assignments;
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::outages::{DriverState, GroupState, Groups, OutageDetector, OutageRecord};
+use leasehold_metadata::records::outages::{self, MAX_OUTAGES};
 use leasehold_metastorage::store::{Metastorage, StoreError};
 
 /// The outages of a dump. Times are milliseconds since the Unix epoch.

@@ -8,21 +8,21 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use hyper::StatusCode;
 use hyper::body::Bytes;
-use leasehold_driver::catalog::ignite::{IgniteCluster, IgniteTimers};
-use leasehold_driver::catalog::members::MAX_NODES;
 use leasehold_embed::http_client::{HttpClient, HttpError, ServerUrl, read_body};
 use leasehold_embed::tls::Tls;
 use leasehold_exchange::message::is_name;
 use leasehold_format::model::ids::{GroupId, GroupKind, NodeId, NodeName};
 use leasehold_format::model::topology::{Assignment, Assignments};
+use leasehold_metadata::catalog::ignite::{IgniteCluster, IgniteTimers};
+use leasehold_metadata::catalog::members::MAX_NODES;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use uuid::Uuid;
 
-use crate::counted::counted;
 use crate::import::configuration::{LeaseSettings, MAX_VALUE, UNIT};
 use crate::import::running::RunningCluster;
+use leasehold_metadata::text::counted;
 
 const ROOT: &str = "/management/v1/";
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_driver::catalog::ignite::IgniteCluster;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupKind, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::topology::Assignments;
+use leasehold_metadata::catalog::ignite::IgniteCluster;
 use uuid::Uuid;
 
 use crate::import::configuration::LeaseSettings;

@@ -14,11 +14,11 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use leasehold_driver::catalog::duration::parse_millis;
-use leasehold_driver::catalog::setting::parse_bytes;
 use leasehold_embed::clock::{monotonic, wall_clock};
 use leasehold_format::model::ids::{AvailabilityZone, NodeName};
 use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_metadata::catalog::duration::parse_millis;
+use leasehold_metadata::catalog::setting::parse_bytes;
 use leasehold_scenario::settings::Origin;
 use leasehold_scenario::{ProcessNames, Scenario};
 use leasehold_sim::SimulationError;

@@ -3,10 +3,10 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use leasehold_driver::catalog::duration::millis_text;
-use leasehold_driver::catalog::settings::Layout;
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::catalog::duration::millis_text;
+use leasehold_metadata::catalog::settings::Layout;
 use leasehold_scenario::StoreMajority;
 use leasehold_sim::plan::cliffs::{Cause, Cliff};
 use leasehold_sim::plan::experiment::Impact;

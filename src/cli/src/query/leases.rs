@@ -7,10 +7,10 @@ use clap::Args;
 use leasehold_daemon::server::api::leases::{LeaseQuery, LeasesQuery};
 use leasehold_daemon::server::api::{self, LeaseDetails, LeaseEntry};
 use leasehold_daemon::view::LeaseInfo;
-use leasehold_driver::catalog::node_names::check_node;
-use leasehold_driver::records::sizes::BucketWidth;
 use leasehold_format::model::ids::{GroupId, GroupSelection, NodeName};
 use leasehold_format::model::lease::LeaseState;
+use leasehold_metadata::catalog::node_names::check_node;
+use leasehold_metadata::records::sizes::BucketWidth;
 use serde::Deserialize;
 
 use crate::args::parse_revision;

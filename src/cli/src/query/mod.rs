@@ -24,14 +24,14 @@ use leasehold_daemon::recovery::{Instance, StoreKind, store_path};
 use leasehold_daemon::server::api::leases::store_time;
 use leasehold_daemon::server::api::query::StoreQuery;
 use leasehold_daemon::server::extract::ApiError;
-use leasehold_driver::records::ReadError;
-use leasehold_driver::records::cluster::read_catalog;
 use leasehold_embed::bearer::BearerTokens;
 use leasehold_embed::http_client::{
     BlockingHttpClient, BodyReader, HttpClient, HttpError, ServerUrl,
 };
 use leasehold_embed::tls::Tls;
 use leasehold_format::model::ids::NodeName;
+use leasehold_metadata::records::ReadError;
+use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metastorage::store::{Metastorage, StoreError};
 use leasehold_stores::sled::{SledOptions, SledStore, disk_size};
 use serde::de::DeserializeOwned;

@@ -8,10 +8,10 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use leasehold_daemon::server::api;
 use leasehold_daemon::view::NodeStatus;
-use leasehold_driver::catalog::command::NodeCommand;
-use leasehold_driver::catalog::members::{MemberState, list_groups};
-use leasehold_driver::catalog::settings::BalancePolicy;
 use leasehold_embed::clock::monotonic;
+use leasehold_metadata::catalog::command::NodeCommand;
+use leasehold_metadata::catalog::members::{MemberState, list_groups};
+use leasehold_metadata::catalog::settings::BalancePolicy;
 use leasehold_scenario::Scenario;
 
 use crate::args::parse_name;

@@ -6,10 +6,10 @@ use std::fmt::Write;
 use clap::Args;
 use leasehold_daemon::server::api::OutageDetails;
 use leasehold_daemon::server::api::outages::{OutageQuery, OutagesQuery};
-use leasehold_driver::catalog::node_names::check_node;
-use leasehold_driver::outages::Outage;
-use leasehold_driver::records::outages;
 use leasehold_format::model::ids::GroupSelection;
+use leasehold_metadata::catalog::node_names::check_node;
+use leasehold_metadata::outages::Outage;
+use leasehold_metadata::records::outages;
 use serde_json::json;
 
 use crate::outage_table::{duration, marked_duration, outage_table};
@@ -221,7 +221,7 @@ fn explain(details: &OutageDetails, now: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_driver::outages::OutageCause;
+    use leasehold_metadata::outages::OutageCause;
 
     use super::*;
 

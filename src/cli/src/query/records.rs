@@ -3,10 +3,10 @@
 use std::io::{BufRead, Read, Write};
 use std::path::Path;
 
-use leasehold_driver::records;
 use leasehold_format::codec::delta::{DeltaFrame, DeltaLog};
 use leasehold_format::codec::is_delta;
 use leasehold_format::codec::record::decode_record;
+use leasehold_metadata::records;
 use leasehold_metastorage::store::Revision;
 
 use crate::output::{CommandError, Context, print_with, write_json};

@@ -3,10 +3,10 @@
 use std::io::{self, Write};
 
 use clap::Args;
-use leasehold_driver::catalog::duration::parse_millis;
-use leasehold_driver::catalog::timings::Timings;
-use leasehold_driver::records::cluster::read_catalog;
-use leasehold_driver::records::verify::{Finding, VerifyReport, verify};
+use leasehold_metadata::catalog::duration::parse_millis;
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::records::cluster::read_catalog;
+use leasehold_metadata::records::verify::{Finding, VerifyReport, verify};
 use leasehold_metastorage::store::Metastorage;
 
 use crate::output::{CommandError, count, counted, print_with, write_json};

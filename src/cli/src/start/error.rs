@@ -2,8 +2,8 @@
 
 use leasehold_daemon::DaemonError;
 use leasehold_daemon::init::InitError;
-use leasehold_driver::records::copy::PrefixError;
-use leasehold_driver::records::{ReadError, RecordError};
+use leasehold_metadata::records::copy::PrefixError;
+use leasehold_metadata::records::{ReadError, RecordError};
 use leasehold_metastorage::store::StoreError;
 use leasehold_scenario::ScenarioError;
 use thiserror::Error;

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use leasehold_driver::catalog::members::MemberStates;
-use leasehold_driver::catalog::record::ClusterRecord;
-use leasehold_driver::catalog::tables::Objects;
 use leasehold_format::model::ids::GroupKind;
+use leasehold_metadata::catalog::members::MemberStates;
+use leasehold_metadata::catalog::record::ClusterRecord;
+use leasehold_metadata::catalog::tables::Objects;
 use leasehold_scenario::settings::Settings;
 use leasehold_scenario::{Scenario, key_named};
 use thiserror::Error;
 
-use crate::counted::counted;
+use leasehold_metadata::text::counted;
 
 /// Changes a record to the size that the user has `given`. `before` has its stored settings, `after` all settings of this
 /// start. Returns the changes, such as `drops 980 tables with 24,500 partitions`.

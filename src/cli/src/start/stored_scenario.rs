@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use leasehold_driver::catalog::Catalog;
-use leasehold_driver::catalog::record::ClusterKind;
-use leasehold_driver::catalog::setting::Scope;
-use leasehold_driver::records::cluster::RECORD_KEY;
-use leasehold_driver::records::{self, HEARTBEAT_KEY, RecordError, StoredState, decode_time};
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::record::ClusterKind;
+use leasehold_metadata::catalog::setting::Scope;
+use leasehold_metadata::records::cluster::RECORD_KEY;
+use leasehold_metadata::records::{self, HEARTBEAT_KEY, RecordError, StoredState, decode_time};
 use leasehold_metastorage::store::{Entry, Metastorage, Range};
 use leasehold_scenario::settings::{Settings, stored};
 use leasehold_scenario::{InitialState, Scenario};

@@ -22,7 +22,7 @@ use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::AppliedLeases;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
-use crate::catalog::timings::Timings;
+use leasehold_metadata::catalog::timings::Timings;
 
 /// All that the safety rules read of their driver.
 #[derive(Debug)]
@@ -168,7 +168,7 @@ impl LostLeases {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::timings::Waits;
+    use leasehold_metadata::catalog::timings::Waits;
 
     #[test]
     fn wait_for_unknown_holders_lasts_the_lease_interval_and_twice_the_skew() {

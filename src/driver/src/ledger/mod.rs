@@ -19,11 +19,11 @@ use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metastorage::store::Revision;
 
-use crate::catalog::rules::Rules;
-use crate::catalog::timings::Timings;
 use crate::ledger::lost::{Environment, EpochConfirmation, LostLeases};
 use crate::ledger::succession::{Changes, Draft};
-use crate::records::request::{
+use leasehold_metadata::catalog::rules::Rules;
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::records::request::{
     BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, WriteCause,
 };
 

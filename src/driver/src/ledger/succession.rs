@@ -18,9 +18,9 @@ use leasehold_format::model::lease::Lease;
 use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, any_bug_enabled, bug_enabled};
 
-use crate::catalog::rules::Rules;
-use crate::catalog::timings::Timings;
 use crate::ledger::lost::LostLeases;
+use leasehold_metadata::catalog::rules::Rules;
+use leasehold_metadata::catalog::timings::Timings;
 
 /// The changes that a [`Draft`] has allowed.
 #[derive(Debug, Default)]

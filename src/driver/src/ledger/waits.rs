@@ -7,7 +7,7 @@
 
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
-use crate::catalog::timings::{Timings, Waits};
+use leasehold_metadata::catalog::timings::{Timings, Waits};
 
 /// The timings that a driver works with while settings change. In all methods, `now` is the monotonic clock, milliseconds.
 #[derive(Debug, Default)]

@@ -8,7 +8,6 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::StopProlongation;
 
-use crate::catalog::settings::BalancePolicy;
 use crate::leases::LeaseTable;
 use crate::messages::DriverEvent;
 use crate::moves::balance::Balancer;
@@ -16,6 +15,7 @@ use crate::moves::handover::Handovers;
 use crate::moves::shares::{Move, ShareBalancer, WaveInput};
 use crate::roster::Roster;
 use crate::step::Step;
+use leasehold_metadata::catalog::settings::BalancePolicy;
 
 /// Time after which it is reported that a slow store prevents balancing, milliseconds.
 const REPORT_AFTER_MS: u64 = 60_000;

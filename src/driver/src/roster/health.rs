@@ -32,7 +32,7 @@ use leasehold_format::model::lease::{AppliedLeases, NodeReport};
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
-use crate::catalog::timings::Timings;
+use leasehold_metadata::catalog::timings::Timings;
 
 /// A clock counts as wrong for this time after the last message that showed it, milliseconds.
 const WRONG_CLOCK_MS: u64 = 5_000;

@@ -4,15 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use leasehold_driver::catalog::settings::{BalanceConfig, BalancePolicy};
-use leasehold_driver::catalog::storage_policy::{RetentionConfig, StorageFormat};
-use leasehold_driver::catalog::timings::Timings;
 use leasehold_driver::messages::{ClockReadings, DriverEvent, Input, Output, RequestId};
 use leasehold_driver::placement::PlacementDriver;
-use leasehold_driver::records::encode;
-use leasehold_driver::records::request::{
-    BatchWrite, Epoch, StoreContents, StoreReply, StoreRequest,
-};
 use leasehold_format::codec::Format;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId};
@@ -20,6 +13,13 @@ use leasehold_format::model::lease::{
     GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, NodeReport, Prepare, Ready,
 };
 use leasehold_format::model::topology::{Assignment, Assignments, Topology};
+use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
+use leasehold_metadata::catalog::storage_policy::{RetentionConfig, StorageFormat};
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::records::encode;
+use leasehold_metadata::records::request::{
+    BatchWrite, Epoch, StoreContents, StoreReply, StoreRequest,
+};
 
 /// Small enough that tests write snapshots and deltas.
 pub(crate) const SNAPSHOT_EVERY: u32 = 3;

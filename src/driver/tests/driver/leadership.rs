@@ -2,7 +2,7 @@
 
 use leasehold_driver::election::Role;
 use leasehold_driver::messages::{DriverEvent, Input};
-use leasehold_driver::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 
 use crate::harness::{Harness, at};
 

@@ -15,5 +15,4 @@ mod health;
 mod leadership;
 mod lease_lifecycle;
 mod negotiation;
-mod sizes;
 mod store_outcomes;

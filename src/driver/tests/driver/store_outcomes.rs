@@ -1,11 +1,11 @@
 //! How the driver handles each outcome of a store request: success, conflict, unknown, unavailable,
 //! unreadable.
 
-use leasehold_driver::catalog::storage_policy::StorageFormat;
 use leasehold_driver::messages::{DriverEvent, Input};
-use leasehold_driver::records::request::{RecordKind, StoreReply, StoreRequest};
 use leasehold_format::codec::Format;
 use leasehold_format::model::lease::{GrantDecision, StopProlongation};
+use leasehold_metadata::catalog::storage_policy::StorageFormat;
+use leasehold_metadata::records::request::{RecordKind, StoreReply, StoreRequest};
 
 use crate::harness::{Harness, at, group};
 

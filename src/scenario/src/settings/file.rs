@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::ops::Range;
 
-use leasehold_driver::catalog::setting::Key;
+use leasehold_metadata::catalog::setting::Key;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IntoDeserializer};
 use serde_json::{Value, json};
@@ -288,7 +288,7 @@ fn to_toml(table: &impl Serialize) -> Result<String, ScenarioError> {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_driver::catalog::rules::Model;
+    use leasehold_metadata::catalog::rules::Model;
 
     use super::*;
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_driver::catalog::setting::Key;
-use leasehold_driver::catalog::settings::Layout;
 use leasehold_format::codec::Format;
 use leasehold_format::model::time::SHORT_LEASE_MS;
+use leasehold_metadata::catalog::setting::Key;
+use leasehold_metadata::catalog::settings::Layout;
 use serde_json::{Value, json};
 
 use crate::{Scenario, ScenarioError, key_named, keys};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use leasehold_driver::catalog::duration::duration_text;
-use leasehold_driver::catalog::members::MemberState;
-use leasehold_driver::catalog::record::{ClusterKind, ClusterRecord};
-use leasehold_driver::catalog::setting::{Key, Scope};
-use leasehold_driver::catalog::settings::StoredSettings;
 use leasehold_format::model::time::{Micros, micros};
+use leasehold_metadata::catalog::duration::duration_text;
+use leasehold_metadata::catalog::members::MemberState;
+use leasehold_metadata::catalog::record::{ClusterKind, ClusterRecord};
+use leasehold_metadata::catalog::setting::{Key, Scope};
+use leasehold_metadata::catalog::settings::StoredSettings;
 
 use crate::settings::{Origin, Settings};
 use crate::{Scenario, ScenarioError, key_named, keys};

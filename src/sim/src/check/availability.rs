@@ -11,14 +11,14 @@
 use std::collections::BTreeSet;
 use std::mem;
 
-use leasehold_driver::catalog::timings::Timings;
-use leasehold_driver::records::cluster::RECORD_KEY;
-use leasehold_driver::records::request::StoreRequest;
-use leasehold_driver::records::{EPOCH_KEY, LEASE_PREFIX, SIZE_PREFIX, is_batch_key};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::records::cluster::RECORD_KEY;
+use leasehold_metadata::records::request::StoreRequest;
+use leasehold_metadata::records::{EPOCH_KEY, LEASE_PREFIX, SIZE_PREFIX, is_batch_key};
 use leasehold_metastorage::store::{Bytes, Metastorage, Range};
 use leasehold_scenario::{Action, Operation, Process};
 use serde::Serialize;

@@ -4,17 +4,17 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_driver::catalog::command::{
-    AdminCommand, AdminResult, CommandId, NodeCommand, RecordChange,
-};
-use leasehold_driver::catalog::members::MemberState;
-use leasehold_driver::catalog::record::{ClusterRecord, RecordVersion};
-use leasehold_driver::catalog::tables::{Objects, Tables};
-use leasehold_driver::records::cluster::read_catalog;
-use leasehold_driver::records::request::{StoreReply, StoreRequest};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::ids::{GroupKind, NodeName};
 use leasehold_format::model::time::Micros;
+use leasehold_metadata::catalog::command::{
+    AdminCommand, AdminResult, CommandId, NodeCommand, RecordChange,
+};
+use leasehold_metadata::catalog::members::MemberState;
+use leasehold_metadata::catalog::record::{ClusterRecord, RecordVersion};
+use leasehold_metadata::catalog::tables::{Objects, Tables};
+use leasehold_metadata::records::cluster::read_catalog;
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::Process;
 

@@ -1,8 +1,8 @@
 //! [`Faults`]: which parts of the cluster work, judged only by the faults that were injected.
 
-use leasehold_driver::catalog::timings::Timings;
 use leasehold_exchange::packet::HANDOVER_VERSION;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::catalog::timings::Timings;
 use leasehold_scenario::Process;
 
 use crate::cluster::Cluster;

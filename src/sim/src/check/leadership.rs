@@ -1,9 +1,9 @@
 //! [`LeadershipCheck`]: checks the takeovers and heartbeats that the store commits.
 
-use leasehold_driver::records::request::StoreRequest;
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::records::request::StoreRequest;
 use leasehold_metastorage::store::Revision;
 use leasehold_scenario::Process;
 

@@ -5,14 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_driver::catalog::timings::Timings;
 use leasehold_driver::messages::RequestId;
-use leasehold_driver::records::request::{BatchWrite, StoreReply, StoreRequest};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::records::request::{BatchWrite, StoreReply, StoreRequest};
 use leasehold_scenario::Process;
 
 use crate::check::violation::{

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use leasehold_driver::catalog::members::MemberState;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
 use leasehold_format::model::time::Micros;
 use leasehold_format::model::topology::Topology;
+use leasehold_metadata::catalog::members::MemberState;
 use leasehold_node::replica;
 use leasehold_scenario::Process;
 

@@ -38,13 +38,13 @@ mod violation;
 
 use std::sync::Arc;
 
-use leasehold_driver::catalog::Catalog;
-use leasehold_driver::catalog::rules::Rules;
 use leasehold_driver::messages::{DriverEvent, Input};
-use leasehold_driver::records::request::{StoreReply, StoreRequest};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::time::Micros;
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::rules::Rules;
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metastorage::store::{Bytes, Metastorage, Revision};
 use leasehold_scenario::{Action, Process};
 

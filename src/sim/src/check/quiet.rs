@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_driver::catalog::members::MemberState;
-use leasehold_driver::catalog::settings::BalancePolicy;
-use leasehold_driver::records::request::BatchWrite;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::{NodeId, ObjectId};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::catalog::members::MemberState;
+use leasehold_metadata::catalog::settings::BalancePolicy;
+use leasehold_metadata::records::request::BatchWrite;
 use leasehold_scenario::{Action, Operation, Process};
 
 use crate::check::availability::{AvailabilityCheck, replicas_of};

@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use leasehold_driver::catalog::Catalog;
-use leasehold_driver::catalog::members::MemberState;
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::members::MemberState;
 use leasehold_scenario::Operation;
 
 use crate::check::Invariant;

@@ -4,8 +4,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
-use leasehold_driver::records::request::{RecordKind, StoreReply, StoreRequest};
-use leasehold_driver::records::{self, DONE_KEY, EPOCH_KEY, StoredState, decode_done, delta_key};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::model::batch::LeaseBatch;
@@ -15,6 +13,8 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::records::request::{RecordKind, StoreReply, StoreRequest};
+use leasehold_metadata::records::{self, DONE_KEY, EPOCH_KEY, StoredState, decode_done, delta_key};
 use leasehold_metastorage::store::{Metastorage, Revision};
 use leasehold_scenario::Process;
 

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_driver::catalog::rules::Rules;
-use leasehold_driver::records::request::BatchWrite;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::Micros;
+use leasehold_metadata::catalog::rules::Rules;
+use leasehold_metadata::records::request::BatchWrite;
 use leasehold_scenario::Process;
 
 use crate::check::messages::MessageLog;

@@ -3,10 +3,10 @@
 use std::cell::Cell;
 use std::fmt;
 
-use leasehold_driver::catalog::rules::Rules;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::catalog::rules::Rules;
 use serde::{Serialize, Serializer};
 
 use crate::transcript::{format_clock, format_time, short_id};

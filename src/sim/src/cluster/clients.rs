@@ -2,11 +2,11 @@
 //!
 //! Requests don't change leases, unless the scenario balances leases by load.
 
-use leasehold_driver::catalog::tables::Tables;
 use leasehold_format::model::ids::{GroupId, ObjectId};
 use leasehold_format::model::lease::{Request, window_at};
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
 use leasehold_format::model::workload::SplitMix64;
+use leasehold_metadata::catalog::tables::Tables;
 use leasehold_scenario::{Load, Operation};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use leasehold_driver::Driver;
-use leasehold_driver::catalog::change::CatalogChange;
-use leasehold_driver::catalog::command::{
-    AdminCommand, AdminError, Answer, CommandId, RecordChange,
-};
-use leasehold_driver::catalog::members::MemberState;
 use leasehold_format::model::ids::{GroupKind, NodeName};
 use leasehold_format::model::time::{Micros, micros};
+use leasehold_metadata::catalog::change::CatalogChange;
+use leasehold_metadata::catalog::command::{
+    AdminCommand, AdminError, Answer, CommandId, RecordChange,
+};
+use leasehold_metadata::catalog::members::MemberState;
 use leasehold_scenario::{Action, Operation, Process};
 use rand::RngExt;
 

@@ -3,13 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use leasehold_driver::catalog::change::CatalogChange;
-use leasehold_driver::catalog::command::{AdminCommand, Answer, CommandId};
-use leasehold_driver::catalog::members::MemberState;
 use leasehold_driver::clock::ClockState;
 use leasehold_driver::messages::{self, DriverEvent};
-use leasehold_driver::records::request::{StoreReply, StoreRequest};
-use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_exchange::connection::CloseReason;
 use leasehold_exchange::endpoint::ConnectionId;
@@ -21,6 +16,11 @@ use leasehold_format::model::lease::{LeaseGranted, LeaseGrantedResponse, Ready, 
 use leasehold_format::model::row::Row;
 use leasehold_format::model::time::Micros;
 use leasehold_format::model::topology::Topology;
+use leasehold_metadata::catalog::change::CatalogChange;
+use leasehold_metadata::catalog::command::{AdminCommand, Answer, CommandId};
+use leasehold_metadata::catalog::members::MemberState;
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metastorage::store::Revision;
 use leasehold_node::replica;
 use leasehold_scenario::{Operation, Process};

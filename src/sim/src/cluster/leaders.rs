@@ -1,11 +1,11 @@
 //! [`Leaders`]: stands in for the elections of the replication groups.
 
-use leasehold_driver::catalog::Catalog;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::{GroupId, NodeName};
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_format::model::workload::SplitMix64;
+use leasehold_metadata::catalog::Catalog;
 
 use crate::cluster::context::Context;
 

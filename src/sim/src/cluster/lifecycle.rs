@@ -1,10 +1,10 @@
 //! Starts, stops and upgrades of processes, and their membership in the cluster.
 
-use leasehold_driver::catalog::members::MemberState;
 use leasehold_driver::messages::Input;
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version};
 use leasehold_format::model::ids::{Incarnation, NodeId};
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_metadata::catalog::members::MemberState;
 use leasehold_scenario::{Operation, Process, ProcessSelector};
 
 use crate::cluster::Cluster;

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use leasehold_driver::DriverInput;
-use leasehold_driver::catalog::Catalog;
 use leasehold_exchange::config::ConnectionConfig;
 use leasehold_exchange::endpoint::Endpoint;
 use leasehold_exchange::packet::SUPPORTED_VERSIONS;
 use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::catalog::Catalog;
 use leasehold_node::Node;
 
 use crate::cluster::Cluster;

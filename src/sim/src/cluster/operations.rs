@@ -3,14 +3,14 @@
 use std::fmt;
 use std::time::Duration;
 
-use leasehold_driver::catalog::command::{
-    AdminCommand, AdminError, AdminResult, CommandId, RecordChange,
-};
 use leasehold_driver::messages::DriverEvent;
-use leasehold_driver::records::request::StoreRequest;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::row::Row;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_metadata::catalog::command::{
+    AdminCommand, AdminError, AdminResult, CommandId, RecordChange,
+};
+use leasehold_metadata::records::request::StoreRequest;
 use leasehold_node::replica;
 use leasehold_scenario::{
     ACTIVE, Action, CrashPoint, Operation, Process, ProcessSelector, STANDBY, Trigger,

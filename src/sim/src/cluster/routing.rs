@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use leasehold_driver::election::Role;
 use leasehold_driver::messages::{DriverEvent, Input, Output};
-use leasehold_driver::records::request::StoreRequest;
-use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::{DriverInput, DriverOutput};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::LeaseGranted;
 use leasehold_format::model::time::MICROS_PER_MILLI;
 use leasehold_format::model::tracker::route;
+use leasehold_metadata::records::request::StoreRequest;
+use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metastorage::store::Revision;
 use leasehold_node::replica::{self, DelayedInputs};
 use leasehold_scenario::Process;

@@ -1,12 +1,12 @@
 //! [`ForecastRules`]: how forecasts differ between the models.
 
-use leasehold_driver::catalog::rules::Model;
+use leasehold_metadata::catalog::rules::Model;
 
 /// What forecasts assume about a model beyond what simulations show, and what they must say about their limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ForecastRules {
     /// Detection and elections take random times. Simulations use their medians, and forecasts their
-    /// [ranges](leasehold_driver::catalog::ignite::IgniteTimers::detection_range_ms).
+    /// [ranges](leasehold_metadata::catalog::ignite::IgniteTimers::detection_range_ms).
     pub has_random_timers: bool,
     /// A group without a majority of its voters is not served.
     pub needs_group_majority: bool,

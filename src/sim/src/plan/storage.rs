@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-use leasehold_driver::catalog::settings::Layout;
-use leasehold_driver::catalog::storage_policy::StorageFormat;
-use leasehold_driver::records::{HEARTBEAT_BYTES, SizeRow};
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::{self, Format, record};
 use leasehold_format::model::batch::LeaseBatch;
@@ -13,6 +10,9 @@ use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::LeaseId;
 use leasehold_format::model::row::Row;
 use leasehold_format::model::workload::SplitMix64;
+use leasehold_metadata::catalog::settings::Layout;
+use leasehold_metadata::catalog::storage_policy::StorageFormat;
+use leasehold_metadata::records::{HEARTBEAT_BYTES, SizeRow};
 use serde::Serialize;
 
 use crate::measure::RunMetrics;

@@ -2,8 +2,8 @@
 
 use std::str::FromStr;
 
-use leasehold_driver::catalog::timings::Timings;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_metadata::catalog::timings::Timings;
 use serde::Serialize;
 
 use crate::SimulationError;

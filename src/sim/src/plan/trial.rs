@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_driver::catalog::ignite::election_range_ms;
-use leasehold_driver::catalog::settings::{BalanceConfig, BalancePolicy, StoreSettings};
 use leasehold_driver::messages::DriverEvent;
 use leasehold_driver::offers::negotiation::hash;
 use leasehold_format::codec::MAX_PACKED;
@@ -19,6 +17,8 @@ use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_format::model::topology::Assignments;
 use leasehold_format::model::workload::SplitMix64;
+use leasehold_metadata::catalog::ignite::election_range_ms;
+use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy, StoreSettings};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::{
     Action, Clocks, ClusterShape, InitialState, Operation, Scenario, StoreMajority, holder_ids,

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_driver::catalog::settings::BalancePolicy;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
+use leasehold_metadata::catalog::settings::BalancePolicy;
 use leasehold_scenario::Scenario;
 use leasehold_sim::Observer;
 use leasehold_sim::campaign::RunResult;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_driver::records::request::{StoreReply, StoreRequest};
-use leasehold_driver::records::verify::verify;
-use leasehold_driver::records::{execute_request, is_batch_key, outages, read_time, sizes};
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::verify::verify;
+use leasehold_metadata::records::{execute_request, is_batch_key, outages, read_time, sizes};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{CrashableStore, Metastorage, Range, Transaction};
 use leasehold_scenario::Scenario;

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use leasehold_driver::catalog::rules::Model;
+use leasehold_metadata::catalog::rules::Model;
 use leasehold_scenario::{Operation, Scenario};
 use leasehold_sim::Observer;
 use leasehold_sim::check::Invariant;

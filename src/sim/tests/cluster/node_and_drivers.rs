@@ -3,12 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use leasehold_driver::catalog::Catalog;
-use leasehold_driver::catalog::record::ClusterRecord;
-use leasehold_driver::catalog::timings::Timings;
 use leasehold_driver::clock::ClockState;
 use leasehold_driver::messages::{Input, Output};
-use leasehold_driver::records::execute_request;
 use leasehold_driver::{Driver, DriverClocks, DriverConfig, DriverInput, DriverOutput};
 use leasehold_exchange::config::BatchingConfig;
 use leasehold_exchange::connection::CloseReason;
@@ -17,6 +13,10 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
 use leasehold_format::model::lease::{Request, WINDOW_MS, window_at};
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::record::ClusterRecord;
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::records::execute_request;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_node::{Node, NodeConfig, NodeEnd, NodeOutput};

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::AtomicBool;
 
-use leasehold_driver::outages::OutageCause::{self, *};
+use leasehold_metadata::outages::OutageCause::{self, *};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::Scenario;
 use leasehold_sim::campaign::Campaign;

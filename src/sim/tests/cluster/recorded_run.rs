@@ -4,11 +4,11 @@ use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 
 use leasehold_driver::messages::DriverEvent;
-use leasehold_driver::records::RecordError;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::lease::{Lease, LoadReport};
 use leasehold_format::model::time::Micros;
 use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
+use leasehold_metadata::records::RecordError;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Metastorage, Revision};
 use leasehold_scenario::Scenario;

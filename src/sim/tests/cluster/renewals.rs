@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_driver::records::sizes::{self, SizeSummary};
-use leasehold_driver::records::{SizeRow, size_range};
+use leasehold_metadata::records::sizes::{self, SizeSummary};
+use leasehold_metadata::records::{SizeRow, size_range};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::Scenario;
 use leasehold_sim::Simulation;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_driver::records::verify::verify;
+use leasehold_metadata::records::verify::verify;
 use leasehold_scenario::Scenario;
 use leasehold_sim::cluster::event::ClusterEvent;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 
-use leasehold_driver::catalog::rules::Model;
 use leasehold_format::model::ids::GroupId;
+use leasehold_metadata::catalog::rules::Model;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::Scenario;

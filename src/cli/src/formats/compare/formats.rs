@@ -3,9 +3,9 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use leasehold_driver::catalog::rules::Rules;
 use leasehold_format::codec::{self, Format, breakdown, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_metadata::catalog::rules::Rules;
 use leasehold_scenario::Scenario;
 use serde_json::{Value, json};
 
@@ -311,7 +311,7 @@ fn tasks_with_objects(format: Format, batch: &LeaseBatch, bytes: Vec<u8>) -> [Ta
 
 #[cfg(test)]
 pub(super) mod tests {
-    use leasehold_driver::catalog::rules::Model;
+    use leasehold_metadata::catalog::rules::Model;
 
     use super::*;
     use crate::output::assert_fits_80_columns;

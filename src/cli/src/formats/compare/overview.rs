@@ -176,7 +176,7 @@ impl Overview {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_driver::catalog::rules::Model;
+    use leasehold_metadata::catalog::rules::Model;
     use leasehold_scenario::Scenario;
 
     use super::*;

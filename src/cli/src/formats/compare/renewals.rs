@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold_driver::records::SizeRow;
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::workload::{GeneratedRenewal, RenewalGenerator};
+use leasehold_metadata::records::SizeRow;
 use leasehold_scenario::Scenario;
 use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::renewal_delta_bytes;
@@ -199,8 +199,8 @@ impl RenewalComparison {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_driver::catalog::rules::Model;
     use leasehold_format::model::workload::Workload;
+    use leasehold_metadata::catalog::rules::Model;
 
     use super::*;
     use crate::output::assert_fits_80_columns;

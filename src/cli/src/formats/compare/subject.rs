@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use leasehold_driver::catalog::settings::ClusterSettings;
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::workload::{Workload, WorkloadConfig};
+use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_scenario::settings::{Origin, Settings};
 use leasehold_scenario::{ClusterShape, key_named};
 use serde_json::Value;

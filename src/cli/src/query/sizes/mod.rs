@@ -8,11 +8,11 @@ use std::io::{self, Write};
 use clap::Args;
 use leasehold_daemon::server::api::Formats;
 use leasehold_daemon::server::api::outages::OutagesQuery;
-use leasehold_driver::catalog::duration::{millis_text, parse_millis};
-use leasehold_driver::catalog::record::ClusterKind;
-use leasehold_driver::records::SizeRow;
-use leasehold_driver::records::cluster::read_catalog;
-use leasehold_driver::records::sizes::{
+use leasehold_metadata::catalog::duration::{millis_text, parse_millis};
+use leasehold_metadata::catalog::record::ClusterKind;
+use leasehold_metadata::records::SizeRow;
+use leasehold_metadata::records::cluster::read_catalog;
+use leasehold_metadata::records::sizes::{
     BucketWidth, MIN_BUCKET_MS, MergedRange, ReportError, SizeBucket, SizeReport, SizeSummary,
 };
 

@@ -5,10 +5,10 @@ use std::num::NonZero;
 use leasehold_daemon::server::api::Formats;
 use leasehold_daemon::server::api::batches::{BatchesQuery, MAX_ROWS};
 use leasehold_daemon::server::api::sizes::SizesQuery;
-use leasehold_driver::records;
-use leasehold_driver::records::SizeRow;
-use leasehold_driver::records::sizes::{BucketWidth, SizeReport};
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_metadata::records;
+use leasehold_metadata::records::SizeRow;
+use leasehold_metadata::records::sizes::{BucketWidth, SizeReport};
 
 use crate::output::CommandError;
 use crate::query::{Source, read_error};

@@ -4,10 +4,10 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use leasehold_daemon::server::api::Formats;
-use leasehold_driver::catalog::duration::millis_text;
-use leasehold_driver::records::SizeRow;
-use leasehold_driver::records::sizes::{RangeEnd, SizeBucket, SizeReport, SizeSummary};
 use leasehold_format::codec::Format;
+use leasehold_metadata::catalog::duration::millis_text;
+use leasehold_metadata::records::SizeRow;
+use leasehold_metadata::records::sizes::{RangeEnd, SizeBucket, SizeReport, SizeSummary};
 
 use crate::output::{
     Table, bytes, count, counted, decimal, fraction_of_naive, renewals_among_them, short_duration,

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use leasehold_driver::catalog::node_names::check_node;
-use leasehold_driver::records::{self, ReadError};
 use leasehold_embed::embedded::Route;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::{Lease, LeaseState};
 use leasehold_format::model::tracker::{Primary, primary, route};
+use leasehold_metadata::catalog::node_names::check_node;
+use leasehold_metadata::records::{self, ReadError};
 use leasehold_metastorage::store::{Metastorage, Revision};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

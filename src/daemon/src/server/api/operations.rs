@@ -2,11 +2,11 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use leasehold_driver::catalog::command::{AdminCommand, AdminResult, NodeCommand, RecordChange};
-use leasehold_driver::catalog::settings::Layout;
-use leasehold_driver::catalog::tables::MAX_GROUPS;
 use leasehold_format::codec::Format;
 use leasehold_format::model::ids::{GroupId, NodeName};
+use leasehold_metadata::catalog::command::{AdminCommand, AdminResult, NodeCommand, RecordChange};
+use leasehold_metadata::catalog::settings::Layout;
+use leasehold_metadata::catalog::tables::MAX_GROUPS;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use leasehold_driver::outages::OutageRecord;
-use leasehold_driver::records::ReadError;
-use leasehold_driver::records::outages::{self, OutageFilter, OutageList};
 use leasehold_format::model::ids::GroupSelection;
+use leasehold_metadata::outages::OutageRecord;
+use leasehold_metadata::records::ReadError;
+use leasehold_metadata::records::outages::{self, OutageFilter, OutageList};
 use leasehold_metastorage::store::Metastorage;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 
 use axum::extract::State;
 use axum::response::Response;
-use leasehold_driver::records::sizes::{BucketWidth, ReportError, SizeReport};
+use leasehold_metadata::records::sizes::{BucketWidth, ReportError, SizeReport};
 use leasehold_metastorage::store::Metastorage;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

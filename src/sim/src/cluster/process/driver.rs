@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use leasehold_driver::catalog::Catalog;
 use leasehold_driver::election::Role;
 use leasehold_driver::messages::{Input, Output, RequestId};
-use leasehold_driver::records::request::{StoreReply, StoreRequest};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use leasehold_exchange::packet::Version;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_format::model::topology::Topology;
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_scenario::{CrashPoint, Process};
 
 use crate::cluster::context::Context;

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use leasehold_driver::catalog::Catalog;
 use leasehold_exchange::packet::Version;
 use leasehold_format::model::diff::{LeaseChanges, LeaseUpdate};
 use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::{NodeReport, Request};
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::catalog::Catalog;
 use leasehold_node::load_meter::LoadMeter;
 use leasehold_node::pause::PauseDetector;
 use leasehold_node::replica::Replica;

@@ -5,11 +5,11 @@
 use std::collections::VecDeque;
 
 use leasehold_driver::messages::Input;
-use leasehold_driver::records::request::{StoreReply, StoreRequest};
-use leasehold_driver::records::watch::WatchedRevision;
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_format::model::time::Micros;
 use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metastorage::store::Revision;
 use leasehold_scenario::{Action, Process};
 use rand::RngExt;

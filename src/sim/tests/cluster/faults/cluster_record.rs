@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_driver::catalog::Catalog;
-use leasehold_driver::catalog::members::MemberState;
-use leasehold_driver::records::cluster::read_catalog;
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::members::MemberState;
+use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::Scenario;
 use leasehold_sim::Simulation;

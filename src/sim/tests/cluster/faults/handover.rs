@@ -1,9 +1,9 @@
 //! Planned moves, even shares, and nodes that come and go.
 
-use leasehold_driver::catalog::members::MemberState;
 use leasehold_driver::messages::DriverEvent;
-use leasehold_driver::outages::OutageCause;
 use leasehold_format::model::lease::Lease;
+use leasehold_metadata::catalog::members::MemberState;
+use leasehold_metadata::outages::OutageCause;
 use leasehold_scenario::{Action, Scenario};
 use leasehold_sim::cluster::event::ClusterEvent;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_driver::catalog::members::MemberState::{
+use leasehold_metadata::catalog::members::MemberState::{
     self, Draining, Forgotten, Member, Replaced,
 };
 use leasehold_metastorage::memory::MemoryStore;

@@ -1,8 +1,8 @@
 //! A process can crash after any revision. The leases of each revision can be read from the snapshot and
 //! contiguous deltas, without older revisions.
 
-use leasehold_driver::records::{self, BATCH_KEY, DELTA_PREFIX, delta_key};
 use leasehold_format::model::diff::diff;
+use leasehold_metadata::records::{self, BATCH_KEY, DELTA_PREFIX, delta_key};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Metastorage, Range};
 

@@ -3,17 +3,17 @@
 
 use std::time::Duration;
 
-use leasehold_driver::records::request::{
-    BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, WriteCause,
-};
-use leasehold_driver::records::watch::WatchDecoder;
-use leasehold_driver::records::{
-    self, BATCH_KEY, HEARTBEAT_KEY, SizeRow, StoredState, delta_key, execute_request, size_range,
-};
 use leasehold_format::codec::Format;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::workload::Workload;
+use leasehold_metadata::records::request::{
+    BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, WriteCause,
+};
+use leasehold_metadata::records::watch::WatchDecoder;
+use leasehold_metadata::records::{
+    self, BATCH_KEY, HEARTBEAT_KEY, SizeRow, StoredState, delta_key, execute_request, size_range,
+};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Metastorage, Op};
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_driver::records::{DELTA_PREFIX, LEASE_PREFIX};
 use leasehold_format::model::diff::LeaseUpdate;
+use leasehold_metadata::records::{DELTA_PREFIX, LEASE_PREFIX};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Change, Metastorage, Op, Transaction, WatchEvent};
 use leasehold_scenario::Scenario;
@@ -61,7 +61,7 @@ impl Observer for Updates {
 pub(super) fn run_until_deltas() -> (MemoryStore, Vec<LeaseUpdate>) {
     let runs = (60..90).map(run);
     let mut with_deltas = runs.filter(|(store, _)| {
-        let state = leasehold_driver::records::read(store, None).unwrap();
+        let state = leasehold_metadata::records::read(store, None).unwrap();
         state.unwrap().delta_log.delta_index() > 1
     });
     with_deltas.next().unwrap()

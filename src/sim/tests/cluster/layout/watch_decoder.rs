@@ -1,7 +1,7 @@
 //! A watch decoder that gets a corrupted, missing or repeated delta reads the stored leases again.
 
-use leasehold_driver::records::watch::{WatchDecoder, WatchedRevision};
-use leasehold_driver::records::{self, BATCH_KEY, DELTA_PREFIX, ReadError, delta_key};
+use leasehold_metadata::records::watch::{WatchDecoder, WatchedRevision};
+use leasehold_metadata::records::{self, BATCH_KEY, DELTA_PREFIX, ReadError, delta_key};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Change, Metastorage, Op, WatchEvent};
 

@@ -54,7 +54,7 @@ pub enum MemberState {
 
 impl MemberState {
     /// Whether the node may hold leases.
-    pub(crate) const fn is_in_cluster(self) -> bool {
+    pub const fn is_in_cluster(self) -> bool {
         !matches!(self, Self::Joining | Self::Removed | Self::Forgotten)
     }
 
@@ -226,14 +226,15 @@ impl MemberStates {
     }
 
     /// The stored time for which a node has been down, milliseconds.
-    pub(crate) fn down_ms(&self, name: &str) -> u64 {
+    pub fn down_ms(&self, name: &str) -> u64 {
         self.nodes
             .get(name)
             .and_then(|entry| entry.down_ms)
             .unwrap_or(0)
     }
 
-    pub(crate) fn set_down_ms(&mut self, name: &str, down_ms: u64) {
+    /// Sets for how long a node has been down, milliseconds. 0 means that it is up.
+    pub fn set_down_ms(&mut self, name: &str, down_ms: u64) {
         if let Some(entry) = self.nodes.get_mut(name) {
             entry.down_ms = Some(down_ms).filter(|millis| *millis > 0);
             entry.count_change();
@@ -264,7 +265,7 @@ impl MemberStates {
     }
 
     /// Gives replicas to a node that is new or has returned. A drain continues.
-    pub(crate) fn join(&mut self, name: &NodeName) {
+    pub fn join(&mut self, name: &NodeName) {
         let is_new = !self.get(name).is_some_and(MemberState::is_in_cluster);
         let entry = self.nodes.entry(name.clone()).or_default();
         if is_new {
@@ -278,14 +279,14 @@ impl MemberStates {
     }
 
     /// Moves the replicas of a node to the others, until it joins again.
-    pub(crate) fn replace(&mut self, name: &NodeName) {
+    pub fn replace(&mut self, name: &NodeName) {
         if let Some(entry) = self.nodes.get_mut(name) {
             entry.set_presence(Presence::Replaced);
         }
     }
 
     /// Forgets a node that holds no lease.
-    pub(crate) fn forget(&mut self, name: &NodeName) {
+    pub fn forget(&mut self, name: &NodeName) {
         if self.with_state(MemberState::Forgotten).count() >= MAX_FORGOTTEN {
             self.nodes.retain(|_, member| !member.is_forgotten());
             self.deletions = self.deletions.saturating_add(1);
@@ -297,7 +298,7 @@ impl MemberStates {
     }
 
     /// Sets a state that commands lead to.
-    pub(crate) fn set(&mut self, name: &NodeName, state: MemberState) {
+    pub fn set(&mut self, name: &NodeName, state: MemberState) {
         self.nodes.entry(name.clone()).or_default().state = state;
     }
 

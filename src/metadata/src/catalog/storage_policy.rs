@@ -64,7 +64,7 @@ pub struct Retention {
 
 /// History that has expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct ExpiredHistory {
+pub struct ExpiredHistory {
     /// The batches that were replaced before this time.
     pub batches: u64,
     /// The size rows written before this time.
@@ -72,7 +72,8 @@ pub(crate) struct ExpiredHistory {
 }
 
 impl Retention {
-    pub(crate) const fn new(config: RetentionConfig) -> Self {
+    /// Starts with nothing expired.
+    pub const fn new(config: RetentionConfig) -> Self {
         Self {
             config,
             next_check: 0,
@@ -80,7 +81,7 @@ impl Retention {
     }
 
     /// Returns the history that has expired, once a minute.
-    pub(crate) fn take_expired(&mut self, time: u64) -> Option<ExpiredHistory> {
+    pub fn take_expired(&mut self, time: u64) -> Option<ExpiredHistory> {
         if time < self.next_check {
             return None;
         }

@@ -177,7 +177,7 @@ impl ClusterRecord {
     }
 
     /// Whether this record has all commands of another, and more.
-    pub(crate) fn supersedes(&self, other: &Self) -> bool {
+    pub fn supersedes(&self, other: &Self) -> bool {
         let other = other.version();
         self.version().number > other.number
             && self
@@ -191,7 +191,7 @@ impl ClusterRecord {
     /// If the store has lost commands and accepted others since, the lost ones stay lost. Their table ids and their nodes
     /// are kept in any case. A later generation takes nothing from an earlier one.
     #[must_use]
-    pub(crate) fn merge(&self, stored: &Self) -> Self {
+    pub fn merge(&self, stored: &Self) -> Self {
         match self.identity.generation.cmp(&stored.identity.generation) {
             Ordering::Less => return stored.clone(),
             Ordering::Greater => return self.clone(),

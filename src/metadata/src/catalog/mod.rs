@@ -110,7 +110,7 @@ impl Catalog {
     }
 
     /// How long history is kept.
-    pub(crate) fn retention(&self) -> RetentionConfig {
+    pub fn retention(&self) -> RetentionConfig {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let store = &self.settings.store;
         let batches = if self.record.settings.keeps_history() {
@@ -198,7 +198,7 @@ impl Catalog {
     }
 
     /// The groups that are new or have other replicas, and with `None` those that were dropped. Ascending.
-    pub(crate) fn changes_since(&self, old: &Self) -> Vec<(GroupId, Option<Assignment>)> {
+    pub fn changes_since(&self, old: &Self) -> Vec<(GroupId, Option<Assignment>)> {
         let groups = self
             .tables()
             .groups_not_in(self.has_placement_of(old).then(|| old.tables()));
@@ -216,7 +216,7 @@ impl Catalog {
     }
 
     /// The record with other members.
-    pub(crate) fn with_members(&self, members: MemberStates) -> ClusterRecord {
+    pub fn with_members(&self, members: MemberStates) -> ClusterRecord {
         let mut record = ClusterRecord {
             members,
             ..self.record.clone()

@@ -38,7 +38,7 @@ pub const MAX_OUTAGES: usize = 10_000;
 const MAX_BYTES: usize = 16 << 20;
 
 /// The oldest outages are deleted after this number of new ones.
-pub(crate) const PRUNE_EVERY: u64 = 64;
+pub const PRUNE_EVERY: u64 = 64;
 
 /// Number of values that are read at a time.
 const PAGE_SIZE: usize = 128;

@@ -126,7 +126,7 @@ struct ServedExpirations {
 
 impl OutageDetector {
     /// A detector for a driver. It records observations at once, and outages after [`activate`](Self::activate).
-    pub(crate) fn new(timings: Timings) -> Self {
+    pub fn new(timings: Timings) -> Self {
         Self {
             evidence: Evidence::new(timings),
             rules: Rules::default(),
@@ -153,7 +153,7 @@ impl OutageDetector {
     }
 
     /// Sets the rules of another model.
-    pub(crate) fn set_rules(&mut self, rules: Rules) {
+    pub fn set_rules(&mut self, rules: Rules) {
         self.rules = rules;
     }
 
@@ -163,7 +163,7 @@ impl OutageDetector {
     }
 
     /// Sets the time until a silent node leaves the topology. Timelines name it.
-    pub(crate) fn set_detection(&mut self, detection_ms: u64) {
+    pub fn set_detection(&mut self, detection_ms: u64) {
         self.evidence.detection_ms = Some(detection_ms);
     }
 
@@ -175,18 +175,18 @@ impl OutageDetector {
     }
 
     /// Records a change of the nodes that are up.
-    pub(crate) fn record_topology(&mut self, old: &Topology, new: &Topology, now: u64) {
+    pub fn record_topology(&mut self, old: &Topology, new: &Topology, now: u64) {
         self.evidence.record_topology(old, new, now);
         self.recheck();
     }
 
     /// Records that the clock of a node is wrong.
-    pub(crate) fn record_wrong_clock(&mut self, node: NodeId, now: u64) {
+    pub fn record_wrong_clock(&mut self, node: NodeId, now: u64) {
         self.evidence.node_mut(node).wrong_clock_at = Some(now);
     }
 
     /// Records that the service of a node is down, or healthy again.
-    pub(crate) fn record_service(&mut self, node: NodeId, is_down: bool, now: u64) {
+    pub fn record_service(&mut self, node: NodeId, is_down: bool, now: u64) {
         let period = &mut self.evidence.node_mut(node).service_down;
         if is_down {
             *period = Some(ServiceDowntime {
@@ -199,12 +199,12 @@ impl OutageDetector {
     }
 
     /// Records that a node is stalled.
-    pub(crate) fn record_stalled(&mut self, node: NodeId, now: u64) {
+    pub fn record_stalled(&mut self, node: NodeId, now: u64) {
         self.evidence.node_mut(node).stalled_at = Some(now);
     }
 
     /// Records the begin of a term. Expired leases may be stale now, so their renewal ends no outage before the holder reports.
-    pub(crate) fn record_term(&mut self, now: u64) {
+    pub fn record_term(&mut self, now: u64) {
         for (holder, expiration) in self.latest_expirations() {
             if expiration <= now && self.evidence.node(holder).knows_terms {
                 let node = self.evidence.node_mut(holder);
@@ -215,7 +215,7 @@ impl OutageDetector {
     }
 
     /// Records that a node does not serve the lease of a group, because it is stale.
-    pub(crate) fn record_stale(&mut self, group: GroupId, holder: NodeId, now: u64) {
+    pub fn record_stale(&mut self, group: GroupId, holder: NodeId, now: u64) {
         if let Some(row) = self
             .batch
             .get(group)
@@ -226,12 +226,12 @@ impl OutageDetector {
     }
 
     /// Records that the store has lost writes.
-    pub(crate) fn record_lost_writes(&mut self, now: u64) {
+    pub fn record_lost_writes(&mut self, now: u64) {
         self.evidence.writes_lost_at = Some(now);
     }
 
     /// Records that a node has accepted the new lease of a group.
-    pub(crate) fn record_acceptance(&mut self, group: GroupId, now: u64) {
+    pub fn record_acceptance(&mut self, group: GroupId, now: u64) {
         let mut open = self.open.iter_mut();
         if let Some(outage) = open.find(|outage| outage.waiting.contains(&group))
             && outage.record.time_of(StepKind::Accepted).is_none()
@@ -244,7 +244,7 @@ impl OutageDetector {
     }
 
     /// Records that new leases wait, because nodes may hold leases that the driver does not know.
-    pub(crate) fn record_wait(&mut self, now: u64) {
+    pub fn record_wait(&mut self, now: u64) {
         let text = "new leases waited until any lost ones had expired";
         for outage in &mut self.open {
             let step = self.evidence.step(
@@ -258,14 +258,14 @@ impl OutageDetector {
     }
 
     /// Checks all open outages at the next [`update`](Self::update), because assignments or nodes have changed.
-    pub(crate) fn recheck(&mut self) {
+    pub fn recheck(&mut self) {
         self.open
             .iter_mut()
             .for_each(|outage| outage.is_idle = false);
     }
 
     /// Records a node's report. `groups` is `None` unless the driver is active.
-    pub(crate) fn on_report(&mut self, report: &NodeReport, now: u64, groups: Option<Groups<'_>>) {
+    pub fn on_report(&mut self, report: &NodeReport, now: u64, groups: Option<Groups<'_>>) {
         // Times on a fast clock are moved back to the driver's.
         let sent = report.sent.physical().min(now);
         let (Some(previous), Some(groups)) = (self.evidence.record_report(report, sent), groups)
@@ -400,7 +400,7 @@ impl OutageDetector {
     // Batches
 
     /// The driver has become active, and continues the outages that an earlier one has stored.
-    pub(crate) fn activate(&mut self, stored: StoredOutages, now: u64) {
+    pub fn activate(&mut self, stored: StoredOutages, now: u64) {
         self.evidence.activated_at = Some(now);
         self.last_number = stored.progress.number;
         self.last_end_ms = stored.progress.end_ms;
@@ -422,7 +422,7 @@ impl OutageDetector {
     }
 
     /// The driver is no longer active. Outages that are not stored are left to the next one.
-    pub(crate) fn deactivate(&mut self) {
+    pub fn deactivate(&mut self) {
         self.open.clear();
         self.unstored.clear();
     }
@@ -474,7 +474,7 @@ impl OutageDetector {
     }
 
     /// Finds the outages that have begun or ended by now.
-    pub(crate) fn update(&mut self, now: u64, groups: Groups<'_>) {
+    pub fn update(&mut self, now: u64, groups: Groups<'_>) {
         match self.lost_until {
             Some(until) if until <= now => self.interrupt_lost(until, groups),
             Some(_) => {}
@@ -881,7 +881,7 @@ impl OutageDetector {
     }
 
     /// Whether an outage has changed since it was last taken.
-    pub(crate) fn has_unstored(&self) -> bool {
+    pub fn has_unstored(&self) -> bool {
         !self.unstored.is_empty()
     }
 

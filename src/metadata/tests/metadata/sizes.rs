@@ -2,17 +2,17 @@
 
 use std::sync::Barrier;
 
-use leasehold_driver::records::checksum::with_checksum;
-use leasehold_driver::records::request::{RecordKind, StoreReply, StoreRequest, WriteCause};
-use leasehold_driver::records::sizes::{
-    self, BucketWidth, MERGED_BUCKET_MS, ReportError, SizeReport, SizeSummary, SizeSums,
-};
-use leasehold_driver::records::verify::verify;
-use leasehold_driver::records::{
-    SIZE_BUCKET_PREFIX, SizeRow, execute_request, size_key, size_range,
-};
 use leasehold_format::codec::Format;
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_metadata::records::checksum::with_checksum;
+use leasehold_metadata::records::request::{RecordKind, StoreReply, StoreRequest, WriteCause};
+use leasehold_metadata::records::sizes::{
+    self, BucketWidth, MERGED_BUCKET_MS, ReportError, SizeReport, SizeSummary, SizeSums,
+};
+use leasehold_metadata::records::verify::verify;
+use leasehold_metadata::records::{
+    SIZE_BUCKET_PREFIX, SizeRow, execute_request, size_key, size_range,
+};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
 use proptest::prelude::*;

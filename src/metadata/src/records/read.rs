@@ -20,7 +20,7 @@ use crate::records::keys::{
 
 /// How often unreadable leases are read before they count as damaged in the store. The first
 /// results may have been damaged in transit.
-pub(crate) const MAX_READ_ATTEMPTS: u32 = 4;
+pub const MAX_READ_ATTEMPTS: u32 = 4;
 
 /// The stored leases at one revision: a snapshot with its deltas applied.
 #[derive(Clone, Debug, Default)]

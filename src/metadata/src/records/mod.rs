@@ -52,9 +52,8 @@ pub use crate::records::keys::{
     RecordError, SIZE_BUCKET_PREFIX, SIZE_PREFIX, decode_done, decode_time, delta_key, encode_time,
     is_batch_key, size_key, size_range,
 };
-pub(crate) use crate::records::read::MAX_READ_ATTEMPTS;
 pub use crate::records::read::{
-    ReadError, StoredState, decode_batch, read, read_last_record, read_time,
+    MAX_READ_ATTEMPTS, ReadError, StoredState, decode_batch, read, read_last_record, read_time,
 };
 pub use crate::records::sizes::SizeRow;
 pub use crate::records::write::{encode, execute_request};

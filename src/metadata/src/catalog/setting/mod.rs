@@ -15,7 +15,7 @@ pub use crate::catalog::setting::form::{Form, parse_bytes, to_text};
 /// Declares a section of settings: a struct, its `Default`, and its `KEYS`.
 ///
 /// ```
-/// leasehold_driver::settings! {
+/// leasehold_metadata::settings! {
 ///     /// Settings of the section `[queue]` of a file.
 ///     #[derive(Clone, Debug)]
 ///     pub struct QueueSettings in "queue" {

@@ -110,7 +110,7 @@ impl Timings {
     }
 
     /// Time after which a driver that can't read or store the leases stops its heartbeats, milliseconds.
-    pub(crate) const fn stuck_after_ms(&self) -> u64 {
+    pub const fn stuck_after_ms(&self) -> u64 {
         2 * self.lease_interval_ms
     }
 
@@ -263,7 +263,7 @@ pub struct Waits {
 impl Waits {
     /// The waits that these timings need.
     #[inline]
-    pub(crate) const fn of(timings: Timings) -> Self {
+    pub const fn of(timings: Timings) -> Self {
         Self {
             lease_interval_ms: timings.lease_interval_ms,
             max_skew_ms: timings.max_skew_ms,
@@ -274,7 +274,7 @@ impl Waits {
     /// The larger value of each.
     #[must_use]
     #[inline]
-    pub(crate) fn max(self, other: Option<Self>) -> Self {
+    pub fn max(self, other: Option<Self>) -> Self {
         let other = other.unwrap_or_default();
         Self {
             lease_interval_ms: self.lease_interval_ms.max(other.lease_interval_ms),
@@ -284,7 +284,7 @@ impl Waits {
     }
 
     /// After this time, each lease that was stored before it has expired on every clock.
-    pub(crate) const fn expiry_ms(self) -> u64 {
+    pub const fn expiry_ms(self) -> u64 {
         self.lease_interval_ms + 2 * self.max_skew_ms + 1
     }
 }

@@ -1,0 +1,5 @@
+//! Tests of the stored cluster, on a store in memory.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may panic")]
+
+mod sizes;
