@@ -8,14 +8,15 @@
 //! | read and write leases | [`decode`], [`encode`], [`LeaseBatch`] |
 //! | simulate a cluster and check it | [`Scenario`], [`Simulation`], [`MetricsCollector`], [`Checker`] |
 //! | forecast outages and stored bytes | [`plan`] |
-//! | import a dump of Apache Ignite 3 | `import`, with the feature `program` |
+//! | import a dump of Apache Ignite 3 | `import`, with the feature `import` |
 //! | hold leases in your program | `EmbeddedNode`, with the feature `node` |
 //!
 //! # Cargo features
 //!
 //! | feature | adds | its build needs |
 //! |---|---|---|
-//! | `program` (default) | the `leasehold` program: commands, daemon, HTTP server, leases stored on disk. Includes `node`, `simulator` and `tls` | a C compiler |
+//! | `program` (default) | the `leasehold` program: commands, daemon, HTTP server, leases stored on disk. Includes `import`, `node`, `simulator` and `tls` | a C compiler |
+//! | `import` | the import of Apache Ignite 3, and the store on disk. Includes `simulator` | a C compiler |
 //! | `node` | `EmbeddedNode`, on tokio. Includes `zstd` | a C compiler |
 //! | `simulator` | simulations, forecasts and the store in memory | |
 //! | `zstd` | Zstandard for packets between processes; without it they use LZ4 | a C compiler |
@@ -76,6 +77,16 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // Leases and their byte formats.
+// A node in a program of one's own.
+#[cfg(feature = "node")]
+pub use leasehold_embed::{
+    NodeError,
+    bearer::BearerTokens,
+    embedded::{EmbeddedNode, NodeOptions, RequestGuard, Route},
+    events::{LeaseEvent, LeaseEvents},
+    reload::CredentialsError,
+    tls::{Tls, TlsFiles},
+};
 pub use leasehold_format::codec::{
     DecodeError, DecodeErrorKind, DecodeLimits, Decoded, EncodeError, Format, LeaseBatchView,
     decode, decode_as, encode, naive_size,
@@ -89,18 +100,11 @@ pub use leasehold_format::model::ids::{
 pub use leasehold_format::model::lease::{Lease, LeaseId, LeaseState};
 pub use leasehold_format::model::row::Row;
 pub use leasehold_format::model::rows::Rows;
-
-// A node in a program of one's own.
-#[cfg(feature = "node")]
-pub use leasehold_embed::{
-    NodeError,
-    bearer::BearerTokens,
-    embedded::{EmbeddedNode, NodeOptions, RequestGuard, Route},
-    events::{LeaseEvent, LeaseEvents},
-    reload::CredentialsError,
-    tls::{Tls, TlsFiles},
-};
-
+// Dumps of Apache Ignite 3.
+#[cfg(feature = "import")]
+pub use leasehold_ignite as import;
+// Simulations and forecasts.
+pub use leasehold_metadata::catalog::timings::Timings;
 // Stores.
 #[cfg(feature = "simulator")]
 pub use leasehold_metadata::records::{ReadError, StoredState, read as read_leases};
@@ -109,11 +113,6 @@ pub use leasehold_metastorage::{
     memory::MemoryStore,
     store::{Metastorage, StoreError},
 };
-#[cfg(feature = "program")]
-pub use leasehold_stores::sled::{SledOptions, SledStore};
-
-// Simulations and forecasts.
-pub use leasehold_metadata::catalog::timings::Timings;
 #[cfg(feature = "simulator")]
 pub use leasehold_scenario::{Scenario, ScenarioError};
 #[cfg(feature = "simulator")]
@@ -124,7 +123,5 @@ pub use leasehold_sim::{
     measure::{Distribution, MetricsCollector, RunMetrics},
     plan,
 };
-
-// Dumps of Apache Ignite 3.
-#[cfg(feature = "program")]
-pub use leasehold_cli::import;
+#[cfg(feature = "import")]
+pub use leasehold_stores::sled::{SledOptions, SledStore};

@@ -14,8 +14,10 @@ const LAYERS: &[(&str, u8)] = &[
     ("format::model", 0),
     ("format::codec", 1),
     ("metadata::catalog", 0),
+    ("metadata::config", 1),
     ("metadata::outages", 1),
     ("metadata::records", 2),
+    ("metadata::start", 3),
     ("sim::cluster", 0),
     ("sim", 1),
     ("sim::plan", 2),
@@ -326,6 +328,7 @@ fn crates_do_not_depend_on_what_they_must_not_use() {
         ("driver", &["leasehold-node", "tokio", "sled", "clap"]),
         ("metadata", &["leasehold-driver", "tokio", "sled", "clap"]),
         ("sim", &io),
+        ("ignite", &["clap", "axum", "rustls"]),
         ("embed", &["leasehold-driver", "sled", "clap"]),
         ("daemon", &["leasehold-sim", "leasehold-scenario", "clap"]),
     ] {

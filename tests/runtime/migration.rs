@@ -3,21 +3,22 @@
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use leasehold_cli::start::Start;
 use leasehold_daemon::clock::Speed;
+use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::event_loop::EventLoop;
 use leasehold_daemon::store_client::OpenStore;
 use leasehold_daemon::view::{Status, View};
 use leasehold_format::codec::Format;
 use leasehold_format::model::lease::Lease;
-use leasehold_metadata::catalog::record::ClusterKind;
 use leasehold_metadata::catalog::settings::Layout;
+use leasehold_metadata::config::Origin;
 use leasehold_metadata::records::verify::verify;
 use leasehold_metadata::records::{self, DELTA_PREFIX, SizeRow, decode_batch, size_range};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Range;
 use leasehold_scenario::Scenario;
-use leasehold_scenario::settings::{Origin, SettingsFile};
+use leasehold_scenario::{SettingsFile, SimulationStart};
+use leasehold_sim_runtime::SimulatedCluster;
 
 const SNAPSHOT_EVERY: u32 = 4;
 
@@ -40,9 +41,9 @@ fn run(store: &OpenStore, setting: Setting, seconds: u64) -> Status {
     let given = SettingsFile::parse(&scenario.to_toml().unwrap(), Origin::File, &[])
         .unwrap()
         .settings;
-    let start = Start::plan(&*store.store, &given, ClusterKind::Simulated, false).unwrap();
-    assert!(start.commit(&*store.store).unwrap());
-    let recovered = start.into_cluster();
+    let plan = SimulationStart::plan(&*store.store, &given, false, &SystemEnvironment).unwrap();
+    let started = SimulatedCluster::start(plan, &*store.store, &SystemEnvironment);
+    let recovered = started.unwrap().unwrap();
     let view = Arc::new(View::new(store.store.clone(), Status::default()));
     let run_for = Some(Duration::from_secs(seconds));
     let mut event_loop =

@@ -3,18 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_cli::simulated::SimulatedCluster;
-use leasehold_cli::start::{Start, StartError};
+use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::state_machine::Recovered;
 use leasehold_metadata::catalog::command::RecordChange;
-use leasehold_metadata::catalog::record::ClusterKind;
+use leasehold_metadata::config::Origin;
 use leasehold_metadata::records::cluster::{RECORD_KEY, read_catalog, swap_record};
+use leasehold_metadata::start::StartError;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Metastorage, Op, Transaction};
-use leasehold_scenario::Scenario;
-use leasehold_scenario::settings::stored::{continue_with, to_layer};
-use leasehold_scenario::settings::{Origin, Settings, SettingsFile};
+use leasehold_scenario::{Scenario, SettingsFile, SimulationStart};
 use leasehold_sim::Simulation;
+use leasehold_sim_runtime::SimulatedCluster;
 
 /// Starts with the settings of a scenario file.
 fn start(
@@ -22,16 +21,19 @@ fn start(
     text: &str,
     change_cluster: bool,
 ) -> Result<Recovered<SimulatedCluster>, StartError> {
-    let start = plan(store, text, change_cluster)?;
-    assert!(start.commit(store)?);
-    Ok(start.into_cluster())
+    let plan = plan(store, text, change_cluster)?;
+    Ok(SimulatedCluster::start(plan, store, &SystemEnvironment)?.unwrap())
 }
 
-fn plan(store: &MemoryStore, text: &str, change_cluster: bool) -> Result<Start, StartError> {
+fn plan(
+    store: &MemoryStore,
+    text: &str,
+    change_cluster: bool,
+) -> Result<SimulationStart, StartError> {
     let given = SettingsFile::parse(text, Origin::File, &[])
         .unwrap()
         .settings;
-    Start::plan(store, &given, ClusterKind::Simulated, change_cluster)
+    SimulationStart::plan(store, &given, change_cluster, &SystemEnvironment)
 }
 
 #[test]
@@ -39,34 +41,24 @@ fn start_that_another_has_overtaken_stores_nothing() {
     let store = MemoryStore::new();
     let late = plan(&store, "tables = 1", false).unwrap();
     start(&store, "tables = 2", false).unwrap();
-    assert!(!late.commit(&store).unwrap());
+    let started = late.start.commit(&store, &SystemEnvironment).unwrap();
+    assert!(started.is_none());
     assert_eq!(tables(&start(&store, "", false).unwrap()).len(), 2);
 }
 
 #[test]
-fn only_a_flag_or_a_settings_file_shortens_a_retention() {
-    let store = MemoryStore::new();
-    start(&store, "retain = '7d'\nretain_sizes = '90d'", false).unwrap();
-    let known = to_layer(read_catalog(&store).unwrap().unwrap().record()).unwrap();
-    let unknown = Settings::default();
-    for (stored, retain, origin, days) in [
-        (&known, "1d", Origin::BuiltIn, Some(7)),
-        (&known, "1d", Origin::File, Some(7)),
-        (&known, "1d", Origin::Config, Some(1)),
-        (&unknown, "1d", Origin::File, None),
-        (&unknown, "1d", Origin::BuiltIn, None),
-        (&unknown, "1d", Origin::Flag, Some(1)),
-        (&unknown, "50d", Origin::Flag, Some(50)),
+fn stored_operation_that_no_longer_fits_names_the_flag_that_ends_it() {
+    for (operation, change) in [
+        ("do = 'crash-node', node = 'node3'", "nodes = 2"),
+        ("do = 'drain-node', node = 'node1'", "model = 'ignite-3'"),
     ] {
-        let mut given = Settings::default();
-        given.set("retain", retain, origin).unwrap();
-        let kept = continue_with(stored, &given).unwrap();
-        let store = kept.to_scenario().unwrap().store;
-        assert_eq!(
-            (!kept.is_assumed("retain")).then_some(store.retain.as_secs() / 86_400),
-            days
-        );
-        assert!(*stored == unknown || store.retain_sizes.as_secs() == 90 * 86_400);
+        let store = MemoryStore::new();
+        let first = format!("tables = 1\noperation = [{{at = '1s', every = '1m', {operation}}}]");
+        start(&store, &first, false).unwrap();
+        let error = start(&store, change, true).err().unwrap().to_string();
+        assert!(error.starts_with("stored "), "{error}");
+        assert!(error.ends_with("add --end-operations"), "{error}");
+        start(&store, &format!("{change}\noperation = []"), true).unwrap();
     }
 }
 
@@ -152,7 +144,7 @@ fn other_settings_are_refused_before_anything_is_written() {
     let error = start(&store, "[cluster]\ntables = 4000000000", true)
         .err()
         .unwrap();
-    assert!(matches!(error, StartError::Scenario(_)), "{error}");
+    assert!(matches!(error, StartError::Setting(_)), "{error}");
     assert_eq!(store.revision().unwrap(), revision);
 }
 
@@ -182,7 +174,7 @@ fn change_keeps_the_first_tables_and_reports_the_others() {
         ),
     ] {
         let store = store_with_changed_tables();
-        let notes = plan(&store, text, true).unwrap().notes.concat();
+        let notes = plan(&store, text, true).unwrap().start.notes.concat();
         assert_eq!(
             notes.trim_start_matches("change of the stored cluster: "),
             changes.join(", ")
@@ -213,6 +205,6 @@ fn leases_without_a_record_are_not_replaced_by_another_cluster() {
         Err(StartError::RecordMissing(6))
     ));
     for (text, change_cluster) in [(FIRST, false), ("", true)] {
-        assert!(plan(&store, text, change_cluster).unwrap().notes[0].contains("is lost"));
+        assert!(plan(&store, text, change_cluster).unwrap().start.notes[0].contains("is lost"));
     }
 }

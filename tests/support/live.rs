@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use leasehold_cli::simulated::SimulatedCluster;
-use leasehold_cli::start::Start;
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::commands::{self, CommandQueue};
+use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::event_loop::EventLoop;
 use leasehold_daemon::server::auth::Access;
 use leasehold_daemon::state_machine::Recovered;
 use leasehold_daemon::store_client::OpenStore;
 use leasehold_daemon::view::{Status, View};
-use leasehold_metadata::catalog::record::ClusterKind;
+use leasehold_metadata::config::Origin;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Metastorage;
-use leasehold_scenario::settings::{Origin, SettingsFile};
+use leasehold_scenario::{SettingsFile, SimulationStart};
+use leasehold_sim_runtime::SimulatedCluster;
 use leasehold_test_util::eventually;
 
 use super::server::TestServer;
@@ -113,7 +113,7 @@ pub fn recover_cluster(store: &dyn Metastorage, scenario: &str) -> Recovered<Sim
     let given = SettingsFile::parse(scenario, Origin::File, &[])
         .unwrap()
         .settings;
-    let start = Start::plan(store, &given, ClusterKind::Simulated, false).unwrap();
-    assert!(start.commit(store).unwrap());
-    start.into_cluster()
+    let plan = SimulationStart::plan(store, &given, false, &SystemEnvironment).unwrap();
+    let started = SimulatedCluster::start(plan, store, &SystemEnvironment);
+    started.unwrap().unwrap()
 }

@@ -3,7 +3,6 @@
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-use leasehold_cli::daemon_input::{parse_operation, process_settings};
 use leasehold_daemon::commands::CommandQueue;
 use leasehold_daemon::server::auth::Access;
 use leasehold_daemon::server::{Service, serve};
@@ -13,6 +12,7 @@ use leasehold_scenario::Scenario;
 use leasehold_sim::Observer;
 use leasehold_sim::cluster::Cluster;
 use leasehold_sim::cluster::event::ClusterEvent;
+use leasehold_sim_runtime::{parse_operation, process_settings};
 use tokio::sync::oneshot;
 
 use super::cluster;

@@ -7,16 +7,15 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::ProgressBar;
+use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::recovery::store_path;
-use leasehold_embed::clock::wall_clock;
 use leasehold_embed::random_seed;
-use leasehold_format::model::identity::ClusterIdentity;
-use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::identity::ClusterId;
 use leasehold_metadata::catalog::Catalog;
-use leasehold_metadata::catalog::record::{ClusterKind, ClusterRecord};
-use leasehold_metadata::records::cluster::{read_catalog, swap_record};
+use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::copy::{check_not_nested, copy_cluster};
 use leasehold_metadata::records::{BATCH_KEY, DELTA_PREFIX, RecordError, StoredState};
+use leasehold_metadata::start::{Confirmation, RestorePlan};
 use leasehold_metastorage::store::{Entry, Revision};
 use leasehold_stores::backup::{BackupReadError, BackupReader, BackupSummary, WriteError, export};
 use leasehold_stores::sled::{RestoreError, SledOptions, SledStore};
@@ -24,12 +23,11 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use crate::args::store::EtcdSource;
-use crate::generation::{Confirmation, GenerationArgs, ask_drivers_stopped};
+use crate::generation::{GenerationArgs, ask_drivers_stopped};
 use crate::input::Input;
 use crate::live;
 use crate::output::{self, CommandError, Context, already_exists, count, counted, print_message};
 use crate::query::{Source, SourceArgs, TEMP_PREFIX};
-use crate::start::init::new_cluster_id;
 
 /// A node without a cluster id joins the first cluster that answers.
 const COPY_NOTE: &str = "Start the nodes of this copy with its --cluster-id. Otherwise one that reaches\n\
@@ -318,67 +316,57 @@ impl Restore {
         })?;
         let (store, contents) = restore_backup(backup, &directory.store(), &name)?;
         contents.check_is_supported()?;
-        let old = read_catalog(&store).unwrap_or_else(|error| {
+        let backed_up = read_catalog(&store).unwrap_or_else(|error| {
             output::warn(error);
             None
         });
-        let mut record = old
-            .as_ref()
-            .map(|catalog| catalog.record().clone())
-            .unwrap_or_default();
-        let is_real = record.identity.is_initialized() && record.kind != ClusterKind::Imported;
-        if is_real {
-            if let Some(old) = &old {
-                self.generation
-                    .check_covers(old.settings().timings.lease_interval_ms)?;
-            }
-            self.set_identity(&mut record)?;
-        }
-        let identity = record.identity;
-        let catalog = Catalog::new(record);
-        let (flag, place) = match etcd.zip(self.etcd.address()) {
-            Some(_) if old.is_none() => {
+        let longest_lease_ms = self.generation.longest_lease;
+        let plan = |catalog| {
+            let confirm = |id| self.confirm(id);
+            RestorePlan::new(catalog, longest_lease_ms, &SystemEnvironment, confirm)
+        };
+        let plan = backed_up.map(plan).transpose()?;
+        let (flag, place) = match (etcd.zip(self.etcd.address()), &plan) {
+            (Some(_), None) => {
                 return Err(CommandError::with_context(
                     name,
                     "the backup has no valid cluster record: use `leasehold init --cluster-id`",
                 ));
             }
-            Some((etcd, address)) => {
-                copy_cluster(&store, &catalog, &*etcd).context(address)?;
+            (Some((etcd, address)), Some(plan)) => {
+                copy_cluster(&store, plan.catalog(), &*etcd).context(address)?;
                 ("store", address.to_string())
             }
-            None => {
-                if is_real {
-                    swap_record(
-                        &store,
-                        old.map(|catalog| catalog.encoded().clone()),
-                        &catalog,
-                    )?;
+            (None, plan) => {
+                if let Some(plan) = plan {
+                    plan.commit(&store)?;
                 }
                 drop(store);
                 directory.finish()?;
                 ("data", self.data.display().to_string())
             }
         };
-        let wait_ms = catalog.earlier_generation_wait_ms();
+        let catalog = plan.as_ref().map(RestorePlan::catalog);
+        let real_identity = plan.as_ref().and_then(RestorePlan::real_identity);
+        let wait_ms = catalog.and_then(Catalog::earlier_generation_wait_ms);
         if let Some(wait_ms) = wait_ms {
             print_message(&self.generation.describe_wait(wait_ms));
         }
         if self.json {
             let mut document = contents.json(flag, &place);
-            if is_real {
+            if let Some(identity) = real_identity {
                 document["cluster_id"] = json!(identity.id);
                 document["generation"] = json!(identity.generation);
                 document["wait_ms"] = json!(wait_ms);
             }
             return output::print_json(&document);
         }
-        if catalog.record().is_unused_copy {
+        if catalog.is_some_and(|catalog| catalog.record().is_unused_copy) {
             print_message(COPY_NOTE);
         }
         let contents = contents.text();
-        output::print(&match (is_real, flag) {
-            (true, _) => format!(
+        output::print(&match (real_identity, flag) {
+            (Some(identity), _) => format!(
                 "{contents}\ncluster {}, generation {}\ncontinue with `leasehold driver --{flag} {place}`\n",
                 identity.id, identity.generation
             ),
@@ -389,30 +377,15 @@ impl Restore {
         })
     }
 
-    /// Makes the record that of a new generation, or that of a copy with a new id.
-    fn set_identity(&self, record: &mut ClusterRecord) -> Result<(), CommandError> {
-        let confirmation = if self.new_cluster_id {
-            Confirmation::NewClusterId
+    /// Takes the confirmation from the flags, or asks for it.
+    fn confirm(&self, id: ClusterId) -> Result<Confirmation, CommandError> {
+        if self.new_cluster_id {
+            Ok(Confirmation::NewClusterId)
         } else if self.yes {
-            Confirmation::DriversStopped
+            Ok(Confirmation::DriversStopped)
         } else {
-            ask_drivers_stopped(record.identity.id, true)?
-        };
-        match confirmation {
-            Confirmation::DriversStopped => record.begin_generation(
-                wall_clock() / MICROS_PER_MILLI,
-                self.generation.longest_lease,
-            ),
-            Confirmation::NewClusterId => {
-                record.identity = ClusterIdentity {
-                    id: new_cluster_id(),
-                    generation: 0,
-                };
-                record.earlier_lease_ms = None;
-                record.is_unused_copy = true;
-            }
+            ask_drivers_stopped(id, true)
         }
-        Ok(())
     }
 }
 

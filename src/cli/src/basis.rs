@@ -6,11 +6,11 @@ use std::sync::Arc;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::catalog::setting::Key;
+use leasehold_metadata::config::{Origin, Settings};
 use leasehold_metadata::records::LEASE_PREFIX;
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metastorage::store::Metastorage;
-use leasehold_scenario::settings::{Origin, Settings};
-use leasehold_scenario::{Scenario, key_named};
+use leasehold_scenario::{Scenario, key_named, load_scenario, scenario_of_entries};
 use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_stores::backup::BackupReader;
 use serde_json::Value;
@@ -21,7 +21,6 @@ use crate::output::{
     CommandError, Context, counted, first_names, warn, wrapped_list, wrapped_text,
 };
 use crate::query::{Client, LOCK_TIMEOUT, open_directory};
-use crate::start::stored_scenario::{load_scenario, scenario_of_entries};
 
 /// The settings that the answers of simulations name.
 pub(crate) const SIMULATED: &[&str] = &[
@@ -141,7 +140,7 @@ impl Basis {
             match SIZE.into_iter().find(is_flag) {
                 Some("replicas") => {
                     let mut record = ClusterRecord {
-                        replicas: given.to_scenario()?.cluster.replicas,
+                        replicas: given.to_config()?.cluster.replicas,
                         has_assumed_replicas: true,
                         pinned: Arc::default(),
                         ..state.catalog.record().clone()
@@ -157,7 +156,7 @@ impl Basis {
                 }
                 None => {}
             }
-            let in_file = given.to_scenario()?;
+            let in_file = given.to_config()?;
             for key in SIZE.into_iter().filter_map(key_named) {
                 if matches!(given.origin(key.name), Origin::File | Origin::Config)
                     && key.value(&in_file) != key.value(&self.scenario)
@@ -168,11 +167,13 @@ impl Basis {
                     ));
                 }
             }
-            layer.remove(|key| SIZE.contains(&key.name) && !is_flag(&key.name));
+            for name in SIZE.into_iter().filter(|name| !is_flag(name)) {
+                layer.remove(name);
+            }
         }
         settings.add_layer(&layer)?;
-        let mut scenario = settings.to_scenario()?;
-        settings.check_size_flags(&scenario)?;
+        let mut scenario = Scenario::from_settings(&settings)?;
+        settings.check_size_flags(&scenario.config())?;
         scenario.initial_state = state;
 
         Ok(Self { scenario, settings })
@@ -229,7 +230,7 @@ impl Basis {
         let caveat = ForecastRules::of(scenario.model)
             .caveat
             .filter(|_| names.contains(&"election"));
-        let assumes_table_leases = scenario.world_rules().shares_zone_leases
+        let assumes_table_leases = scenario.model.shares_zone_leases()
             && scenario.cluster.tables > 0
             && scenario.initial_state.is_none();
         let tables =

@@ -3,26 +3,23 @@
 use std::time::Duration;
 
 use clap::Args;
-use leasehold_daemon::DaemonError;
 use leasehold_daemon::clock::Speed;
-use leasehold_daemon::init::{InitRequest, find_cluster};
+use leasehold_daemon::driver::DriverRuntime;
+use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::node_client::NodeDirectory;
 use leasehold_daemon::node_client::poller::{PollingConfig, StatisticsPoller};
 use leasehold_daemon::state_machine::StateMachine;
-use leasehold_exchange::packet::{BINARY_STATISTICS_VERSION, VersionRange};
+use leasehold_exchange::packet::BINARY_STATISTICS_VERSION;
 use leasehold_format::model::identity::ClusterId;
-use leasehold_metadata::catalog::record::ClusterKind;
-use leasehold_metadata::catalog::setting::{Key, Scope};
-use leasehold_scenario::key_named;
-use leasehold_scenario::settings::Origin;
+use leasehold_metadata::catalog::setting::Scope;
+use leasehold_metadata::config::ClusterConfig;
+use leasehold_metadata::start::{InitRequest, StartError, find_cluster, initialize, start_driver};
 
 use crate::args::ProtocolArgs;
 use crate::args::given::Given;
 use crate::generation::GenerationArgs;
 use crate::output::{CommandError, counted, print_message, warn};
-use crate::service::{ServiceArgs, check_real_settings};
-use crate::start::Start;
-use crate::start::init::initialize;
+use crate::service::{ServiceArgs, check_new_cluster, check_real_settings};
 
 const REAL_TIME: Speed = Speed::Times(1.0);
 
@@ -78,26 +75,35 @@ impl DriverArgs {
         if !is_in_memory {
             remove_size(&mut given)?;
         }
-        let mut context = self.service.prepare(&given, REAL_TIME, live)?;
+        let mut context = self
+            .service
+            .prepare(REAL_TIME, live, || check_new_cluster(&given))?;
         context.access.allow_nodes = true;
         let _instance_file = self.service.write_instance_file(&context.url)?;
+        let is_shared = context.store.is_shared;
         if is_in_memory {
             let request = InitRequest {
-                settings: given.settings.values(),
+                settings: given.settings.config_values(),
                 cluster_id: self.cluster_id,
                 old_drivers_stopped: true,
                 longest_lease_ms: self.generation.longest_lease,
                 change_cluster: false,
             };
-            if let Some(wait_ms) = initialize(&request, &context.store)?.wait_ms {
+            let cluster = initialize(
+                &*context.store.store,
+                is_shared,
+                &request,
+                &SystemEnvironment,
+            )?;
+            if let Some(wait_ms) = cluster.wait_ms {
                 print_message(&self.generation.describe_wait(wait_ms));
             }
         }
         match find_cluster(&*context.store.store) {
             // Another driver may repair a shared record.
             Err(error)
-                if matches!(error, DaemonError::Identity(_))
-                    || (context.store.is_shared && matches!(error, DaemonError::Record(_))) =>
+                if matches!(error, StartError::Refused(_))
+                    || (is_shared && matches!(error, StartError::Record(_))) =>
             {
                 print_message(&format!("listening on {}", context.url));
                 warn(format!(
@@ -110,28 +116,25 @@ impl DriverArgs {
             }
             result => result?,
         }
-        given
-            .settings
-            .set("operation", serde_json::json!([]), Origin::Flag)?;
-        let mut start =
-            self.service
-                .start(&context, &given, ClusterKind::Real, false, |start| {
-                    self.check_id(start)
-                })?;
-        let cluster = start.catalog.record().identity.id;
-        let exchange = &mut start.scenario.exchange;
-        let versions = self.protocol.versions(VersionRange {
-            min: exchange.min_version,
-            max: exchange.max_version,
-        });
+        let mut started = start_driver(
+            &*context.store.store,
+            is_shared,
+            &given.settings,
+            self.cluster_id,
+            &SystemEnvironment,
+        )
+        .map_err(|error| given.start_error(error))?;
+        for note in &started.notes {
+            print_message(note);
+        }
+        let cluster = started.catalog.record().identity.id;
+        let exchange = &mut started.config.exchange;
+        let versions = self.protocol.versions(exchange.versions());
         exchange.min_version = versions.min;
         exchange.max_version = versions.max;
         let is_new_cluster = is_in_memory && self.cluster_id.is_none();
-        let recovered = start.into_driver(
-            self.protocol.host(),
-            context.store.is_shared,
-            is_new_cluster,
-        );
+        let recovered =
+            DriverRuntime::recover(started, self.protocol.host(), is_shared, is_new_cluster);
         let catalog = recovered.machine.catalog();
         let settings = catalog.settings();
         let groups = counted(catalog.tables().group_count(), "lease");
@@ -165,30 +168,18 @@ impl DriverArgs {
             .spawn(StatisticsPoller::new(nodes, context.command_queue.clone(), polling).run());
         context.run(event_loop, view)
     }
-
-    fn check_id(&self, start: &Start) -> Result<(), CommandError> {
-        let stored = start.catalog.record().identity.id;
-        match self.cluster_id.filter(|id| *id != stored) {
-            Some(id) => Err(CommandError::Usage(format!(
-                "the store has cluster {stored}, not {id}: check --store, --data and --cluster-id"
-            ))),
-            None => Ok(()),
-        }
-    }
 }
 
 /// Refuses flags for the size of the cluster. Ignores such keys of a file, which `init` may read too.
 fn remove_size(given: &mut Given) -> Result<(), CommandError> {
-    let is_size = |key: &Key| key.scope == Scope::Shape || key.name == "seed";
-    if let Some((name, value)) = given
-        .flags
-        .iter()
-        .find(|(name, _)| key_named(name).is_some_and(is_size))
-    {
-        return Err(CommandError::Usage(format!(
-            "a driver takes --{name} only with --store memory: create the cluster with `leasehold init --{name} {value}`, and remove the flag here"
-        )));
+    let size = ClusterConfig::keys().filter(|key| key.scope == Scope::Shape || key.name == "seed");
+    for key in size {
+        if let Some((name, value)) = given.flags.iter().find(|(name, _)| *name == key.name) {
+            return Err(CommandError::Usage(format!(
+                "a driver takes --{name} only with --store memory: create the cluster with `leasehold init --{name} {value}`, and remove the flag here"
+            )));
+        }
+        given.settings.remove(key.name);
     }
-    given.settings.remove(is_size);
     Ok(())
 }

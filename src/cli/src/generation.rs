@@ -5,9 +5,9 @@ use std::io::{self, IsTerminal, Write};
 use clap::Args;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_metadata::catalog::duration::{millis_text, parse_millis};
+use leasehold_metadata::start::{Confirmation, LEASE_INTERVALS_MS, LongestLeaseTooShort};
 
 use crate::output::{CommandError, Context};
-use crate::start::init::LEASE_INTERVALS_MS;
 
 /// What the operator knows of the previous generation.
 #[derive(Debug, Args)]
@@ -19,18 +19,6 @@ pub(crate) struct GenerationArgs {
 }
 
 impl GenerationArgs {
-    /// Refuses a `--longest-lease` below the lease interval of a backup, milliseconds.
-    pub(crate) fn check_covers(&self, stored_ms: u64) -> Result<(), CommandError> {
-        match self.longest_lease.filter(|millis| *millis < stored_ms) {
-            Some(millis) => Err(CommandError::Usage(format!(
-                "--longest-lease is {}, but the backup has a lease interval of {}\nGive at least that. Nothing was changed.",
-                millis_text(millis),
-                millis_text(stored_ms)
-            ))),
-            None => Ok(()),
-        }
-    }
-
     /// The lines that say how long the first driver waits, and on what that rests.
     pub(crate) fn describe_wait(&self, wait_ms: u64) -> String {
         let wait = format!(
@@ -49,6 +37,12 @@ impl GenerationArgs {
     }
 }
 
+impl From<LongestLeaseTooShort> for CommandError {
+    fn from(error: LongestLeaseTooShort) -> Self {
+        Self::Usage(error.to_string())
+    }
+}
+
 /// Returns milliseconds.
 fn parse_lease_interval(text: &str) -> Result<u64, String> {
     let millis = parse_millis(text).map_err(|error| error.to_string())?;
@@ -57,15 +51,6 @@ fn parse_lease_interval(text: &str) -> Result<u64, String> {
     }
     let [min, max] = [*LEASE_INTERVALS_MS.start(), *LEASE_INTERVALS_MS.end()].map(millis_text);
     Err(format!("expected a lease interval from {min} to {max}"))
-}
-
-/// The answer to [`ask_drivers_stopped`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Confirmation {
-    /// All drivers of the cluster are stopped.
-    DriversStopped,
-    /// The cluster may run, and the result is a copy with a new id.
-    NewClusterId,
 }
 
 /// Asks on the terminal whether the drivers of a cluster are stopped. With `offers_copy`, a copy is another answer.

@@ -2,9 +2,10 @@
 
 use clap::Args;
 use leasehold_daemon::clock::Speed;
-use leasehold_daemon::init::{InitRequest, Initialized};
+use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::recovery;
 use leasehold_format::model::identity::ClusterId;
+use leasehold_metadata::start::{InitRequest, Initialized, initialize};
 
 use crate::args::given::Given;
 use crate::generation::{GenerationArgs, ask_drivers_stopped};
@@ -12,7 +13,6 @@ use crate::live;
 use crate::output::{self, CommandError, counted};
 use crate::query::SourceArgs;
 use crate::service::{check_new_cluster, check_real_settings};
-use crate::start::init::initialize;
 
 /// Create a cluster for `leasehold driver` and `leasehold node`
 ///
@@ -66,7 +66,7 @@ impl Init {
             ask_drivers_stopped(id, false)?;
         }
         let request = InitRequest {
-            settings: given.settings.values(),
+            settings: given.settings.config_values(),
             cluster_id: self.cluster_id,
             old_drivers_stopped: true,
             longest_lease_ms: self.generation.longest_lease,
@@ -79,10 +79,10 @@ impl Init {
             ),
             None => {
                 let kind = self.target.store_kind()?;
-                (
-                    initialize(&request, &recovery::open(&kind, Speed::Times(1.0))?)?,
-                    kind.to_string(),
-                )
+                let open = recovery::open(&kind, Speed::Times(1.0))?;
+                let cluster =
+                    initialize(&*open.store, open.is_shared, &request, &SystemEnvironment)?;
+                (cluster, kind.to_string())
             }
         };
         if std::env::var("LEASEHOLD_CLUSTER_ID")

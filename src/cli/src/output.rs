@@ -11,12 +11,12 @@ use clap::ValueEnum;
 use indicatif::ProgressBar;
 use leasehold_format::model::hlc::MAX_PHYSICAL;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
+pub(crate) use leasehold_metadata::text::{count, counted};
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::output_queue;
 use crate::signals::EndSignal;
-pub(crate) use leasehold_metadata::text::{count, counted};
 
 /// Exit code for a wrong command line.
 pub(crate) const USAGE_EXIT_CODE: u8 = 2;

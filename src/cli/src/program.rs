@@ -11,7 +11,7 @@ use crate::driver::DriverArgs;
 use crate::formats::compare::Compare;
 use crate::formats::inspect::Inspect;
 use crate::formats::{Decode, Encode};
-use crate::import::command::Import;
+use crate::import::Import;
 use crate::init::Init;
 use crate::node::NodeArgs;
 use crate::output::{CommandError, USAGE_EXIT_CODE};

@@ -4,19 +4,18 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::clock::Speed;
+use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_format::codec::record::header_size;
 use leasehold_format::codec::{Format, naive_row_size};
-use leasehold_metadata::catalog::record::ClusterKind;
 use leasehold_metadata::catalog::settings::{BalancePolicy, Layout};
-use leasehold_scenario::Scenario;
-use leasehold_scenario::settings::Origin;
-use leasehold_scenario::settings::stored::describe_operations;
+use leasehold_metadata::config::Origin;
+use leasehold_scenario::{Scenario, SimulationStart, describe_operations};
+use leasehold_sim_runtime::SimulatedCluster;
 
 use crate::args::given::Given;
 use crate::output::{CommandError, bytes, counted, print_message, short_duration};
 use crate::scenarios;
-use crate::service::ServiceArgs;
-use crate::start::Start;
+use crate::service::{ServiceArgs, check_new_cluster};
 
 /// Run a simulated cluster that grants and renews leases
 ///
@@ -81,28 +80,42 @@ impl Run {
         if self.end_operations || (is_built_in && !given.settings.is_given("operation")) {
             given
                 .settings
-                .set("operation", serde_json::json!([]), Origin::Flag)?;
+                .set("operation", serde_json::json!([]), Origin::Flag);
         }
         if self.service.store.name() == "etcd" {
             return Err(CommandError::Usage("a simulated cluster is stored in sled or in memory: for etcd use `leasehold driver`".to_owned()));
         }
-        let context = self.service.prepare(&given, self.speed, live)?;
-        let start = self.service.start(
-            &context,
-            &given,
-            ClusterKind::Simulated,
+        let context = self
+            .service
+            .prepare(self.speed, live, || check_new_simulation(&given))?;
+        let store = &*context.store.store;
+        let plan = SimulationStart::plan(
+            store,
+            &given.settings,
             self.change_cluster,
-            check_balance,
-        )?;
-        if start.settings.is_given("store-latency") && self.speed != Speed::Max {
+            &SystemEnvironment,
+        )
+        .map_err(|error| given.start_error(error))?;
+        check_balance(&plan)?;
+        let notes = plan.start.notes.clone();
+        let has_stored_operations = plan.start.settings.origin("operation") == Origin::Stored;
+        let run_for = self.run_for.or(plan.scenario.duration);
+        let recovered = SimulatedCluster::start(plan, store, &SystemEnvironment)
+            .map_err(|error| given.start_error(error))?
+            .ok_or_else(|| {
+                CommandError::Failed(
+                    "another process has changed the stored cluster: try again".to_owned(),
+                )
+            })?;
+        for note in &notes {
+            print_message(note);
+        }
+        if given.settings.is_given("store-latency") && self.speed != Speed::Max {
             print_message(
                 "`store-latency` applies only with --speed max: at this speed the store has its\n\
                  real latency, to which --store-faults latency=TIME adds",
             );
         }
-        let has_stored_operations = start.settings.origin("operation") == Origin::Stored;
-        let run_for = self.run_for.or(start.scenario.duration);
-        let recovered = start.into_cluster();
         let _instance_file = self.service.write_instance_file(&context.url)?;
         if recovered.resumed {
             print_message("continuing from the stored state of the cluster");
@@ -151,9 +164,19 @@ fn describe_naive_writes(scenario: &Scenario, leases: u64) -> String {
     )
 }
 
-fn check_balance(start: &Start) -> Result<(), CommandError> {
-    let scenario = &start.scenario;
-    if start.settings.origin("balance") == Origin::Flag
+/// Validates the settings of a simulated cluster that is not stored yet.
+fn check_new_simulation(given: &Given) -> Result<(), CommandError> {
+    check_new_cluster(given)?;
+    let scenario = Scenario::from_settings(&given.settings)?;
+    let valid = scenario
+        .validate()
+        .and_then(|()| scenario.validate_for_real_store());
+    valid.map_err(|error| given.error(error))
+}
+
+fn check_balance(plan: &SimulationStart) -> Result<(), CommandError> {
+    let scenario = &plan.scenario;
+    if plan.start.settings.origin("balance") == Origin::Flag
         && scenario.balance.by == BalancePolicy::Load
         && scenario.load.requests == 0
     {

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Command};
 use clap_complete::Shell;
 use clap_mangen::Man;
+use leasehold_metadata::config::Origin;
 use leasehold_scenario::Scenario;
-use leasehold_scenario::settings::{FileError, Origin, SettingsFile};
+use leasehold_scenario::{FileError, SettingsFile};
 use serde_json::{Value, json};
 
 use crate::input::{MAX_SCENARIO_BYTES, read_text};

@@ -11,7 +11,6 @@ use leasehold_daemon::clock::Speed;
 use leasehold_daemon::commands::{self, Command, CommandQueue};
 use leasehold_daemon::event_loop::EventLoop;
 use leasehold_daemon::format_sampler::FormatSampler;
-use leasehold_daemon::init::Initializer;
 use leasehold_daemon::recovery::{self, Instance, StoreKind, store_path};
 use leasehold_daemon::server::auth::Access;
 use leasehold_daemon::server::waiting::serve_until_initialized;
@@ -19,11 +18,9 @@ use leasehold_daemon::server::{Service, serve};
 use leasehold_daemon::state_machine::{Recovered, StateMachine};
 use leasehold_daemon::store_client::OpenStore;
 use leasehold_daemon::view::{Status, View};
-use leasehold_metadata::catalog::record::ClusterKind;
-use leasehold_metadata::catalog::settings::Layout;
+use leasehold_metadata::start::StartError;
 use leasehold_metastorage::faulty::StoreFaults;
-use leasehold_scenario::Scenario;
-use leasehold_scenario::settings::{Origin, Settings};
+use leasehold_sim_runtime::parse_operation;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
@@ -32,13 +29,10 @@ use tracing::info;
 use crate::args::AccessArgs;
 use crate::args::given::Given;
 use crate::args::store::StoreArgs;
-use crate::daemon_input::parse_operation;
 use crate::live::{self, LogArgs};
 use crate::output::{CommandError, Context, print_message};
 use crate::query::ensure_restored;
 use crate::signals::Signals;
-use crate::start::init::initialize;
-use crate::start::{Start, StartError, wait_for_running_drivers};
 
 /// Flags of `run` and `driver`.
 #[derive(Debug, Args)]
@@ -67,12 +61,13 @@ pub(crate) struct ServiceArgs {
 }
 
 impl ServiceArgs {
-    /// Validates the settings of a new cluster, catches signals, starts to listen and opens the store.
+    /// Catches signals, starts to listen and opens the store. Before it creates a new store, it calls `check_new` to validate
+    /// the settings.
     pub(crate) fn prepare(
         &self,
-        given: &Given,
         speed: Speed,
         live: bool,
+        check_new: impl FnOnce() -> Result<(), CommandError>,
     ) -> Result<ServiceContext, CommandError> {
         let mut access = self.access.access()?;
         let kind = self.store.kind(&self.data)?;
@@ -81,7 +76,7 @@ impl ServiceArgs {
         if kind == StoreKind::Memory
             || matches!(&kind, StoreKind::Sled(data) if !store_path(data).exists())
         {
-            check_new_cluster(given)?;
+            check_new()?;
         }
         // First, so that a signal during the start also ends the process cleanly.
         let (runtime, signals) = live::start_runtime(2)?;
@@ -103,34 +98,6 @@ impl ServiceArgs {
             commands,
             live,
         })
-    }
-
-    /// Combines the stored cluster with the given settings, stores the result if `check` accepts it, and prints the changes.
-    pub(crate) fn start(
-        &self,
-        context: &ServiceContext,
-        given: &Given,
-        kind: ClusterKind,
-        may_resize: bool,
-        check: impl Fn(&Start) -> Result<(), CommandError>,
-    ) -> Result<Start, CommandError> {
-        let store = &*context.store.store;
-        let plan = || Start::plan(store, &given.settings, kind, may_resize);
-        if context.store.is_shared && plan().is_ok_and(|start| start.changes_cluster()) {
-            wait_for_running_drivers();
-        }
-        loop {
-            let start = plan().map_err(|error| match error {
-                StartError::Scenario(error) => given.error(error),
-                error => error.into(),
-            })?;
-            to_scenario(&start.settings)?;
-            check(&start)?;
-            if start.commit(store)? {
-                start.notes.iter().for_each(|note| print_message(note));
-                return Ok(start);
-            }
-        }
     }
 
     /// Creates the event loop and its view. `command` is the name of this command.
@@ -192,12 +159,10 @@ impl ServiceArgs {
 
 /// Validates the settings of a cluster that is not stored yet.
 pub(crate) fn check_new_cluster(given: &Given) -> Result<(), CommandError> {
-    let scenario = to_scenario(&given.settings)?;
-    given.settings.check_size_flags(&scenario)?;
-    let valid = scenario
-        .validate()
-        .and_then(|()| scenario.validate_for_real_store());
-    valid.map_err(|error| given.error(error))
+    let config = given.settings.to_config()?;
+    given.settings.check_snapshot_flag(&config)?;
+    given.settings.check_size_flags(&config)?;
+    config.validate().map_err(|error| given.error(error))
 }
 
 /// Checks that the settings need no simulation.
@@ -209,19 +174,9 @@ pub(crate) fn check_real_settings(given: &Given) -> Result<(), CommandError> {
     }
     given
         .settings
-        .to_scenario()?
-        .validate_for_several_processes()
+        .to_config()?
+        .validate_for_real_processes()
         .map_err(|error| given.error(error))
-}
-
-/// The scenario of these settings. It is not validated.
-fn to_scenario(settings: &Settings) -> Result<Scenario, CommandError> {
-    let scenario = settings.to_scenario()?;
-    if settings.origin("snapshot-every") == Origin::Flag && scenario.store.layout == Layout::Full {
-        let why = "--snapshot-every requires --layout delta: with full, each batch is a snapshot";
-        return Err(CommandError::Usage(why.to_owned()));
-    }
-    Ok(scenario)
 }
 
 /// What [`ServiceArgs::prepare`] has opened for the event loop and the server.
@@ -253,14 +208,8 @@ impl ServiceContext {
         let listener = socket
             .and_then(|socket| TcpListener::from_std(socket.into()))
             .context("can't listen")?;
-        let initializer: Initializer = |request, store| Ok(initialize(request, store)?);
-        let waiting = serve_until_initialized(
-            listener,
-            self.access.clone(),
-            self.store.clone(),
-            initializer,
-            reason,
-        );
+        let waiting =
+            serve_until_initialized(listener, self.access.clone(), self.store.clone(), reason);
         Ok(self.runtime.block_on(async {
             tokio::select! {
                 () = waiting => true,
@@ -369,13 +318,10 @@ impl From<DaemonError> for CommandError {
 
 impl From<StartError> for CommandError {
     fn from(error: StartError) -> Self {
-        match error {
-            StartError::Scenario(_) | StartError::ClusterMismatch(_) => {
-                Self::Usage(error.to_string())
-            }
-            StartError::RecordMissing(_) | StartError::RealCluster | StartError::Daemon(_) => {
-                Self::Failed(error.to_string())
-            }
+        if error.is_usage() {
+            Self::Usage(error.to_string())
+        } else {
+            Self::Failed(error.to_string())
         }
     }
 }

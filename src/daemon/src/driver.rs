@@ -8,8 +8,9 @@ use leasehold_driver::clock::ClockState;
 use leasehold_driver::membership::Member;
 use leasehold_driver::messages::{Input, Output};
 use leasehold_driver::store_call::{CallId, StoreCall};
-use leasehold_driver::{Driver, DriverClocks, DriverInput, DriverOutput};
+use leasehold_driver::{Driver, DriverClocks, DriverConfig, DriverInput, DriverOutput};
 use leasehold_embed::clock::wall_clock;
+use leasehold_embed::random_seed;
 use leasehold_embed::sockets::{Socket, SocketEvent};
 use leasehold_exchange::connection::CloseReason;
 use leasehold_exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
@@ -23,12 +24,13 @@ use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::records::request::StoreReply;
 use leasehold_metadata::records::watch::WatchedRevision;
+use leasehold_metadata::start::Started;
 use tracing::{field, warn};
 
 use crate::commands::{AdminRequest, DriverCommand};
 use crate::event::{DaemonEvent, DaemonOutput};
 use crate::settings::ProcessSettings;
-use crate::state_machine::{LeasesByHolder, StateMachine, driver_state};
+use crate::state_machine::{LeasesByHolder, Recovered, StateMachine, driver_state};
 use crate::view::{KeptLeases, NodeStatus, Status, UnservedPeriod, View};
 
 /// The index of the only driver of this process.
@@ -87,6 +89,29 @@ impl DriverRuntime {
         process.show_catalog();
         process.step(DriverInput::Placement(Input::Start));
         process
+    }
+
+    /// Starts the driver of a stored cluster on the machine `host`. See [`Driver::set_new_cluster`] for `is_new_cluster`.
+    pub fn recover(
+        started: Started,
+        host: String,
+        has_other_drivers: bool,
+        is_new_cluster: bool,
+    ) -> Recovered<Self> {
+        let exchange = &started.config.exchange;
+        let config = DriverConfig {
+            host,
+            versions: exchange.versions(),
+            batching: exchange.batching_config(),
+            has_other_drivers,
+            nonce: random_seed() as u16,
+        };
+        let mut driver = Driver::new(started.catalog.clone(), config);
+        driver.set_new_cluster(is_new_cluster);
+        let settings = ProcessSettings::of_config(&started.config);
+        let runtime = Self::start(driver, settings, exchange.queue_bytes);
+        let update = started.leases.to_update();
+        Recovered::new(runtime, started, update)
     }
 
     fn clocks(&self) -> DriverClocks {

@@ -23,9 +23,6 @@ pub enum DaemonError {
         /// The reason.
         reason: String,
     },
-    /// The store has no cluster for a driver, or has one already.
-    #[error("{0}")]
-    Identity(String),
     /// Another process uses the store.
     #[error("{0}")]
     InUse(String),

@@ -4,7 +4,7 @@
 //!
 //! Begin at [`event_loop`], then read [`driver`], the state machine of `leasehold driver`.
 //!
-//! * [`recovery`] opens the store, and [`init`] finds the cluster in it;
+//! * [`recovery`] opens the store;
 //! * [`store_client`] executes the store calls of the event loop, and [`event`] lists what a state machine reports;
 //! * `view_updater.rs` and `outage_log.rs` write these reports into the [`view`], the `metrics` and the log;
 //! * [`server`] reads the view, and changes the cluster through [`commands`];
@@ -17,11 +17,11 @@
 pub mod clock;
 pub mod commands;
 pub mod driver;
+pub mod environment;
 mod error;
 pub mod event;
 pub mod event_loop;
 pub mod format_sampler;
-pub mod init;
 mod metrics;
 pub mod node_client;
 mod outage_log;

@@ -2,6 +2,7 @@
 
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::settings::ClusterSettings;
+use leasehold_metadata::config::ClusterConfig;
 use serde_json::{Value, json};
 
 /// The settings of a running process.
@@ -20,6 +21,17 @@ pub struct ProcessSettings {
 }
 
 impl ProcessSettings {
+    /// The settings of a driver with this configuration.
+    pub fn of_config(config: &ClusterConfig) -> Self {
+        Self {
+            cluster: config.cluster_settings(),
+            seed: config.seed,
+            default_partitions: config.cluster.partitions,
+            sample_every: 1,
+            document: json!(config),
+        }
+    }
+
     /// These settings with those of a cluster record, and with its nodes and replicas in the document.
     pub(crate) fn with_catalog(&self, catalog: &Catalog) -> Self {
         let mut settings = self.clone();

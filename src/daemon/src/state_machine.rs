@@ -15,6 +15,7 @@ use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::records::StoredState;
 use leasehold_metadata::records::request::StoreReply;
 use leasehold_metadata::records::watch::WatchedRevision;
+use leasehold_metadata::start::Started;
 use leasehold_metastorage::store::Revision;
 
 use crate::commands::{AdminRequest, DriverCommand};
@@ -129,4 +130,17 @@ pub struct Recovered<M> {
     pub update: Option<Arc<LeaseUpdate>>,
     /// Whether the cluster was stored before.
     pub resumed: bool,
+}
+
+impl<M> Recovered<M> {
+    /// A cluster or a driver that continues from a start. `update` is that of the stored leases.
+    pub fn new(machine: M, started: Started, update: Option<Arc<LeaseUpdate>>) -> Self {
+        Self {
+            machine,
+            revision: started.leases.revision,
+            state: started.leases.state,
+            update,
+            resumed: started.is_resumed,
+        }
+    }
 }

@@ -21,14 +21,6 @@ use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
 use leasehold_format::model::lease::StopProlongation;
 use leasehold_format::model::time::MICROS_PER_MILLI;
 use leasehold_format::model::topology::Topology;
-
-use crate::clock::{ClockState, DriverClock};
-use crate::member_changes::MemberChanges;
-use crate::membership::{Member, Membership};
-use crate::messages::{ClockReadings, DriverEvent, Input, Output};
-use crate::placement::PlacementDriver;
-use crate::record_sync::{RecordSync, SyncOutput};
-use crate::step::ClusterProcesses;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::command::{
     AdminCommand, AdminError, AdminResult, Answer, CommandId,
@@ -37,6 +29,14 @@ use leasehold_metadata::catalog::members::{MAX_NODES, MemberState};
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::request::StoreReply;
+
+use crate::clock::{ClockState, DriverClock};
+use crate::member_changes::MemberChanges;
+use crate::membership::{Member, Membership};
+use crate::messages::{ClockReadings, DriverEvent, Input, Output};
+use crate::placement::PlacementDriver;
+use crate::record_sync::{RecordSync, SyncOutput};
+use crate::step::ClusterProcesses;
 
 /// Interval at which a driver reads the cluster record if other drivers may change it, milliseconds.
 const SHARED_POLL_MS: u64 = 500;

@@ -14,6 +14,7 @@
 //! A driver that has tried for two lease intervals to read or store the leases sends no more heartbeats.
 
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_metadata::records::request::{Epoch, StoreContents, StoreReply, StoreRequest};
 use leasehold_metastorage::store::Revision;
 
 use crate::leadership::{Leadership, Tenure, Tick};
@@ -23,7 +24,6 @@ use crate::messages::{DriverEvent, RequestId};
 use crate::roster::Roster;
 use crate::step::Step;
 use crate::takeover::Takeover;
-use leasehold_metadata::records::request::{Epoch, StoreContents, StoreReply, StoreRequest};
 
 /// Role of a driver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

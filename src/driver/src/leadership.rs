@@ -3,6 +3,11 @@
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::{NodeReport, StopProlongation};
 use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::outages::{GroupState, Groups, OutageDetector};
+use leasehold_metadata::records::request::{
+    BatchWrite, Epoch, StoreContents, StoreReply, StoreRequest, WriteCause,
+};
 
 use crate::leases::LeaseTable;
 use crate::ledger::Ledger;
@@ -17,11 +22,6 @@ use crate::roster::health::Renewals;
 use crate::step::Step;
 use crate::wait_monitor::WaitMonitor;
 use crate::writer::BatchWriter;
-use leasehold_metadata::catalog::timings::Timings;
-use leasehold_metadata::outages::{GroupState, Groups, OutageDetector};
-use leasehold_metadata::records::request::{
-    BatchWrite, Epoch, StoreContents, StoreReply, StoreRequest, WriteCause,
-};
 
 /// The ticks and heartbeats of a driver since it has taken the epoch.
 #[derive(Clone, Copy, Debug, Default)]

@@ -11,10 +11,10 @@ use leasehold_format::model::ids::{GroupId, NodeId, NodeName, ObjectId};
 use leasehold_format::model::row::Row;
 use leasehold_format::model::topology::Assignment;
 use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_metadata::records::request::BatchWrite;
 
 use crate::ledger::Ledger;
 use crate::roster::{Roster, candidates, is_candidate};
-use leasehold_metadata::records::request::BatchWrite;
 
 /// The stored leases, and the groups to decide about.
 #[derive(Debug)]

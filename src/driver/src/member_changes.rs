@@ -21,14 +21,14 @@ use leasehold_exchange::endpoint::Endpoint;
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::{Bug, bug_enabled};
-
-use crate::placement::PlacementDriver;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::members::MemberState::{
     Forgotten, Joining, Removed, Removing, Replaced,
 };
 use leasehold_metadata::catalog::record::ClusterRecord;
+
+use crate::placement::PlacementDriver;
 
 /// A driver that has reached no node replaces none for this time after the first one is back, milliseconds.
 const RECONNECT_MS: u64 = 10_000;

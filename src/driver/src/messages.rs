@@ -8,13 +8,12 @@ use leasehold_format::model::lease::{
     LeaseGranted, LeaseGrantedResponse, LoadReport, NodeReport, Prepare, Ready, StopProlongation,
 };
 use leasehold_format::model::topology::{Assignment, Topology};
-use leasehold_metastorage::store::Revision;
-
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::catalog::timings::Waits;
 use leasehold_metadata::outages::OutageRecord;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest, WriteCause};
 use leasehold_metadata::records::watch::WatchedRevision;
+use leasehold_metastorage::store::Revision;
 
 /// The clocks of the driver's machine at one step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

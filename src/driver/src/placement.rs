@@ -12,6 +12,13 @@ use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::{AppliedLeases, LeaseGrantedResponse, NodeReport};
 use leasehold_format::model::topology::{Assignment, Assignments};
 use leasehold_injected_bugs::{Bug, any_bug_enabled, bug_enabled};
+use leasehold_metadata::catalog::rules::Rules;
+use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
+use leasehold_metadata::catalog::storage_policy::{RetentionConfig, StorageFormat};
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::outages::{DriverState, OutageDetector};
+use leasehold_metadata::records::outages::PRUNE_EVERY;
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metastorage::store::Revision;
 
 use crate::election::{Election, Role};
@@ -24,13 +31,6 @@ use crate::roster::health::has_valid_leases;
 use crate::step::{ClusterProcesses, Step, UnknownLeases};
 use crate::store_link::StoreLink;
 use crate::takeover::ReachReport;
-use leasehold_metadata::catalog::rules::Rules;
-use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
-use leasehold_metadata::catalog::storage_policy::{RetentionConfig, StorageFormat};
-use leasehold_metadata::catalog::timings::Timings;
-use leasehold_metadata::outages::{DriverState, OutageDetector};
-use leasehold_metadata::records::outages::PRUNE_EVERY;
-use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 
 /// A placement driver. Any node can run one; the store accepts writes of at most one at a time.
 ///

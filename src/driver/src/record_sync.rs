@@ -14,9 +14,6 @@ use std::sync::Arc;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::{Bug, bug_enabled};
-use leasehold_metastorage::store::Bytes;
-
-use crate::messages::{DriverEvent, RequestId};
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::command::{
     AdminError, AdminResult, Answer, CommandId, RecordChange,
@@ -25,6 +22,9 @@ use leasehold_metadata::catalog::error::InvalidRecord;
 use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::records::RecordError;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metastorage::store::Bytes;
+
+use crate::messages::{DriverEvent, RequestId};
 
 /// The ids of these requests begin here, above those of the requests for leases.
 const FIRST_REQUEST_ID: RequestId = 1 << 62;

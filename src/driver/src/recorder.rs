@@ -1,10 +1,11 @@
 //! [`Recorder`]: a driver's record of outages, and the expiry of its history. No lease depends on either.
 
-use crate::store_link::StoreLink;
 use leasehold_metadata::catalog::storage_policy::{Retention, RetentionConfig};
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::outages::{DriverState, OutageDetector};
 use leasehold_metadata::records::request::{Epoch, StoreRequest};
+
+use crate::store_link::StoreLink;
 
 /// `now` is the monotonic clock and `time` is cluster time, both in milliseconds.
 #[derive(Debug)]

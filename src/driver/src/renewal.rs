@@ -10,6 +10,9 @@ use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
 use leasehold_format::model::lease::{GrantDecision, LeaseGranted};
 use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_metadata::catalog::rules::Rules;
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::records::request::WriteCause;
 
 use crate::leases::LeaseTable;
 use crate::ledger::succession::{Changes, Draft};
@@ -17,9 +20,6 @@ use crate::moves::Moves;
 use crate::offers::Offers;
 use crate::offers::negotiation::{Negotiation, Preference, Proposal, Shares, choose_holder};
 use crate::roster::{Roster, eligible_holders};
-use leasehold_metadata::catalog::rules::Rules;
-use leasehold_metadata::catalog::timings::Timings;
-use leasehold_metadata::records::request::WriteCause;
 
 /// State of the driver that a plan is made from.
 #[derive(Debug)]

@@ -1,17 +1,17 @@
 //! [`Step`]: what the parts of a placement driver share while they handle one input.
 
 use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
+use leasehold_metadata::catalog::rules::Rules;
+use leasehold_metadata::catalog::settings::BalanceConfig;
+use leasehold_metadata::catalog::storage_policy::StorageFormat;
+use leasehold_metadata::catalog::timings::{Timings, earlier_generation_wait_ms};
+use leasehold_metadata::records::request::StoreRequest;
 
 use crate::ledger::lost::Environment;
 use crate::ledger::waits::TimingsInForce;
 use crate::messages::{DriverEvent, Output};
 use crate::recorder::Recorder;
 use crate::store_link::{ResendTimer, StoreLink};
-use leasehold_metadata::catalog::rules::Rules;
-use leasehold_metadata::catalog::settings::BalanceConfig;
-use leasehold_metadata::catalog::storage_policy::StorageFormat;
-use leasehold_metadata::catalog::timings::{Timings, earlier_generation_wait_ms};
-use leasehold_metadata::records::request::StoreRequest;
 
 /// The processes of a cluster, whether they are up or not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

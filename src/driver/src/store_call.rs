@@ -1,10 +1,10 @@
 //! [`StoreCall`]: a request of a driver on its way to the store and back.
 
 use leasehold_format::model::time::Micros;
+use leasehold_metadata::records::request::StoreRequest;
 use leasehold_metastorage::store::Revision;
 
 use crate::messages::RequestId;
-use leasehold_metadata::records::request::StoreRequest;
 
 /// A request to the store, and the driver that has sent it. A simulated cluster has several drivers in one process.
 #[derive(Clone, Debug)]

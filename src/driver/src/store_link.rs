@@ -8,9 +8,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::messages::{DriverEvent, Output, RequestId};
 use leasehold_metadata::records::MAX_READ_ATTEMPTS;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+
+use crate::messages::{DriverEvent, Output, RequestId};
 
 /// The pending store requests of one driver.
 #[derive(Debug, Default)]

@@ -15,13 +15,13 @@
 
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::records::request::StoreRequest;
 use leasehold_metastorage::store::Revision;
 
 use crate::messages::DriverEvent;
 use crate::roster::Roster;
 use crate::step::Step;
-use leasehold_metadata::catalog::timings::Timings;
-use leasehold_metadata::records::request::StoreRequest;
 
 /// Minimum time between two warnings about the latency of the store, milliseconds.
 const WARNING_INTERVAL_MS: u64 = 60_000;

@@ -2,11 +2,11 @@
 //! long.
 
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_metadata::catalog::timings::Timings;
 
 use crate::ledger::lost::LostLeases;
 use crate::messages::DriverEvent;
 use crate::step::Step;
-use leasehold_metadata::catalog::timings::Timings;
 
 /// Number of gaps in the store's replies that may restart one wait.
 const MAX_RESTARTS: u32 = 2;

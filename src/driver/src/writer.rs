@@ -5,11 +5,11 @@ use leasehold_format::codec::{Format, naive_row_size, naive_size};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::NodeName;
 use leasehold_injected_bugs::{Bug, bug_enabled};
-
-use crate::renewal::RenewalPlan;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::request::{BatchWrite, RecordKind, StoreContents};
+
+use crate::renewal::RenewalPlan;
 
 /// The batch writes of a driver. At most one is pending. Times in milliseconds are on the monotonic clock.
 #[derive(Debug, Default)]

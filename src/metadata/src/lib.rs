@@ -2,6 +2,8 @@
 //! through this crate. It calls the store that it is given, but uses no clock, thread, file or socket.
 //!
 //! * [`catalog`]: the tables, members and settings of a cluster;
+//! * [`config`]: how flags, files and the stored settings combine;
+//! * [`start`]: the rules of `init`, of starting a process, and of `restore`;
 //! * [`records`]: the keys and values of leases, sizes and outages;
 //! * [`outages`]: how outages and their causes are found.
 
@@ -9,6 +11,8 @@
 #![warn(unreachable_pub)]
 
 pub mod catalog;
+pub mod config;
 pub mod outages;
 pub mod records;
+pub mod start;
 pub mod text;

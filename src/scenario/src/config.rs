@@ -3,8 +3,7 @@
 use leasehold_driver::DriverConfig;
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
 use leasehold_metadata::catalog::Catalog;
-use leasehold_metadata::catalog::members::MemberStates;
-use leasehold_metadata::catalog::record::{ClusterRecord, RecordVersion};
+use leasehold_metadata::catalog::record::RecordVersion;
 use leasehold_metadata::catalog::settings::{ClusterSettings, StoredSettings};
 use leasehold_node::NodeConfig;
 use leasehold_node::service::{Readiness, ServiceConfig};
@@ -36,34 +35,14 @@ impl Scenario {
         } = *settings;
     }
 
-    /// The record of a new cluster, without settings.
-    #[doc(hidden)]
-    pub fn new_record(&self) -> ClusterRecord {
-        let mut record = ClusterRecord {
-            seed: self.seed,
-            replicas: self.cluster.replicas,
-            members: MemberStates::new(self.process_names().nodes()),
-            ..ClusterRecord::default()
-        };
-        record.tables.set(&self.cluster.objects());
-        self.set_availability_zones(&mut record.members);
-        record
-    }
-
-    /// Gives the members their availability zones, as a driver does when the nodes connect.
-    #[doc(hidden)]
-    pub fn set_availability_zones(&self, members: &mut MemberStates) {
-        for name in members.names() {
-            members.set_availability_zone(&name, self.availability_zone_of(&name).cloned());
-        }
-    }
-
     /// The catalog with which a simulation begins.
     #[doc(hidden)]
     pub fn catalog(&self) -> Catalog {
         let initial = self.initial_state.as_ref().map(|state| &state.catalog);
-        let mut record =
-            initial.map_or_else(|| self.new_record(), |catalog| catalog.record().clone());
+        let mut record = initial.map_or_else(
+            || self.config().new_record(),
+            |catalog| catalog.record().clone(),
+        );
         let values = serde_json::json!(self.cluster_settings());
         let chosen = keys().filter_map(|key| Some((key.name.to_owned(), key.read(&values)?)));
         record.settings = StoredSettings {

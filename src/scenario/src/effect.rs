@@ -91,6 +91,8 @@ impl Scenario {
             }
             _ => return Ok(()),
         };
-        Err(ScenarioError(format!("`{operation}` needs {needed}")))
+        Err(ScenarioError::Invalid(format!(
+            "`{operation}` needs {needed}"
+        )))
     }
 }

@@ -4,7 +4,7 @@ use leasehold_format::model::time::micros;
 use leasehold_metadata::catalog::setting::parse_bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::sections::ScenarioError;
+use crate::error::ScenarioError;
 
 /// An `[[expect]]` table of a scenario file.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -52,21 +52,21 @@ impl Expectation {
             .percentile
             .filter(|percentile| !(0.0..=100.0).contains(percentile))
         {
-            return Err(ScenarioError(format!(
+            return Err(ScenarioError::Invalid(format!(
                 "percentile = {percentile} is outside 0..=100"
             )));
         }
         let value = |limit: &Option<Quantity>| {
             limit
                 .as_ref()
-                .map(|limit| self.value(limit).map_err(ScenarioError))
+                .map(|limit| self.value(limit).map_err(ScenarioError::Invalid))
                 .transpose()
         };
         match (value(&self.at_least)?, value(&self.at_most)?) {
-            (None, None) => Err(ScenarioError(
+            (None, None) => Err(ScenarioError::Invalid(
                 "it has no limit: add `at_most` or `at_least`".to_owned(),
             )),
-            (Some(min), Some(max)) if min > max => Err(ScenarioError(
+            (Some(min), Some(max)) if min > max => Err(ScenarioError::Invalid(
                 "`at_least` is more than `at_most`".to_owned(),
             )),
             (min, max) => Ok(min
@@ -153,7 +153,7 @@ mod tests {
     fn limits(text: &str) -> Result<Vec<Limit>, ScenarioError> {
         let expectation: Result<Expectation, _> = toml::from_str(&text.replace(", ", "\n"));
         expectation
-            .map_err(|error| ScenarioError(error.to_string()))?
+            .map_err(|error| ScenarioError::Invalid(error.to_string()))?
             .limits()
     }
 

@@ -1,16 +1,17 @@
-//! What users write in settings files, scenario files and flags: the settings of a cluster, and for a simulation also its
-//! network, clocks, faults and expectations. This crate parses and validates them, and runs nothing. `leasehold-sim` runs
-//! a scenario. The commands `init` and `driver` take only the settings of the cluster from it.
+//! Scenarios: the settings of a cluster, and a simulated world around it with its network, clocks, faults and expectations.
+//! This crate parses and validates them, and runs nothing. `leasehold-sim` runs a scenario.
 //!
-//! Begin at [`Scenario`]. [`settings`] combines flags, files and a stored cluster into one. [`Operation`] is a fault or
-//! another event, and `swarm.rs` draws the operations of a seed.
+//! Begin at [`Scenario`]. [`SettingsFile`] reads a file, and [`SimulationStart`] continues a stored cluster. [`Operation`] is a
+//! fault or another event, and `swarm.rs` draws the operations of a seed.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
 mod config;
 mod effect;
+mod error;
 mod expectation;
+mod file;
 mod generator;
 mod incident;
 mod initial_state;
@@ -18,20 +19,25 @@ mod operation;
 mod process;
 mod scenario;
 mod sections;
-pub mod settings;
+mod start;
+mod stored_scenario;
 mod swarm;
 mod tolerance;
 mod world_rules;
 
+pub use crate::error::{FileError, ScenarioError};
 pub use crate::expectation::{Expectation, Limit, Measure, Unit};
+pub use crate::file::{OtherKey, SettingsFile};
 pub use crate::initial_state::{InitialState, holder_ids};
 pub use crate::operation::{Action, CrashPoint, Operation, Swarm, Trigger};
 pub use crate::process::{ACTIVE, Process, ProcessNames, ProcessSelector, STANDBY};
 pub use crate::scenario::{Scenario, key_named, keys};
 #[doc(hidden)]
 pub use crate::sections::RETRANSMIT_DELAY;
-pub use crate::sections::{Clocks, ClusterShape, Exchange, Load, NetworkSettings, ScenarioError};
+pub use crate::sections::{Clocks, Load, NetworkSettings};
 pub(crate) use crate::sections::{TableError, from_table, nearest_name};
+pub use crate::start::{SimulationStart, describe_operations};
+pub use crate::stored_scenario::{load_scenario, scenario_of_entries};
 #[doc(hidden)]
 pub use crate::tolerance::{ROUNDING, Tolerances};
 pub use crate::world_rules::{StoreMajority, WorldRules};

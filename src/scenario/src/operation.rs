@@ -11,9 +11,10 @@ use leasehold_metadata::catalog::duration::{millis_text, optional_text, text};
 use leasehold_metadata::settings;
 use serde::{Deserialize, Serialize};
 
+use crate::error::ScenarioError;
 use crate::process::{Process, ProcessNames, ProcessSelector};
 use crate::sections;
-use crate::sections::{ScenarioError, TableError, check_range, check_time, from_table};
+use crate::sections::{TableError, check_range, check_time, from_table};
 
 /// Minimum period of an operation.
 const MIN_PERIOD: Duration = Duration::from_millis(10);
@@ -215,7 +216,7 @@ impl Operation {
 
     /// Checks that the settings are valid, that the action takes them, and that it can act on the processes.
     pub fn validate(&self, names: &ProcessNames) -> Result<(), ScenarioError> {
-        let invalid = |reason: String| Err(ScenarioError(format!("operation: {reason}")));
+        let invalid = |reason: String| Err(ScenarioError::Invalid(format!("operation: {reason}")));
         let action = self.action;
         let accepted = action.settings();
         let mut given = self.given_settings().into_iter();
@@ -311,7 +312,7 @@ impl Operation {
     /// Checks that the operation does not need a simulated store.
     pub fn validate_for_real_store(&self) -> Result<(), ScenarioError> {
         match self.action {
-            action if action.needs_simulated_store() => Err(ScenarioError(format!(
+            action if action.needs_simulated_store() => Err(ScenarioError::Invalid(format!(
                 "`{action}` needs a simulated store: use `leasehold check`"
             ))),
             _ => Ok(()),
@@ -388,14 +389,14 @@ impl FromStr for Operation {
                 }
                 _ => {
                     let reason = "expected an action, then settings with their values, such as `pause-driver for 3s`";
-                    return Err(ScenarioError(reason.to_owned()));
+                    return Err(ScenarioError::Invalid(reason.to_owned()));
                 }
             };
             let number = value.parse::<i64>().ok();
             let number = number.filter(|_| ["count", "percent", "ppm", "version"].contains(&name));
             let value = number.map_or(value.into(), Into::into);
             if table.insert(name.to_owned(), value).is_some() {
-                return Err(ScenarioError(match name {
+                return Err(ScenarioError::Invalid(match name {
                     "do" => "an operation has one action: repeat --do for another".to_owned(),
                     _ => format!("`{name}` is given twice: remove one"),
                 }));
@@ -403,7 +404,7 @@ impl FromStr for Operation {
         }
         table.entry("at").or_insert("0s".into());
         from_table(&table).map_err(|TableError { key, reason }| {
-            ScenarioError(
+            ScenarioError::Invalid(
                 match key.filter(|key| key != "do" && !reason.starts_with("unknown field")) {
                     Some(key) => format!("{key}: {reason}"),
                     None => reason,
@@ -735,7 +736,7 @@ settings! {
 
 impl Swarm {
     pub(crate) fn validate(&self, heal: Option<Duration>) -> Result<(), ScenarioError> {
-        let invalid = |reason: &str| Err(ScenarioError(format!("swarm: {reason}")));
+        let invalid = |reason: &str| Err(ScenarioError::Invalid(format!("swarm: {reason}")));
         if self.from >= self.until {
             return invalid("`from` must be before `until`");
         }

@@ -1,12 +1,11 @@
 //! Names of processes in a scenario.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use leasehold_format::model::ids::NodeName;
-use leasehold_metadata::catalog::node_names::{UnknownNode, list_nodes};
+use leasehold_metadata::catalog::node_names::{UnknownNode, list_nodes, numbered_nodes};
 
-use crate::sections::ScenarioError;
+use crate::error::ScenarioError;
 
 /// A process of the cluster. Indexes start at 0, names at 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -80,17 +79,8 @@ pub struct ProcessNames {
 impl ProcessNames {
     /// The first nodes have the `given` names. The others are numbered, such as `node4`.
     pub(crate) fn new(given: &[NodeName], nodes: u32, drivers: u32) -> Self {
-        let mut taken = BTreeSet::new();
-        taken.extend(given);
-        let numbered = (given.len()..).map(|index| Process::Node(index).to_string().into());
-        let numbered = numbered.filter(|name| !taken.contains(name));
         Self {
-            nodes: given
-                .iter()
-                .cloned()
-                .chain(numbered)
-                .take(nodes as usize)
-                .collect(),
+            nodes: numbered_nodes(given, nodes),
             drivers: drivers as usize,
         }
     }
@@ -161,7 +151,7 @@ impl ProcessNames {
                 .or_else(|| self.node(name).ok().map(Process::Node)),
         };
         process.map(ProcessSelector::One).ok_or_else(|| {
-            ScenarioError(format!(
+            ScenarioError::Invalid(format!(
                 "there is no `{name}` among {} nodes and {} drivers: write all, nodes, drivers, store, a \
                  driver such as driver1, or one of {}",
                 self.nodes.len(),

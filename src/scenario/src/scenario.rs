@@ -1,6 +1,6 @@
 //! [`Scenario`]: all settings of a cluster, and the simulated world around it.
 //!
-//! Its serialized form is that of JSON reports. For files see [`settings`](crate::settings).
+//! Its serialized form is that of JSON reports. For files see [`SettingsFile`](crate::SettingsFile).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,27 +13,25 @@ use leasehold_metadata::catalog::duration::{millis_text, optional_text};
 use leasehold_metadata::catalog::node_names::UnknownNode;
 use leasehold_metadata::catalog::rules::{Model, Rules};
 use leasehold_metadata::catalog::setting::{Key, check_ranges};
-use leasehold_metadata::catalog::settings::{
-    BalanceConfig, BalancePolicy, Failures, Layout, StoreSettings,
-};
+use leasehold_metadata::catalog::settings::{BalanceConfig, Failures, StoreSettings};
 use leasehold_metadata::catalog::tables::Objects;
 use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::config::{ClusterConfig, ClusterShape, Exchange, Settings};
 use leasehold_metadata::settings;
 
+use crate::error::ScenarioError;
 use crate::expectation::Expectation;
 use crate::initial_state::{InitialState, holder_ids};
 use crate::operation::{Action, Operation, Swarm};
 use crate::process::ProcessNames;
-use crate::sections::{Clocks, ClusterShape, Exchange, Load, NetworkSettings, ScenarioError};
+use crate::sections::{Clocks, Load, NetworkSettings};
 use crate::world_rules::{StoreMajority, WorldRules};
-
-/// Shortest detection time of a driver process, milliseconds.
-const MIN_PROCESS_DETECTION_MS: u64 = 100;
 
 /// All settings, in the order of a written file.
 pub fn keys() -> impl Iterator<Item = &'static Key> + Clone {
     [
         Scenario::KEYS,
+        ClusterConfig::KEYS,
         ClusterShape::KEYS,
         Timings::KEYS,
         Failures::KEYS,
@@ -47,6 +45,11 @@ pub fn keys() -> impl Iterator<Item = &'static Key> + Clone {
     ]
     .into_iter()
     .flatten()
+}
+
+/// The settings that a scenario adds to those of a cluster.
+fn world_keys() -> impl Iterator<Item = &'static Key> {
+    keys().filter(|key| ClusterConfig::key_named(key.name).is_none())
 }
 
 /// The setting with this name.
@@ -63,11 +66,10 @@ settings! {
         /// Length of the run in cluster time. By default it does not end.
         #[serde(with = "optional_text", skip_serializing_if = "Option::is_none")]
         duration: Option<Duration> = None => key("duration", Time, World);
-        /// Whose placement driver is simulated: leasehold or ignite-3, which has other defaults. `plan` shows
-        /// ignite-3,leasehold side by side.
-        model: Model = Model::default() => key("model", Plain, Cluster);
+        /// Whose placement driver is simulated.
+        model: Model = Model::default();
         /// Seed of the random numbers.
-        seed: u64 = 1 => key("seed", Number, World);
+        seed: u64 = ClusterConfig::default().seed;
         /// Time at which all faults end. The cluster must then recover within a bound.
         #[serde(with = "optional_text", skip_serializing_if = "Option::is_none")]
         heal: Option<Duration> = None => key("heal", Time, Workload);
@@ -76,11 +78,10 @@ settings! {
         crash_at_heal: bool = false => key("crash-at-heal", Plain, World);
         /// Names of the first nodes. The others are numbered.
         #[serde(skip_serializing_if = "Vec::is_empty")]
-        node_names: Vec<NodeName> = Vec::new() => key("node-names", Plain, World);
+        node_names: Vec<NodeName> = Vec::new();
         /// The nodes of each availability zone. The replicas of a partition are in as many different zones as possible.
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-        availability_zones: BTreeMap<AvailabilityZone, Vec<NodeName>> = BTreeMap::new()
-            => key("availability-zones", Plain, World);
+        availability_zones: BTreeMap<AvailabilityZone, Vec<NodeName>> = BTreeMap::new();
         /// Size of the cluster.
         cluster: ClusterShape = ClusterShape::default();
         /// Timings of the protocol.
@@ -120,26 +121,62 @@ settings! {
 impl Scenario {
     /// The default settings of a model, for a cluster with this number of nodes.
     pub fn of_model(model: Model, nodes: u32) -> Self {
-        let defaults = model.defaults(nodes);
-        let mut scenario = Self {
-            model,
-            ..Self::default()
-        };
-        scenario.cluster.nodes = nodes;
-        scenario.cluster.replicas = scenario.cluster.replicas.min(nodes);
-        scenario.cluster.drivers = defaults.drivers;
-        scenario.failures.detection_ms = defaults.detection_ms;
-        scenario.failures.election_ms = defaults.election_ms;
-        scenario.store.format = defaults.storage.format;
-        scenario.store.retain = defaults.retain;
-        if !model.rules().hands_over_leases {
-            scenario.balance.by = BalancePolicy::Off;
-            scenario.failures.replace_after_ms = None;
+        Self::default().with_config(ClusterConfig::of_model(model, nodes))
+    }
+
+    /// The scenario with these settings, and the defaults of its model for all others. It is not validated.
+    #[doc(hidden)]
+    pub fn from_settings(settings: &Settings) -> Result<Self, ScenarioError> {
+        let world = settings.apply(world_keys(), &Self::default())?;
+        let mut scenario = world.with_config(settings.to_config()?);
+        if scenario.rules().restricts_timings {
+            scenario.network.timeout_ms = settings.fit_to_short_leases(
+                "store-timeout",
+                scenario.network.timeout_ms,
+                NetworkSettings::default().timeout_ms,
+                &scenario.timings,
+            );
         }
-        if defaults.storage.snapshot_every == 1 {
-            scenario.store.layout = Layout::Full;
+        if let Some(swarm) = &mut scenario.swarm {
+            let names = keys().map(|key| key.name);
+            swarm.fixed = names.filter(|name| !settings.is_assumed(name)).collect();
         }
-        scenario
+        Ok(scenario)
+    }
+
+    /// The cluster of this scenario, without its simulated world.
+    #[doc(hidden)]
+    pub fn config(&self) -> ClusterConfig {
+        ClusterConfig {
+            model: self.model,
+            seed: self.seed,
+            node_names: self.node_names.clone(),
+            availability_zones: self.availability_zones.clone(),
+            cluster: self.cluster,
+            timings: self.timings,
+            failures: self.failures,
+            store: self.store,
+            exchange: self.exchange.clone(),
+            balance: self.balance,
+        }
+    }
+
+    /// This simulated world around another cluster.
+    fn with_config(mut self, config: ClusterConfig) -> Self {
+        // Without `..`, so that the compiler reports a field that is added to the configuration.
+        ClusterConfig {
+            model: self.model,
+            seed: self.seed,
+            node_names: self.node_names,
+            availability_zones: self.availability_zones,
+            cluster: self.cluster,
+            timings: self.timings,
+            failures: self.failures,
+            store: self.store,
+            exchange: self.exchange,
+            balance: self.balance,
+        } = config;
+        self
     }
 
     /// The rules of the model's simulated nodes and store.
@@ -222,7 +259,7 @@ impl Scenario {
 
     /// Whether new tables get no leases, because they share those of their zones.
     pub const fn has_only_zone_leases(&self) -> bool {
-        self.world_rules().shares_zone_leases && self.cluster.zones > 0 && self.cluster.tables == 0
+        self.cluster.has_only_zone_leases(self.model)
     }
 
     /// The names of the nodes and drivers.
@@ -280,11 +317,9 @@ impl Scenario {
 
     /// Checks ranges, and settings that depend on each other.
     pub fn validate(&self) -> Result<(), ScenarioError> {
-        let invalid = |reason: String| Err(ScenarioError(reason));
-        check_ranges(keys(), self)?;
-        self.cluster.validate()?;
-        self.validate_cluster_settings()?;
-
+        let invalid = |reason: String| Err(ScenarioError::Invalid(reason));
+        self.config().validate()?;
+        check_ranges(world_keys(), self)?;
         self.network.validate()?;
         self.validate_takeover()?;
         if self.duration.is_some_and(|duration| duration.is_zero()) {
@@ -299,7 +334,6 @@ impl Scenario {
                 humantime::format_duration(duration)
             ));
         }
-        self.exchange.validate()?;
         if let Some(swarm) = &self.swarm {
             swarm.validate(self.heal)?;
         }
@@ -330,8 +364,8 @@ impl Scenario {
             let result = operation.validate(&names);
             let result = result.and_then(|()| self.check_effect(operation, &names));
             result.map_err(|error| match self.operations.len() {
-                1 => error,
-                _ => ScenarioError(format!("{error} (in `{operation}`)")),
+                1 => ScenarioError::Operation(error.to_string()),
+                _ => ScenarioError::Operation(format!("{error} (in `{operation}`)")),
             })?;
         }
         Ok(())
@@ -349,7 +383,7 @@ impl Scenario {
         {
             return Ok(());
         }
-        Err(ScenarioError(format!(
+        Err(ScenarioError::Invalid(format!(
             "takeover = {} must be above heartbeat + 2 x the range of network-delay = {}: otherwise the drivers replace each \
              other without any fault. Choose a longer takeover, and if necessary a longer lease-interval",
             millis_text(timings.takeover_ms),
@@ -358,7 +392,11 @@ impl Scenario {
     }
 
     fn validate_availability_zones(&self, names: &ProcessNames) -> Result<(), ScenarioError> {
-        let invalid = |reason: String| Err(ScenarioError(format!("availability-zones: {reason}")));
+        let invalid = |reason: String| {
+            Err(ScenarioError::Invalid(format!(
+                "availability-zones: {reason}"
+            )))
+        };
         let mut seen = BTreeSet::new();
         for (zone, nodes) in &self.availability_zones {
             if !is_name(zone) {
@@ -383,33 +421,13 @@ impl Scenario {
         Some(zones.find(|(_, nodes)| nodes.contains(node))?.0)
     }
 
-    /// Checks that nodes or drivers can run in processes of their own.
-    ///
-    /// # Errors
-    /// If the model needs one process, or the detection time is too short.
-    pub fn validate_for_several_processes(&self) -> Result<(), ScenarioError> {
-        if self.failures.detection_ms < MIN_PROCESS_DETECTION_MS {
-            return Err(ScenarioError(format!(
-                "`detection` must be at least {MIN_PROCESS_DETECTION_MS}ms for real processes: their heartbeats can be that late"
-            )));
-        }
-        if self.rules() == Rules::default() {
-            Ok(())
-        } else {
-            Err(ScenarioError(format!(
-                "the model {} needs all nodes and drivers in one process: for real processes, add --model leasehold",
-                self.model.name()
-            )))
-        }
-    }
-
     /// Checks that no operation needs a simulated store.
     ///
     /// # Errors
     /// If one does, or if the scenario draws faults, which may need one.
     pub fn validate_for_real_store(&self) -> Result<(), ScenarioError> {
         if self.swarm.is_some() {
-            return Err(ScenarioError(
+            return Err(ScenarioError::Invalid(
                 "`swarm` draws faults of a simulated store: use `leasehold check`".into(),
             ));
         }
@@ -424,7 +442,7 @@ impl Scenario {
     pub fn validate_for_durable_store(&self) -> Result<(), ScenarioError> {
         let mut actions = self.operations.iter().map(|operation| operation.action);
         match actions.find(|action| action.needs_store_in_memory()) {
-            Some(action) => Err(ScenarioError(format!(
+            Some(action) => Err(ScenarioError::Invalid(format!(
                 "`{action}` needs a store in memory, which can lose writes"
             ))),
             None => Ok(()),

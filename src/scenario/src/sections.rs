@@ -3,44 +3,21 @@
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
-use leasehold_exchange::compression::CompressionLevel;
-use leasehold_exchange::config::BatchingConfig;
-use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version};
-use leasehold_format::model::ids::GroupKind;
 use leasehold_metadata::catalog::duration::{micros_text, parse_millis};
-use leasehold_metadata::catalog::error::SettingError;
-use leasehold_metadata::catalog::tables::{MAX_GROUPS, Objects};
 use leasehold_metadata::settings;
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
-use thiserror::Error;
+
+use crate::error::ScenarioError;
 
 /// Time until a lost or held-back part of a simulated stream is sent again, microseconds.
 pub const RETRANSMIT_DELAY: u64 = 200_000;
 
 /// Maximum delay of a message or of a store request, microseconds.
 const MAX_DELAY_US: u64 = 15_000_000;
-
-/// Reason why a scenario is invalid.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{0}")]
-pub struct ScenarioError(#[doc(hidden)] pub String);
-
-impl From<SettingError> for ScenarioError {
-    fn from(error: SettingError) -> Self {
-        Self(error.to_string())
-    }
-}
-
-impl ScenarioError {
-    /// Whether an operation is invalid, or does not fit the other settings.
-    pub fn is_about_operation(&self) -> bool {
-        self.0.starts_with("operation")
-    }
-}
 
 /// Why a table, such as that of an operation, can't be deserialized.
 pub(crate) struct TableError {
@@ -100,7 +77,7 @@ pub(crate) fn check_range<T: PartialOrd + Display>(
     }
     let (min, max) = range.into_inner();
     let reason = format!("{name} = {value} is outside {min}..={max}");
-    Err(ScenarioError(reason))
+    Err(ScenarioError::Invalid(reason))
 }
 
 /// Checks that a time is within its range. `text` writes a time of that unit.
@@ -114,59 +91,9 @@ pub(crate) fn check_time(
         return Ok(());
     }
     let [time, min, max] = [time, *range.start(), *range.end()].map(text);
-    Err(ScenarioError(format!(
+    Err(ScenarioError::Invalid(format!(
         "{name} = {time} must be from {min} to {max}"
     )))
-}
-
-settings! {
-    /// Size of the cluster.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct ClusterShape in "cluster" {
-        /// Number of tables.
-        tables: u32 = 1000 => key("tables", Number, Shape).range(0, 10_000_000);
-        /// Partitions per table.
-        partitions: u32 = 25 => key("partitions", Number, Shape).range(1, 1_000_000);
-        /// Number of zones. With ignite-3, --tables then counts only tables with leases of their own, by default none.
-        zones: u32 = 0 => key("zones", Number, Shape).range(0, 10_000_000);
-        /// Partitions per zone.
-        zone_partitions: u32 = 25 => key("zone-partitions", Number, Shape).range(1, 1_000_000);
-        /// Number of nodes. Any number of real nodes can join, so for `init` and `driver` it only limits the replicas.
-        nodes: u32 = 3 => key("nodes", Number, Shape).range(1, 1_000);
-        /// Replicas per partition. At most the number of nodes.
-        replicas: u32 = 3 => key("replicas", Number, Shape).range(1, 1_000);
-        /// Number of placement drivers. One is active, the others are on standby.
-        drivers: u32 = 1 => key("drivers", Number, StoredWorld).range(1, 100);
-        /// Newest exchange version of all nodes and drivers at the start.
-        exchange_version: Version = SUPPORTED_VERSIONS.max => key("exchange-version", Number, World);
-    }
-}
-
-impl ClusterShape {
-    /// The tables and zones of a new cluster.
-    pub fn objects(&self) -> Objects {
-        let table = |id| ((GroupKind::Table, id), self.partitions);
-        let zone = |id| ((GroupKind::Zone, id), self.zone_partitions);
-        let zones = (1..=self.zones as i32).map(zone);
-        (1..=self.tables as i32).map(table).chain(zones).collect()
-    }
-
-    pub(crate) fn validate(&self) -> Result<(), ScenarioError> {
-        let groups = u64::from(self.tables) * u64::from(self.partitions)
-            + u64::from(self.zones) * u64::from(self.zone_partitions);
-        if groups > MAX_GROUPS {
-            return Err(ScenarioError(format!(
-                "the cluster would have {groups} partitions, but a batch holds at most {MAX_GROUPS}"
-            )));
-        }
-        if self.replicas > self.nodes {
-            return Err(ScenarioError(format!(
-                "replicas = {} is more than nodes = {}: a node holds at most one replica of a partition",
-                self.replicas, self.nodes
-            )));
-        }
-        Ok(())
-    }
 }
 
 settings! {
@@ -238,53 +165,6 @@ impl NetworkSettings {
         let max = self.store_max_us();
         check("store-latency", max, 0..=MAX_DELAY_US)?;
         check("p99 of store-latency", p99, self.store_us..=max)
-    }
-}
-
-settings! {
-    /// Packets between drivers and nodes.
-    #[derive(Clone, PartialEq, Eq, Debug)]
-    pub struct Exchange in "exchange" {
-        /// Compression of packets to other hosts.
-        compression: CompressionLevel = BatchingConfig::default().compression
-            => key("exchange-compression", Plain, Process);
-        /// A packet is sent when this number of rows is pending; −1 leaves it to the writer.
-        min_rows: i64 = BatchingConfig::default().min_rows => key("exchange-min-rows", Number, Process);
-        /// A packet is sent when this number of bytes is pending; −1 leaves it to the writer.
-        min_bytes: i64 = BatchingConfig::default().min_bytes => key("exchange-min-bytes", Size, Process);
-        /// Pending rows are sent after this time at the latest, milliseconds.
-        flush_ms: u64 = BatchingConfig::default().flush_ms => key("exchange-flush", Millis, Process);
-        /// Maximum number of bytes in flight to one node.
-        queue_bytes: u64 = BatchingConfig::default().queue_bytes => key("exchange-queue", Size, Process);
-        /// Oldest packet version that drivers support.
-        min_version: Version = SUPPORTED_VERSIONS.min => key("exchange-min-version", Number, Process);
-        /// Newest packet version that drivers support.
-        max_version: Version = SUPPORTED_VERSIONS.max => key("exchange-max-version", Number, Process);
-    }
-}
-
-impl Exchange {
-    /// Batching, compression and queueing of packets.
-    pub(crate) fn batching_config(&self) -> BatchingConfig {
-        BatchingConfig {
-            compression: self.compression,
-            min_rows: self.min_rows,
-            min_bytes: self.min_bytes,
-            flush_ms: self.flush_ms,
-            queue_bytes: self.queue_bytes,
-        }
-    }
-
-    pub(crate) fn validate(&self) -> Result<(), ScenarioError> {
-        let batching = self.batching_config().validate();
-        batching.map_err(|reason| ScenarioError(format!("exchange.{reason}")))?;
-        let max_version = SUPPORTED_VERSIONS.max;
-        check_range("exchange.max_version", self.max_version, 0..=max_version)?;
-        check_range(
-            "exchange.min_version",
-            self.min_version,
-            0..=self.max_version,
-        )
     }
 }
 

@@ -15,8 +15,6 @@ pub struct WorldRules {
     /// The voters of the store are nodes of the cluster, one for each driver. See [`StoreMajority`]. A driver crashes and
     /// pauses with its node. Until the store has a leader again, all requests wait.
     pub store_runs_on_nodes: bool,
-    /// The tables of a zone share the leases of that zone.
-    pub shares_zone_leases: bool,
 }
 
 impl WorldRules {
@@ -27,13 +25,11 @@ impl WorldRules {
                 nodes_watch_store: false,
                 elects_any_replica: false,
                 store_runs_on_nodes: false,
-                shares_zone_leases: false,
             },
             Model::Ignite3 => Self {
                 nodes_watch_store: true,
                 elects_any_replica: true,
                 store_runs_on_nodes: true,
-                shares_zone_leases: true,
             },
         }
     }

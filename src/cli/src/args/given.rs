@@ -2,12 +2,15 @@
 //!
 //! Keys of a file that are no settings of a scenario, such as `listen`, become defaults of the command's flags.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, Command};
-use leasehold_scenario::ScenarioError;
-use leasehold_scenario::settings::{FileError, Origin, OtherKey, Settings, SettingsFile};
+use leasehold_metadata::catalog::error::SettingError;
+use leasehold_metadata::config::{Origin, Settings};
+use leasehold_metadata::start::StartError;
+use leasehold_scenario::{FileError, OtherKey, ScenarioError, SettingsFile};
 use toml::Value;
 
 use crate::args::settings::{COMMANDS, affects, given_flags};
@@ -85,7 +88,7 @@ impl Given {
             }
         }
         for (name, value) in &given.flags {
-            given.settings.set(name, value.as_str(), Origin::Flag)?;
+            given.settings.set(name, value.as_str(), Origin::Flag);
         }
         Ok(given)
     }
@@ -106,7 +109,7 @@ impl Given {
                 )));
             }
             let mut given = self.clone();
-            given.settings.set(name, model.as_str(), Origin::Flag)?;
+            given.settings.set(name, model.as_str(), Origin::Flag);
             all.push(given);
         }
         if all.is_empty() {
@@ -116,13 +119,27 @@ impl Given {
     }
 
     /// The error for invalid settings, with the name of their file.
-    pub(crate) fn error(&self, error: ScenarioError) -> CommandError {
+    pub(crate) fn error(&self, error: impl Display) -> CommandError {
         CommandError::Usage(match (&self.scenario, &self.config) {
             (Some(name), Some(file)) => format!("scenario {name} with {file}: {error}"),
             (Some(name), None) => format!("scenario {name}: {error}"),
             (None, Some(file)) => format!("{file}: {error}"),
             (None, None) => error.to_string(),
         })
+    }
+
+    /// The error of a start. If the settings are invalid, it has the name of their file.
+    pub(crate) fn start_error(&self, error: StartError) -> CommandError {
+        match error {
+            StartError::Setting(error) => self.error(error),
+            error => error.into(),
+        }
+    }
+}
+
+impl From<SettingError> for CommandError {
+    fn from(error: SettingError) -> Self {
+        Self::Usage(error.to_string())
     }
 }
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_embed::http_client::ServerUrl;
+use leasehold_ignite::RestApi;
 
 use crate::args::store::{env_variable, first_line};
 use crate::args::tls::{TlsFileArgs, server_url};
-use crate::import::rest::RestApi;
 use crate::output::{CommandError, warn};
 
 /// The address of a running cluster, and the credentials for it.

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, value_parser};
 use leasehold_metadata::catalog::setting::{Key, Scope};
-use leasehold_scenario::settings::{Origin, Settings};
 use leasehold_scenario::{Scenario, keys};
 use serde_json::Value;
 
@@ -112,7 +111,7 @@ pub(crate) fn add_flags(command: Command) -> Command {
         flag(name, value_name, help)
             .hide_short_help(!is_main_flag(&command_name, name))
             .value_delimiter(is_list.then_some(','))
-            .value_parser(move |text: &str| parse_value(name, text))
+            .value_parser(move |text: &str| parse_value(key, text))
     }))
 }
 
@@ -131,10 +130,10 @@ pub(crate) fn given_flags(matches: &ArgMatches) -> Vec<(&'static str, String)> {
     flags.collect()
 }
 
-fn parse_value(name: &str, text: &str) -> Result<String, String> {
-    match Settings::default().set(name, text, Origin::Flag) {
+fn parse_value(key: &Key, text: &str) -> Result<String, String> {
+    match key.check(&text.into()) {
         Ok(()) => Ok(text.to_owned()),
-        Err(_) if name == "store-latency" && is_file_name(text) => read_latency(text),
+        Err(_) if key.name == "store-latency" && is_file_name(text) => read_latency(text),
         Err(error) => Err(error.to_string()),
     }
 }

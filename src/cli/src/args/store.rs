@@ -11,8 +11,8 @@ use std::sync::Arc;
 use clap::Args;
 use leasehold_daemon::DaemonError;
 use leasehold_daemon::clock::Speed;
-use leasehold_daemon::init::check_restore_finished;
 use leasehold_daemon::recovery::{self, StoreKind};
+use leasehold_metadata::start::check_restore_finished;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_stores::etcd_options::{EtcdAddress, EtcdOptions, User};
 

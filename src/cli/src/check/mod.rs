@@ -19,7 +19,7 @@ use clap::Args;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::Micros;
 use leasehold_metadata::catalog::duration::duration_text;
-use leasehold_scenario::settings::Origin;
+use leasehold_metadata::config::Origin;
 use leasehold_scenario::{Action, Operation, Scenario};
 use leasehold_sim::campaign::{
     Campaign, CampaignSummary, DEFAULT_SEEDS, RunResult, run_duration, set_run_duration,

@@ -19,7 +19,7 @@ use leasehold_format::model::ids::{AvailabilityZone, NodeName};
 use leasehold_format::model::time::MICROS_PER_MILLI;
 use leasehold_metadata::catalog::duration::parse_millis;
 use leasehold_metadata::catalog::setting::parse_bytes;
-use leasehold_scenario::settings::Origin;
+use leasehold_metadata::config::Origin;
 use leasehold_scenario::{ProcessNames, Scenario};
 use leasehold_sim::SimulationError;
 use leasehold_sim::plan::cliffs::{Cause, lapses_without_fault};

@@ -12,12 +12,12 @@ use leasehold_embed::clock::monotonic;
 use leasehold_metadata::catalog::command::NodeCommand;
 use leasehold_metadata::catalog::members::{MemberState, list_groups};
 use leasehold_metadata::catalog::settings::BalancePolicy;
-use leasehold_scenario::Scenario;
+use leasehold_metadata::catalog::settings::ClusterSettings;
 
 use crate::args::parse_name;
 use crate::live::{self, progress_bar};
 use crate::output::{
-    CommandError, Context, StatusLineGuard, Table, count, counted, decimal, print_with, write_json,
+    CommandError, StatusLineGuard, Table, count, counted, decimal, print_with, write_json,
 };
 use crate::query::{Client, InstanceArgs, percent_encode};
 
@@ -160,14 +160,12 @@ impl Change {
         client: &Client,
         command: NodeCommand,
     ) -> Result<(String, api::Nodes), CommandError> {
-        // The program has the code to read a scenario from a `Value` already.
-        let scenario = serde_json::from_value(client.get("/v1/scenario", &[])?);
-        let scenario: Scenario = scenario.context(client.url())?;
+        let settings: ClusterSettings = client.get("/v1/scenario", &[])?;
         let mut wait = Wait {
             command,
             name: &self.name,
-            has_even_shares: scenario.balance.by == BalancePolicy::Count,
-            max_idle_ms: MAX_IDLE_INTERVALS * scenario.timings.lease_interval_ms,
+            has_even_shares: settings.balance.by == BalancePolicy::Count,
+            max_idle_ms: MAX_IDLE_INTERVALS * settings.timings.lease_interval_ms,
             last_change: None,
         };
         let add_hint = |error: CommandError| {

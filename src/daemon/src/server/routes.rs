@@ -15,11 +15,11 @@ use leasehold_embed::sockets::CONNECT_PATH;
 use leasehold_metadata::catalog::command::NodeCommand;
 use leasehold_metadata::records::outages::OutageList;
 use leasehold_metadata::records::sizes::SizeReport;
+use leasehold_metadata::start::{InitRequest, Initialized};
 use serde_json::json;
 use tokio::time::timeout;
 use tower_http::timeout::RequestBodyTimeoutLayer;
 
-use crate::init::{InitRequest, Initialized};
 use crate::server::api::{
     Accepted, Batches, CreatedTables, ExchangeStatus, FormatSamples, Formats, Health,
     HotTableDetails, HotTables, LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails,

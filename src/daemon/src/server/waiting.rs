@@ -7,12 +7,13 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
+use leasehold_metadata::start::{self, InitRequest, Initialized, StartError, find_cluster};
 use leasehold_metastorage::store::Metastorage;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
-use crate::init::{InitError, InitRequest, Initialized, Initializer, find_cluster};
+use crate::environment::SystemEnvironment;
 use crate::server::api::Health;
 use crate::server::app::RequestMetrics;
 use crate::server::auth::Access;
@@ -29,7 +30,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone)]
 struct Waiting {
     store: OpenStore,
-    initializer: Initializer,
     /// Why the driver waits.
     reason: watch::Sender<String>,
 }
@@ -46,12 +46,10 @@ pub async fn serve_until_initialized(
     listener: TcpListener,
     access: Access,
     store: OpenStore,
-    initializer: Initializer,
     reason: String,
 ) {
     let state = Waiting {
         store,
-        initializer,
         reason: watch::Sender::new(reason),
     };
     let unavailable =
@@ -103,15 +101,19 @@ async fn initialize(
     State(state): State<Waiting>,
     Json(request): Json<InitRequest>,
 ) -> Result<(StatusCode, Json<Initialized>), ApiError> {
-    let result = spawn_blocking(move || (state.initializer)(&request, &state.store)).await;
+    let OpenStore {
+        store, is_shared, ..
+    } = state.store;
+    let initialize = move || start::initialize(&*store, is_shared, &request, &SystemEnvironment);
+    let result = spawn_blocking(initialize).await;
     match result.map_err(|_| ApiError::internal("internal error: see the server's log"))? {
         Ok(cluster) => {
             // This ends the pause before the next read.
             state.reason.send_replace("it is starting".to_owned());
             Ok((StatusCode::CREATED, Json(cluster)))
         }
-        Err(InitError::Invalid(reason)) => Err(ApiError::bad_request(reason)),
-        Err(InitError::Unavailable(reason)) => Err(ApiError::unavailable(reason)),
-        Err(InitError::Refused(reason)) => Err(ApiError::conflict(reason)),
+        Err(error) if error.is_usage() => Err(ApiError::bad_request(error.to_string())),
+        Err(StartError::Store(error)) => Err(ApiError::unavailable(error.to_string())),
+        Err(error) => Err(ApiError::conflict(error.to_string())),
     }
 }

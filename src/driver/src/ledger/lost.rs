@@ -21,7 +21,6 @@ use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
 use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::AppliedLeases;
 use leasehold_injected_bugs::{Bug, bug_enabled};
-
 use leasehold_metadata::catalog::timings::Timings;
 
 /// All that the safety rules read of their driver.
@@ -167,8 +166,9 @@ impl LostLeases {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use leasehold_metadata::catalog::timings::Waits;
+
+    use super::*;
 
     #[test]
     fn wait_for_unknown_holders_lasts_the_lease_interval_and_twice_the_skew() {

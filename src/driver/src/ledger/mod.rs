@@ -17,15 +17,15 @@ use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::AppliedLeases;
 use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, bug_enabled};
-use leasehold_metastorage::store::Revision;
-
-use crate::ledger::lost::{Environment, EpochConfirmation, LostLeases};
-use crate::ledger::succession::{Changes, Draft};
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::request::{
     BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, WriteCause,
 };
+use leasehold_metastorage::store::Revision;
+
+use crate::ledger::lost::{Environment, EpochConfirmation, LostLeases};
+use crate::ledger::succession::{Changes, Draft};
 
 /// An epoch of this driver, and what the driver has written in it.
 #[derive(Clone, Copy, Debug)]

@@ -17,10 +17,10 @@ use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, any_bug_enabled, bug_enabled};
-
-use crate::ledger::lost::LostLeases;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::timings::Timings;
+
+use crate::ledger::lost::LostLeases;
 
 /// The changes that a [`Draft`] has allowed.
 #[derive(Debug, Default)]

@@ -6,7 +6,6 @@
 //! 4. **The takeover time grows only after the leases have.** Otherwise they would not outlast a takeover.
 
 use leasehold_injected_bugs::{Bug, bug_enabled};
-
 use leasehold_metadata::catalog::timings::{Timings, Waits};
 
 /// The timings that a driver works with while settings change. In all methods, `now` is the monotonic clock, milliseconds.

@@ -13,11 +13,11 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
 use leasehold_format::model::lease::{LoadReport, WINDOW_MS};
+use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
 
 use crate::leases::LeaseTable;
 use crate::moves::shares::Move;
 use crate::roster::{Roster, candidates, is_candidate};
-use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
 
 /// Time for the other nodes' reports after the first report of a window, milliseconds.
 const REPORT_TIMEOUT_MS: u64 = 1_000;

@@ -30,14 +30,14 @@ use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName, Objec
 use leasehold_format::model::lease::{LeaseId, Prepare, Ready};
 use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_metadata::catalog::rules::Rules;
+use leasehold_metadata::catalog::timings::Timings;
 
 use crate::leases::LeaseTable;
 use crate::messages::Output;
 use crate::offers::negotiation::{Preference, Proposal, Shares, TableShares, choose_holder};
 use crate::roster::{Roster, is_candidate};
 use crate::store_link::ResendTimer;
-use leasehold_metadata::catalog::rules::Rules;
-use leasehold_metadata::catalog::timings::Timings;
 
 /// The handovers that have begun.
 #[derive(Debug, Default)]

@@ -7,6 +7,7 @@ mod shares;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::StopProlongation;
+use leasehold_metadata::catalog::settings::BalancePolicy;
 
 use crate::leases::LeaseTable;
 use crate::messages::DriverEvent;
@@ -15,7 +16,6 @@ use crate::moves::handover::Handovers;
 use crate::moves::shares::{Move, ShareBalancer, WaveInput};
 use crate::roster::Roster;
 use crate::step::Step;
-use leasehold_metadata::catalog::settings::BalancePolicy;
 
 /// Time after which it is reported that a slow store prevents balancing, milliseconds.
 const REPORT_AFTER_MS: u64 = 60_000;

@@ -14,12 +14,12 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName, ObjectId};
 use leasehold_format::model::lease::LeaseId;
 use leasehold_format::model::row::Row;
+use leasehold_metadata::catalog::rules::Rules;
 
 use crate::leases::LeaseTable;
 use crate::moves::handover::Handovers;
 use crate::offers::negotiation::{Preference, Shares, choose_holder};
 use crate::roster::{Roster, candidates};
-use leasehold_metadata::catalog::rules::Rules;
 
 /// Maximum number of leases in a wave. They are replaced in one write, whose time grows with their number.
 const MAX_WAVE: usize = 25_000;

@@ -16,13 +16,13 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::{GrantDecision, LeaseGrantedResponse};
 use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_metadata::catalog::timings::Timings;
 
 use crate::ledger::succession::Changes;
 use crate::messages::{DriverEvent, Output};
 use crate::offers::negotiation::Negotiation;
 use crate::step::Step;
 use crate::store_link::ResendTimer;
-use leasehold_metadata::catalog::timings::Timings;
 
 const MIN_LIMIT: usize = 1_000;
 const INITIAL_LIMIT: usize = 25_000;

@@ -14,9 +14,9 @@ use leasehold_format::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGr
 use leasehold_format::model::topology::Assignment;
 use leasehold_format::model::workload::SplitMix64;
 use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_metadata::catalog::rules::Rules;
 
 use crate::roster::{Roster, eligible_holders};
-use leasehold_metadata::catalog::rules::Rules;
 
 /// The negotiation about one granted lease.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -31,7 +31,6 @@ use leasehold_format::model::ids::{Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::{AppliedLeases, NodeReport};
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::{Bug, bug_enabled};
-
 use leasehold_metadata::catalog::timings::Timings;
 
 /// A clock counts as wrong for this time after the last message that showed it, milliseconds.

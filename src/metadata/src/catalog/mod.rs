@@ -1,7 +1,7 @@
 //! What all drivers of a cluster share: tables, members, replicas and settings.
 //!
 //! The store keeps them in one [`ClusterRecord`]. A [`Catalog`] is one version of it, and [`Catalog::apply`] gives the next.
-//! Only drivers store that, by compare-and-set (`record_sync.rs`), in the simulator as in a process.
+//! Only drivers store that, by compare-and-set (`record_sync.rs` of the driver), in the simulator as in a process.
 
 pub mod change;
 pub mod command;
@@ -46,7 +46,7 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// The catalog of a record that was decoded, or made of a scenario.
+    /// The catalog of a record that was decoded, or made of a configuration.
     pub fn new(record: ClusterRecord) -> Self {
         Self {
             encoded: record.encode().into(),

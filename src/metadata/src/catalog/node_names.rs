@@ -1,7 +1,18 @@
 //! The names of nodes in messages.
 
+use std::collections::BTreeSet;
+
 use leasehold_format::model::ids::NodeName;
 use thiserror::Error;
+
+/// The names of this number of simulated nodes. The first have the `given` names, and the others are numbered, such as `node4`.
+pub fn numbered_nodes(given: &[NodeName], count: u32) -> Vec<NodeName> {
+    let taken: BTreeSet<_> = given.iter().collect();
+    let numbered = (given.len() + 1..).map(|number| NodeName::from(format!("node{number}")));
+    let numbered = numbered.filter(|name| !taken.contains(name));
+    let all = given.iter().cloned().chain(numbered);
+    all.take(count as usize).collect()
+}
 
 /// A longer list of names is shortened to its first and its last name.
 const MAX_LISTED_NAMES: usize = 6;

@@ -205,6 +205,11 @@ impl Model {
         }
     }
 
+    /// Whether the tables of a zone share the leases of that zone.
+    pub const fn shares_zone_leases(self) -> bool {
+        matches!(self, Self::Ignite3)
+    }
+
     /// Its settings for the terms of an outage.
     pub const fn configuration_keys(self) -> ConfigurationKeys {
         match self {

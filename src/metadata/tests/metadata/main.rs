@@ -2,4 +2,9 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may panic")]
 
+mod driver_start;
+mod init;
+mod restore;
+mod settings;
 mod sizes;
+mod support;

@@ -19,9 +19,10 @@ use leasehold_format::model::topology::Assignments;
 use leasehold_format::model::workload::SplitMix64;
 use leasehold_metadata::catalog::ignite::election_range_ms;
 use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy, StoreSettings};
+use leasehold_metadata::config::ClusterShape;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::{
-    Action, Clocks, ClusterShape, InitialState, Operation, Scenario, StoreMajority, holder_ids,
+    Action, Clocks, InitialState, Operation, Scenario, StoreMajority, holder_ids,
 };
 
 use crate::cluster::Cluster;

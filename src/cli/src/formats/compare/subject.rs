@@ -12,8 +12,9 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::workload::{Workload, WorkloadConfig};
 use leasehold_metadata::catalog::settings::ClusterSettings;
-use leasehold_scenario::settings::{Origin, Settings};
-use leasehold_scenario::{ClusterShape, key_named};
+use leasehold_metadata::config::ClusterShape;
+use leasehold_metadata::config::{Origin, Settings};
+use leasehold_scenario::key_named;
 use serde_json::Value;
 
 use crate::args::given::Given;
@@ -214,8 +215,8 @@ fn fetch_settings(client: &Client) -> Result<Basis, CommandError> {
     let mut settings = Settings::default();
     for key in ClusterSettings::keys().chain(key_named("model")) {
         if let Some(value) = key.read(&scenario) {
-            let result = settings.set(key.name, value, Origin::Stored);
-            result.context(client.url())?;
+            key.check(&value).context(client.url())?;
+            settings.set(key.name, value, Origin::Stored);
         }
     }
     Ok(Basis {

@@ -1,4 +1,4 @@
-//! [`Form`]: converts between a value as people write it and the fields of a serialized scenario.
+//! [`Form`]: converts between a value as people write it and the fields of serialized settings.
 
 use serde_json::Value;
 

@@ -6,6 +6,7 @@
 mod form;
 
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::catalog::duration::millis_text;
@@ -64,7 +65,7 @@ macro_rules! settings {
                 use $crate::catalog::setting::{Form::*, Scope::*, *};
                 // A repetition of a macro can't use the lines of another, so the help gets a name first.
                 $(#[allow(unused, non_upper_case_globals)] const $field: &[&str] = &[$($doc),*];)*
-                &[$($($key.declared($section, &[stringify!($field)], $field),)?)*]
+                &[$($($key.declared($section, &[stringify!($field)], $field, check_fields::<$name>),)?)*]
             };
         }
     };
@@ -102,6 +103,16 @@ pub struct Key {
     fields: &'static [&'static str],
     range: Option<Bounds>,
     doc: &'static [&'static str],
+    check_fields: CheckFields,
+}
+
+/// Checks that some serialized fields of a section have the right types.
+type CheckFields = fn(Value) -> serde_json::Result<()>;
+
+/// The [`CheckFields`] of a section.
+#[doc(hidden)]
+pub fn check_fields<Section: DeserializeOwned>(fields: Value) -> serde_json::Result<()> {
+    serde_json::from_value::<Section>(fields).map(drop)
 }
 
 /// The lowest and the highest value of a field.
@@ -121,6 +132,7 @@ pub const fn key(name: &'static str, form: Form, scope: Scope) -> Key {
         fields: &[],
         range: None,
         doc: &[],
+        check_fields: |_| Ok(()),
     }
 }
 
@@ -143,7 +155,9 @@ impl Key {
         section: &'static str,
         field: &'static [&'static str],
         doc: &'static [&'static str],
+        check_fields: CheckFields,
     ) -> Self {
+        self.check_fields = check_fields;
         self.section = section;
         self.doc = doc;
         if self.fields.is_empty() {
@@ -188,6 +202,17 @@ impl Key {
         let section = settings.get(self.section).unwrap_or(settings);
         let fields: Vec<_> = self.fields.iter().map(|field| &section[field]).collect();
         self.form.write(&fields)
+    }
+
+    /// Checks the type of a value, as it is written in a file or on the command line. Its range is checked later, together
+    /// with the other settings.
+    ///
+    /// # Errors
+    /// If the value has the wrong type.
+    pub fn check(&self, value: &Value) -> Result<(), SettingError> {
+        let names = self.fields.iter().map(|name| (*name).to_owned());
+        let fields = Value::Object(names.zip(self.form.parse(value)?).collect());
+        (self.check_fields)(fields).map_err(|error| SettingError(error.to_string()))
     }
 
     /// Writes a value into serialized settings.

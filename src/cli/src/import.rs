@@ -1,0 +1,349 @@
+//! `leasehold import`: creates a data directory from a cluster of Apache Ignite 3.
+
+use std::collections::BTreeMap;
+use std::io::{BufReader, Read};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use leasehold_format::model::ids::GroupKind;
+use leasehold_ignite::{
+    self as ignite, ImportError, Importer, MAX_BATCH_BYTES, NOT_FLUSHED, ObjectSummary, Summary,
+};
+use leasehold_stores::sled::{SledOptions, SledStore};
+
+use crate::args::ignite::IgniteArgs;
+use crate::backup::NewDataDirectory;
+use crate::input::{Input, Payload, read_limited};
+use crate::live;
+use crate::output::{
+    self, CommandError, Context, StatusLineGuard, bytes, count, counted, short_duration,
+    utc_seconds,
+};
+
+const READ_BUFFER_BYTES: usize = 64 << 10;
+
+/// Maximum number of rows in the list of zones and tables.
+const MAX_ROWS: usize = 12;
+
+/// Create a data directory from a cluster of Apache Ignite 3
+///
+/// With --ignite, reads the nodes, zones, replicas and settings of a running cluster, with GET
+/// requests only. All nodes must be up. The API shows no leaseholders, so they are assumed.
+///
+/// A dump of a node's metastorage, alone or with --ignite, has the real leases, their history and
+/// its outages. RocksDB's `ldb --hex scan` prints it, or docs/examples/Dump.java in leasehold's
+/// repository. A dump has the passwords of the cluster in clear text; none is imported.
+///
+/// Also reads files of one batch each, in any format, oldest first.
+///
+/// After an error or Ctrl-C nothing is left.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  leasehold import --ignite http://127.0.0.1:10300 --data mine
+  leasehold import --ignite https://db1:10400 --trusted-ca-file ca.pem \\
+      --user admin --password-file password.txt --data mine
+  leasehold import --ignite http://127.0.0.1:10300 dump.txt --data mine
+  leasehold import dump.txt --data mine --skip-damaged
+  leasehold import older.bin newer.bin --data mine")]
+pub(crate) struct Import {
+    /// One dump, or files of single batches. `-` is standard input, the default without --ignite
+    #[arg(value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Data directory to create. An existing directory must be empty
+    #[arg(long, value_name = "DIR", default_value = "leasehold-data")]
+    data: PathBuf,
+    /// Skip damaged lines of a dump with a warning, instead of failing at the first one
+    #[arg(long)]
+    skip_damaged: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    ignite: IgniteArgs,
+}
+
+impl Import {
+    pub(crate) fn run(mut self) -> Result<(), CommandError> {
+        // The message does not show the URL, which can have a password.
+        if self
+            .files
+            .iter()
+            .any(|file| file.to_string_lossy().contains("://"))
+        {
+            return Err(CommandError::Usage(
+                "a URL is no file: use --ignite URL".to_owned(),
+            ));
+        }
+        let api = self.ignite.api()?;
+        if self.files.is_empty() && api.is_none() {
+            self.files.push("-".into());
+        } else if self.files.is_empty() && is_stdin_redirected() {
+            output::warn("standard input is not read: if it has a dump, add the argument `-`");
+        }
+        let directory = NewDataDirectory::prepare(&self.data)?;
+        let summary = {
+            let store = SledStore::open(directory.store(), SledOptions::create_if_missing())?;
+            let mut importer = Importer::new(&store, &|warning| output::warn(warning))?;
+            if let Some(api) = &api {
+                importer.read_cluster(api)?;
+            }
+            for file in &self.files {
+                self.read(file, api.is_some(), &mut importer)?;
+            }
+            importer.finish()?
+        };
+        directory.finish()?;
+        let data = self.data.display().to_string();
+        if !self.json {
+            return output::print(&describe(&summary, &data));
+        }
+        let mut document = serde_json::json!(summary);
+        document["data"] = data.into();
+        output::print_json(&document)
+    }
+
+    fn read(
+        &self,
+        file: &Path,
+        must_be_dump: bool,
+        importer: &mut Importer<'_>,
+    ) -> Result<(), CommandError> {
+        let input = Input::new(file.to_owned());
+        let name = input.name();
+        if file.is_dir() {
+            return Err(CommandError::Usage(format!(
+                "{name} is a directory: import a dump of it, as `leasehold import --help` describes"
+            )));
+        }
+        let size = file.metadata().map_or(0, |file| file.len());
+        let bar = live::progress_bar(match size {
+            0 => "{spinner} {decimal_bytes} read in {elapsed}",
+            _ => "{spinner} {decimal_bytes} of {decimal_total_bytes} read, {eta} left",
+        });
+        bar.set_length(size);
+        let _status_line = StatusLineGuard::new(&bar);
+        let mut rest = bar.wrap_read(input.open()?);
+        let mut start = Vec::new();
+        let read = rest
+            .by_ref()
+            .take(ignite::DETECTION_BYTES)
+            .read_to_end(&mut start);
+        if read.context(&name)? == 0 {
+            let why = format!("it is empty. {NOT_FLUSHED}");
+            return Err(CommandError::with_context(name, why));
+        }
+        let whole = BufReader::with_capacity(READ_BUFFER_BYTES, start.as_slice().chain(rest));
+        if ignite::is_dump(&start) {
+            if self.files.len() != 1 {
+                return Err(CommandError::Usage(format!(
+                    "{name} is a dump: import it without other files"
+                )));
+            }
+            Ok(importer.read_dump(name, whole, self.skip_damaged)?)
+        } else if must_be_dump {
+            Err(CommandError::Usage(format!(
+                "{name} is no dump, which starts with 0x: import single batches without --ignite"
+            )))
+        } else {
+            read_batch(name, whole, importer)
+        }
+    }
+}
+
+/// Whether standard input is a pipe, or a file with content.
+fn is_stdin_redirected() -> bool {
+    let input = std::fs::metadata("/dev/stdin");
+    #[cfg(unix)]
+    if input
+        .iter()
+        .any(|metadata| std::os::unix::fs::FileTypeExt::is_fifo(&metadata.file_type()))
+    {
+        return true;
+    }
+    input.is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0)
+}
+
+fn read_batch(
+    name: String,
+    input: impl Read,
+    importer: &mut Importer<'_>,
+) -> Result<(), CommandError> {
+    let with_hint = |error: CommandError| {
+        CommandError::Failed(format!(
+            "{}. Expected a lease batch, or the output of `ldb --hex scan`, which starts with 0x",
+            error.message()
+        ))
+    };
+    let bytes = read_limited(input, MAX_BATCH_BYTES).context(&name);
+    let payload = Payload::new(name.clone(), bytes.map_err(with_hint)?, None)?;
+    let decoded = payload.decode(false).map_err(with_hint)?;
+    Ok(importer.add_single_batch(name, payload.payload(), decoded)?)
+}
+
+impl From<ImportError> for CommandError {
+    fn from(error: ImportError) -> Self {
+        Self::Failed(match error {
+            ImportError::DamagedLine { .. } => {
+                format!("{error}. Make a new dump, or import the other lines with --skip-damaged")
+            }
+            ImportError::Store(_) => format!(
+                "{error}. Nothing was imported: free some space, or choose another disk with --data"
+            ),
+            ImportError::Input { .. } => error.to_string(),
+        })
+    }
+}
+
+fn describe(summary: &Summary, data: &str) -> String {
+    let mut text = String::new();
+    let mut line = |name: &str, value: String| text += &format!("{name:16}{value}\n");
+    if !summary.has_assumed_holders {
+        let span = Duration::from_millis(summary.last_time.saturating_sub(summary.first_time));
+        let batches = counted(summary.batches, "batch");
+        let size = bytes(summary.batch_bytes as f64);
+        line(
+            "imported",
+            format!(
+                "{batches} with {size}, written within {}",
+                short_duration(span)
+            ),
+        );
+        let [first, last] = [summary.first_revision, summary.last_revision].map(count);
+        line("revisions", format!("{first} to {last}"));
+        let time = utc_seconds(summary.last_time);
+        line(
+            "last batch",
+            format!("written {time} UTC, {}", summary.format),
+        );
+    }
+    let tables = counted(summary.tables, "table");
+    let zones = counted(summary.zones, "zone");
+    let leases = count(summary.leases);
+    let nodes = counted(summary.nodes.len() as u64, "node");
+    line(
+        "leases",
+        format!("{leases} of {tables} and {zones}, on {nodes}"),
+    );
+    if !summary.voters.is_empty() {
+        line("metastorage", counted(summary.voters.len() as u64, "voter"));
+    }
+    if let unknown @ 1.. = summary.leases.saturating_sub(summary.assignments) {
+        line(
+            "replicas",
+            format!("assumed for {}", counted(unknown, "partition")),
+        );
+    }
+    let estimate = match summary.configured.lease_interval_ms {
+        Some(_) => "",
+        None => ", estimated from the renewals",
+    };
+    for (name, ms, note) in [
+        ("lease interval", summary.lease_interval_ms, estimate),
+        ("max. skew", summary.configured.max_skew_ms, ""),
+        (
+            "detection",
+            summary.detection_ms,
+            ", the median by the timers of this node",
+        ),
+    ] {
+        let value = ms.map(|ms| format!("{} s{note}", ms as f64 / 1e3));
+        line(
+            name,
+            value.unwrap_or_else(|| "unknown: --ignite reads it".to_owned()),
+        );
+    }
+    match summary.outages {
+        None => {}
+        Some(0) => line(
+            "outages",
+            "none, as far as the batches show them".to_owned(),
+        ),
+        Some(number) => line(
+            "outages",
+            format!("{number} that the batches show: see `leasehold outages`"),
+        ),
+    }
+    let note = match &summary.dump {
+        Some(dump) => {
+            let [other, damaged] = [dump.other_lines, dump.damaged_lines].map(count);
+            line(
+                "skipped lines",
+                format!("{other} with other keys, {damaged} damaged"),
+            );
+            "A dump can be stale: Ignite flushes about once an hour, and at a graceful stop."
+        }
+        None if summary.has_assumed_holders => {
+            "Assumed: the leaseholders, spread evenly, and the ids of zones. The REST API\n\
+             shows neither. A dump has them, and the history."
+        }
+        None => "Single batches have no times: these are derived from the leases.",
+    };
+    let objects = list_objects(&summary.objects);
+    format!("{text}\n{objects}\n{note}\nContinue with `leasehold plan --data {data}`.\n")
+}
+
+/// A row for each zone, and one for all tables with the same size.
+fn list_objects(objects: &[ObjectSummary]) -> String {
+    let mut rows = Vec::new();
+    let mut tables = BTreeMap::new();
+    for object in objects {
+        let id = object.id;
+        let size = [object.partitions, object.replicas];
+        match (object.kind, &object.name) {
+            (GroupKind::Table, _) => *tables.entry(size).or_insert(0) += 1,
+            (GroupKind::Zone, Some(name)) => rows.push((format!("zone {id}: {name:.36}"), size)),
+            (GroupKind::Zone, None) => rows.push((format!("zone {id}"), size)),
+        }
+    }
+    rows.extend(
+        tables
+            .into_iter()
+            .map(|(size, tables)| (counted(tables, "table"), size)),
+    );
+    let more = output::more_in_json(rows.len().saturating_sub(MAX_ROWS));
+    let rows = rows.into_iter().take(MAX_ROWS);
+    let rows = rows.map(|(name, [partitions, replicas])| {
+        vec![name, count(partitions.into()), count(replicas.into())]
+    });
+    output::table(&["", "partitions", "replicas"], rows) + &more
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_ignite::DumpCounts;
+
+    use super::*;
+    use crate::output::assert_fits_80_columns;
+
+    #[test]
+    fn text_fits_80_columns() {
+        for dump in [None, Some(DumpCounts::default())] {
+            let summary = Summary {
+                batches: 12_345_678,
+                batch_bytes: 123_456_789_012,
+                last_time: 45_678_901_234,
+                format: "compact-v1-tables-only".to_owned(),
+                leases: 10_000_000,
+                tables: 100_000,
+                zones: 100_000,
+                nodes: vec!["a".into(); 1000],
+                objects: vec![
+                    ObjectSummary {
+                        kind: GroupKind::Zone,
+                        id: i32::MIN,
+                        name: Some("z".repeat(255)),
+                        partitions: u32::MAX,
+                        replicas: 1000
+                    };
+                    100
+                ],
+                outages: Some(1_000_000),
+                detection_ms: Some(123_456),
+                dump,
+                ..Summary::default()
+            };
+            assert_fits_80_columns(&describe(&summary, "mine"));
+        }
+    }
+}

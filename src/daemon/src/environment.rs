@@ -1,0 +1,26 @@
+//! [`SystemEnvironment`]: the clock and the random numbers of this machine.
+
+use std::time::Duration;
+
+use leasehold_embed::{clock, random_seed};
+use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_metadata::start::Environment;
+
+/// The [`Environment`] of a real process.
+#[derive(Clone, Copy, Debug)]
+pub struct SystemEnvironment;
+
+impl Environment for SystemEnvironment {
+    fn wall_clock_ms(&self) -> u64 {
+        clock::wall_clock() / MICROS_PER_MILLI
+    }
+
+    fn random(&self) -> u64 {
+        random_seed()
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "it waits for real processes")]
+    fn sleep(&self, time: Duration) {
+        std::thread::sleep(time);
+    }
+}

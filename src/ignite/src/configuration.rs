@@ -1,0 +1,82 @@
+//! [`LeaseSettings`]: the timings of leases in Ignite's configuration, from a dump or from the REST API.
+
+use std::ops::RangeInclusive;
+
+use leasehold_format::model::time::{MAX_LEASE_INTERVAL_MS, SHORT_LEASE_MS};
+use leasehold_metadata::catalog::timings::Timings;
+use serde::Serialize;
+
+/// The unit at the end of a key. Ignite 3.0 has the same keys without it.
+pub(crate) const UNIT: &str = "Millis";
+
+/// Larger values are refused, so that sums of times can't overflow.
+pub(crate) const MAX_VALUE: u64 = u32::MAX as u64;
+
+/// The timings of leases in Ignite's configuration, milliseconds. `None` if the import has not found one.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct LeaseSettings {
+    /// `replication.leaseExpirationIntervalMillis`.
+    pub lease_interval_ms: Option<u64>,
+    /// `schemaSync.maxClockSkewMillis`.
+    pub max_skew_ms: Option<u64>,
+    /// `replication.leaseAgreementAcceptanceTimeLimitMillis`.
+    pub acceptance_limit_ms: Option<u64>,
+}
+
+impl LeaseSettings {
+    /// Each field, after its key without the [`UNIT`] and its valid values.
+    pub(crate) fn fields(&mut self) -> [(&'static str, RangeInclusive<u64>, &mut Option<u64>); 3] {
+        let intervals = SHORT_LEASE_MS..=MAX_LEASE_INTERVAL_MS;
+        let limit = "replication.leaseAgreementAcceptanceTimeLimit";
+        [
+            (
+                "replication.leaseExpirationInterval",
+                intervals,
+                &mut self.lease_interval_ms,
+            ),
+            (
+                "schemaSync.maxClockSkew",
+                0..=MAX_VALUE,
+                &mut self.max_skew_ms,
+            ),
+            (limit, 1..=MAX_VALUE, &mut self.acceptance_limit_ms),
+        ]
+    }
+
+    /// Reads an entry of a dump, if it has one of these settings. Other entries can have passwords.
+    pub(crate) fn read_entry(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
+        // An upgrade deletes the key without a unit, and stores the other.
+        let (Some(key), Some(value)) = (key.strip_prefix(b"dst-cfg.ignite."), value) else {
+            return Ok(());
+        };
+        let key = key.strip_suffix(UNIT.as_bytes()).unwrap_or(key);
+        let mut fields = self.fields().into_iter();
+        if let Some((name, range, field)) = fields.find(|(name, ..)| name.as_bytes() == key) {
+            // The type 5 is Java's `long`.
+            let bytes = value
+                .strip_prefix(&[5])
+                .and_then(|bytes| bytes.try_into().ok());
+            *field = bytes
+                .map(u64::from_le_bytes)
+                .filter(|number| range.contains(number));
+            field.ok_or_else(|| format!("{name} is skipped: it is no number in {range:?}"))?;
+        }
+        Ok(())
+    }
+
+    /// These timings, with defaults for unknown ones. `estimate_ms` is the lease interval that renewals show.
+    pub(crate) fn timings(&self, estimate_ms: Option<u64>) -> Timings {
+        let default = Timings::default();
+        Timings {
+            lease_interval_ms: self
+                .lease_interval_ms
+                .or(estimate_ms)
+                .unwrap_or(default.lease_interval_ms),
+            max_skew_ms: self.max_skew_ms.unwrap_or(default.max_skew_ms),
+            acceptance_limit_ms: self
+                .acceptance_limit_ms
+                .unwrap_or(default.acceptance_limit_ms),
+            ..default
+        }
+    }
+}

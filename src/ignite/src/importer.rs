@@ -1,0 +1,515 @@
+//! Reads a running cluster, a dump or single batches into a new store.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::io::{BufRead, Read};
+use std::sync::Arc;
+
+use leasehold_embed::clock::wall_clock;
+use leasehold_format::bom::strip_bom;
+use leasehold_format::codec::{self, Decoded, Format};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, GroupKind};
+use leasehold_format::model::row::Row;
+use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::records::cluster::swap_record;
+use leasehold_metadata::text::{count, counted};
+use leasehold_metastorage::store::{Revision, StoreError};
+use leasehold_scenario::load_scenario;
+use leasehold_stores::sled::SledStore;
+use thiserror::Error;
+use uuid::Uuid;
+
+use crate::configuration::LeaseSettings;
+use crate::dump::{self, CLUSTER_ID_KEY, DumpEntry, INVOKE_PREFIX, LEASES_KEY, Line};
+use crate::history::History;
+use crate::outages::DumpOutages;
+use crate::record;
+use crate::rest::RestApi;
+use crate::running::RunningCluster;
+use crate::summary::{DumpCounts, Summary};
+
+/// Maximum size of a batch, bytes. It is below the store's limit for a value: about 8,000,000 leases in a compact format.
+pub const MAX_BATCH_BYTES: u64 = 60 << 20;
+
+/// A byte takes two digits.
+const MAX_LINE_BYTES: u64 = 2 * MAX_BATCH_BYTES;
+
+/// Revisions after the first batch that a dump may lack. Each is stored as a heartbeat, so a
+/// damaged revision could otherwise fill the disk.
+const MAX_MISSING_REVISIONS: u64 = 1_000_000;
+
+/// Further warnings are only counted.
+const MAX_REPORTED_WARNINGS: u64 = 100;
+
+/// Why a dump can be empty or lack the leases, and what to do.
+pub const NOT_FLUSHED: &str = "Ignite flushes its metastorage only about once an hour, and at a \
+    graceful stop. Import the running cluster without a dump (`leasehold import --ignite \
+    http://HOST:10300`), or stop a node of the metastorage group and dump its metastorage/db";
+
+/// Why an import has failed. `place` is the name of the input, with the line of a dump.
+#[derive(Debug, Error)]
+#[allow(missing_docs)] // Fields have the same meaning in all variants.
+pub enum ImportError {
+    /// The input can't be read, or is not usable.
+    #[error("{place}: {reason}")]
+    Input { place: String, reason: String },
+    /// A line of a dump is damaged. The others may be valid.
+    #[error("{place}: {reason}")]
+    DamagedLine { place: String, reason: String },
+    /// The store can't be written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Why a line was not imported.
+enum LineError {
+    Damaged(String),
+    Store(StoreError),
+}
+
+/// An import in progress. Discard the store unless [`finish`](Self::finish) has succeeded.
+pub struct Importer<'a> {
+    store: &'a SledStore,
+    on_warning: &'a dyn Fn(&str),
+    history: History,
+    outages: DumpOutages,
+    /// Whether the current revision has only the key that each invoke stores.
+    is_failed_invoke: bool,
+    /// Name of the current input.
+    name: String,
+    /// Stays empty for single batches.
+    counts: DumpCounts,
+    /// Revision of the last line or file.
+    revision: Revision,
+    /// Time of the last line.
+    time: HybridTimestamp,
+    batch_revision: Revision,
+    missing_revisions: u64,
+    assignments: Assignments,
+    /// Groups with equal replicas share them.
+    replica_sets: BTreeSet<Arc<[AssignedReplica]>>,
+    /// The settings in the dump so far, or else those of the running cluster.
+    settings: LeaseSettings,
+    /// The id in the dump.
+    cluster_id: Option<Uuid>,
+    running: Option<RunningCluster>,
+    has_ambiguous_leases: bool,
+    warnings: u64,
+}
+
+impl<'a> Importer<'a> {
+    /// Begins an import. `on_warning` gets the first 100 warnings.
+    ///
+    /// # Errors
+    /// If the store is not empty.
+    pub fn new(store: &'a SledStore, on_warning: &'a dyn Fn(&str)) -> Result<Self, StoreError> {
+        Ok(Self {
+            store,
+            on_warning,
+            outages: DumpOutages::new(),
+            is_failed_invoke: false,
+            history: History::new(store)?,
+            name: String::new(),
+            counts: DumpCounts::default(),
+            revision: 0,
+            time: HybridTimestamp::MIN,
+            batch_revision: 0,
+            missing_revisions: 0,
+            assignments: Assignments::new(),
+            replica_sets: BTreeSet::new(),
+            settings: LeaseSettings::default(),
+            cluster_id: None,
+            running: None,
+            has_ambiguous_leases: false,
+            warnings: 0,
+        })
+    }
+
+    /// Reads the running cluster. Only a dump may follow. Without one, the leases are assumed. Blocks until the cluster has
+    /// answered.
+    ///
+    /// # Errors
+    /// If the API can't be reached, gives an invalid answer, or shows a node that is down.
+    pub fn read_cluster(&mut self, api: &RestApi) -> Result<(), ImportError> {
+        self.name = api.url.to_string();
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime
+            .enable_all()
+            .build()
+            .map_err(|why| input_error(self.place(), why))?;
+        let cluster = runtime.block_on(api.read(|warning| self.warn(warning)));
+        // A lookup of the host name can outlast the time-out.
+        runtime.shutdown_background();
+        let cluster = cluster.map_err(|why| input_error(self.place(), why))?;
+        self.settings = cluster.settings;
+        self.running = Some(cluster);
+        Ok(())
+    }
+
+    /// Stores a batch with assumed leases of a cluster, at the present time.
+    fn add_assumed_batch(&mut self, cluster: &mut RunningCluster) -> Result<(), ImportError> {
+        let failed = |why: &dyn Display| input_error(self.place(), why);
+        let time = HybridTimestamp::new(wall_clock() / 1_000, 0).map_err(|error| failed(&error))?;
+        let batch = LeaseBatch::from_leases(&cluster.assume_leases(time))
+            .map_err(|error| failed(&error))?;
+        let payload = codec::encode(Format::CompactV1, &batch).map_err(|error| failed(&error))?;
+        let decoded = codec::decode(&payload).map_err(|error| failed(&error))?;
+        cluster.ignite.has_assumed_holders = true;
+        self.assignments = std::mem::take(&mut cluster.assignments);
+        self.revision += 1;
+        Ok(self.add_batch(time, &payload, decoded)?)
+    }
+
+    /// Imports a single batch as the next revision. `name` is used in messages, `decoded` is the result of decoding `payload`.
+    ///
+    /// # Errors
+    /// If the store can't be written.
+    pub fn add_single_batch(
+        &mut self,
+        name: String,
+        payload: &[u8],
+        decoded: Decoded,
+    ) -> Result<(), ImportError> {
+        self.name = name;
+        self.revision += 1;
+        let time = renewal_time(&decoded.batch).unwrap_or(self.history.time());
+        Ok(self.add_batch(time, payload, decoded)?)
+    }
+
+    /// Imports a whole dump, as `ldb --hex scan` prints it. It must be the only input.
+    ///
+    /// # Errors
+    /// If the input can't be read, the store can't be written, or a line is damaged and `skip_damaged` is false.
+    pub fn read_dump(
+        &mut self,
+        name: String,
+        mut input: impl BufRead,
+        skip_damaged: bool,
+    ) -> Result<(), ImportError> {
+        self.name = name;
+        let mut line = Vec::new();
+        loop {
+            line.clear();
+            let read = input
+                .by_ref()
+                .take(MAX_LINE_BYTES + 1)
+                .read_until(b'\n', &mut line);
+            if read.map_err(|error| input_error(self.name.clone(), error))? == 0 {
+                break;
+            }
+            self.counts.lines += 1;
+            if line.len() as u64 > MAX_LINE_BYTES {
+                let limit = MAX_LINE_BYTES >> 20;
+                let why = format!("the line is longer than {limit} MiB: remove it from the dump");
+                return Err(input_error(self.place(), why));
+            }
+            match self.add_line(strip_bom(&line)) {
+                Ok(()) => {}
+                Err(LineError::Store(error)) => return Err(error.into()),
+                Err(LineError::Damaged(why)) if skip_damaged => {
+                    self.counts.damaged_lines += 1;
+                    self.outages.add_gap();
+                    self.warn(why);
+                }
+                Err(LineError::Damaged(reason)) => {
+                    let place = self.place();
+                    return Err(ImportError::DamagedLine { place, reason });
+                }
+            }
+        }
+        let last = self.revision;
+        // Not an error: the user may have selected a part of the dump.
+        if let Some(latest) = self
+            .counts
+            .latest_revision
+            .filter(|revision| *revision > last)
+        {
+            self.warn(format_args!(
+                "the dump ends at revision {last}, but the metastorage was at revision {latest}: \
+                 the newest leases may be missing"
+            ));
+        }
+        Ok(self.complete_revision(last)?)
+    }
+
+    fn add_line(&mut self, line: &[u8]) -> Result<(), LineError> {
+        match dump::parse_line(line).map_err(LineError::Damaged)? {
+            Line::Entry(entry) => return self.add_entry(entry),
+            Line::LatestRevision(revision) => self.counts.latest_revision = Some(revision),
+            Line::Other => {}
+        }
+        self.counts.other_lines += 1;
+        Ok(())
+    }
+
+    fn add_entry(&mut self, entry: DumpEntry) -> Result<(), LineError> {
+        if entry.revision != self.revision {
+            self.start_revision(entry.revision)?;
+        }
+        self.time = entry.time;
+        self.is_failed_invoke &= entry.key.starts_with(INVOKE_PREFIX);
+        if entry.key == LEASES_KEY {
+            return self.add_leases(entry);
+        }
+        if entry.key == CLUSTER_ID_KEY {
+            self.cluster_id = entry
+                .value
+                .as_deref()
+                .and_then(|value| Uuid::from_slice(value).ok());
+        }
+        if let Err(why) = self.settings.read_entry(&entry.key, entry.value.as_deref()) {
+            self.warn(why);
+        }
+        match dump::assigned_group(&entry.key) {
+            Some(group) => self.set_assignment(group, entry.value.as_deref()),
+            None => self.counts.other_lines += 1,
+        }
+        Ok(())
+    }
+
+    /// Completes the previous revision: only now it is known whether it has a batch.
+    fn start_revision(&mut self, revision: Revision) -> Result<(), LineError> {
+        let last = self.revision;
+        let damaged = |why| {
+            LineError::Damaged(format!(
+                "revision {revision} follows revision {last}: {why}"
+            ))
+        };
+        let gap = revision.checked_sub(last + 1);
+        let gap = gap.ok_or_else(|| damaged("revisions must ascend".to_owned()))?;
+        if !self.history.is_empty() {
+            if self.missing_revisions + gap > MAX_MISSING_REVISIONS {
+                let limit = count(MAX_MISSING_REVISIONS);
+                return Err(damaged(format!("over {limit} revisions are missing")));
+            }
+            self.missing_revisions += gap;
+        }
+        if gap > 0 {
+            self.outages.add_gap();
+        }
+        self.revision = revision;
+        self.complete_revision(last).map_err(LineError::Store)
+    }
+
+    fn complete_revision(&mut self, revision: Revision) -> Result<(), StoreError> {
+        if std::mem::replace(&mut self.is_failed_invoke, true) {
+            self.outages.add_failed_invoke(self.time.physical());
+        }
+        self.history.advance(revision, self.time)
+    }
+
+    fn add_leases(&mut self, entry: DumpEntry) -> Result<(), LineError> {
+        let revision = entry.revision;
+        let damaged = |why: &dyn Display| {
+            LineError::Damaged(format!("the batch of revision {revision}: {why}"))
+        };
+        if revision == self.batch_revision {
+            return Err(damaged(&"it appears twice"));
+        }
+        let payload = match entry.value {
+            Some(payload) => payload,
+            // Readers would take a deleted snapshot for damage.
+            None => codec::encode(Format::CompactV1, &LeaseBatch::default())
+                .map_err(|error| damaged(&error))?,
+        };
+        let decoded = codec::decode(&payload).map_err(|error| damaged(&error))?;
+        if decoded.ambiguous_leases > 0 && !self.has_ambiguous_leases {
+            self.has_ambiguous_leases = true;
+            self.warn(
+                "holders in this batch, and maybe in later ones, can be decoded in more than one \
+                 way: compact-v1 was written with more than 8 node ids for at most 8 names",
+            );
+        }
+        let batch = decoded.batch.clone();
+        self.add_batch(entry.time, &payload, decoded)
+            .map_err(LineError::Store)?;
+        self.outages
+            .set_timings(self.settings.timings(self.history.lease_interval_ms()));
+        self.outages
+            .add_batch(batch, self.history.time().physical(), &self.assignments);
+        Ok(())
+    }
+
+    fn add_batch(
+        &mut self,
+        time: HybridTimestamp,
+        payload: &[u8],
+        decoded: Decoded,
+    ) -> Result<(), StoreError> {
+        let behind = self
+            .history
+            .time()
+            .physical()
+            .saturating_sub(time.physical());
+        if behind > 0 {
+            self.warn(format_args!(
+                "the batch is {} ms older than the revision before it, and gets the time of that \
+                 revision",
+                count(behind)
+            ));
+        }
+        self.batch_revision = self.revision;
+        self.history
+            .add_batch(self.revision, time, payload, decoded)
+    }
+
+    fn set_assignment(&mut self, group: GroupId, value: Option<&[u8]>) {
+        self.assignments.remove(&group);
+        match value {
+            Some(_) => self.outages.dropped.remove(&group),
+            None => self.outages.dropped.insert(group),
+        };
+        match value.map(dump::decode_replicas) {
+            Some(Ok(replicas)) if replicas.iter().any(|replica| replica.is_voter) => {
+                let known = self.replica_sets.get(&*replicas).cloned();
+                let stable = known.unwrap_or_else(|| replicas.into());
+                self.replica_sets.insert(stable.clone());
+                let pending = Arc::default();
+                self.assignments
+                    .insert(group, Assignment { stable, pending });
+            }
+            Some(Err(error)) => {
+                self.warn(format_args!(
+                    "the assignment of {group} is skipped: {error}"
+                ));
+            }
+            _ => {}
+        }
+    }
+
+    /// The current input and line.
+    fn place(&self) -> String {
+        match self.counts.lines {
+            0 => self.name.clone(),
+            line => format!("{}, line {line}", self.name),
+        }
+    }
+
+    fn warn(&mut self, message: impl Display) {
+        self.warnings += 1;
+        if self.warnings <= MAX_REPORTED_WARNINGS {
+            (self.on_warning)(&format!("{}: {message}", self.place()));
+        }
+    }
+
+    /// Completes the history and stores the outages and the description of the cluster.
+    ///
+    /// # Errors
+    /// If there was no batch, the dump is not of the running cluster, or the store can't be written.
+    pub fn finish(mut self) -> Result<Summary, ImportError> {
+        if self.warnings > MAX_REPORTED_WARNINGS {
+            let more = count(self.warnings - MAX_REPORTED_WARNINGS);
+            (self.on_warning)(&format!("and {more} more"));
+        }
+        let mut running = self.running.take();
+        if let Some(cluster) = running.as_mut().filter(|_| self.counts.lines == 0) {
+            self.add_assumed_batch(cluster)?;
+        }
+        let none = format!("the dump has no leases (key placementdriver.leases). {NOT_FLUSHED}");
+        let batches = self.history.finish()?;
+        let batches = batches.ok_or_else(|| input_error(self.name.clone(), none))?;
+        let dump = (self.counts.lines > 0).then_some(self.counts);
+        let outages = self.outages.finish(self.store, &self.assignments)?;
+        self.assignments
+            .retain(|group, _| batches.leases.get(*group).is_some());
+        let stale = match running.as_mut().filter(|_| dump.is_some()) {
+            Some(cluster) => {
+                cluster.match_dump(self.cluster_id, &batches.leases, &self.assignments)
+            }
+            None => Ok(None),
+        };
+        let stale = stale.map_err(|why| input_error(self.name.clone(), why))?;
+        let configured = running
+            .as_ref()
+            .map_or(self.settings, |cluster| cluster.settings);
+        // The times of single batches are derived from an assumed interval.
+        let estimate_ms = batches.lease_interval_ms().filter(|_| dump.is_some());
+        let lease_interval_ms = configured.lease_interval_ms.or(estimate_ms);
+        let record = record::derive(
+            &batches.leases,
+            &self.assignments,
+            &batches.last.format,
+            LeaseSettings {
+                lease_interval_ms,
+                ..configured
+            },
+            running.as_ref(),
+        );
+        let catalog = Catalog::new(record.map_err(|error| input_error(self.name, error))?);
+        swap_record(self.store, None, &catalog)?;
+        let partitions = catalog.tables().group_count();
+        let gaps = (partitions > batches.last.leases).then(|| {
+            let missing = counted(partitions - batches.last.leases, "partition");
+            format!("the last batch has gaps of {missing}: simulations give them leases")
+        });
+        let unusable = check_simulation(self.store)
+            .err()
+            .map(|why| format!("the history can be read, but not simulated: {why}"));
+        let unknown = Some(self.outages.unknown_periods).filter(|periods| *periods > 0).map(|periods| {
+            format!("{} without a batch may be missing lines of the dump, or outages: these are not listed", counted(periods, "period"))
+        });
+        for warning in [stale, gaps, unusable, unknown].into_iter().flatten() {
+            self.warnings += 1;
+            (self.on_warning)(&warning);
+        }
+        let record = catalog.record();
+        let objects = record::summarize_objects(record);
+        let replicas = objects.first().map(|object| object.replicas);
+        Ok(Summary {
+            batches: batches.count,
+            batch_bytes: batches.bytes,
+            first_revision: batches.first.revision,
+            last_revision: batches.last.revision,
+            first_time: batches.first.time,
+            last_time: batches.last.time,
+            format: batches.last.format,
+            leases: batches.last.leases,
+            tables: catalog.tables().count(GroupKind::Table),
+            zones: catalog.tables().count(GroupKind::Zone),
+            nodes: catalog.members().names(),
+            voters: record.ignite.voters.clone(),
+            has_assumed_holders: record.ignite.has_assumed_holders,
+            replicas: replicas
+                .filter(|first| objects.iter().all(|object| object.replicas == *first)),
+            objects,
+            configured,
+            detection_ms: running.as_ref().map(RunningCluster::detection_ms),
+            assignments: self.assignments.len() as u64,
+            lease_interval_ms,
+            outages: dump.is_some().then_some(outages),
+            warnings: self.warnings,
+            dump,
+        })
+    }
+}
+
+/// Fails if `run`, `check` and `plan` can't continue from the imported cluster.
+fn check_simulation(store: &SledStore) -> Result<(), String> {
+    match load_scenario(store).map_err(|error| error.to_string())? {
+        Some((scenario, _)) => scenario.validate().map_err(|error| error.to_string()),
+        None => Err("the last batch has no leases".to_owned()),
+    }
+}
+
+fn input_error(place: String, reason: impl Display) -> ImportError {
+    let reason = reason.to_string();
+    ImportError::Input { place, reason }
+}
+
+/// A time at which all leases have started, and most accepted ones are just renewed for the default
+/// interval. `None` without leases.
+fn renewal_time(batch: &LeaseBatch) -> Option<HybridTimestamp> {
+    let accepted = batch.rows().iter().filter(|row| row.is_accepted());
+    let expirations = accepted.map(|row| row.expiration(batch.common_expiration()).physical());
+    let mut expirations: Vec<_> = expirations.collect();
+    expirations.sort_unstable();
+    let median = expirations.get(expirations.len() / 2);
+    let renewed =
+        median.and_then(|expiration| expiration.checked_sub(Timings::default().lease_interval_ms));
+    let renewed = renewed.and_then(|time| HybridTimestamp::new(time, 0).ok());
+    batch.rows().iter().map(Row::start).max().max(renewed)
+}

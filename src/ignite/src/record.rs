@@ -1,0 +1,160 @@
+//! The record of an imported cluster, derived from its last batch, its assignments and its configuration.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use leasehold_embed::random_seed;
+use leasehold_format::model::batch::{LeaseBatch, most_frequent};
+use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
+use leasehold_format::model::ids::GroupKind;
+use leasehold_format::model::row::Row;
+use leasehold_format::model::time::{MAX_LEASE_INTERVAL_MS, MIN_LEASE_INTERVAL_MS};
+use leasehold_format::model::topology::Assignments;
+use leasehold_metadata::catalog::duration::millis_text;
+use leasehold_metadata::catalog::error::SettingError;
+use leasehold_metadata::catalog::members::MemberStates;
+use leasehold_metadata::catalog::record::{ClusterKind, ClusterRecord};
+use leasehold_metadata::catalog::rules::Model;
+use leasehold_metadata::catalog::tables::Objects;
+use leasehold_metadata::config::stored::{to_layer, to_stored};
+use leasehold_metadata::config::{ClusterConfig, Origin};
+use serde_json::Value;
+
+use crate::configuration::LeaseSettings;
+use crate::running::RunningCluster;
+use crate::summary::ObjectSummary;
+
+/// Replicas per partition if no assignment is known.
+const DEFAULT_REPLICAS: usize = 3;
+
+/// The record of the cluster. `format` is that of the batch.
+pub(crate) fn derive(
+    batch: &LeaseBatch,
+    assignments: &Assignments,
+    format: &str,
+    timings: LeaseSettings,
+    running: Option<&RunningCluster>,
+) -> Result<ClusterRecord, SettingError> {
+    let dictionary = batch.dictionary();
+    let mut nodes = BTreeSet::from_iter(running.iter().flat_map(|cluster| cluster.nodes.keys()));
+    nodes.extend(
+        assignments
+            .values()
+            .flat_map(|assignment| assignment.stable.iter())
+            .map(|replica| &replica.name),
+    );
+    for row in batch.rows() {
+        nodes.insert(dictionary.node(row.holder()).1);
+        nodes.extend(row.candidate().map(|candidate| dictionary.name(candidate)));
+    }
+    let nodes: Vec<_> = nodes.into_iter().cloned().collect();
+    let mut record = ClusterRecord {
+        identity: ClusterIdentity {
+            id: ClusterId::from_halves(random_seed(), random_seed()),
+            generation: 0,
+        },
+        kind: ClusterKind::Imported,
+        seed: ClusterConfig::default().seed,
+        replicas: most_common_voters(assignments).unwrap_or(DEFAULT_REPLICAS.min(nodes.len()))
+            as u32,
+        has_assumed_replicas: assignments.is_empty(),
+        ignite: running
+            .map(|cluster| cluster.ignite.clone())
+            .unwrap_or_default(),
+        members: MemberStates::new(&nodes),
+        pinned: Arc::new(assignments.clone()),
+        ..ClusterRecord::default()
+    };
+    record.tables.set(&leased_objects(batch));
+    record.pin_holders(batch);
+
+    let mut settings = to_layer(&record);
+    settings.set("model", Model::Ignite3.name(), Origin::Stored);
+    for (kind, name, size) in [
+        (GroupKind::Table, "tables", "partitions"),
+        (GroupKind::Zone, "zones", "zone-partitions"),
+    ] {
+        let count = record.tables.count(kind);
+        let partitions = record
+            .tables
+            .of_kind(kind)
+            .map(|(_, partitions)| u64::from(partitions));
+        settings.set(name, count, Origin::Stored);
+        if let Some(mean) = partitions.sum::<u64>().checked_div(count) {
+            settings.set(size, mean, Origin::Stored);
+        }
+    }
+    let defaults = settings.to_config()?;
+    let interval = timings
+        .lease_interval_ms
+        .filter(|interval| (MIN_LEASE_INTERVAL_MS..=MAX_LEASE_INTERVAL_MS).contains(interval));
+    let time = |ms: Option<u64>| ms.map(|ms| Value::from(millis_text(ms)));
+    for (name, value) in [
+        ("format", Some(format.into())),
+        ("layout", Some("full".into())),
+        ("lease-interval", time(interval)),
+        ("max-skew", time(timings.max_skew_ms)),
+        ("acceptance-limit", time(timings.acceptance_limit_ms)),
+        ("detection", time(running.map(RunningCluster::detection_ms))),
+        (
+            "retain",
+            time(running.and_then(|cluster| cluster.retain_ms)),
+        ),
+        (
+            "drivers",
+            running.map(|cluster| cluster.ignite.voters.len().into()),
+        ),
+    ] {
+        let Some(value) = value else { continue };
+        let origin = match ClusterConfig::key_named(name).and_then(|key| key.value(&defaults)) {
+            Some(default) if default == value => Origin::StoredDefault,
+            _ => Origin::Stored,
+        };
+        settings.set(name, value, origin);
+    }
+    record.settings = to_stored(&settings.to_config()?, &settings, |_| true);
+    record.add_version(0, &[]);
+    Ok(record)
+}
+
+/// The tables and zones of a record.
+pub(crate) fn summarize_objects(record: &ClusterRecord) -> Vec<ObjectSummary> {
+    let mut replicas = BTreeMap::new();
+    for (group, assignment) in record.pinned.iter() {
+        let most = replicas.entry((group.kind(), group.object())).or_insert(0);
+        *most = (assignment.stable.len() as u32).max(*most);
+    }
+    let names = &record.ignite.zone_names;
+    let summarize = |((kind, id), partitions)| ObjectSummary {
+        kind,
+        id,
+        name: names.get(&id).filter(|_| kind == GroupKind::Zone).cloned(),
+        partitions,
+        replicas: *replicas.get(&(kind, id)).unwrap_or(&record.replicas),
+    };
+    record.tables.iter().map(summarize).collect()
+}
+
+/// The tables and zones that have leases.
+fn leased_objects(batch: &LeaseBatch) -> Objects {
+    let mut objects = Objects::new();
+    // Rows ascend, so the last partition of each object remains.
+    for group in batch.rows().iter().map(Row::group) {
+        objects.insert(
+            (group.kind(), group.object()),
+            group.partition().saturating_add(1),
+        );
+    }
+    objects
+}
+
+fn most_common_voters(assignments: &Assignments) -> Option<usize> {
+    let voters = assignments.values().map(|assignment| {
+        assignment
+            .stable
+            .iter()
+            .filter(|replica| replica.is_voter)
+            .count()
+    });
+    most_frequent(voters).map(|(voters, _)| voters)
+}

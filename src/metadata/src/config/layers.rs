@@ -1,0 +1,246 @@
+//! [`Settings`]: values with their origins, in layers over the defaults of a model.
+
+use std::collections::BTreeMap;
+
+use leasehold_format::codec::Format;
+use leasehold_format::model::time::SHORT_LEASE_MS;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+
+use crate::catalog::error::SettingError;
+use crate::catalog::setting::Key;
+use crate::catalog::settings::{Failures, Layout};
+use crate::catalog::timings::Timings;
+use crate::config::ClusterConfig;
+
+/// Where the value of a setting comes from. A later origin overrides an earlier one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Origin {
+    /// Neither stored nor given: usually the default of the model.
+    Assumed,
+    /// The stored cluster, which had it as a default.
+    StoredDefault,
+    /// The stored cluster, for which it was chosen.
+    Stored,
+    /// A built-in scenario.
+    BuiltIn,
+    /// A scenario file.
+    File,
+    /// The file of `--config`.
+    Config,
+    /// The command line.
+    Flag,
+}
+
+/// Values of settings by the name of their [`Key`], each with its origin.
+///
+/// It can also hold the settings of a simulated world, which only a scenario applies.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Settings(BTreeMap<String, Entry>);
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Entry {
+    value: Value,
+    origin: Origin,
+}
+
+impl Settings {
+    /// Sets a value, as it is written in a file or on the command line. Its type is checked when it is applied; use
+    /// [`Key::check`] for an earlier error.
+    pub fn set(&mut self, name: &str, value: impl Into<Value>, origin: Origin) {
+        let value = value.into();
+        self.0.insert(name.to_owned(), Entry { value, origin });
+    }
+
+    /// Removes a setting, so that it has its default.
+    pub fn remove(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+
+    /// The values that belong to a [`ClusterConfig`], by the names of their keys.
+    pub fn config_values(&self) -> Map<String, Value> {
+        let values = ClusterConfig::keys()
+            .filter_map(|key| Some((key.name.to_owned(), self.0.get(key.name)?.value.clone())));
+        values.collect()
+    }
+
+    /// The origin of a setting.
+    pub fn origin(&self, name: &str) -> Origin {
+        self.0
+            .get(name)
+            .map_or(Origin::Assumed, |entry| entry.origin)
+    }
+
+    /// Whether a setting is neither stored nor given.
+    pub fn is_assumed(&self, name: &str) -> bool {
+        self.origin(name) == Origin::Assumed
+    }
+
+    /// Whether a scenario, a file or a flag has a setting.
+    pub fn is_given(&self, name: &str) -> bool {
+        self.origin(name) > Origin::Stored
+    }
+
+    /// Checks that the flags for the size of a cluster have an effect in their configuration.
+    ///
+    /// # Errors
+    /// If one has none.
+    pub fn check_size_flags(&self, config: &ClusterConfig) -> Result<(), SettingError> {
+        let is_flag = |name| self.origin(name) == Origin::Flag;
+        let reason = if is_flag("zone-partitions") && config.cluster.zones == 0 {
+            "--zone-partitions requires --zones"
+        } else if is_flag("partitions") && config.cluster.has_only_zone_leases(config.model) {
+            "--partitions is for tables, but only zones have leases: use --zone-partitions"
+        } else {
+            return Ok(());
+        };
+        Err(SettingError(reason.to_owned()))
+    }
+
+    /// Checks that the flag `--snapshot-every` has an effect in its configuration.
+    ///
+    /// # Errors
+    /// If it has none.
+    pub fn check_snapshot_flag(&self, config: &ClusterConfig) -> Result<(), SettingError> {
+        if self.origin("snapshot-every") == Origin::Flag && config.store.layout == Layout::Full {
+            return Err(SettingError(
+                "--snapshot-every requires --layout delta: with full, each batch is a snapshot"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Adds a layer that overrides these settings. A stored default is dropped if the layer changes that default: by
+    /// another model, format, number of nodes or lease interval.
+    ///
+    /// # Errors
+    /// If a value has the wrong type.
+    pub fn add_layer(&mut self, layer: &Self) -> Result<(), SettingError> {
+        let without_defaults = |settings: &Self| {
+            let mut chosen = settings.clone();
+            chosen
+                .0
+                .retain(|_, entry| entry.origin != Origin::StoredDefault);
+            chosen.to_config().map(|config| json!(config))
+        };
+        let before = without_defaults(self)?;
+        self.0.extend(layer.0.clone());
+        let after = without_defaults(self)?;
+        for key in ClusterConfig::keys() {
+            if self.origin(key.name) == Origin::StoredDefault
+                && key.read(&before) != key.read(&after)
+            {
+                self.remove(key.name);
+            }
+        }
+        Ok(())
+    }
+
+    /// The configuration with these settings, and the defaults of its model for all others. It is not validated.
+    ///
+    /// # Errors
+    /// If a value has the wrong type.
+    pub fn to_config(&self) -> Result<ClusterConfig, SettingError> {
+        let apply = |defaults: &ClusterConfig| self.apply(ClusterConfig::keys(), defaults);
+        let ClusterConfig { model, cluster, .. } = apply(&ClusterConfig::default())?;
+        let mut config = apply(&ClusterConfig::of_model(model, cluster.nodes))?;
+        self.fit_to_later_layers(&mut config);
+        // `naive` and `compact` are Ignite's formats, and Ignite stores each batch whole.
+        if config.store.format != Format::Columnar
+            && self.is_assumed("layout")
+            && self.origin("snapshot-every") < Origin::Stored
+        {
+            config.store.layout = Layout::Full;
+        }
+        Ok(config)
+    }
+
+    /// The `defaults`, with the values that are set for these keys.
+    ///
+    /// # Errors
+    /// If a value has the wrong type.
+    pub fn apply<T: Serialize + DeserializeOwned>(
+        &self,
+        keys: impl Iterator<Item = &'static Key>,
+        defaults: &T,
+    ) -> Result<T, SettingError> {
+        let mut fields = json!(defaults);
+        for key in keys {
+            let Some(Entry { value, origin }) = self.0.get(key.name) else {
+                continue;
+            };
+            let stored = if *origin <= Origin::Stored {
+                "stored "
+            } else {
+                ""
+            };
+            key.check(value)
+                .map_err(|error| SettingError(format!("{stored}{}: {error}", key.name)))?;
+            key.write(value, &mut fields)?;
+        }
+        serde_json::from_value(fields).map_err(|error| SettingError(error.to_string()))
+    }
+
+    /// Lowers the values that are too high for the nodes, the zones or the timings of a later layer.
+    fn fit_to_later_layers(&self, config: &mut ClusterConfig) {
+        let ClusterConfig {
+            model,
+            cluster,
+            timings,
+            failures,
+            ..
+        } = config;
+        if self.origin("replicas") < self.origin("nodes") {
+            cluster.replicas = cluster.replicas.min(cluster.nodes);
+        }
+        if model.shares_zone_leases()
+            && cluster.zones > 0
+            && self.origin("tables") < self.origin("zones")
+        {
+            cluster.tables = 0;
+        }
+        if !model.rules().restricts_timings {
+            return;
+        }
+        let fitted = timings.with_lease_interval(timings.lease_interval_ms, timings.max_skew_ms);
+        for (name, value, fitted) in [
+            ("tick", &mut timings.tick_ms, fitted.tick_ms),
+            ("heartbeat", &mut timings.heartbeat_ms, fitted.heartbeat_ms),
+            ("takeover", &mut timings.takeover_ms, fitted.takeover_ms),
+            ("safe-time", &mut timings.safe_time_ms, fitted.safe_time_ms),
+        ] {
+            if self.origin(name) < self.origin("lease-interval").max(self.origin("max-skew")) {
+                *value = fitted;
+            }
+        }
+        let usual = Failures::default();
+        for (name, value, usual) in [
+            ("detection", &mut failures.detection_ms, usual.detection_ms),
+            ("join", &mut failures.join_ms, usual.join_ms),
+            ("election", &mut failures.election_ms, usual.election_ms),
+            ("catch-up", &mut failures.catch_up_ms, usual.catch_up_ms),
+        ] {
+            *value = self.fit_to_short_leases(name, *value, usual, timings);
+        }
+    }
+
+    /// The time of a setting, milliseconds. If a later layer has set a short lease interval, it is at most the `usual_ms` of
+    /// that setting, scaled to the interval.
+    pub fn fit_to_short_leases(
+        &self,
+        name: &str,
+        time_ms: u64,
+        usual_ms: u64,
+        timings: &Timings,
+    ) -> u64 {
+        if timings.lease_interval_ms < SHORT_LEASE_MS
+            && self.origin(name) < self.origin("lease-interval")
+        {
+            timings.scaled(usual_ms).min(time_ms)
+        } else {
+            time_ms
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! [`Environment`]: the clock and the random numbers of a start.
+
+use std::time::Duration;
+
+use leasehold_format::model::identity::ClusterId;
+
+/// What the rules of a start need from the machine. The daemon has the real one, and tests have their own.
+pub trait Environment {
+    /// The wall clock, milliseconds since the Unix epoch.
+    fn wall_clock_ms(&self) -> u64;
+
+    /// A random number that no other process draws.
+    fn random(&self) -> u64;
+
+    /// Blocks for this time.
+    fn sleep(&self, time: Duration);
+
+    /// An id that no other cluster has.
+    fn new_cluster_id(&self) -> ClusterId {
+        ClusterId::from_halves(self.random(), self.random())
+    }
+}

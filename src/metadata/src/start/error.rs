@@ -1,0 +1,122 @@
+//! [`StartError`] and [`Refusal`].
+
+use leasehold_format::model::identity::ClusterId;
+use leasehold_metastorage::store::StoreError;
+use thiserror::Error;
+
+use crate::catalog::error::SettingError;
+use crate::records::copy::PrefixError;
+use crate::records::{ReadError, RecordError};
+use crate::start::resize::ClusterMismatch;
+
+/// Why a cluster can't be created or continued. Nothing was stored.
+#[derive(Debug, Error)]
+pub enum StartError {
+    /// The settings are invalid.
+    #[error(transparent)]
+    Setting(#[from] SettingError),
+    /// The stored cluster has other settings than the requested ones.
+    #[error(transparent)]
+    ClusterMismatch(#[from] ClusterMismatch),
+    /// A driver was given the id of another cluster than the stored one.
+    #[error("the store has cluster {stored}, not {given}: check --store, --data and --cluster-id")]
+    WrongClusterId {
+        /// The id of the stored cluster.
+        stored: ClusterId,
+        /// The id that the driver was given.
+        given: ClusterId,
+    },
+    /// The store has this number of leases, but no record of their tables.
+    #[error(
+        "the store has {0} leases, but no cluster record; nothing was changed. Restore a backup, give the --tables and --partitions of these leases, or add --change-cluster to replace them"
+    )]
+    RecordMissing(usize),
+    /// A simulation was to continue a cluster whose real nodes may hold leases.
+    #[error(
+        "the store has a cluster of real nodes, and a simulation would\n\
+         make their leases unsafe. Nothing was changed. Use `leasehold driver`, or\n\
+         simulate a copy: `leasehold backup`, then `restore --new-cluster-id`"
+    )]
+    RealCluster,
+    /// The store is not in the state that the command needs.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// Stored data can't be read. It is not overwritten.
+    #[error("{0}; nothing was changed. For details run `leasehold verify`")]
+    Record(#[from] RecordError),
+    /// The store has failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl StartError {
+    /// Whether the settings or flags are wrong, rather than the store.
+    pub const fn is_usage(&self) -> bool {
+        matches!(
+            self,
+            Self::Setting(_) | Self::ClusterMismatch(_) | Self::WrongClusterId { .. }
+        )
+    }
+}
+
+/// The store has no cluster where a command needs one, or has one where it must not.
+#[derive(Debug, Error)]
+pub enum Refusal {
+    /// A restore is running, or was interrupted.
+    #[error("the store has an unfinished restore: run `leasehold restore` again")]
+    UnfinishedRestore,
+    /// A driver has found no record.
+    #[error(
+        "the store has no cluster: check --store and --data, or create the cluster with `leasehold init`"
+    )]
+    NoCluster,
+    /// A driver has found the record of a simulation.
+    #[error(
+        "the store has only a simulated cluster: check --store and --data, or create the cluster with `leasehold init`"
+    )]
+    OnlySimulated,
+    /// `init` has found a cluster, and was not asked to change it.
+    #[error(
+        "the store has cluster {0} already; nothing was changed. To change its size, add --change-cluster"
+    )]
+    AlreadyInitialized(ClusterId),
+    /// `init` was to bring back a cluster, and has found another one.
+    #[error("the store has cluster {stored}, not {given}; nothing was changed")]
+    OtherCluster {
+        /// The id of the stored cluster.
+        stored: ClusterId,
+        /// The id of the request.
+        given: ClusterId,
+    },
+    /// `init` has found leases without a record, and was not given their cluster's id.
+    #[error(
+        "the store has leases, but their cluster record is lost; nothing was changed. Bring the cluster back with --cluster-id, which is in the logs of its drivers and nodes"
+    )]
+    RecordLost,
+    /// `init` was to change a cluster, and has found none.
+    #[error(
+        "the store has no cluster to change: check --store and --data, or remove --change-cluster"
+    )]
+    NothingToChange,
+    /// The prefix in etcd can't be used for a new cluster.
+    #[error(transparent)]
+    Prefix(PrefixError),
+}
+
+impl From<ReadError> for StartError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Store(error) => Self::Store(error),
+            ReadError::Record(error) => Self::Record(error),
+        }
+    }
+}
+
+impl From<PrefixError> for StartError {
+    fn from(error: PrefixError) -> Self {
+        match error {
+            PrefixError::Store(error) => Self::Store(error),
+            error => Refusal::Prefix(error).into(),
+        }
+    }
+}

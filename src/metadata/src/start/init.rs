@@ -1,0 +1,181 @@
+//! Creates a cluster of real processes, changes its size, or brings a lost one back.
+
+use std::ops::RangeInclusive;
+
+use leasehold_format::model::identity::ClusterId;
+use leasehold_format::model::time::{MAX_LEASE_INTERVAL_MS, MIN_LEASE_INTERVAL_MS};
+use leasehold_metastorage::store::{Metastorage, Range};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::catalog::error::SettingError;
+use crate::catalog::record::ClusterKind;
+use crate::config::{ClusterConfig, Origin, Settings};
+use crate::records::LEASE_PREFIX;
+use crate::start::driver::check_restore_finished;
+use crate::start::environment::Environment;
+use crate::start::error::{Refusal, StartError};
+use crate::start::plan::{RECORD_REPAIR_TIME, Start, StoredRecord};
+
+/// The valid lease intervals, milliseconds.
+pub const LEASE_INTERVALS_MS: RangeInclusive<u64> = MIN_LEASE_INTERVAL_MS..=MAX_LEASE_INTERVAL_MS;
+
+/// What `leasehold init` does.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct InitRequest {
+    /// Size and settings, as at the top level of a settings file.
+    pub settings: Map<String, Value>,
+    /// The id of a lost cluster, to begin its next generation.
+    pub cluster_id: Option<ClusterId>,
+    /// Confirms that no driver of that cluster runs. Required with `cluster_id`.
+    pub old_drivers_stopped: bool,
+    /// With `cluster_id`: the longest lease interval that the lost cluster has had, milliseconds. By default the longest valid one.
+    pub longest_lease_ms: Option<u64>,
+    /// Whether stored tables, replicas and settings may be changed.
+    pub change_cluster: bool,
+}
+
+/// A cluster after `leasehold init`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct Initialized {
+    /// Its id.
+    pub cluster_id: ClusterId,
+    /// Its generation.
+    pub generation: u64,
+    /// Number of partitions.
+    pub groups: u64,
+    /// After `cluster_id`: how long the first driver waits for the leases of the previous generation, milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_ms: Option<u64>,
+    /// Number of replicas of each partition.
+    pub replicas: u32,
+    /// The changes of what the store had before.
+    pub notes: Vec<String>,
+}
+
+impl InitRequest {
+    /// Checks the request by itself, and returns its settings.
+    fn validate(&self) -> Result<Settings, SettingError> {
+        if self
+            .cluster_id
+            .is_some_and(|id| !self.old_drivers_stopped || id == ClusterId::default())
+        {
+            return Err(SettingError(
+                "`cluster_id` must be the id of a cluster, and needs `old_drivers_stopped`"
+                    .to_owned(),
+            ));
+        }
+        if self.longest_lease_ms.is_some_and(|millis| {
+            self.cluster_id.is_none() || !LEASE_INTERVALS_MS.contains(&millis)
+        }) {
+            return Err(SettingError(
+                "`longest_lease_ms` must be a valid lease interval, and needs `cluster_id`"
+                    .to_owned(),
+            ));
+        }
+        let mut given = Settings::default();
+        for (name, value) in &self.settings {
+            let Some(key) = ClusterConfig::key_named(name) else {
+                return Err(SettingError(format!(
+                    "there is no setting `{name}` for a cluster of real processes"
+                )));
+            };
+            key.check(value)
+                .map_err(|error| SettingError(format!("{name}: {error}")))?;
+            given.set(name, value.clone(), Origin::Flag);
+        }
+        Ok(given)
+    }
+}
+
+/// Executes a request: stores the record in one conditional write. `is_shared` says whether drivers may run on the store.
+/// May block.
+///
+/// # Errors
+/// If the settings are invalid, the store fails, or it has data that the request does not allow to change.
+pub fn initialize(
+    store: &dyn Metastorage,
+    is_shared: bool,
+    request: &InitRequest,
+    environment: &dyn Environment,
+) -> Result<Initialized, StartError> {
+    let given = request.validate()?;
+    let plan = || plan(store, request, &given, environment);
+    if is_shared && !matches!(plan(), Err(StartError::Refused(_))) {
+        environment.sleep(RECORD_REPAIR_TIME);
+    }
+    loop {
+        if let Some(started) = plan()?.commit(store, environment)? {
+            let record = started.catalog.record();
+            return Ok(Initialized {
+                cluster_id: record.identity.id,
+                generation: record.identity.generation,
+                groups: record.tables.group_count(),
+                wait_ms: started.catalog.earlier_generation_wait_ms(),
+                replicas: record.replicas,
+                notes: started.notes,
+            });
+        }
+    }
+}
+
+fn plan(
+    store: &dyn Metastorage,
+    request: &InitRequest,
+    given: &Settings,
+    environment: &dyn Environment,
+) -> Result<Start, StartError> {
+    check_restore_finished(store)?;
+    let stored = match request.cluster_id {
+        Some(_) => StoredRecord::read_if_intact(store)?,
+        None => StoredRecord::read(store)?,
+    };
+    let id = choose_id(store, &stored, request, environment)?;
+    let kind = ClusterKind::Real;
+    let may_resize = request.change_cluster;
+    let mut start = Start::plan(store, stored, given, kind, may_resize, environment)?;
+    start.record.identity.id = id;
+    if request.cluster_id.is_some() {
+        let now_ms = environment.wall_clock_ms();
+        start
+            .record
+            .begin_generation(now_ms, request.longest_lease_ms);
+    }
+    Ok(start)
+}
+
+/// The id of the cluster after the request: the stored one, the requested one, or a new one.
+fn choose_id(
+    store: &dyn Metastorage,
+    stored: &StoredRecord,
+    request: &InitRequest,
+    environment: &dyn Environment,
+) -> Result<ClusterId, StartError> {
+    let has_record = stored.catalog.is_some();
+    let stored_id = stored
+        .catalog
+        .as_ref()
+        .map(|catalog| catalog.record().identity)
+        .filter(|identity| identity.is_initialized())
+        .map(|identity| identity.id);
+    let refusal = match (stored_id, request.cluster_id) {
+        (Some(stored), Some(given)) if stored != given => Refusal::OtherCluster { stored, given },
+        (Some(id), None) if !request.change_cluster => Refusal::AlreadyInitialized(id),
+        (Some(id), _) | (_, Some(id)) => return Ok(id),
+        (None, None) if !has_record && has_leases(store)? => Refusal::RecordLost,
+        (None, None) if !has_record && request.change_cluster => Refusal::NothingToChange,
+        (None, None) => return Ok(environment.new_cluster_id()),
+    };
+    Err(refusal.into())
+}
+
+fn has_leases(store: &dyn Metastorage) -> Result<bool, StartError> {
+    let first = Range {
+        limit: Some(1),
+        ..Range::prefix(LEASE_PREFIX)
+    };
+    Ok(!store.range(&first)?.is_empty())
+}

@@ -1,0 +1,401 @@
+//! [`Start`]: the stored cluster with the settings of a starting process.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::diff::{LeaseUpdate, diff};
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metastorage::store::{Bytes, Metastorage, Revision};
+
+use crate::catalog::Catalog;
+use crate::catalog::error::SettingError;
+use crate::catalog::members::MemberStates;
+use crate::catalog::record::{ClusterKind, ClusterRecord};
+use crate::catalog::settings::StoredSettings;
+use crate::config::{ClusterConfig, ClusterShape, Origin, Settings, stored};
+use crate::records::cluster::{RECORD_KEY, swap_record};
+use crate::records::copy::{check_not_nested, confirm_not_nested};
+use crate::records::request::StoreReply;
+use crate::records::{self, ReadError, RecordError, StoredState, outages};
+use crate::start::environment::Environment;
+use crate::start::error::StartError;
+use crate::start::resize::resize;
+
+/// The time in which running drivers store a lost record again. A process waits that long before it changes a shared store.
+pub(super) const RECORD_REPAIR_TIME: Duration = Duration::from_secs(2);
+
+/// A driver can't see that its store has become an older one, so it would not wait for the longer leases.
+const LONGER_LEASES_NOTE: &str = "leases can now last longer. If you restore a snapshot of etcd or a copy of the\n\
+    data directory from before now, run `leasehold init --cluster-id` on it before\n\
+    you start a driver. `leasehold restore` needs no such step";
+
+/// What a start will do. Nothing is stored until [`commit`](Self::commit).
+pub struct Start {
+    /// The settings of the stored cluster. Empty for a new one.
+    pub stored_settings: Settings,
+    /// The given settings on top of the stored ones.
+    pub settings: Settings,
+    /// Their configuration.
+    pub config: ClusterConfig,
+    /// What changes in the stored cluster, for the user.
+    pub notes: Vec<String>,
+    /// The record to store, without its new version.
+    pub record: ClusterRecord,
+    /// The cluster time at which a simulation continues.
+    pub time: Micros,
+    replaced: StoredRecord,
+    leases: StoredLeases,
+}
+
+/// A start whose record is stored.
+pub struct Started {
+    /// The stored record.
+    pub catalog: Arc<Catalog>,
+    /// The configuration of the process.
+    pub config: ClusterConfig,
+    /// What has changed in the stored cluster, for the user.
+    pub notes: Vec<String>,
+    /// The leases that the store had.
+    pub leases: StoredLeases,
+    /// Whether the store had a record before.
+    pub is_resumed: bool,
+}
+
+impl Start {
+    /// Plans the start of a simulated cluster, which is created if the store has none. May block.
+    ///
+    /// # Errors
+    /// If the store can't be read, the settings are invalid, or real nodes may hold leases of the stored cluster. Unless
+    /// `may_resize`, also if the settings have another size than that cluster.
+    pub fn plan_simulation(
+        store: &dyn Metastorage,
+        given: &Settings,
+        may_resize: bool,
+        environment: &dyn Environment,
+    ) -> Result<Self, StartError> {
+        let stored = StoredRecord::read(store)?;
+        let old = stored.catalog.as_ref();
+        if old.is_some_and(|old| old.record().may_have_real_leases()) {
+            return Err(StartError::RealCluster);
+        }
+        let kind = ClusterKind::Simulated;
+        let start = Self::plan(store, stored, given, kind, may_resize, environment)?;
+        start.settings.check_snapshot_flag(&start.config)?;
+        Ok(start)
+    }
+
+    /// Plans a start from the record that the caller has read and accepted. `kind` is `Simulated` or `Real`.
+    pub(super) fn plan(
+        store: &dyn Metastorage,
+        replaced: StoredRecord,
+        given: &Settings,
+        kind: ClusterKind,
+        may_resize: bool,
+        environment: &dyn Environment,
+    ) -> Result<Self, StartError> {
+        if replaced.catalog.is_none() {
+            check_not_nested(store)?;
+        }
+        let leases = StoredLeases::read(store)?;
+        // An outage can be stored long after the last batch.
+        let outage_ms = outages::read_stored(store)?.progress.time_ms;
+        let outage_time = HybridTimestamp::MIN.plus_millis(outage_ms);
+        let time_ms = match leases.time {
+            Some(time) => time.max(outage_time).physical() + 1,
+            None => environment.wall_clock_ms(),
+        };
+
+        let mut notes = Vec::new();
+        let stored_settings;
+        let settings;
+        let config;
+        let mut record;
+        if let Some(old) = &replaced.catalog {
+            let given = without_nodes(given, kind);
+            stored_settings = settings_of(old.record(), kind);
+            settings = stored::continue_with(&stored_settings, &given)?;
+            config = valid_config(&settings, kind)?;
+            record = old.record().clone();
+            notes = change_record(&mut record, &stored_settings, &settings, &given, may_resize)?;
+            if kind == ClusterKind::Real {
+                notes.extend(describe_real_changes(old, &config));
+            }
+        } else {
+            stored_settings = Settings::default();
+            settings = given.clone();
+            config = valid_config(&settings, kind)?;
+            record = config.new_record();
+            record.settings = stored::to_stored(&config, &settings, |_| false);
+            if let Some(batch) = leases.batch().filter(|batch| !batch.is_empty()) {
+                if !has_groups_of(&record, batch) && !may_resize {
+                    return Err(StartError::RecordMissing(batch.len()));
+                }
+                notes.push(
+                    "the cluster record is lost: node states and settings are those of a new cluster"
+                        .to_owned(),
+                );
+            }
+        }
+        set_kind(&mut record, kind, &config);
+        Ok(Self {
+            stored_settings,
+            settings,
+            config,
+            notes,
+            record,
+            time: time_ms * MICROS_PER_MILLI,
+            replaced,
+            leases,
+        })
+    }
+
+    /// Whether the store has leases, and another record than that of this start.
+    pub(super) fn changes_cluster(&self) -> bool {
+        let old = self.replaced.catalog.as_ref().map(Catalog::record);
+        self.leases.state.is_some() && old != Some(&self.record)
+    }
+
+    /// Stores the record. Returns `None` if another process has changed it since this start was planned. May block.
+    ///
+    /// # Errors
+    /// If the record is too large, the store fails, or a cluster was meanwhile created in a nested prefix.
+    pub fn commit(
+        self,
+        store: &dyn Metastorage,
+        environment: &dyn Environment,
+    ) -> Result<Option<Started>, StartError> {
+        let mut record = self.record;
+        match &self.replaced.catalog {
+            Some(old) if *old.record() == record => {}
+            Some(old) => record.add_version(environment.random(), old.encoded()),
+            None => record.add_version(0, &[]),
+        }
+        // A size that is valid alone can be too large together with the stored tables.
+        let catalog = Catalog::decode(Catalog::new(record).encoded().clone())
+            .map_err(|error| SettingError(error.to_string()))?;
+
+        store.set_lease_interval(self.config.timings.lease_interval_ms);
+        let replaced = self.replaced.value;
+        let is_resumed = replaced.is_some();
+        if replaced.as_ref() != Some(catalog.encoded()) {
+            let reply = swap_record(store, replaced, &catalog)?;
+            if !matches!(reply, StoreReply::Committed(_)) {
+                return Ok(None);
+            }
+            if !is_resumed {
+                confirm_not_nested(store, RECORD_KEY, catalog.encoded())?;
+            }
+        }
+        Ok(Some(Started {
+            catalog: Arc::new(catalog),
+            config: self.config,
+            notes: self.notes,
+            leases: self.leases,
+            is_resumed,
+        }))
+    }
+}
+
+fn valid_config(settings: &Settings, kind: ClusterKind) -> Result<ClusterConfig, SettingError> {
+    let config = settings.to_config()?;
+    config.validate()?;
+    if kind == ClusterKind::Real {
+        config.validate_for_real_processes()?;
+    }
+    Ok(config)
+}
+
+/// The given settings without those that don't apply to a stored cluster. Its nodes keep their names, and any number of real
+/// nodes can join it.
+fn without_nodes(given: &Settings, kind: ClusterKind) -> Settings {
+    let mut given = given.clone();
+    given.remove("node-names");
+    if kind == ClusterKind::Real {
+        given.remove("nodes");
+    }
+    given
+}
+
+/// The settings from which a stored cluster continues.
+fn settings_of(record: &ClusterRecord, kind: ClusterKind) -> Settings {
+    let mut settings = stored::to_layer(record);
+    settings.set("seed", record.seed, Origin::Stored);
+    if kind == ClusterKind::Real {
+        let nodes = record.members.count().max(record.replicas as usize);
+        settings.set("nodes", nodes, Origin::Stored);
+        settings.set("replicas", record.replicas, Origin::Stored);
+    }
+    settings
+}
+
+/// Changes a record from its stored settings to `settings`, which have the `given` ones on top. Returns notes for the user.
+fn change_record(
+    record: &mut ClusterRecord,
+    stored_settings: &Settings,
+    settings: &Settings,
+    given: &Settings,
+    may_resize: bool,
+) -> Result<Vec<String>, StartError> {
+    let before = stored_settings.to_config()?;
+    let mut after = settings.to_config()?;
+    let mut notes = Vec::new();
+    let changes = resize(record, &before, &after, given, may_resize)?;
+    if changes.is_empty() {
+        // The size of the first start stays stored, so that it continues to fit.
+        after.cluster = ClusterShape {
+            drivers: after.cluster.drivers,
+            ..before.cluster
+        };
+    } else {
+        let changes = changes.join(", ");
+        notes.push(format!("change of the stored cluster: {changes}"));
+    }
+    let old = &record.settings;
+    record.settings = StoredSettings {
+        lowest_max_skew_ms: old.lowest_max_skew_ms.min(after.timings.max_skew_ms),
+        operations_from: old.operations_from,
+        ..stored::to_stored(&after, settings, |name| old.assumed.contains_key(name))
+    };
+    for change in stored::describe_changes(stored_settings, settings)? {
+        notes.push(format!("changing {change}"));
+    }
+    if record.settings.keeps_history() {
+        notes.push(
+            "retention is unknown: no history is deleted until a run has --retain".to_owned(),
+        );
+    }
+    for name in ["retain", "retain-sizes"] {
+        if given.is_given(name) && !settings.is_given(name) {
+            notes.push(format!(
+                "`{name}` of the scenario is not used: it could delete stored history"
+            ));
+        }
+    }
+    Ok(notes)
+}
+
+/// The notes that only the operator of real processes gets when a stored cluster continues with this configuration.
+fn describe_real_changes(old: &Catalog, config: &ClusterConfig) -> Vec<String> {
+    let mut notes = Vec::new();
+    let chosen = old.record().settings.chosen.keys().map(String::as_str);
+    let dropped: Vec<_> = chosen
+        .filter(|name| ClusterConfig::key_named(name).is_none())
+        .collect();
+    if !dropped.is_empty() {
+        let names = dropped.join(", ");
+        notes.push(format!(
+            "removing stored settings that real processes don't use: {names}"
+        ));
+    }
+    // A lease from a clock that is further ahead also lasts longer.
+    let before = old.settings().timings;
+    if config.timings.lease_interval_ms > before.lease_interval_ms
+        || config.timings.max_skew_ms > before.max_skew_ms
+    {
+        notes.push(LONGER_LEASES_NOTE.to_owned());
+    }
+    notes
+}
+
+/// Whether a record has exactly the groups of a batch.
+fn has_groups_of(record: &ClusterRecord, batch: &LeaseBatch) -> bool {
+    let mut rows = batch.rows().iter();
+    batch.len() as u64 == record.tables.group_count()
+        && rows.all(|row| record.tables.contains(row.group()))
+}
+
+/// Gives a record the members that this kind of cluster starts with.
+fn set_kind(record: &mut ClusterRecord, kind: ClusterKind, config: &ClusterConfig) {
+    if kind == ClusterKind::Real {
+        record.is_unused_copy = false;
+        // Real nodes join when they connect.
+        if record.kind != kind {
+            record.kind = kind;
+            record.members = MemberStates::default();
+            record.pinned = Arc::default();
+        }
+    } else {
+        if record.members.names().is_empty() {
+            record.kind = kind;
+            record.members = config.members();
+        }
+        config.set_availability_zones(&mut record.members);
+    }
+}
+
+/// The cluster record that a start has found.
+pub(super) struct StoredRecord {
+    /// The value in the store, if there is one.
+    pub value: Option<Bytes>,
+    /// The decoded value. It is also `None` for a damaged record that the start replaces.
+    pub catalog: Option<Catalog>,
+}
+
+impl StoredRecord {
+    /// Fails if the record is damaged.
+    pub(super) fn read(store: &dyn Metastorage) -> Result<Self, StartError> {
+        Self::decode(store.get(RECORD_KEY, None)?.map(|entry| entry.value))
+    }
+
+    /// Treats a damaged record as lost.
+    pub(super) fn read_if_intact(store: &dyn Metastorage) -> Result<Self, StartError> {
+        match store.get(RECORD_KEY, None)?.map(|entry| entry.value) {
+            Some(value) if !ClusterRecord::is_intact(&value) => Ok(Self {
+                value: Some(value),
+                catalog: None,
+            }),
+            value => Self::decode(value),
+        }
+    }
+
+    fn decode(value: Option<Bytes>) -> Result<Self, StartError> {
+        let catalog = value.clone().map(Catalog::decode).transpose();
+        let catalog = catalog.map_err(RecordError::Cluster)?;
+        Ok(Self { value, catalog })
+    }
+}
+
+/// The leases in a store when a process starts.
+pub struct StoredLeases {
+    /// The revision of the store before they were read.
+    pub revision: Revision,
+    /// The leases. `None` if they are missing or damaged.
+    pub state: Option<StoredState>,
+    /// The latest time of the cluster.
+    time: Option<HybridTimestamp>,
+}
+
+impl StoredLeases {
+    fn read(store: &dyn Metastorage) -> Result<Self, StartError> {
+        let revision = store.revision()?;
+        // A driver replaces leases whose keys are missing or damaged.
+        let state = match records::read(store, None) {
+            Err(ReadError::Record(error)) if error.is_loss() => None,
+            state => state?,
+        };
+        let time = records::read_time(store, None)?;
+        Ok(Self {
+            revision,
+            state,
+            time,
+        })
+    }
+
+    fn batch(&self) -> Option<&LeaseBatch> {
+        self.state.as_ref().map(StoredState::batch)
+    }
+
+    /// The leases as an update from an empty batch, as the watch would deliver them.
+    pub fn to_update(&self) -> Option<Arc<LeaseUpdate>> {
+        let state = self.state.as_ref()?;
+        Some(Arc::new(LeaseUpdate {
+            revision: state.revision,
+            previous_revision: 0,
+            time: self.time.unwrap_or(HybridTimestamp::MIN),
+            changes: diff(&LeaseBatch::default(), state.batch()).into(),
+            batch: state.batch().clone(),
+        }))
+    }
+}

@@ -1,0 +1,113 @@
+//! [`RestorePlan`]: the identity with which the cluster of a backup comes back.
+
+use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
+use leasehold_metastorage::store::{Metastorage, StoreError};
+use thiserror::Error;
+
+use crate::catalog::Catalog;
+use crate::catalog::duration::millis_text;
+use crate::catalog::record::ClusterKind;
+use crate::records::cluster::swap_record;
+use crate::start::environment::Environment;
+
+/// What the operator says about the cluster that a backup was taken from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Confirmation {
+    /// All its drivers are stopped, so it can begin a new generation.
+    DriversStopped,
+    /// It may still run, so the result is a copy with a new id.
+    NewClusterId,
+}
+
+/// The operator has named a longest lease that is shorter than the leases in the backup.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[error(
+    "--longest-lease is {}, but the backup has a lease interval of {}\nGive at least that. Nothing was changed.",
+    millis_text(*given_ms),
+    millis_text(*stored_ms)
+)]
+pub struct LongestLeaseTooShort {
+    /// The value of `--longest-lease`, milliseconds.
+    pub given_ms: u64,
+    /// The lease interval of the backup, milliseconds.
+    pub stored_ms: u64,
+}
+
+/// The record of a backup, and the record that the restored store gets instead.
+#[derive(Debug)]
+pub struct RestorePlan {
+    backup: Catalog,
+    /// `None` if the record stays as it is.
+    changed: Option<Catalog>,
+}
+
+impl RestorePlan {
+    /// Decides the identity of the restored cluster. A simulated or imported one keeps its record. For a cluster of real
+    /// processes, `confirm` is called with its id.
+    ///
+    /// `longest_lease_ms` is the longest lease interval that the cluster has had since the backup. Without it, the new
+    /// generation waits for the longest valid one.
+    ///
+    /// # Errors
+    /// If `longest_lease_ms` is below the lease interval of the backup, or if `confirm` fails.
+    pub fn new<E: From<LongestLeaseTooShort>>(
+        backup: Catalog,
+        longest_lease_ms: Option<u64>,
+        environment: &dyn Environment,
+        confirm: impl FnOnce(ClusterId) -> Result<Confirmation, E>,
+    ) -> Result<Self, E> {
+        let mut record = backup.record().clone();
+        if !record.identity.is_initialized() || record.kind == ClusterKind::Imported {
+            return Ok(Self {
+                backup,
+                changed: None,
+            });
+        }
+        let stored_ms = backup.settings().timings.lease_interval_ms;
+        if let Some(given_ms) = longest_lease_ms.filter(|millis| *millis < stored_ms) {
+            return Err(LongestLeaseTooShort {
+                given_ms,
+                stored_ms,
+            }
+            .into());
+        }
+        match confirm(record.identity.id)? {
+            Confirmation::DriversStopped => {
+                record.begin_generation(environment.wall_clock_ms(), longest_lease_ms);
+            }
+            Confirmation::NewClusterId => {
+                record.identity = ClusterIdentity {
+                    id: environment.new_cluster_id(),
+                    generation: 0,
+                };
+                record.earlier_lease_ms = None;
+                record.is_unused_copy = true;
+            }
+        }
+        Ok(Self {
+            backup,
+            changed: Some(Catalog::new(record)),
+        })
+    }
+
+    /// The id and the generation that a cluster of real processes gets. `None` for any other cluster.
+    pub fn real_identity(&self) -> Option<ClusterIdentity> {
+        Some(self.changed.as_ref()?.record().identity)
+    }
+
+    /// The record of the restored cluster.
+    pub fn catalog(&self) -> &Catalog {
+        self.changed.as_ref().unwrap_or(&self.backup)
+    }
+
+    /// Replaces the record in a store that has the contents of the backup, and that no other process uses yet. May block.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub fn commit(&self, store: &dyn Metastorage) -> Result<(), StoreError> {
+        if let Some(changed) = &self.changed {
+            swap_record(store, Some(self.backup.encoded().clone()), changed)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! The rules by which a driver or a simulation starts on a stored cluster.
+
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::members::MemberStates;
+use leasehold_metadata::config::Settings;
+use leasehold_metadata::records::cluster::RECORD_KEY;
+use leasehold_metadata::records::copy::COPY_KEY;
+use leasehold_metadata::start::{
+    InitRequest, Refusal, Start, StartError, Started, find_cluster, start_driver,
+};
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::store::Metastorage;
+use serde_json::{Value, json};
+
+use crate::support::{
+    TestEnvironment, catalog, flags, init, other_id, put, real_cluster, refusal, request_for,
+};
+
+fn start(store: &MemoryStore, given: Value) -> Result<Started, StartError> {
+    let environment = TestEnvironment::default();
+    start_driver(store, false, &flags(given), None, &environment)
+}
+
+fn plan_simulation(store: &MemoryStore) -> Result<Start, StartError> {
+    let environment = TestEnvironment::default();
+    Start::plan_simulation(store, &Settings::default(), false, &environment)
+}
+
+#[test]
+fn driver_needs_a_cluster_that_init_has_created() {
+    let store = MemoryStore::new();
+    let error = refusal(&store, || start(&store, json!({})));
+    assert!(matches!(error, StartError::Refused(Refusal::NoCluster)));
+
+    let simulation = plan_simulation(&store).unwrap();
+    simulation
+        .commit(&store, &TestEnvironment::default())
+        .unwrap();
+    let error = refusal(&store, || start(&store, json!({})));
+    assert!(matches!(error, StartError::Refused(Refusal::OnlySimulated)));
+
+    let (store, _) = real_cluster();
+    find_cluster(&store).unwrap();
+    put(&store, COPY_KEY, b"1");
+    assert!(matches!(
+        find_cluster(&store),
+        Err(StartError::Refused(Refusal::UnfinishedRestore))
+    ));
+}
+
+#[test]
+fn start_without_settings_finds_the_leases_and_neither_writes_nor_waits() {
+    let (store, id) = real_cluster();
+    let revision = store.revision().unwrap();
+    let environment = TestEnvironment::default();
+    let started = start_driver(&store, true, &Settings::default(), Some(id), &environment).unwrap();
+    assert_eq!(started.leases.to_update().unwrap().batch.len(), 2);
+    assert!(started.is_resumed && started.notes.is_empty());
+    assert_eq!(store.revision().unwrap(), revision);
+    assert_eq!(environment.sleeps.get(), 0);
+}
+
+#[test]
+fn driver_with_another_id_or_size_changes_nothing() {
+    let (store, _) = real_cluster();
+    let given = flags(json!({"retain": "1h"}));
+    let environment = TestEnvironment::default();
+    let error = refusal(&store, || {
+        start_driver(&store, false, &given, Some(other_id()), &environment)
+    });
+    assert!(matches!(error, StartError::WrongClusterId { .. }));
+
+    let error = refusal(&store, || start(&store, json!({"tables": 5})));
+    assert!(matches!(error, StartError::ClusterMismatch(_)));
+}
+
+#[test]
+fn given_setting_is_added_to_the_record_that_the_store_has_after_the_wait() {
+    let (store, _) = real_cluster();
+    let environment = TestEnvironment::default();
+    let shared = store.clone();
+    let other_driver = move || drop(start(&shared, json!({"retain": "2h"})).unwrap());
+    environment
+        .during_sleep
+        .replace(Some(Box::new(other_driver)));
+
+    let given = flags(json!({"detection": "3s"}));
+    let started = start_driver(&store, true, &given, None, &environment).unwrap();
+    assert_eq!(started.notes, ["changing detection from 1s to 3s"]);
+    let settings = *catalog(&store).settings();
+    assert_eq!(settings.failures.detection_ms, 3_000);
+    assert_eq!(settings.store.retain.as_secs(), 7_200);
+}
+
+#[test]
+fn longer_leases_come_with_a_warning_about_snapshots() {
+    for (given, is_warned) in [
+        (json!({"lease-interval": "10s"}), true),
+        (json!({"max-skew": "600ms"}), true),
+        (json!({"lease-interval": "4s"}), false),
+    ] {
+        let (store, _) = real_cluster();
+        let notes = start(&store, given).unwrap().notes.concat();
+        assert_eq!(notes.contains("can now last longer"), is_warned, "{notes}");
+    }
+}
+
+#[test]
+fn driver_keeps_the_wait_of_a_new_generation() {
+    let store = MemoryStore::new();
+    let cluster = init(&store, &request_for(other_id())).unwrap();
+    let started = start(&store, json!({"retain": "1h"})).unwrap();
+    assert!(cluster.wait_ms.is_some());
+    assert_eq!(
+        started.catalog.earlier_generation_wait_ms(),
+        cluster.wait_ms
+    );
+}
+
+#[test]
+fn simulation_is_refused_where_real_nodes_may_hold_leases() {
+    let (with_nodes, _) = real_cluster();
+    assert!(plan_simulation(&with_nodes).is_ok(), "no node has joined");
+    let mut record = catalog(&with_nodes).record().clone();
+    record.members = MemberStates::new(&["a".into()]);
+    put(&with_nodes, RECORD_KEY, Catalog::new(record).encoded());
+
+    let brought_back = MemoryStore::new();
+    init(&brought_back, &request_for(other_id())).unwrap();
+
+    for store in [with_nodes, brought_back] {
+        let error = refusal(&store, || plan_simulation(&store));
+        assert!(matches!(error, StartError::RealCluster));
+    }
+}
+
+#[test]
+fn simulated_cluster_loses_its_nodes_and_its_workload_when_it_becomes_real() {
+    let store = MemoryStore::new();
+    let mut simulation = plan_simulation(&store).unwrap();
+    let chosen = &mut simulation.record.settings.chosen;
+    chosen.insert("requests".to_owned(), 100.into());
+    simulation
+        .commit(&store, &TestEnvironment::default())
+        .unwrap();
+    assert_eq!(catalog(&store).members().count(), 3);
+
+    let notes = init(&store, &InitRequest::default()).unwrap().notes;
+    assert!(notes.concat().ends_with("don't use: requests"), "{notes:?}");
+    let catalog = catalog(&store);
+    assert_eq!(catalog.members().count(), 0);
+    assert!(!catalog.record().settings.chosen.contains_key("requests"));
+}

@@ -1,0 +1,102 @@
+//! The rules of `restore`. In these tests the store itself stands for the restored backup.
+
+use leasehold_format::model::time::MAX_LEASE_INTERVAL_MS;
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::members::MemberStates;
+use leasehold_metadata::catalog::record::{ClusterKind, ClusterRecord};
+use leasehold_metadata::config::Settings;
+use leasehold_metadata::records::cluster::RECORD_KEY;
+use leasehold_metadata::records::copy::copy_cluster;
+use leasehold_metadata::records::read;
+use leasehold_metadata::start::{
+    Confirmation, Environment, LongestLeaseTooShort, RestorePlan, find_cluster, start_driver,
+};
+use leasehold_metastorage::memory::MemoryStore;
+
+use crate::support::{NOW_MS, TestEnvironment, catalog, put, real_cluster};
+
+fn plan(
+    store: &MemoryStore,
+    longest_lease_ms: Option<u64>,
+    confirmation: Confirmation,
+) -> Result<RestorePlan, LongestLeaseTooShort> {
+    let environment = TestEnvironment::default();
+    // The cluster in the store has the first id.
+    environment.new_cluster_id();
+    RestorePlan::new(catalog(store), longest_lease_ms, &environment, |_| {
+        Ok(confirmation)
+    })
+}
+
+#[test]
+fn real_cluster_comes_back_in_a_new_generation_that_waits() {
+    for (longest_lease_ms, assumed_ms) in [(None, MAX_LEASE_INTERVAL_MS), (Some(5_000), 5_000)] {
+        let (store, id) = real_cluster();
+        let plan = plan(&store, longest_lease_ms, Confirmation::DriversStopped).unwrap();
+        plan.commit(&store).unwrap();
+        let record = catalog(&store).record().clone();
+        assert_eq!(
+            (record.identity.id, record.identity.generation),
+            (id, NOW_MS)
+        );
+        assert_eq!(record.earlier_lease_ms, Some(assumed_ms));
+        assert_eq!(plan.real_identity(), Some(record.identity));
+    }
+}
+
+#[test]
+fn longest_lease_below_that_of_the_backup_is_refused() {
+    let (store, _) = real_cluster();
+    let error = plan(&store, Some(4_999), Confirmation::DriversStopped).unwrap_err();
+    assert_eq!((error.given_ms, error.stored_ms), (4_999, 5_000));
+}
+
+#[test]
+fn copy_has_a_new_id_and_can_be_simulated_until_a_driver_starts_on_it() {
+    let (store, id) = real_cluster();
+    let mut record = catalog(&store).record().clone();
+    record.members = MemberStates::new(&["a".into()]);
+    record.begin_generation(NOW_MS, None);
+    put(&store, RECORD_KEY, Catalog::new(record).encoded());
+
+    let plan = plan(&store, None, Confirmation::NewClusterId).unwrap();
+    plan.commit(&store).unwrap();
+    let copy = catalog(&store);
+    assert_ne!(copy.record().identity.id, id);
+    assert_eq!(copy.earlier_generation_wait_ms(), None);
+    assert!(!copy.record().may_have_real_leases());
+
+    let environment = TestEnvironment::default();
+    start_driver(&store, false, &Settings::default(), None, &environment).unwrap();
+    assert!(catalog(&store).record().may_have_real_leases());
+}
+
+#[test]
+fn simulated_and_imported_clusters_keep_their_record_without_a_question() {
+    let (store, _) = real_cluster();
+    let imported = ClusterRecord {
+        kind: ClusterKind::Imported,
+        ..catalog(&store).record().clone()
+    };
+    for record in [ClusterRecord::default(), imported] {
+        let backup = Catalog::new(record.clone());
+        let plan: Result<_, LongestLeaseTooShort> =
+            RestorePlan::new(backup, None, &TestEnvironment::default(), |_| {
+                panic!("it has asked")
+            });
+        let plan = plan.unwrap();
+        assert_eq!(*plan.catalog().record(), record);
+        assert_eq!(plan.real_identity(), None);
+    }
+}
+
+#[test]
+fn copy_into_another_store_has_the_leases_and_the_new_generation() {
+    let (source, _) = real_cluster();
+    let plan = plan(&source, None, Confirmation::DriversStopped).unwrap();
+    let target = MemoryStore::new();
+    copy_cluster(&source, plan.catalog(), &target).unwrap();
+    find_cluster(&target).unwrap();
+    assert_eq!(catalog(&target).record().identity.generation, NOW_MS);
+    assert_eq!(read(&target, None).unwrap().unwrap().batch().len(), 2);
+}

@@ -1,0 +1,340 @@
+//! [`SettingsFile`]: the TOML form of settings and scenarios.
+
+use std::fmt::Write;
+use std::ops::Range;
+
+use leasehold_metadata::catalog::setting::Key;
+use leasehold_metadata::config::{Origin, Settings};
+use serde::Serialize;
+use serde::de::{DeserializeOwned, IntoDeserializer};
+use serde_json::{Value, json};
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use crate::{
+    Expectation, FileError, Operation, Scenario, ScenarioError, TableError, from_table, key_named,
+    keys, nearest_name,
+};
+
+/// The content of a file.
+#[derive(Debug, Default)]
+pub struct SettingsFile {
+    /// The settings of the scenario.
+    pub settings: Settings,
+    /// The key of each, and its line.
+    pub lines: Vec<(&'static Key, usize)>,
+    /// The other keys that the caller allows.
+    pub others: Vec<OtherKey>,
+}
+
+/// A key at the top level that is no part of a scenario, such as `listen`.
+#[derive(Debug)]
+pub struct OtherKey {
+    /// Its name.
+    pub name: String,
+    /// Its value.
+    pub value: toml::Value,
+    /// Its line, from 1.
+    pub line: usize,
+}
+
+impl SettingsFile {
+    /// Parses a file. A setting is at the top level or in its section. In keys, `_` is the same as `-`.
+    ///
+    /// # Errors
+    /// If the text is not TOML, a value has the wrong type, or a key is neither a setting nor one of `other_names`.
+    pub fn parse(text: &str, origin: Origin, other_names: &[&str]) -> Result<Self, FileError> {
+        let mut parser = Parser {
+            text,
+            origin,
+            other_names,
+            names: Vec::new(),
+            file: Self::default(),
+        };
+        let table = DeTable::parse(text).map_err(|error| parser.toml_error(&error, 0..0))?;
+        parser.read_section("", table.get_ref())?;
+        Ok(parser.file)
+    }
+}
+
+struct Parser<'a> {
+    text: &'a str,
+    origin: Origin,
+    other_names: &'a [&'a str],
+    /// The keys that were read.
+    names: Vec<&'a str>,
+    file: SettingsFile,
+}
+
+type Item<'a> = Spanned<DeValue<'a>>;
+
+impl<'a> Parser<'a> {
+    fn read_section(&mut self, section: &str, table: &DeTable<'_>) -> Result<(), FileError> {
+        let mut entries: Vec<_> = table.iter().collect();
+        entries.sort_by_key(|(name, _)| name.span().start);
+        for (written, item) in entries {
+            let name = written.get_ref().replace('_', "-");
+            let is_section = section.is_empty() && sections().any(|known| known == name);
+            let key = keys().find(|key| key.name_in(section) == Some(&name));
+            let other = self
+                .other_names
+                .iter()
+                .find(|other| section.is_empty() && **other == name);
+            match (item.get_ref().as_table().filter(|_| is_section), key, other) {
+                // An empty section also makes the scenario a swarm.
+                (Some(table), ..) if name == "swarm" && table.is_empty() => {
+                    if let Some(key) = key_named("swarm-settings") {
+                        self.set(key, true.into(), item)?;
+                    }
+                }
+                (Some(table), ..) => self.read_section(&name, table)?,
+                (_, Some(key), _) => {
+                    self.check_tables(key, item)?;
+                    self.set(key, self.deserialize(item)?, item)?;
+                }
+                (_, _, Some(other)) => {
+                    self.add_name(other, item)?;
+                    let value = self.deserialize(item)?;
+                    let line = self.line(item.span());
+                    self.file.others.push(OtherKey { name, value, line });
+                }
+                _ if is_section => {
+                    return Err(self.error(
+                        item.span(),
+                        format!("`{name}` is a section: write [{name}]"),
+                    ));
+                }
+                _ => {
+                    let reason = self.describe_unknown(section, written.get_ref());
+                    return Err(self.error(written.span(), reason));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add_name(&mut self, name: &'a str, item: &Item<'_>) -> Result<(), FileError> {
+        if self.names.contains(&name) {
+            return Err(self.error(item.span(), format!("`{name}` is set twice: remove one")));
+        }
+        self.names.push(name);
+        Ok(())
+    }
+
+    fn set(&mut self, key: &'static Key, value: Value, item: &Item<'_>) -> Result<(), FileError> {
+        self.add_name(key.name, item)?;
+        key.check(&value)
+            .map_err(|error| self.error(item.span(), format!("{}: {error}", key.name)))?;
+        self.file.lines.push((key, self.line(item.span())));
+        self.file.settings.set(key.name, value, self.origin);
+        Ok(())
+    }
+
+    /// Checks the tables of operations and expectations here, where the line of each of their keys is known.
+    fn check_tables(&self, key: &Key, item: &Item<'_>) -> Result<(), FileError> {
+        for table in item.get_ref().as_array().into_iter().flatten() {
+            match key.name {
+                "operation" => drop(self.read_table::<Operation>(table)?),
+                "expect" => {
+                    let limits = self.read_table::<Expectation>(table)?.limits();
+                    limits.map_err(|reason| {
+                        self.error(table.span(), format!("[[expect]]: {reason}"))
+                    })?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Deserializes a table. An error has the line of its key.
+    fn read_table<T: DeserializeOwned>(&self, item: &Item<'_>) -> Result<T, FileError> {
+        let Value::Object(table) = self.deserialize(item)? else {
+            return Err(self.error(item.span(), "expected a table".to_owned()));
+        };
+        from_table(&table).map_err(|TableError { key, reason }| {
+            let value = key.and_then(|key| item.get_ref().get(key.as_str()));
+            self.error(value.unwrap_or(item).span(), reason)
+        })
+    }
+
+    fn describe_unknown(&self, section: &str, name: &str) -> String {
+        let mut valid: Vec<&str> = keys().filter_map(|key| key.name_in(section)).collect();
+        if section.is_empty() {
+            valid.extend(sections());
+            valid.extend(self.other_names);
+        } else if key_named(name).is_some() || self.other_names.contains(&name) {
+            return format!(
+                "`{name}` does not belong in [{section}]: move it above the first section"
+            );
+        }
+        let nearest = nearest_name(name, valid.into_iter()).unwrap_or_default();
+        format!("there is no setting `{name}`; did you mean `{nearest}`?")
+    }
+
+    fn deserialize<T: DeserializeOwned>(&self, item: &Item<'_>) -> Result<T, FileError> {
+        self.check_types(item)?;
+        T::deserialize(item.clone().into_deserializer())
+            .map_err(|error| self.toml_error(&error, item.span()))
+    }
+
+    /// Refuses what a [`Value`] can't hold. `nan` would become null, which means that a setting is not given.
+    fn check_types(&self, item: &Item<'_>) -> Result<(), FileError> {
+        let reason = match item.get_ref() {
+            DeValue::Array(items) => {
+                return items.iter().try_for_each(|item| self.check_types(item));
+            }
+            DeValue::Table(items) => {
+                return items.values().try_for_each(|item| self.check_types(item));
+            }
+            DeValue::Float(number) if !number.as_str().parse().is_ok_and(f64::is_finite) => {
+                format!("`{number}` is not a finite number")
+            }
+            DeValue::Datetime(time) => {
+                format!("`{time}` is a date or a time of day: write a duration, such as \"90s\"")
+            }
+            _ => return Ok(()),
+        };
+        Err(self.error(item.span(), reason))
+    }
+
+    fn toml_error(&self, error: &toml::de::Error, within: Range<usize>) -> FileError {
+        let reason = error.message().to_owned();
+        self.error(error.span().unwrap_or(within), reason)
+    }
+
+    fn error(&self, span: Range<usize>, reason: String) -> FileError {
+        FileError {
+            line: self.line(span),
+            reason,
+        }
+    }
+
+    fn line(&self, span: Range<usize>) -> usize {
+        let before = self.text.bytes().take(span.start);
+        1 + before.filter(|byte| *byte == b'\n').count()
+    }
+}
+
+/// The names of the sections, with repetitions.
+fn sections<'a>() -> impl Iterator<Item = &'a str> {
+    keys()
+        .map(|key| key.section)
+        .filter(|section| !section.is_empty())
+}
+
+impl Scenario {
+    /// Parses and validates a scenario file.
+    ///
+    /// # Errors
+    /// If the text is not TOML, has unknown settings or wrong types, or fails [`validate`](Self::validate).
+    pub fn parse(text: &str) -> Result<Self, ScenarioError> {
+        let scenario = Self::parse_unvalidated(text)?;
+        scenario.validate()?;
+        Ok(scenario)
+    }
+
+    /// Parses a scenario file. The caller may override settings, and then validates it.
+    ///
+    /// # Errors
+    /// If the text is not TOML, or has unknown settings or wrong types.
+    pub fn parse_unvalidated(text: &str) -> Result<Self, ScenarioError> {
+        Self::from_settings(&SettingsFile::parse(text, Origin::File, &[])?.settings)
+    }
+
+    /// The scenario as the text of a scenario file.
+    ///
+    /// # Errors
+    /// If the scenario can't be written as TOML. A valid scenario can.
+    pub fn to_toml(&self) -> Result<String, ScenarioError> {
+        let fields = json!(self);
+        let mut text = String::new();
+        let mut section = "";
+        for key in keys().filter(|key| !matches!(key.name, "operation" | "expect")) {
+            if let (Some(name), Some(value)) = (key.name_in(key.section), key.read(&fields)) {
+                if section != key.section {
+                    section = key.section;
+                    let _ = writeln!(text, "\n[{section}]");
+                }
+                text += &to_toml(&json!({ name: value }))?;
+            }
+        }
+        for operation in &self.operations {
+            let _ = write!(text, "\n[[operation]]\n{}", to_toml(operation)?);
+        }
+        for expectation in &self.expectations {
+            let _ = write!(text, "\n[[expect]]\n{}", to_toml(expectation)?);
+        }
+        Ok(text)
+    }
+}
+
+fn to_toml(table: &impl Serialize) -> Result<String, ScenarioError> {
+    toml::to_string(table).map_err(|error| ScenarioError::Invalid(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_metadata::catalog::rules::Model;
+
+    use super::*;
+
+    #[test]
+    fn setting_is_at_the_top_level_or_in_its_section() {
+        let top =
+            "lease-interval = '4s'\nexchange-queue = '1MiB'\nbalance = 'load'\nzone-partitions = 7";
+        let sections = "timings.lease-interval = '4000ms'\nexchange.queue = 1048576\nbalance.by = 'load'\n\
+                        cluster.zone_partitions = 7";
+        let scenario = Scenario::parse(top).unwrap();
+        assert_eq!(scenario, Scenario::parse(sections).unwrap());
+        assert_eq!(
+            (scenario.timings.lease_interval_ms, scenario.timings.tick_ms),
+            (4_000, 400)
+        );
+    }
+
+    #[test]
+    fn defaults_are_those_of_the_model_and_the_nodes() {
+        let scenario = Scenario::parse("model = 'ignite-3'\nnodes = 9");
+        assert_eq!(scenario, Ok(Scenario::of_model(Model::Ignite3, 9)));
+    }
+
+    #[test]
+    fn extreme_values_survive_writing() {
+        let text =
+            "seed = 18446744073709551615\nstore-latency = 'p50=1us,p99=15s'\nretain = '100y'";
+        let scenario = Scenario::parse(text).unwrap();
+        assert_eq!(Scenario::parse(&scenario.to_toml().unwrap()), Ok(scenario));
+    }
+
+    #[test]
+    fn errors_have_their_line_and_a_remedy() {
+        for (text, remedy) in [
+            ("[[operation]]\nat = 'x'", "not a duration"),
+            (
+                "[[operation]]\ndo = 'clg'\nat = '1s'",
+                "did you mean `clog`?",
+            ),
+            (
+                "[[operation]]\nnod = 'a'\nat = '1s'",
+                "did you mean `node`?",
+            ),
+            ("\n[[operation]]\nat = '1s'", "missing field `do`"),
+            ("[[operation]]\nnode = nan", "not a finite number"),
+            ("[[expect]]\nat_most = -inf", "not a finite number"),
+            ("\nload-skew = 1e999", "not a finite number"),
+            ("[[operation]]\nat = 07:32:00", "write a duration"),
+            ("tick = '1s'\ntimings.tick = '1s'", "set twice"),
+            ("[store]\ntick = '1s'", "above the first section"),
+            ("\ntick = 500", "not a duration"),
+            ("\ntick = '1500us'", "whole number of milliseconds"),
+            ("\nswarm = []", "write [swarm]"),
+        ] {
+            let error = SettingsFile::parse(text, Origin::File, &[]).unwrap_err();
+            assert!(
+                error.line == 2 && error.reason.contains(remedy),
+                "{text}: {error}"
+            );
+        }
+    }
+}

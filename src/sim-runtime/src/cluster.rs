@@ -1,0 +1,353 @@
+//! [`SimulatedCluster`]: the state machine of `leasehold run`. It lets the daemon run a simulated cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_daemon::commands::{AdminRequest, DriverCommand, InvalidOperation};
+use leasehold_daemon::event::{DaemonEvent, DaemonOutput, LocalClusterEvent};
+use leasehold_daemon::settings::ProcessSettings;
+use leasehold_daemon::state_machine::{LeasesByHolder, Recovered, StateMachine, driver_state};
+use leasehold_daemon::view::{KeptLeases, NodeStatus, Status, UnservedPeriod, View};
+use leasehold_driver::store_call::CallId;
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::lease::Lease;
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::change::CatalogChange;
+use leasehold_metadata::catalog::command::{AdminError, CommandId};
+use leasehold_metadata::catalog::record::ClusterKind;
+use leasehold_metadata::catalog::settings::ClusterSettings;
+use leasehold_metadata::records::request::StoreReply;
+use leasehold_metadata::records::watch::WatchedRevision;
+use leasehold_metadata::start::{Environment, StartError};
+use leasehold_metastorage::store::Metastorage;
+use leasehold_scenario::{Scenario, SimulationStart};
+use leasehold_sim::cluster::event::{ClusterEvent, ClusterOutput};
+use leasehold_sim::cluster::operations::ClusterRequest;
+use leasehold_sim::cluster::process::NodeProcess;
+use leasehold_sim::cluster::{Cluster, serving};
+use rand::SeedableRng;
+use rand::rngs::ChaCha8Rng;
+use serde_json::json;
+use tracing::debug;
+
+/// The settings of a process that runs with this scenario.
+pub fn process_settings(scenario: &Scenario) -> ProcessSettings {
+    ProcessSettings {
+        cluster: scenario.cluster_settings(),
+        seed: scenario.seed,
+        default_partitions: scenario.cluster.partitions,
+        sample_every: scenario.load.sample_every,
+        document: json!(scenario),
+    }
+}
+
+/// A simulated cluster that the daemon runs in real time, on a real store.
+pub struct SimulatedCluster {
+    cluster: Cluster,
+    /// The scenario from which `settings` was made.
+    shown_scenario: Scenario,
+    settings: Arc<ProcessSettings>,
+    /// Draws the latency of the store at full speed.
+    latency_rng: ChaCha8Rng,
+}
+
+impl SimulatedCluster {
+    /// Commits a start, and creates its cluster from the stored leases. Returns `None` if another process has changed the
+    /// cluster record since the start was planned. May block.
+    ///
+    /// # Errors
+    /// If the record can't be stored.
+    pub fn start(
+        plan: SimulationStart,
+        store: &dyn Metastorage,
+        environment: &dyn Environment,
+    ) -> Result<Option<Recovered<Self>>, StartError> {
+        let time = plan.start.time;
+        let Some(started) = plan.start.commit(store, environment)? else {
+            return Ok(None);
+        };
+        let update = started.leases.to_update();
+        // Processes may still run under the ids of real nodes.
+        let has_real_nodes = started.catalog.record().kind == ClusterKind::Real;
+        let leases = match &update {
+            Some(update) if !has_real_nodes => update.batch.clone(),
+            _ => LeaseBatch::default(),
+        };
+        let catalog = started.catalog.clone();
+        let mut cluster = Cluster::restore(catalog, plan.scenario, time, &leases, plan.past_turns);
+        if let Some(update) = &update {
+            let event = WatchedRevision {
+                revision: update.revision,
+                update: Some(update.clone()),
+                ..WatchedRevision::default()
+            };
+            cluster.schedule_watch_event(time, &event);
+            cluster.on_stored_leases(&update.batch, 0);
+        }
+        Ok(Some(Recovered::new(Self::new(cluster), started, update)))
+    }
+
+    fn new(cluster: Cluster) -> Self {
+        let scenario = cluster.scenario();
+        Self {
+            shown_scenario: scenario.clone(),
+            settings: Arc::new(process_settings(scenario)),
+            latency_rng: ChaCha8Rng::seed_from_u64(scenario.seed),
+            cluster,
+        }
+    }
+
+    /// The simulated cluster.
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+impl StateMachine for SimulatedCluster {
+    fn is_simulated(&self) -> bool {
+        true
+    }
+
+    fn first_all_served_at(&self) -> Option<Micros> {
+        self.cluster.serving().first_all_served_at()
+    }
+
+    fn injected_store_delay(&self) -> Micros {
+        self.cluster.injected_store_delay()
+    }
+
+    fn draw_store_latency(&mut self) -> Micros {
+        let network = &self.cluster.scenario().network;
+        network.draw_store_us(&mut self.latency_rng)
+    }
+
+    fn cluster_settings(&self) -> ClusterSettings {
+        self.cluster.scenario().cluster_settings()
+    }
+
+    fn process_settings(&mut self) -> Arc<ProcessSettings> {
+        if self.shown_scenario != *self.cluster.scenario() {
+            self.shown_scenario = self.cluster.scenario().clone();
+            self.settings = Arc::new(process_settings(&self.shown_scenario));
+        }
+        self.settings.clone()
+    }
+
+    fn margin_us(&self, until_expiration_us: i64) -> i64 {
+        self.cluster.scenario().margin_us(until_expiration_us)
+    }
+
+    fn catalog(&self) -> &Arc<Catalog> {
+        self.cluster.catalog()
+    }
+
+    fn started_at(&self) -> Micros {
+        self.cluster.started_at()
+    }
+
+    fn now(&self) -> Micros {
+        self.cluster.now()
+    }
+
+    fn time_ms(&self, at: Micros) -> u64 {
+        at / MICROS_PER_MILLI
+    }
+
+    fn next_at(&self) -> Option<Micros> {
+        self.cluster.next_at()
+    }
+
+    fn advance_to(&mut self, time: Micros) {
+        self.cluster.advance_to(time);
+    }
+
+    fn step_until(&mut self, time: Micros) -> Vec<DaemonOutput> {
+        translate_outputs(self.cluster.step_until(time))
+    }
+
+    fn complete_store_call(&mut self, duration: Micros, call: CallId, reply: StoreReply) -> Micros {
+        self.cluster.complete_store_call(duration, call, reply)
+    }
+
+    fn on_watched(&mut self, at: Micros, event: &WatchedRevision) {
+        self.cluster.schedule_watch_event(at, event);
+    }
+
+    /// No process can connect to a simulated cluster.
+    fn on_command(&mut self, _: Micros, _: DriverCommand) {}
+
+    fn execute(&mut self, at: Micros, id: CommandId, request: AdminRequest) -> Vec<DaemonOutput> {
+        let request = match request {
+            AdminRequest::Command(command) => ClusterRequest::Command(command),
+            AdminRequest::Operation(operation) => {
+                match serde_json::from_value(operation.fields.into()) {
+                    Ok(operation) => ClusterRequest::Operation(operation),
+                    Err(error) => {
+                        let error = AdminError::Invalid(InvalidOperation::from(error).to_string());
+                        return vec![DaemonOutput::Answer(id, Err(error))];
+                    }
+                }
+            }
+        };
+        translate_outputs(self.cluster.execute(at, id, request))
+    }
+
+    fn is_planned_end(&self, lease: &Lease) -> bool {
+        self.cluster.is_planned_end(lease)
+    }
+
+    fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<Micros> {
+        let max_skew = self.cluster.scenario().timings.max_skew_ms * MICROS_PER_MILLI;
+        let node_status = |node: &NodeProcess| {
+            let ahead = node.clock.ahead(self.cluster.now());
+            let state = match node.id() {
+                None => "down",
+                Some(_) if node.is_paused() => "paused",
+                Some(_) if ahead.unsigned_abs() > max_skew => "wrong-clock",
+                Some(_) => "up",
+            };
+            NodeStatus {
+                name: node.name.clone(),
+                id: node.id(),
+                state: state.to_owned(),
+                membership: self.cluster.member_states().of(&node.name),
+                availability_zone: self
+                    .cluster
+                    .member_states()
+                    .availability_zone(&node.name)
+                    .cloned(),
+                kept: KeptLeases::of(self.cluster.kept_by(&node.name)),
+                trusted_in_ms: self.cluster.trusted_in_ms(&node.name),
+                leases: node.id().and_then(|id| held.get(&id).copied()).unwrap_or(0),
+                // The first nodes have started with the cluster.
+                starts: u64::from(node.index < self.cluster.scenario().cluster.nodes as usize),
+                clock_ahead_ms: ahead as f64 / 1e3,
+            }
+        };
+        status.nodes = self
+            .cluster
+            .nodes()
+            .iter()
+            .filter(|node| self.cluster.is_member(node.index))
+            .map(node_status)
+            .collect();
+        status.drivers = self.cluster.driver_roles().map(driver_state).collect();
+        status.without_candidate = self.cluster.groups_without_candidate() as u64;
+        status.served = status.groups - self.cluster.serving().unserved_count() as u64;
+        status.outage = self
+            .cluster
+            .serving()
+            .outage(self.cluster.now())
+            .as_ref()
+            .map(unserved_period)
+            .or(status.outage);
+        self.cluster
+            .serving()
+            .unserved()
+            .next()
+            .map(|(_, unserved)| unserved.since)
+    }
+
+    fn write_exchange(&self, view: &View) {
+        let unserved = &view.metrics().unserved;
+        unserved.inc_by(
+            self.cluster
+                .unserved_requests()
+                .saturating_sub(unserved.get()),
+        );
+        if !self.cluster.scenario().world_rules().nodes_watch_store {
+            view.set_exchange(
+                self.cluster.exchange_peers(),
+                self.cluster.exchange_counts(),
+            );
+        }
+    }
+}
+
+fn translate_outputs(outputs: Vec<ClusterOutput>) -> Vec<DaemonOutput> {
+    outputs.into_iter().filter_map(translate_output).collect()
+}
+
+fn translate_output(output: ClusterOutput) -> Option<DaemonOutput> {
+    match output {
+        ClusterOutput::Store(call) => Some(DaemonOutput::Store(call)),
+        ClusterOutput::Load(snapshot) => Some(DaemonOutput::Load(snapshot)),
+        ClusterOutput::Event(ClusterEvent::Answered(id, answer)) => {
+            Some(DaemonOutput::Answer(id, answer))
+        }
+        ClusterOutput::Event(event) => translate_event(event).map(DaemonOutput::Event),
+        // Only a simulated store can do these: `Start` refuses such scenarios.
+        ClusterOutput::StoreCrashed(_)
+        | ClusterOutput::ConcurrentWrite(_)
+        | ClusterOutput::RestoreStore(_)
+        | ClusterOutput::DeleteKeys(_)
+        | ClusterOutput::DamageKey(..)
+        | ClusterOutput::Compact(_) => None,
+    }
+}
+
+/// The event for the daemon. `None` for the events that only the checker and transcripts use.
+fn translate_event(event: ClusterEvent) -> Option<DaemonEvent> {
+    use DaemonEvent::{Catalog, Local};
+
+    Some(match event {
+        ClusterEvent::Driver(driver, event) => DaemonEvent::Driver { driver, event },
+        ClusterEvent::DriverClock(driver, state) => DaemonEvent::DriverClock { driver, state },
+        ClusterEvent::DriverClockMoved(driver, added_ms) => {
+            DaemonEvent::DriverClockMoved { driver, added_ms }
+        }
+        ClusterEvent::NodeUp(node) => DaemonEvent::NodeUp(node),
+        ClusterEvent::NodeDown(name) => DaemonEvent::NodeDown(name),
+        ClusterEvent::Disconnected(name, reason) => DaemonEvent::Disconnected(name, reason),
+
+        ClusterEvent::MemberState(name, state) => Catalog(CatalogChange::MemberState(name, state)),
+        ClusterEvent::TablesCreated(groups) => Catalog(CatalogChange::TablesCreated(groups)),
+        ClusterEvent::TablesDropped(groups) => Catalog(CatalogChange::TablesDropped(groups)),
+        ClusterEvent::ReplicasMoved => Catalog(CatalogChange::ReplicasMoved),
+        ClusterEvent::SettingsChanged(values) => Catalog(CatalogChange::Settings(values)),
+
+        ClusterEvent::DriverUp(driver) => Local(LocalClusterEvent::DriverUp(driver)),
+        ClusterEvent::DriverDown(driver) => Local(LocalClusterEvent::DriverDown(driver)),
+        ClusterEvent::OperationExecuted(operation) => Local(LocalClusterEvent::OperationExecuted {
+            description: operation.to_string(),
+            is_fault: operation.action.is_fault(),
+        }),
+        ClusterEvent::OperationRefused(reason) => {
+            Local(LocalClusterEvent::OperationRefused(reason))
+        }
+        ClusterEvent::Healed => Local(LocalClusterEvent::Healed),
+        ClusterEvent::ServingStarted(starts) => {
+            let interrupted = starts.iter().filter(|start| start.was_served);
+            let times = interrupted.map(|start| Duration::from_micros(start.unserved_for));
+            Local(LocalClusterEvent::ServingStarted(times.collect()))
+        }
+        ClusterEvent::AllServed(period) => {
+            Local(LocalClusterEvent::AllServed(unserved_period(&period)))
+        }
+        ClusterEvent::WatchResynced(process) => {
+            Local(LocalClusterEvent::WatchResynced(process.to_string()))
+        }
+
+        // There is one of these for each lease: too many for the log.
+        ClusterEvent::OfferAnswered(..)
+        | ClusterEvent::OfferReceived(..)
+        | ClusterEvent::Ready(_)
+        | ClusterEvent::TermChanged(_)
+        | ClusterEvent::LeasesApplied(..) => return None,
+        event => {
+            debug!(?event, "cluster event");
+            return None;
+        }
+    })
+}
+
+fn unserved_period(period: &serving::UnservedPeriod) -> UnservedPeriod {
+    UnservedPeriod {
+        from: period.from / MICROS_PER_MILLI,
+        to: period.to.map(|to| to / MICROS_PER_MILLI),
+        groups: period.groups as u64,
+        longest_ms: period.longest / MICROS_PER_MILLI,
+        is_upper_bound: false,
+    }
+}
