@@ -34,9 +34,8 @@ use crate::clock::{ClockState, DriverClock};
 use crate::member_changes::MemberChanges;
 use crate::membership::{Member, Membership};
 use crate::messages::{ClockReadings, DriverEvent, Input, Output};
-use crate::placement::PlacementDriver;
+use crate::placement::{PlacementConfig, PlacementDriver};
 use crate::record_sync::{RecordSync, SyncOutput};
-use crate::step::ClusterProcesses;
 
 /// Interval at which a driver reads the cluster record if other drivers may change it, milliseconds.
 const SHARED_POLL_MS: u64 = 500;
@@ -72,6 +71,21 @@ impl DriverConfig {
             lease_interval_ms: timings.lease_interval_ms,
             catch_up_ms: settings.failures.catch_up_ms,
             heartbeat_ms: settings.connection_heartbeat_ms(),
+        }
+    }
+
+    /// The settings of the placement driver.
+    fn placement(&self, catalog: &Catalog) -> PlacementConfig {
+        let settings = catalog.settings();
+        PlacementConfig {
+            timings: self.timings(settings),
+            rules: settings.model.rules(),
+            balance: settings.balance,
+            retention: catalog.retention(),
+            detection_ms: settings.failures.detection_ms,
+            nodes: catalog.members().count(),
+            has_other_drivers: self.has_other_drivers,
+            earlier_lease_ms: catalog.record().earlier_lease_ms,
         }
     }
 
@@ -174,14 +188,11 @@ impl Driver {
     /// A driver without connections. It begins its work at [`Input::Start`].
     pub fn new(catalog: Arc<Catalog>, config: DriverConfig) -> Self {
         let settings = catalog.settings();
-        let mut placement = PlacementDriver::new(
-            config.timings(settings),
-            catalog.retention(),
-            settings.store.storage_format(),
-        );
+        let mut placement =
+            PlacementDriver::new(config.placement(&catalog), settings.store.storage_format());
         placement.set_nonce(config.nonce);
         placement.set_assignments(Arc::new(catalog.assignments()));
-        let mut driver = Self {
+        Self {
             announced: None,
             placement,
             endpoint: Endpoint::new(config.connections(&catalog, settings.timings)),
@@ -198,9 +209,7 @@ impl Driver {
             is_reported_wrong: false,
             ready: BTreeSet::new(),
             received: Vec::new(),
-        };
-        driver.reconfigure();
-        driver
+        }
     }
 
     /// Sets whether the cluster has never had an active driver. No node can then hold a lease that the store has lost, so this
@@ -513,21 +522,8 @@ impl Driver {
 
     /// Passes on the settings and the number of nodes in the record. They take effect without an interruption.
     fn reconfigure(&mut self) {
-        let settings = self.catalog.settings();
-        let retention = self.catalog.retention();
-        let timings = self.config.timings(settings);
-        let rules = settings.model.rules();
         self.placement
-            .reconfigure(timings, rules, settings.balance, retention);
-        self.placement.set_detection(settings.failures.detection_ms);
-        self.placement
-            .set_earlier_lease(self.catalog.record().earlier_lease_ms);
-        if !self.trusts_store() {
-            self.placement.set_members(ClusterProcesses {
-                nodes: self.catalog.members().count(),
-                has_other_drivers: self.config.has_other_drivers,
-            });
-        }
+            .reconfigure(self.config.placement(&self.catalog));
         self.announced = None;
     }
 
@@ -581,6 +577,7 @@ impl Driver {
     /// Judges the own clock, and decides whether the driver may become active.
     fn check_clock(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
         if self.trusts_store() {
+            self.placement.set_may_take_over(true);
             return;
         }
         let is_measured = clocks.monotonic >= self.measured_from;

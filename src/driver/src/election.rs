@@ -18,8 +18,8 @@ use leasehold_metadata::records::request::{Epoch, StoreContents, StoreReply, Sto
 use leasehold_metastorage::store::Revision;
 
 use crate::leadership::{Leadership, Tenure, Tick};
+use crate::ledger::OwnEpoch;
 use crate::ledger::lost::{EpochConfirmation, LostLeases};
-use crate::ledger::{Ledger, OwnEpoch};
 use crate::messages::{DriverEvent, RequestId};
 use crate::roster::Roster;
 use crate::step::Step;
@@ -183,9 +183,8 @@ impl Election {
             }
             if let (Some(refused), StoreReply::Committed(epoch)) = (self.refused, reply)
                 && refused.id == id
-                && self.acquire(epoch, refused.time, step.now)
             {
-                step.send(StoreRequest::Read);
+                self.on_epoch_taken(epoch, refused.time, step);
             }
             return;
         };
@@ -213,10 +212,8 @@ impl Election {
                 }
             }
             (StoreRequest::Read, StoreReply::Read(stored)) => self.on_read(*stored, roster, step),
-            (StoreRequest::TakeEpoch { time, .. }, StoreReply::Committed(epoch))
-                if self.acquire(epoch, time, step.now) =>
-            {
-                step.send(StoreRequest::Read);
+            (StoreRequest::TakeEpoch { time, .. }, StoreReply::Committed(epoch)) => {
+                self.on_epoch_taken(epoch, time, step);
             }
             (StoreRequest::DeleteRemains(_), StoreReply::Committed(_)) => {
                 step.send(StoreRequest::Read);
@@ -224,17 +221,25 @@ impl Election {
             (request, StoreReply::Conflict(stored)) => {
                 if let StoreRequest::TakeEpoch { time, .. } = request {
                     self.refused = Some(TakeoverRequest { id, time });
+                    let epoch = stored.epoch.revision;
                     if self.role() == Role::Standby
-                        && self
-                            .takeover
-                            .correct_epoch(stored.epoch.revision, stored.heartbeat)
+                        && self.takeover.has_only_wrong_epoch(epoch, stored.heartbeat)
                     {
+                        self.takeover.epoch = epoch;
                         return self.takeover.request_if_due(roster, step);
                     }
                 }
                 self.on_epoch_lost(&stored, step);
             }
             _ => {}
+        }
+    }
+
+    /// Handles the store's commit of a takeover that was requested at `time`.
+    fn on_epoch_taken(&mut self, revision: Revision, time: HybridTimestamp, step: &mut Step<'_>) {
+        let is_read_due = self.acquire(revision, time, step.now);
+        if is_read_due {
+            step.send(StoreRequest::Read);
         }
     }
 
@@ -268,18 +273,15 @@ impl Election {
                 }
                 let epoch = own.epoch.revision;
                 step.emit(DriverEvent::Active { epoch });
-                let lost = LostLeases {
-                    confirmation: EpochConfirmation {
-                        sent_at: step.store.last_success_sent_at.unwrap_or(0),
-                        answered_at: step.now,
-                    },
-                    held_until: self
-                        .last_known_expiration
-                        .map(|expiration| expiration.plus_millis(step.timings.max_skew_ms + 1)),
-                    ..LostLeases::default()
+                let confirmation = EpochConfirmation {
+                    sent_at: step.store.last_success_sent_at.unwrap_or(0),
+                    answered_at: step.now,
                 };
-                let leadership =
-                    Leadership::open(tenure, Ledger::new(own, lost), stored, roster, step);
+                let held_until = self
+                    .last_known_expiration
+                    .map(|expiration| expiration.plus_millis(step.timings.max_skew_ms + 1));
+                let lost = LostLeases::new(confirmation, held_until);
+                let leadership = Leadership::open(tenure, own, lost, stored, roster, step);
                 self.state = State::Active(Box::new(leadership));
             }
             State::Active(_) => {}

@@ -10,8 +10,8 @@ use leasehold_metadata::records::request::{
 };
 
 use crate::leases::LeaseTable;
-use crate::ledger::Ledger;
-use crate::ledger::lost::Environment;
+use crate::ledger::lost::{Environment, LostLeases};
+use crate::ledger::{Ledger, OwnEpoch};
 use crate::messages::DriverEvent;
 use crate::moves::Moves;
 use crate::moves::balance::Balancer;
@@ -97,11 +97,25 @@ impl Leadership {
     /// Begins with the leases that the driver has read in its own epoch.
     pub(crate) fn open(
         tenure: Tenure,
-        ledger: Ledger,
+        own: OwnEpoch,
+        lost: LostLeases,
         mut stored: StoreContents,
         roster: &Roster,
         step: &mut Step<'_>,
     ) -> Self {
+        let outages = std::mem::take(&mut stored.outages);
+        let interrupted = outages
+            .open
+            .iter()
+            .flat_map(|outage| outage.groups.iter().copied());
+        let removed: Vec<_> = interrupted
+            .filter(|group| stored.delta_log.batch().get(*group).is_none())
+            .collect();
+        step.recorder.outages.activate(outages, step.time_ms());
+        step.in_force.on_read(stored.waits, step.now);
+        step.update_timings(true);
+        let unknown_ms = step.unknown_leases_ms();
+        let (ledger, time) = Ledger::open(own, lost, &stored, unknown_ms, &mut step.environment());
         let mut term = Self {
             tenure,
             leases: LeaseTable::new(ledger),
@@ -116,33 +130,28 @@ impl Leadership {
             reach_check: None,
         };
         term.moves.by_load = Balancer::new(*step.balance);
-        let outages = std::mem::take(&mut stored.outages);
-        let interrupted = outages
-            .open
-            .iter()
-            .flat_map(|outage| outage.groups.iter().copied());
-        let removed = interrupted.filter(|group| stored.delta_log.batch().get(*group).is_none());
         term.leases.removed.extend(removed);
-        step.recorder.outages.activate(outages, step.time_ms());
-        step.in_force.on_read(stored.waits, step.now);
-        term.load(&stored, step.unknown_leases_ms(), roster, step);
+        term.on_loaded(&stored, time, roster, step);
         term
     }
 
-    /// Replaces the leases by the stored ones, and offers those that are not accepted yet. See [`Ledger::load`] for `unknown_ms`.
-    fn load(
+    /// Replaces the leases by those that a conflict in the driver's own epoch has shown.
+    fn reload(&mut self, stored: &StoreContents, roster: &Roster, step: &mut Step<'_>) {
+        step.in_force.on_read(stored.waits, step.now);
+        step.update_timings(true);
+        // The epoch is unchanged, so only the known holders can have leases that the store has lost.
+        let time = self.leases.ledger.load(stored, 0, &mut step.environment());
+        self.on_loaded(stored, time, roster, step);
+    }
+
+    /// Continues from the stored leases that the ledger has taken at `time`, and offers those that are not accepted yet.
+    fn on_loaded(
         &mut self,
         stored: &StoreContents,
-        unknown_ms: u64,
+        time: HybridTimestamp,
         roster: &Roster,
         step: &mut Step<'_>,
     ) {
-        step.update_timings(true);
-
-        let time = self
-            .leases
-            .ledger
-            .load(stored, unknown_ms, &mut step.environment());
         self.writer.load(stored);
         self.leases.recheck_all(roster);
         step.recorder
@@ -212,7 +221,8 @@ impl Leadership {
             self.moves.record_store_call(sent_at, step);
         }
         self.moves.tick(time, is_slow, &self.leases, roster, step);
-        if !self.renew(time, roster, step) && !self.writer.is_stuck(now, &timings) {
+        let has_sent_batch = self.renew(time, roster, step);
+        if !has_sent_batch && !self.writer.is_stuck(now, &timings) {
             // Readers conclude from a heartbeat that all batches before its time are stored.
             let time = self.writer.unstored_batch_time().unwrap_or(time);
             let reached_nodes = self.reach_to_report(roster, step);
@@ -240,12 +250,14 @@ impl Leadership {
     /// The number of nodes that the driver reaches, if these are too few: some group has no replica on a node that
     /// serves, and the cluster has more nodes. With a slow store, renewals reach no node in time.
     fn reach_to_report(&mut self, roster: &Roster, step: &Step<'_>) -> Option<u32> {
-        let members = step.members.filter(|members| members.has_other_drivers)?;
+        if !step.has_other_drivers() {
+            return None;
+        }
         if self.is_store_slow && !bug_enabled(Bug::SlowDriverKept) {
             return Some(0);
         }
         let reached = roster.health.reached_nodes(&step.timings);
-        if reached as usize >= members.nodes {
+        if reached as usize >= step.processes.nodes {
             return None;
         }
         let rechecks = self.leases.rechecks;
@@ -327,13 +339,12 @@ impl Leadership {
         if plan.cause == WriteCause::default() {
             return false;
         }
-        let mut write = self.leases.ledger.write(&plan.changes, time);
-        if are_waits_due || plan.cause.snapshot || !self.writer.has_stored_waits {
-            write.waits = step.members.map(|_| step.in_force.to_store());
-        }
-        self.writer.begin(&mut write, plan, *step.format, step.now);
+        let next = self.leases.ledger.next_batch(&plan.changes, time);
+        let needs_waits = are_waits_due || plan.cause.snapshot || !self.writer.has_stored_waits;
+        let waits = (needs_waits && !step.trusts_store()).then(|| step.in_force.to_store());
+        let write = self.writer.begin(next, waits, plan, *step.format, step.now);
         self.tenure.heartbeat_sent_at = Some(step.now);
-        step.send(StoreRequest::Write(Box::new(write)));
+        step.send(StoreRequest::Write(write));
         true
     }
 
@@ -417,9 +428,7 @@ impl Leadership {
                 if stored.epoch != write.epoch {
                     return Some(stored);
                 }
-                step.in_force.on_read(stored.waits, step.now);
-                // The epoch is unchanged, so only the known holders can have leases that the store has lost.
-                self.load(&stored, 0, roster, step);
+                self.reload(&stored, roster, step);
             }
             StoreReply::Unavailable(reason) | StoreReply::Unencodable(reason) => {
                 step.emit(DriverEvent::WriteFailed(reason));
@@ -477,10 +486,11 @@ impl Leadership {
 
     /// Handles the Done of a report. A handover may have waited for it.
     pub(crate) fn on_done(&mut self, report: &NodeReport, roster: &Roster, step: &mut Step<'_>) {
-        if let Some(until) = report.done_until
-            && self.leases.ledger.record_done(report.node, until)
-            && !self.moves.handovers.is_empty()
-        {
+        let Some(until) = report.done_until else {
+            return;
+        };
+        let is_new = self.leases.ledger.record_done(report.node, until);
+        if is_new && !self.moves.handovers.is_empty() {
             self.renew_soon(roster, step);
         }
     }

@@ -32,6 +32,28 @@ use crate::step::{ClusterProcesses, Step, UnknownLeases};
 use crate::store_link::StoreLink;
 use crate::takeover::ReachReport;
 
+/// The settings of a placement driver, and what it must know about its cluster. There is no default, because the safety
+/// rules depend on these values.
+#[derive(Clone, Copy, Debug)]
+pub struct PlacementConfig {
+    /// The timings of the lease protocol. They must be valid.
+    pub timings: Timings,
+    /// The rules of the cluster's model. They decide whether the driver waits for leases that the store may have lost.
+    pub rules: Rules,
+    /// Which leases move for balance.
+    pub balance: BalanceConfig,
+    /// How long history is kept.
+    pub retention: RetentionConfig,
+    /// Time until a silent node leaves the topology, milliseconds. The timelines of outages name it.
+    pub detection_ms: u64,
+    /// Number of nodes in the cluster record, whether they are up or not.
+    pub nodes: usize,
+    /// Whether other drivers may use the store.
+    pub has_other_drivers: bool,
+    /// The longest lease interval of an earlier generation whose leases may still be valid, milliseconds.
+    pub earlier_lease_ms: Option<u64>,
+}
+
 /// A placement driver. Any node can run one; the store accepts writes of at most one at a time.
 ///
 /// The owner passes each input to [`step`](Self::step) and carries out the outputs. tests/driver/harness.rs
@@ -39,11 +61,10 @@ use crate::takeover::ReachReport;
 #[derive(Debug)]
 pub struct PlacementDriver {
     in_force: TimingsInForce,
-    rules: Rules,
-    balance: BalanceConfig,
+    config: PlacementConfig,
     format: StorageFormat,
-    members: Option<ClusterProcesses>,
-    unknown_leases: UnknownLeases,
+    /// Whether the cluster has not run before, so that no node can hold a lease.
+    is_new_cluster: bool,
     /// The clocks at the last step.
     clocks: ClockReadings,
     clock: HybridClock,
@@ -54,22 +75,22 @@ pub struct PlacementDriver {
 }
 
 impl PlacementDriver {
-    /// Creates a driver. `timings` must be valid.
-    pub fn new(timings: Timings, retention: RetentionConfig, format: StorageFormat) -> Self {
-        Self {
-            in_force: TimingsInForce::new(timings),
-            rules: Rules::default(),
-            balance: BalanceConfig::default(),
+    /// Creates a driver. It can become active only after [`set_may_take_over`](Self::set_may_take_over).
+    pub fn new(config: PlacementConfig, format: StorageFormat) -> Self {
+        let mut driver = Self {
+            in_force: TimingsInForce::new(config.timings),
+            config,
             format,
-            members: None,
-            unknown_leases: UnknownLeases::default(),
+            is_new_cluster: false,
             clocks: ClockReadings::default(),
-            clock: HybridClock::new(timings.max_skew_ms),
+            clock: HybridClock::new(config.timings.max_skew_ms),
             election: Election::default(),
             roster: Roster::default(),
             store: StoreLink::default(),
-            recorder: Recorder::new(timings, retention),
-        }
+            recorder: Recorder::new(config.timings, config.retention),
+        };
+        driver.configure_recorder();
+        driver
     }
 
     /// Sets the assignments of all groups. Call it before [`Input::Start`].
@@ -77,29 +98,24 @@ impl PlacementDriver {
         self.roster.assignments = assignments;
     }
 
-    /// Sets the time until a silent node leaves the topology, milliseconds. The timelines of outages name it.
-    pub(crate) fn set_detection(&mut self, detection_ms: u64) {
-        self.recorder.outages.set_detection(detection_ms);
-    }
-
     /// Changes the settings, in any role. An active driver takes the timings when it has stored a batch for them.
-    pub fn reconfigure(
-        &mut self,
-        timings: Timings,
-        rules: Rules,
-        balance: BalanceConfig,
-        retention: RetentionConfig,
-    ) {
-        self.in_force.request(timings);
-        self.rules = rules;
-        self.recorder.outages.set_rules(rules);
-        self.recorder.retention.config = retention;
-        if std::mem::replace(&mut self.balance, balance) != balance
-            && let Some(leadership) = self.election.leadership_mut()
-        {
-            leadership.moves.by_load = Balancer::new(balance);
+    pub fn reconfigure(&mut self, config: PlacementConfig) {
+        let is_balance_changed = config.balance != self.config.balance;
+        self.config = config;
+        self.in_force.request(config.timings);
+        self.configure_recorder();
+        if is_balance_changed && let Some(leadership) = self.election.leadership_mut() {
+            leadership.moves.by_load = Balancer::new(config.balance);
             leadership.moves.by_share.recheck();
         }
+    }
+
+    fn configure_recorder(&mut self) {
+        self.recorder.outages.set_rules(self.config.rules);
+        self.recorder
+            .outages
+            .set_detection(self.config.detection_ms);
+        self.recorder.retention.config = self.config.retention;
     }
 
     /// The timings in force. After a change they differ from the settings for some time. Ticks must follow these.
@@ -107,20 +123,9 @@ impl PlacementDriver {
         self.in_force.timings(self.role().is_active())
     }
 
-    /// Sets the processes of the cluster. The driver then waits for [leases that the store may have
-    /// lost](crate::ledger::lost), and a standby that reaches more nodes replaces it.
-    pub(crate) fn set_members(&mut self, members: ClusterProcesses) {
-        self.members = Some(members);
-    }
-
     /// Sets whether the cluster has not run before. That ends when this driver becomes active.
     pub(crate) fn set_new_cluster(&mut self, is_new: bool) {
-        self.unknown_leases.is_new_cluster = is_new;
-    }
-
-    /// Sets the longest lease interval of an earlier generation whose leases may still be valid, milliseconds.
-    pub(crate) fn set_earlier_lease(&mut self, lease_ms: Option<u64>) {
-        self.unknown_leases.earlier_lease_ms = lease_ms;
+        self.is_new_cluster = is_new;
     }
 
     /// Sets a number in which drivers differ. It is added to the logical part of the time of a takeover: otherwise two takeovers
@@ -129,9 +134,9 @@ impl PlacementDriver {
         self.election.takeover.nonce = nonce;
     }
 
-    /// Sets whether the driver may become active. An active driver stays so.
-    pub(crate) fn set_may_take_over(&mut self, may_take_over: bool) {
-        self.election.takeover.is_forbidden = !may_take_over;
+    /// Sets whether the driver may become active, which it must not with a wrong clock. An active driver stays so.
+    pub fn set_may_take_over(&mut self, may_take_over: bool) {
+        self.election.takeover.is_allowed = may_take_over;
     }
 
     /// While the driver is active: its term, and the stored leases with their revision and their time.
@@ -241,8 +246,8 @@ impl PlacementDriver {
     pub fn step(&mut self, clocks: ClockReadings, input: Input, out: &mut Vec<Output>) {
         self.clocks = clocks;
         let tick_ms = self.timings().tick_ms;
-        let trusts_store = self.members.is_none();
-        let stores_waits = self.role().is_active() && !trusts_store;
+        let config = &self.config;
+        let stores_waits = self.role().is_active() && config.rules.waits_for_lost_leases;
         self.in_force.advance(clocks.monotonic, stores_waits);
         let timings = self.timings();
         self.clock.set_max_skew(timings.max_skew_ms);
@@ -254,11 +259,17 @@ impl PlacementDriver {
             clock: &mut self.clock,
             timings,
             in_force: &mut self.in_force,
-            rules: self.rules,
-            balance: &self.balance,
+            rules: config.rules,
+            balance: &config.balance,
             format: &mut self.format,
-            members: self.members,
-            unknown_leases: self.unknown_leases,
+            processes: ClusterProcesses {
+                nodes: config.nodes,
+                has_other_drivers: config.has_other_drivers,
+            },
+            unknown_leases: UnknownLeases {
+                is_new_cluster: self.is_new_cluster,
+                earlier_lease_ms: config.earlier_lease_ms,
+            },
             store: &mut self.store,
             recorder: &mut self.recorder,
             outputs: out,
@@ -270,7 +281,7 @@ impl PlacementDriver {
         };
         dispatcher.handle(input);
         dispatcher.store_outages();
-        self.unknown_leases.is_new_cluster &= !self.role().is_active();
+        self.is_new_cluster &= !self.role().is_active();
         if self.timings().tick_ms != tick_ms {
             self.roster.health.reset_ticks();
             self.recorder.ticked_at = None;
@@ -278,7 +289,7 @@ impl PlacementDriver {
     }
 
     fn has_even_shares(&self) -> bool {
-        self.balance.by == BalancePolicy::Count && self.rules.hands_over_leases
+        self.config.balance.by == BalancePolicy::Count && self.config.rules.hands_over_leases
     }
 }
 

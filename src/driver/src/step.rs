@@ -23,7 +23,7 @@ pub(crate) struct ClusterProcesses {
 }
 
 /// The leases that processes may hold although a driver that becomes active does not find them in the store.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct UnknownLeases {
     /// Whether there can be none, because the cluster has not run before.
     pub is_new_cluster: bool,
@@ -45,7 +45,7 @@ pub(crate) struct Step<'a> {
     /// Whether leases go to the nodes that have less than their share.
     pub has_even_shares: bool,
     pub format: &'a mut StorageFormat,
-    pub members: Option<ClusterProcesses>,
+    pub processes: ClusterProcesses,
     pub unknown_leases: UnknownLeases,
     pub store: &'a mut StoreLink,
     pub recorder: &'a mut Recorder,
@@ -96,21 +96,21 @@ impl Step<'_> {
         self.timings = self.in_force.timings(is_active);
     }
 
-    /// Whether the store is assumed never to lose a write. The driver then does not wait for lost
-    /// leases, stores no waits, and reports no slow store to its standbys.
+    /// Whether the store is assumed never to lose a write, as in the model `ignite-3`. The driver then does not wait for
+    /// lost leases, stores no waits, and reports no slow store to its standbys.
     pub(crate) fn trusts_store(&self) -> bool {
-        self.members.is_none()
+        !self.rules.waits_for_lost_leases
     }
 
     /// Whether another driver may have been active without this one noticing it.
     pub(crate) fn has_other_drivers(&self) -> bool {
-        self.members
-            .is_some_and(|members| members.has_other_drivers)
+        self.processes.has_other_drivers && !self.trusts_store()
     }
 
     pub(crate) fn heartbeat_interval_ms(&self) -> u64 {
-        self.timings
-            .heartbeat_interval_ms(self.members.is_none_or(|members| members.has_other_drivers))
+        // A driver that trusts the store sends all heartbeats, even if it has no standby.
+        let sends_all = self.processes.has_other_drivers || self.trusts_store();
+        self.timings.heartbeat_interval_ms(sends_all)
     }
 
     pub(crate) fn emit(&mut self, event: DriverEvent) {

@@ -29,8 +29,8 @@ const WARNING_INTERVAL_MS: u64 = 60_000;
 /// What a standby knows of the active driver. Times are monotonic milliseconds.
 #[derive(Debug, Default)]
 pub(crate) struct Takeover {
-    /// Whether this driver may not become active.
-    pub is_forbidden: bool,
+    /// Whether this driver may become active.
+    pub is_allowed: bool,
     /// Added to the logical part of the time of a takeover.
     pub nonce: u16,
     /// The other driver's epoch; 0 if no driver was ever active.
@@ -130,7 +130,7 @@ impl Takeover {
             .reached_by_active
             .map_or(0, |report| now.min(report.seen_at + timings.tick_ms));
         let heartbeat = match fewer.zip(self.reaches_more_since) {
-            _ if self.is_forbidden || step.store.undecided_since().is_some() => return,
+            _ if !self.is_allowed || step.store.undecided_since().is_some() => return,
             _ if self.is_silent(now, &timings) && self.has_store_worked(step) => {
                 Some(self.heartbeat)
             }
@@ -152,14 +152,10 @@ impl Takeover {
         });
     }
 
-    /// A takeover was refused. Returns whether this standby knew the last heartbeat, but had an epoch from before a restore.
-    /// Then it need not wait again.
-    pub(crate) fn correct_epoch(&mut self, epoch: Revision, heartbeat: Revision) -> bool {
-        let is_wrong = self.epoch != epoch && heartbeat == self.heartbeat && heartbeat > epoch;
-        if is_wrong {
-            self.epoch = epoch;
-        }
-        is_wrong
+    /// Whether a takeover was refused only because this standby has an epoch from before a restore. The arguments are
+    /// the stored revisions. The standby knew the last heartbeat, so it need not wait again.
+    pub(crate) fn has_only_wrong_epoch(&self, epoch: Revision, heartbeat: Revision) -> bool {
+        self.epoch != epoch && heartbeat == self.heartbeat && heartbeat > epoch
     }
 }
 
@@ -173,8 +169,11 @@ mod tests {
         let timings = Timings::default();
         standby.follow(50, 0);
         standby.heartbeat = 20;
-        assert!(!standby.correct_epoch(7, 21), "it has missed a heartbeat");
-        assert!(standby.correct_epoch(7, 20));
-        assert!(standby.epoch == 7 && standby.is_silent(timings.takeover_ms, &timings));
+        assert!(
+            !standby.has_only_wrong_epoch(7, 21),
+            "it has missed a heartbeat"
+        );
+        assert!(standby.has_only_wrong_epoch(7, 20));
+        assert!(standby.is_silent(timings.takeover_ms, &timings));
     }
 }

@@ -2,13 +2,15 @@
 
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::{Format, naive_row_size, naive_size};
+use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::NodeName;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
-use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::catalog::timings::{Timings, Waits};
 use leasehold_metadata::records::request::{BatchWrite, RecordKind, StoreContents};
 
+use crate::ledger::next_batch::{NextBatch, WriteDetails};
 use crate::renewal::RenewalPlan;
 
 /// The batch writes of a driver. At most one is pending. Times in milliseconds are on the monotonic clock.
@@ -85,50 +87,66 @@ impl BatchWriter {
             && !bug_enabled(Bug::HeartbeatWhenStuck)
     }
 
-    /// Chooses the encoding of a plan's write, which is pending from now on.
+    /// Chooses the encoding of a plan's batch, and returns its write, which is pending from now on. The write also
+    /// stores `waits`, if they are given.
     pub(crate) fn begin(
         &mut self,
-        write: &mut BatchWrite,
+        next: NextBatch,
+        waits: Option<Waits>,
         plan: RenewalPlan,
         storage: StorageFormat,
         now: u64,
-    ) {
-        let has_format = self.snapshot_format.is_some_and(|stored| {
-            stored == storage.format || (storage.format == Format::Compact && stored.is_compact())
-        });
-        // Deltas are expensive to read if their number reaches `snapshot_every`, or if they have changed more leases than
-        // there are. Renewals replace each other, so they add to neither.
-        let needs_snapshot = std::mem::take(&mut self.snapshot_requested)
-            || !has_format
-            || write.delta_log.next_index(&write.changed) >= storage.snapshot_every.into()
-            || self.changed_since_snapshot + write.changed.len() > write.batch.len();
-        write.record_kind = match storage.snapshot_every {
-            ..=1 => RecordKind::Full,
-            _ if needs_snapshot => RecordKind::Snapshot,
-            _ => RecordKind::Delta,
+    ) -> Box<BatchWrite> {
+        let details = WriteDetails {
+            waits,
+            record_kind: self.choose_record_kind(&next, storage),
+            format: storage.format,
+            substitute: storage.substitute(),
+            cause: plan.cause,
+            naive_bytes: self.naive_bytes_after(next.stored().batch(), &plan),
         };
-        write.format = storage.format;
-        write.substitute = storage.substitute();
-        write.cause = plan.cause;
-        write.naive_bytes = self.naive_bytes;
-        let old = write.delta_log.batch();
-        for (group, change) in plan.changes.leases().iter() {
-            if let Some(row) = old.get(*group) {
-                let candidate = row
-                    .candidate()
-                    .map(|candidate| old.dictionary().name(candidate));
-                write.naive_bytes -= row_size(old.dictionary().node(row.holder()).1, candidate);
-            }
-            if let Some(new) = change {
-                write.naive_bytes += row_size(&new.holder_name, new.proposed_candidate.as_ref());
-            }
-        }
-
+        let write = next.into_write(details);
+        self.snapshot_requested = false;
         self.pending = Some(plan);
         self.first_unstored.get_or_insert(SentWrite {
             sent_at: now,
             batch_time: write.time,
         });
+        Box::new(write)
+    }
+
+    fn choose_record_kind(&self, next: &NextBatch, storage: StorageFormat) -> RecordKind {
+        let has_format = self.snapshot_format.is_some_and(|stored| {
+            stored == storage.format || (storage.format == Format::Compact && stored.is_compact())
+        });
+        // Deltas are expensive to read if their number reaches `snapshot_every`, or if they have changed more leases than
+        // there are. Renewals replace each other, so they add to neither.
+        let needs_snapshot = self.snapshot_requested
+            || !has_format
+            || next.stored().next_index(next.changed()) >= storage.snapshot_every.into()
+            || self.changed_since_snapshot + next.changed().len() > next.batch().len();
+        match storage.snapshot_every {
+            ..=1 => RecordKind::Full,
+            _ if needs_snapshot => RecordKind::Snapshot,
+            _ => RecordKind::Delta,
+        }
+    }
+
+    /// Size of the stored leases `old` in the naive format after the changes of a plan, bytes.
+    fn naive_bytes_after(&self, old: &LeaseBatch, plan: &RenewalPlan) -> u64 {
+        let mut bytes = self.naive_bytes;
+        for (group, change) in plan.changes.leases().iter() {
+            if let Some(row) = old.get(*group) {
+                let candidate = row
+                    .candidate()
+                    .map(|candidate| old.dictionary().name(candidate));
+                bytes -= row_size(old.dictionary().node(row.holder()).1, candidate);
+            }
+            if let Some(new) = change {
+                bytes += row_size(&new.holder_name, new.proposed_candidate.as_ref());
+            }
+        }
+        bytes
     }
 
     /// Returns the plan of the pending write, because its reply has arrived.

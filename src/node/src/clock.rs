@@ -213,7 +213,11 @@ impl WallClockSteps {
     /// Compares the clocks. Returns the size of a new step.
     pub(crate) fn observe(&mut self, local: u64, wall_clock: u64) -> Option<u64> {
         let new = offset(wall_clock, local)?;
-        let change = new.saturating_sub(*self.offset.get_or_insert(new));
+        let Some(old) = self.offset else {
+            self.offset = Some(new);
+            return None;
+        };
+        let change = new.saturating_sub(old);
         if bug_enabled(Bug::WallClockIgnored) {
             return None;
         }
@@ -222,14 +226,21 @@ impl WallClockSteps {
         }
         self.offset = Some(new);
         let step = u64::try_from(change).ok()?;
-        if self.steps.len() == MAX_STEPS
-            && let (Some((_, oldest)), Some((_, next))) =
-                (self.steps.pop_front(), self.steps.front_mut())
-        {
-            *next = next.saturating_add(oldest);
+        if self.steps.len() == MAX_STEPS {
+            self.merge_oldest_steps();
         }
         self.steps.push_back((local, step));
         Some(step)
+    }
+
+    /// Makes room for a step. The oldest one then counts as part of the next.
+    fn merge_oldest_steps(&mut self) {
+        let Some((_, oldest)) = self.steps.pop_front() else {
+            return;
+        };
+        if let Some((_, next)) = self.steps.front_mut() {
+            *next = next.saturating_add(oldest);
+        }
     }
 
     /// The sum of the steps from a local time on.

@@ -48,15 +48,13 @@ impl StaleLeases {
         batch: &mut LeaseBatch,
         time: HybridTimestamp,
     ) -> Vec<LeaseId> {
-        let mut prolongable = Vec::new();
-        self.starts.retain(|group, start| {
-            let row = batch.get(*group).filter(|row| row.start() == *start);
-            let valid = row.filter(|row| {
-                row.is_prolongable() && row.expiration(batch.common_expiration()) > time
-            });
-            prolongable.extend(valid.map(|row| row.id()));
-            row.is_some()
-        });
+        self.starts
+            .retain(|group, start| batch.get(*group).is_some_and(|row| row.start() == *start));
+        let rows = self.starts.keys().filter_map(|group| batch.get(*group));
+        let prolongable = rows
+            .filter(|row| row.is_prolongable() && row.expiration(batch.common_expiration()) > time)
+            .map(Row::id)
+            .collect();
         let removals: GroupMap<_> = self.starts.keys().map(|group| (*group, None)).collect();
         batch.edit(removals.iter());
         prolongable

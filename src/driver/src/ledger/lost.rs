@@ -40,7 +40,7 @@ pub(crate) struct Environment<'a> {
 }
 
 /// Decides when a term begins, and when its wait ends.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct LostLeases {
     /// The time at which the term began, packed.
     pub term: u64,
@@ -78,6 +78,20 @@ pub(crate) struct Wait {
 }
 
 impl LostLeases {
+    /// The state of a driver that has just become active. The ledger that gets it begins the first term.
+    pub(crate) fn new(
+        confirmation: EpochConfirmation,
+        held_until: Option<HybridTimestamp>,
+    ) -> Self {
+        Self {
+            term: 0,
+            wait: None,
+            confirmation,
+            held_until,
+            holders: BTreeSet::new(),
+        }
+    }
+
     /// Begins a term and its wait. For `unknown_ms`, any process may hold leases. With 0, only the known holders may.
     pub(crate) fn begin_term(&mut self, unknown_ms: u64, env: &mut Environment<'_>) {
         if env.trusts_store {
@@ -133,7 +147,11 @@ impl LostLeases {
         self.held_until = self.held_until.max(held_until);
         // A lost batch may still be on its way from another driver. The node ignores it only if its time is earlier.
         let excludes_lost_batches = time >= wait.since_on_all_clocks;
-        excludes_lost_batches && wait.batches.contains(&time) && wait.unconfirmed.remove(&node)
+        let confirms_term = excludes_lost_batches && wait.batches.contains(&time);
+        if !confirms_term {
+            return false;
+        }
+        wait.unconfirmed.remove(&node)
     }
 
     /// Ends the wait if no lost lease can be valid any more.
@@ -150,15 +168,16 @@ impl LostLeases {
             return;
         }
         let is_over = env.now >= wait.ends_at;
-        if wait
-            .unknown_until
-            .take_if(|until| env.now >= *until)
-            .is_some()
-            || is_over
-        {
+        let have_unknown_leases_expired = wait.unknown_until.is_some_and(|until| env.now >= until);
+        if have_unknown_leases_expired {
+            wait.unknown_until = None;
+        }
+        // A lost lease that no node has reported may have lasted until now.
+        if is_over || have_unknown_leases_expired {
             self.held_until = Some(time);
         }
-        if is_over || (wait.unknown_until.is_none() && wait.unconfirmed.is_empty()) {
+        let is_confirmed = wait.unknown_until.is_none() && wait.unconfirmed.is_empty();
+        if is_over || is_confirmed {
             self.wait = None;
         }
     }
@@ -181,7 +200,7 @@ mod tests {
             trusts_store: false,
             has_other_drivers: true,
         };
-        let mut lost = LostLeases::default();
+        let mut lost = LostLeases::new(EpochConfirmation::default(), None);
         lost.begin_term(env.wait_ms, env);
         for (now, is_over) in [(6_000, false), (6_001, true)] {
             env.now = now;

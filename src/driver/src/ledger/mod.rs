@@ -3,12 +3,12 @@
 //! `Ledger` has the committed leases. They change only through a `succession::Draft` whose write the store has committed.
 
 pub(crate) mod lost;
+pub(crate) mod next_batch;
 pub(crate) mod succession;
 pub(crate) mod waits;
 
 use std::collections::BTreeMap;
 
-use leasehold_format::codec::Format;
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupSet;
@@ -19,12 +19,11 @@ use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::timings::Timings;
-use leasehold_metadata::records::request::{
-    BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, WriteCause,
-};
+use leasehold_metadata::records::request::{BatchWrite, Epoch, StoreContents, StoreReply};
 use leasehold_metastorage::store::Revision;
 
 use crate::ledger::lost::{Environment, EpochConfirmation, LostLeases};
+use crate::ledger::next_batch::NextBatch;
 use crate::ledger::succession::{Changes, Draft};
 
 /// An epoch of this driver, and what the driver has written in it.
@@ -59,16 +58,25 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// A ledger without leases. [`load`](Self::load) must follow.
-    pub(crate) fn new(own: OwnEpoch, lost: LostLeases) -> Self {
-        Self {
+    /// Creates a ledger with the stored leases, and begins its first term. See [`load`](Self::load) for `unknown_ms` and for
+    /// the returned time.
+    pub(crate) fn open(
+        own: OwnEpoch,
+        lost: LostLeases,
+        stored: &StoreContents,
+        unknown_ms: u64,
+        env: &mut Environment<'_>,
+    ) -> (Self, HybridTimestamp) {
+        let mut ledger = Self {
             own,
             revision: 0,
             delta_log: DeltaLog::default(),
             unprolongable: GroupSet::default(),
             done_until: BTreeMap::new(),
             lost,
-        }
+        };
+        let time = ledger.load(stored, unknown_ms, env);
+        (ledger, time)
     }
 
     pub(crate) fn stored(&self) -> &DeltaLog {
@@ -196,8 +204,8 @@ impl Ledger {
         }
     }
 
-    /// Returns the write of a draft. The caller adds the waits, chooses the encoding, and describes it for the size row.
-    pub(crate) fn write(&mut self, changes: &Changes, time: HybridTimestamp) -> BatchWrite {
+    /// Returns the batch with the changes of a draft. From now on the ledger assumes that nodes may get this batch.
+    pub(crate) fn next_batch(&mut self, changes: &Changes, time: HybridTimestamp) -> NextBatch {
         let mut batch = self.delta_log.batch().clone();
         if let Some(common) = changes.common_expiration {
             batch.set_common_expiration(common);
@@ -215,7 +223,7 @@ impl Ledger {
             .own
             .last_stored
             .filter(|stored| stored.revision == self.revision);
-        BatchWrite {
+        NextBatch {
             epoch: self.own.epoch,
             previous_revision: self.revision,
             previous_time: previous.map(|stored| stored.time),
@@ -224,12 +232,6 @@ impl Ledger {
             changed: changes.leases.keys().copied().collect(),
             done_until: changes.done_until.clone(),
             time,
-            waits: None,
-            record_kind: RecordKind::Full,
-            format: Format::Naive,
-            substitute: Format::Naive,
-            cause: WriteCause::default(),
-            naive_bytes: 0,
         }
     }
 
@@ -303,6 +305,7 @@ mod tests {
     use leasehold_format::model::hlc::HybridClock;
     use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation};
     use leasehold_format::model::lease::Lease;
+    use leasehold_metadata::catalog::timings::Waits;
 
     use super::*;
 
@@ -321,7 +324,7 @@ mod tests {
         }
     }
 
-    /// Two accepted leases on the common expiration of 5 s. The second one is denied.
+    /// Two accepted leases on the common expiration of 5 s. The second one is denied. The wait for lost leases is over.
     fn ledger() -> Ledger {
         let lease = |partition| Lease {
             prolongable: partition == 0,
@@ -342,17 +345,19 @@ mod tests {
             batch_time: at(1),
             last_stored: None,
         };
-        let mut ledger = Ledger::new(own, LostLeases::default());
         let env = &mut Environment {
             now: 0,
             physical: 1,
             clock: &mut HybridClock::new(500),
             timings: &Timings::default(),
-            trusts_store: true,
+            trusts_store: false,
             has_other_drivers: false,
-            wait_ms: 0,
+            wait_ms: Waits::of(Timings::default()).expiry_ms(),
         };
-        ledger.load(&stored, 0, env);
+        let lost = LostLeases::new(EpochConfirmation::default(), None);
+        let (mut ledger, _) = Ledger::open(own, lost, &stored, 0, env);
+        ledger.tick(env);
+        assert!(ledger.lost().wait.is_none());
         ledger
     }
 
@@ -379,7 +384,7 @@ mod tests {
             let rows: Vec<_> = ledger.stored().batch().rows().iter().collect();
             draft.prolong(&rows, &GroupSet::default());
             let changes = draft.finish();
-            let batch = ledger.write(&changes, at(ms)).batch;
+            let batch = ledger.next_batch(&changes, at(ms)).batch;
             let expiration =
                 |partition| batch.lease(batch.get(group(partition)).unwrap()).expiration;
             assert_eq!([0, 1].map(expiration), expected.map(at));

@@ -9,7 +9,7 @@ use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metadata::catalog::timings::{Timings, Waits};
 
 /// The timings that a driver works with while settings change. In all methods, `now` is the monotonic clock, milliseconds.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct TimingsInForce {
     current: Timings,
     /// The timings of the settings, while they differ from `current`.
@@ -33,7 +33,10 @@ impl TimingsInForce {
     pub(crate) fn new(current: Timings) -> Self {
         Self {
             current,
-            ..Self::default()
+            next: None,
+            stored: None,
+            earlier: None,
+            renewed_for_ms: 0,
         }
     }
 

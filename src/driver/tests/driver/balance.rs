@@ -5,12 +5,24 @@ use std::collections::BTreeMap;
 use leasehold_driver::messages::{DriverEvent, Input};
 use leasehold_format::model::lease::{Lease, LoadReport, window_at};
 use leasehold_format::model::topology::Topology;
+use leasehold_metadata::catalog::settings::BalancePolicy;
 
-use crate::harness::{Harness, MAX_MOVES, START, node};
+use crate::harness::{FIRST_GRANT, Harness, START, default_config, node};
+
+/// Maximum number of leases that load balancing moves in a tick.
+const MAX_MOVES: u32 = 2;
+
+/// A driver that balances by load, and has just published its leases.
+fn with_young_leases(partitions: i64) -> Harness {
+    let mut config = default_config();
+    config.balance.by = BalancePolicy::Load;
+    config.balance.max_moves = MAX_MOVES;
+    Harness::with_leases_and_config(partitions, config)
+}
 
 /// Leases that are old enough to move.
 fn with_movable_leases(partitions: i64) -> Harness {
-    let mut harness = Harness::with_leases(partitions);
+    let mut harness = with_young_leases(partitions);
     harness.advance(60_000);
     harness.store.writes.clear();
     harness
@@ -72,7 +84,7 @@ fn leases_move_away_from_the_busiest_node_a_few_at_each_tick() {
         .collect();
     report_all(&mut harness, hot_node1);
     let mut moving = 0;
-    while harness.time < 75_000 {
+    while harness.time < FIRST_GRANT + 74_500 {
         advance(&mut harness, 500);
         let now = denied(&harness).len();
         assert!(now <= moving + MAX_MOVES as usize);
@@ -98,7 +110,7 @@ fn leases_move_away_from_the_busiest_node_a_few_at_each_tick() {
 
 #[test]
 fn young_leases_stay() {
-    let mut harness = Harness::with_leases(60);
+    let mut harness = with_young_leases(60);
     advance(&mut harness, 30_000);
     report_all(&mut harness, hot_node1);
     advance(&mut harness, 5_000);

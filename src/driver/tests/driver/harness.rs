@@ -5,30 +5,50 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use leasehold_driver::messages::{ClockReadings, DriverEvent, Input, Output, RequestId};
-use leasehold_driver::placement::PlacementDriver;
-use leasehold_format::codec::Format;
+use leasehold_driver::placement::{PlacementConfig, PlacementDriver};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId};
 use leasehold_format::model::lease::{
-    GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, NodeReport, Prepare, Ready,
+    AppliedLeases, GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, NodeReport, Prepare,
+    Ready,
 };
 use leasehold_format::model::topology::{Assignment, Assignments, Topology};
-use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
+use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::catalog::storage_policy::{RetentionConfig, StorageFormat};
-use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::encode;
 use leasehold_metadata::records::request::{
     BatchWrite, Epoch, StoreContents, StoreReply, StoreRequest,
 };
 
-/// Small enough that tests write snapshots and deltas.
-pub(crate) const SNAPSHOT_EVERY: u32 = 3;
-
-/// Maximum number of leases that load balancing moves in a tick.
-pub(crate) const MAX_MOVES: u32 = 2;
+/// The tick at which a driver that has started on an empty store grants the first leases, milliseconds since [`START`].
+/// Before that it waits for lost leases, for the lease interval and twice the maximum skew.
+pub(crate) const FIRST_GRANT: u64 = 6_500;
 
 /// Time of the clock when a test starts, milliseconds.
 pub(crate) const START: u64 = 1_700_000_000_000;
+
+/// The default settings, for a cluster of three nodes with several drivers.
+pub(crate) fn default_config() -> PlacementConfig {
+    let settings = ClusterSettings::default();
+    PlacementConfig {
+        timings: settings.timings,
+        rules: settings.model.rules(),
+        balance: settings.balance,
+        retention: RetentionConfig::default(),
+        detection_ms: settings.failures.detection_ms,
+        nodes: 3,
+        has_other_drivers: true,
+        earlier_lease_ms: None,
+    }
+}
+
+/// The default settings, for a driver that is the only one of its store.
+pub(crate) fn single_driver_config() -> PlacementConfig {
+    PlacementConfig {
+        has_other_drivers: false,
+        ..default_config()
+    }
+}
 
 pub(crate) fn node(number: u64) -> Incarnation {
     restarted(number, 0)
@@ -64,6 +84,8 @@ pub(crate) struct FakeStore {
 
 pub(crate) struct Harness {
     pub driver: PlacementDriver,
+    config: PlacementConfig,
+    format: StorageFormat,
     pub store: FakeStore,
     /// Milliseconds since [`START`].
     pub time: u64,
@@ -75,26 +97,27 @@ pub(crate) struct Harness {
 }
 
 impl Harness {
-    /// Three nodes, `partitions` groups with replicas on all of them, an empty store.
+    /// Three nodes, `partitions` groups with replicas on all of them, an empty store, and the default settings.
     pub(crate) fn new(partitions: i64) -> Self {
-        let format = StorageFormat {
-            format: Format::Columnar,
-            snapshot_every: SNAPSHOT_EVERY,
-        };
-        let (timings, retain) = (Timings::default(), RetentionConfig::default());
-        let mut driver = PlacementDriver::new(timings, retain, format);
+        Self::with_config(partitions, default_config(), StorageFormat::default())
+    }
+
+    /// The cluster of [`new`](Self::new) with other settings.
+    pub(crate) fn with_config(
+        partitions: i64,
+        config: PlacementConfig,
+        format: StorageFormat,
+    ) -> Self {
+        let mut driver = PlacementDriver::new(config, format);
+        driver.set_may_take_over(true);
         let assignments: Assignments = (0..partitions)
             .map(|partition| (group(partition), on_all_nodes()))
             .collect();
         driver.set_assignments(Arc::new(assignments));
-        let balance = BalanceConfig {
-            by: BalancePolicy::Load,
-            max_moves: MAX_MOVES,
-            ..BalanceConfig::default()
-        };
-        driver.reconfigure(timings, Default::default(), balance, retain);
         let mut harness = Self {
             driver,
+            config,
+            format,
             store: FakeStore::default(),
             time: 0,
             offers: Vec::new(),
@@ -108,27 +131,48 @@ impl Harness {
 
     /// One group, and an open offer for its lease.
     pub(crate) fn with_offer() -> Self {
-        let mut harness = Self::new(1);
-        harness.input(Input::Start);
+        let mut harness = Self::new(1).started();
         harness.advance(500);
         harness
     }
 
     /// An active driver that has published the leases of `partitions` groups.
     pub(crate) fn with_leases(partitions: i64) -> Self {
-        let mut harness = Self::new(partitions);
-        harness.input(Input::Start);
-        harness.advance(500);
-        harness.accept_offers();
-        harness.advance(500);
-        assert!(harness.leases().iter().all(|lease| lease.accepted));
+        Self::with_leases_and_config(partitions, default_config())
+    }
+
+    /// An active driver with other settings than the default ones that has published the leases of `partitions` groups.
+    pub(crate) fn with_leases_and_config(partitions: i64, config: PlacementConfig) -> Self {
+        let mut harness = Self::with_config(partitions, config, StorageFormat::default()).started();
+        harness.publish_leases();
         assert_eq!(harness.leases().len(), partitions as usize);
         harness
     }
 
+    /// Starts the driver on the empty store, and lets its wait for lost leases pass until [`FIRST_GRANT`] is the next tick.
+    pub(crate) fn started(mut self) -> Self {
+        self.input(Input::Start);
+        while self.time + 500 < FIRST_GRANT {
+            self.advance(500);
+            for number in 1..=3 {
+                self.report_leases(node(number).id, AppliedLeases::default());
+            }
+        }
+        assert!(self.leases().is_empty());
+        self
+    }
+
+    /// Lets two ticks pass, in which the groups get their leases and the nodes accept them.
+    pub(crate) fn publish_leases(&mut self) {
+        self.advance(500);
+        self.accept_offers();
+        self.advance(500);
+        assert!(self.leases().iter().all(|lease| lease.accepted));
+    }
+
     /// A second driver with a copy of the store.
     pub(crate) fn standby(&self) -> Self {
-        let mut standby = Self::new(self.leases().len() as i64);
+        let mut standby = Self::with_config(self.leases().len() as i64, self.config, self.format);
         standby.store = self.store.clone();
         standby.time = self.time;
         standby.input(Input::Start);
@@ -241,6 +285,20 @@ impl Harness {
         self.input(Input::NodeReport(report));
     }
 
+    /// Sends the driver a report of the leases that a node has applied.
+    pub(crate) fn report_leases(&mut self, node: NodeId, leases: AppliedLeases) {
+        self.input(Input::NodeReport(NodeReport {
+            node,
+            sent: at(self.time),
+            last_driver_time: None,
+            last_offer_time: None,
+            is_leaving: false,
+            pause: None,
+            done_until: None,
+            leases,
+        }));
+    }
+
     /// Creates groups with replicas on all nodes.
     pub(crate) fn create_groups(&mut self, partitions: Range<i64>) {
         let changes = partitions.map(|partition| (group(partition), Some(on_all_nodes())));
@@ -308,6 +366,7 @@ impl FakeStore {
                 let encoded = encode(&write).unwrap();
                 let delta_log = encoded.delta_log(revision);
                 self.stored.snapshot_format = Some(write.format);
+                self.stored.waits = write.waits.or(self.stored.waits);
                 self.stored.revision = revision;
                 self.stored.heartbeat = revision;
                 self.stored.delta_log = delta_log.clone();

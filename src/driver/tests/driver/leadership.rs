@@ -2,9 +2,11 @@
 
 use leasehold_driver::election::Role;
 use leasehold_driver::messages::{DriverEvent, Input};
+use leasehold_driver::placement::PlacementDriver;
+use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 
-use crate::harness::{Harness, at};
+use crate::harness::{Harness, at, default_config};
 
 #[test]
 fn driver_becomes_active_at_once_on_an_empty_store() {
@@ -12,6 +14,31 @@ fn driver_becomes_active_at_once_on_an_empty_store() {
     harness.input(Input::Start);
     harness.advance(500);
     assert!(matches!(harness.driver.role(), Role::Active));
+}
+
+#[test]
+fn driver_becomes_active_only_when_its_owner_allows_it() {
+    let mut harness = Harness::new(1);
+    harness.driver = PlacementDriver::new(default_config(), StorageFormat::default());
+    harness.input(Input::Start);
+    harness.advance(10_000);
+    assert_eq!(harness.driver.role(), Role::Standby);
+    harness.driver.set_may_take_over(true);
+    harness.advance(500);
+    assert_eq!(harness.driver.role(), Role::Active);
+}
+
+#[test]
+fn standby_with_an_epoch_from_before_a_restore_takes_over_without_a_second_delay() {
+    let mut standby = Harness::with_leases(1).standby();
+    standby.input(Input::Observed {
+        reached_nodes: None,
+        waits: None,
+        epoch: Some(standby.store.stored.epoch.revision + 1_000),
+        heartbeat: None,
+    });
+    standby.advance(1500);
+    assert_eq!(standby.driver.role(), Role::Active);
 }
 
 #[test]
@@ -60,8 +87,7 @@ fn replaced_driver_cannot_write_and_steps_down() {
 
 #[test]
 fn new_driver_repeats_the_offers_of_unaccepted_leases() {
-    let mut first = Harness::new(3);
-    first.input(Input::Start);
+    let mut first = Harness::new(3).started();
     first.advance(500);
     let mut second = first.standby();
     second.advance(1500);
@@ -116,8 +142,9 @@ fn driver_becomes_active_if_the_watch_reports_its_epoch_before_the_reply() {
     standby.advance(1000);
     standby.held_requests = Some(Vec::new());
     standby.advance(500);
-    let (id, request) = standby.held_requests.take().unwrap().remove(0);
-    assert!(matches!(request, StoreRequest::TakeEpoch { .. }));
+    let mut held = standby.held_requests.take().unwrap().into_iter();
+    let takeover = held.find(|(_, request)| matches!(request, StoreRequest::TakeEpoch { .. }));
+    let (id, request) = takeover.expect("a takeover");
     let committed = standby.store.execute(request);
     standby.input(Input::Observed {
         reached_nodes: None,

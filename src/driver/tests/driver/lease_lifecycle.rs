@@ -3,13 +3,23 @@
 use leasehold_driver::messages::Input;
 use leasehold_format::model::lease::{GrantDecision, StopProlongation};
 use leasehold_format::model::topology::Topology;
+use leasehold_metadata::catalog::storage_policy::StorageFormat;
 
-use crate::harness::{Harness, at, group, node, restarted};
+use crate::harness::{
+    FIRST_GRANT, Harness, at, default_config, group, node, restarted, single_driver_config,
+};
+
+/// A format in which a test writes both snapshots and deltas.
+fn frequent_snapshots() -> StorageFormat {
+    StorageFormat {
+        snapshot_every: 3,
+        ..StorageFormat::default()
+    }
+}
 
 #[test]
 fn lease_is_granted_accepted_published_and_prolonged() {
-    let mut harness = Harness::new(1);
-    harness.input(Input::Start);
+    let mut harness = Harness::new(1).started();
     assert!(harness.leases().is_empty());
 
     harness.advance(500);
@@ -31,7 +41,7 @@ fn lease_is_granted_accepted_published_and_prolonged() {
         "published at once, because no other offer is open"
     );
     assert_eq!(published.start, granted.start);
-    assert_eq!(published.expiration, at(500).plus_millis(5000));
+    assert_eq!(published.expiration, at(FIRST_GRANT).plus_millis(5000));
 
     harness.time -= 20;
     harness.advance(2000);
@@ -39,13 +49,15 @@ fn lease_is_granted_accepted_published_and_prolonged() {
     harness.advance(500);
     let prolonged = harness.lease(0);
     assert_eq!(prolonged.start, published.start);
-    assert_eq!(prolonged.expiration, at(3000).plus_millis(5000));
+    assert_eq!(
+        prolonged.expiration,
+        at(FIRST_GRANT + 2500).plus_millis(5000)
+    );
 }
 
 #[test]
 fn accepted_lease_is_published_at_the_next_tick_if_other_offers_are_open() {
-    let mut harness = Harness::new(2);
-    harness.input(Input::Start);
+    let mut harness = Harness::new(2).started();
     harness.advance(500);
     let (holder, offer) = harness.offers.remove(0);
     harness.answer(&offer, holder, GrantDecision::Accepted);
@@ -54,9 +66,12 @@ fn accepted_lease_is_published_at_the_next_tick_if_other_offers_are_open() {
     assert!(harness.lease(0).accepted && !harness.lease(1).accepted);
 }
 
+/// A driver with standbys first waits for lost leases. `lost_leases.rs` tests that.
 #[test]
 fn lease_accepted_after_a_driver_pause_is_published_at_the_next_tick() {
-    let mut harness = Harness::with_offer();
+    let mut harness =
+        Harness::with_config(1, single_driver_config(), StorageFormat::default()).started();
+    harness.advance(500);
     harness.time += 20_000;
     harness.accept_offers();
     assert!(!harness.lease(0).accepted);
@@ -84,8 +99,7 @@ fn steady_leases_are_renewed_with_one_write_every_2500_ms_that_shares_the_rows()
 
 #[test]
 fn leases_accepted_at_different_times_get_a_common_expiration() {
-    let mut harness = Harness::new(2);
-    harness.input(Input::Start);
+    let mut harness = Harness::new(2).started();
     harness.advance(500);
     let offers = std::mem::take(&mut harness.offers);
     for (node, offer) in &offers {
@@ -196,21 +210,25 @@ fn groups_without_candidates_are_counted_and_lose_their_leases() {
 
 #[test]
 fn leases_that_expired_during_a_driver_pause_are_granted_again_to_their_holders() {
-    let mut harness = Harness::with_leases(3);
-    let before = harness.leases();
-    harness.time += 60_000;
-    harness.offers.clear();
-    harness.advance(500);
-    for (old, new) in before.iter().zip(harness.leases()) {
-        assert!(!new.accepted);
-        assert_eq!(new.holder_id, old.holder_id, "the holder is proposed again");
-        assert!(new.start > old.expiration);
+    // A driver with standbys first waits for lost leases, because one of them may have been active.
+    for (config, wait_ms) in [(single_driver_config(), 0), (default_config(), 6_500)] {
+        let mut harness = Harness::with_leases_and_config(3, config);
+        let before = harness.leases();
+        harness.time += 60_000;
+        harness.offers.clear();
+        harness.advance(wait_ms + 500);
+        for (old, new) in before.iter().zip(harness.leases()) {
+            assert!(!new.accepted);
+            assert_eq!(new.holder_id, old.holder_id, "the holder is proposed again");
+            assert!(new.start > old.expiration);
+        }
     }
 }
 
 #[test]
 fn naive_size_is_updated_with_each_write() {
-    let mut harness = Harness::with_leases(40);
+    let mut harness = Harness::with_config(40, default_config(), frequent_snapshots()).started();
+    harness.publish_leases();
     harness.input(Input::Topology(Box::new(Topology::new([node(1), node(2)]))));
     harness.input(Input::Assignments(vec![(group(3), None)]));
     harness.advance(10_000);

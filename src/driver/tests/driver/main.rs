@@ -14,5 +14,6 @@ mod harness;
 mod health;
 mod leadership;
 mod lease_lifecycle;
+mod lost_leases;
 mod negotiation;
 mod store_outcomes;

@@ -7,7 +7,7 @@ use leasehold_format::model::lease::{GrantDecision, StopProlongation};
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::records::request::{RecordKind, StoreReply, StoreRequest};
 
-use crate::harness::{Harness, at, group};
+use crate::harness::{FIRST_GRANT, Harness, at, group};
 
 /// Returns the held batch write. Later requests are executed.
 fn take_held_write(harness: &mut Harness) -> (u64, StoreRequest) {
@@ -18,8 +18,7 @@ fn take_held_write(harness: &mut Harness) -> (u64, StoreRequest) {
 
 /// A driver that has granted the leases of `partitions` groups. The batch write is held.
 fn with_held_write(partitions: i64) -> (Harness, u64, StoreRequest) {
-    let mut harness = Harness::new(partitions);
-    harness.input(Input::Start);
+    let mut harness = Harness::new(partitions).started();
     harness.held_requests = Some(Vec::new());
     harness.advance(500);
     let (id, request) = take_held_write(&mut harness);
@@ -200,14 +199,13 @@ fn driver_halts_and_overwrites_nothing_after_four_unreadable_replies() {
 #[test]
 fn driver_repeats_an_unreadable_read_three_times() {
     let mut harness = with_unreadable_store(3);
-    harness.advance(500);
+    harness.advance(FIRST_GRANT);
     assert_eq!(harness.leases().len(), 1);
 }
 
 #[test]
 fn negotiations_of_leases_that_are_no_longer_stored_end() {
-    let mut harness = Harness::new(2);
-    harness.input(Input::Start);
+    let mut harness = Harness::new(2).started();
     harness.advance(500);
     assert_eq!(harness.driver.negotiation_count(), 2);
     harness.held_requests = Some(Vec::new());

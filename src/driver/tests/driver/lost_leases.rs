@@ -1,0 +1,286 @@
+//! The wait for lost leases: a driver publishes no lease while nodes may hold leases that it does not know.
+
+use leasehold_driver::messages::{DriverEvent, Input};
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::lease::{AppliedLeases, StopProlongation};
+use leasehold_metadata::catalog::rules::Model;
+use leasehold_metadata::catalog::settings::BalancePolicy;
+use leasehold_metadata::catalog::storage_policy::StorageFormat;
+use leasehold_metadata::catalog::timings::Waits;
+
+use crate::harness::{Harness, START, at, default_config, group, node, single_driver_config};
+
+/// The lease interval and twice the maximum skew. A lost lease has expired on every clock when more time than this has passed.
+const EXPIRY_MS: u64 = 6_000;
+
+/// The first tick after [`EXPIRY_MS`].
+const WHOLE_WAIT_MS: u64 = EXPIRY_MS + 500;
+
+const ALL_NODES: &[u64] = &[1, 2, 3];
+
+/// What a node reports when it has applied the last stored batch.
+fn applied_leases(harness: &Harness) -> AppliedLeases {
+    let last = harness.store.writes.last();
+    AppliedLeases {
+        batch_time: last.map(|write| write.time),
+        expiration: last.map(|write| write.batch.common_expiration()),
+        held_until: None,
+    }
+}
+
+/// Runs one tick. All nodes then accept their offers and report. Only the `confirming` ones name the last batch.
+fn run_tick(harness: &mut Harness, confirming: &[u64]) {
+    harness.advance_unreachable(500);
+    harness.accept_offers();
+    for number in ALL_NODES {
+        if confirming.contains(number) {
+            harness.report_leases(node(*number).id, applied_leases(harness));
+        } else {
+            harness.report(node(*number).id, None);
+        }
+    }
+}
+
+fn is_published(harness: &Harness, partition: i64) -> bool {
+    let batch = harness.store.stored.delta_log.batch();
+    batch
+        .get(group(partition))
+        .is_some_and(|row| row.is_accepted())
+}
+
+/// Runs ticks until a group has an accepted lease. Returns the time that this took, milliseconds.
+fn run_until_published(harness: &mut Harness, partition: i64, confirming: &[u64]) -> u64 {
+    let since = harness.time;
+    while !is_published(harness, partition) {
+        assert!(harness.time < since + 60_000, "the wait does not end");
+        run_tick(harness, confirming);
+    }
+    harness.time - since
+}
+
+/// A standby that has just become active.
+fn take_over(first: &Harness) -> Harness {
+    let mut second = first.standby();
+    second.advance(1_500);
+    assert!(second.driver.role().is_active());
+    second
+}
+
+/// A driver with a lease on each node, whose last tick came after a pause of the takeover time. It has granted the lease of
+/// the new group 3 at that tick.
+fn after_short_pause() -> Harness {
+    let mut harness = Harness::with_leases(3);
+    harness.create_groups(3..4);
+    harness.time += 1_000;
+    run_tick(&mut harness, &[]);
+    assert!(!harness.lease(3).accepted);
+    harness
+}
+
+#[test]
+fn driver_on_an_empty_store_publishes_no_lease_until_lost_ones_have_expired() {
+    for config in [default_config(), single_driver_config()] {
+        let mut harness = Harness::with_config(1, config, StorageFormat::default());
+        harness.input(Input::Start);
+        assert_eq!(
+            run_until_published(&mut harness, 0, ALL_NODES),
+            WHOLE_WAIT_MS
+        );
+        assert!(harness.lease(0).start > at(EXPIRY_MS));
+        let is_wait =
+            |event: &&DriverEvent| matches!(event, DriverEvent::WaitingForLostLeases { .. });
+        assert_eq!(harness.events.iter().filter(is_wait).count(), 1);
+    }
+}
+
+#[test]
+fn after_a_takeover_leases_are_prolonged_and_confirmations_do_not_shorten_the_wait() {
+    let mut harness = take_over(&Harness::with_leases(3));
+    let before = harness.leases();
+    harness.create_groups(3..4);
+    assert_eq!(
+        run_until_published(&mut harness, 3, ALL_NODES),
+        WHOLE_WAIT_MS
+    );
+    for (old, new) in before.iter().zip(harness.leases()) {
+        assert_eq!(new.start, old.start);
+        assert!(new.expiration > at(harness.time));
+    }
+}
+
+#[test]
+fn lease_that_was_offered_before_a_takeover_is_granted_again_after_the_wait() {
+    let mut harness = take_over(&Harness::with_offer());
+    let taken_over_at = harness.time;
+    assert_eq!(
+        run_until_published(&mut harness, 0, ALL_NODES),
+        WHOLE_WAIT_MS
+    );
+    assert!(harness.lease(0).start > at(taken_over_at + EXPIRY_MS));
+}
+
+#[test]
+fn lease_is_not_handed_over_during_the_wait() {
+    let mut harness = take_over(&Harness::with_leases(1));
+    let taken_over_at = harness.time;
+    let old = harness.lease(0);
+    harness.input(Input::StopProlongation(StopProlongation {
+        group: old.group,
+        start: Some(old.start),
+        holder: old.holder_id,
+        candidate: None,
+    }));
+    while harness.time < taken_over_at + EXPIRY_MS {
+        run_tick(&mut harness, ALL_NODES);
+        harness.get_ready();
+        if old.expiration <= at(harness.time) {
+            harness.report(old.holder_id, Some(old.expiration));
+        }
+        assert_eq!(harness.lease(0).start, old.start);
+    }
+    run_tick(&mut harness, ALL_NODES);
+    let new = harness.lease(0);
+    assert!(new.accepted && new.start > at(taken_over_at + EXPIRY_MS));
+}
+
+#[test]
+fn after_a_restore_of_the_store_no_lease_is_published_until_lost_ones_have_expired() {
+    for config in [default_config(), single_driver_config()] {
+        let mut harness = Harness::with_leases_and_config(3, config);
+        let backup = harness.store.clone();
+        harness.create_groups(3..4);
+        run_until_published(&mut harness, 3, ALL_NODES);
+        let lost = harness.lease(3);
+
+        harness.store = backup;
+        let is_loss = |event: &DriverEvent| matches!(event, DriverEvent::StateLost(_));
+        while !harness.events.iter().any(is_loss) {
+            assert!(at(harness.time) < lost.expiration, "the loss is not found");
+            run_tick(&mut harness, ALL_NODES);
+        }
+        assert_eq!(
+            run_until_published(&mut harness, 3, ALL_NODES),
+            WHOLE_WAIT_MS
+        );
+        assert!(harness.lease(3).start.after(lost.expiration, 500));
+    }
+}
+
+#[test]
+fn lost_lease_that_a_node_reports_prolongs_the_wait() {
+    let mut harness = Harness::new(1);
+    harness.input(Input::Start);
+    let held_until = at(20_000);
+    let leases = AppliedLeases {
+        batch_time: Some(at(0)),
+        expiration: None,
+        held_until: Some(held_until),
+    };
+    harness.report_leases(node(1).id, leases);
+    assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), 21_000);
+    assert!(harness.lease(0).start.after(held_until, 500));
+}
+
+#[test]
+fn longer_leases_of_another_driver_or_an_earlier_generation_prolong_the_wait() {
+    let mut harness = Harness::new(1);
+    harness.store.stored.waits = Some(Waits {
+        lease_interval_ms: 20_000,
+        max_skew_ms: 500,
+        takeover_ms: 1_500,
+    });
+    harness.input(Input::Start);
+    assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), 21_500);
+
+    // The maximum skew of an earlier generation may have been a quarter of its lease interval.
+    let mut config = default_config();
+    config.earlier_lease_ms = Some(20_000);
+    let mut harness = Harness::with_config(1, config, StorageFormat::default());
+    harness.input(Input::Start);
+    assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), 26_500);
+}
+
+#[test]
+fn after_a_short_pause_the_wait_ends_when_the_last_holder_confirms_the_term() {
+    let mut harness = after_short_pause();
+    for _ in 0..4 {
+        run_tick(&mut harness, &[1, 2]);
+        assert!(!is_published(&harness, 3));
+    }
+    assert!(harness.driver.remaining_wait_ms().is_some());
+    harness.report_leases(node(3).id, applied_leases(&harness));
+    assert_eq!(harness.driver.remaining_wait_ms(), None);
+    // The first grant was stored before the term began, so the driver has granted the lease again.
+    harness.accept_offers();
+    assert!(is_published(&harness, 3));
+}
+
+#[test]
+fn after_a_short_pause_a_holder_that_does_not_confirm_costs_the_whole_wait() {
+    let mut harness = after_short_pause();
+    let began_at = harness.time;
+    assert_eq!(run_until_published(&mut harness, 3, &[1, 2]), WHOLE_WAIT_MS);
+    assert!(harness.lease(3).start > at(began_at + EXPIRY_MS));
+}
+
+#[test]
+fn only_a_batch_of_the_term_that_is_later_than_all_lost_ones_confirms_it() {
+    let mut harness = after_short_pause();
+    // This grant is written in the term, but a lost batch can be later by the maximum skew.
+    harness.create_groups(4..5);
+    run_tick(&mut harness, &[]);
+    let too_early = applied_leases(&harness).batch_time;
+    assert_eq!(
+        too_early.map(HybridTimestamp::physical),
+        Some(START + harness.time)
+    );
+    for _ in 0..4 {
+        run_tick(&mut harness, &[1, 2]);
+    }
+    let of_another_driver = Some(at(harness.time - 100));
+    for batch_time in [too_early, of_another_driver] {
+        let leases = AppliedLeases {
+            batch_time,
+            ..applied_leases(&harness)
+        };
+        harness.report_leases(node(3).id, leases);
+        assert!(harness.driver.remaining_wait_ms().is_some());
+        assert!(!is_published(&harness, 3));
+    }
+}
+
+#[test]
+fn after_a_long_pause_confirmations_do_not_shorten_the_wait() {
+    let mut harness = Harness::with_offer();
+    harness.time += 20_000;
+    harness.accept_offers();
+    run_tick(&mut harness, ALL_NODES);
+    let began_at = harness.time;
+    assert_eq!(
+        run_until_published(&mut harness, 0, ALL_NODES),
+        WHOLE_WAIT_MS
+    );
+    assert!(harness.lease(0).start > at(began_at + EXPIRY_MS));
+}
+
+#[test]
+fn first_batch_stores_the_waits() {
+    let harness = Harness::with_leases(1);
+    let waits = Waits {
+        lease_interval_ms: 5_000,
+        max_skew_ms: 500,
+        takeover_ms: 1_500,
+    };
+    assert_eq!(harness.store.writes[0].waits, Some(waits));
+}
+
+#[test]
+fn driver_of_the_model_ignite_3_does_not_wait_and_stores_no_waits() {
+    let mut config = default_config();
+    config.rules = Model::Ignite3.rules();
+    config.balance.by = BalancePolicy::Off;
+    let mut harness = Harness::with_config(1, config, StorageFormat::default());
+    harness.input(Input::Start);
+    assert_eq!(run_until_published(&mut harness, 0, &[]), 1_000);
+    assert_eq!(harness.store.stored.waits, None);
+}
