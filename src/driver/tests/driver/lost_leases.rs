@@ -219,8 +219,28 @@ fn after_a_short_pause_the_wait_ends_when_the_last_holder_confirms_the_term() {
 fn after_a_short_pause_a_holder_that_does_not_confirm_costs_the_whole_wait() {
     let mut harness = after_short_pause();
     let began_at = harness.time;
+    harness.create_groups(4..5);
     assert_eq!(run_until_published(&mut harness, 3, &[1, 2]), WHOLE_WAIT_MS);
-    assert!(harness.lease(3).start > at(began_at + EXPIRY_MS));
+    // Group 4 was granted during the wait. The holder may have had a lost lease until its end.
+    for partition in [3, 4] {
+        let lease = harness.lease(partition);
+        assert!(lease.accepted && lease.start > at(began_at + EXPIRY_MS));
+    }
+}
+
+#[test]
+fn confirmations_end_the_wait_of_a_later_term_only_when_that_of_the_takeover_is_over() {
+    let mut harness = take_over(&Harness::with_leases(3));
+    let taken_over_at = harness.time;
+    harness.create_groups(3..4);
+    for _ in 0..4 {
+        run_tick(&mut harness, ALL_NODES);
+    }
+    harness.time += 1_000;
+    run_tick(&mut harness, ALL_NODES);
+    assert!(harness.driver.remaining_wait_ms() > Some(EXPIRY_MS));
+    run_until_published(&mut harness, 3, ALL_NODES);
+    assert_eq!(harness.time, taken_over_at + WHOLE_WAIT_MS);
 }
 
 #[test]
