@@ -11,7 +11,7 @@ use crate::codec::dictionary;
 use crate::codec::format::{
     DecodeError, Decoded, EncodeError, Format, MAX_PACKED, is_ambiguous_in_v1,
 };
-use crate::codec::reader::{self, Reader, invalid, out_of_range, put};
+use crate::codec::reader::{self, Reader, invalid, out_of_range, put, put_at};
 use crate::codec::varint_words::{Code, read_pair, read_times};
 use crate::model::batch::{LeaseBatch, most_frequent};
 use crate::model::dictionary::{Dictionary, UsedEntries};
@@ -214,10 +214,9 @@ impl LeaseEncoder {
             if out.len() < max_size {
                 out.resize(max_size + GROWTH, 0);
             }
-            let mut room = &mut out[size..];
-            put(&mut room, id.wrapping_sub(previous).into());
-            put(&mut room, partitions.into());
-            let unused = self.write_object(object, room);
+            size = put_at(out, size, id.wrapping_sub(previous).into());
+            size = put_at(out, size, partitions.into());
+            let unused = self.write_object(object, &mut out[size..]);
             size = out.len() - unused;
             previous = id;
         }
@@ -303,9 +302,7 @@ impl LeaseEncoder {
         if let Ok(period) = u64::try_from(period) {
             size = Code::of(period).write(out, size);
         } else {
-            let mut rest = &mut out[size..];
-            put(&mut rest, period);
-            size = WRITE_WINDOW - rest.len();
+            size = put_at(out, size, period);
         }
         Code::of_logical(row.logical_start()).write(out, size)
     }

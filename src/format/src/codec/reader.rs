@@ -2,7 +2,6 @@
 
 use std::ops::RangeInclusive;
 
-use bytes::BufMut;
 use integer_encoding::VarInt;
 
 use crate::codec::format::{DecodeError, DecodeErrorKind};
@@ -220,14 +219,19 @@ pub enum VarintError {
 /// Appends a variable-length integer: the LEB128 code of `value + 1` as an unsigned number. Numbers
 /// from −1 to 126 take one byte.
 #[inline]
-pub fn put(out: &mut impl BufMut, value: i64) {
-    let mut number = value.wrapping_add(1) as u64;
-    // `VarInt::encode_var` would need a copy, as it writes only to a slice that is long enough.
-    while number >= 0x80 {
-        out.put_u8(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.put_u8(number as u8);
+pub fn put(out: &mut Vec<u8>, value: i64) {
+    let start = out.len();
+    out.extend_from_slice(&[0; MAX_LEN]);
+    let end = put_at(out, start, value);
+    out.truncate(end);
+}
+
+/// Like [`put`], but overwrites `out` from `offset` on, where it must have room for [`MAX_LEN`] bytes. Returns the offset
+/// after the integer.
+#[inline]
+pub(crate) fn put_at(out: &mut [u8], offset: usize, value: i64) -> usize {
+    let number = value.wrapping_add(1) as u64;
+    offset + number.encode_var(&mut out[offset..])
 }
 
 /// Reads the variable-length integer at the start of `bytes`. Returns the number and its length in

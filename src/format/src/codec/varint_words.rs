@@ -1,7 +1,8 @@
 //! Variable-length integers in 64-bit words, for the loops over the leases of `compact`.
 //!
-//! [`reader`](crate::codec::reader) has a branch for each byte of an integer. Where lengths vary from lease to lease, a
-//! processor mispredicts those branches. The functions here avoid most of them.
+//! All other code uses the crate `integer-encoding`, through [`reader`](crate::codec::reader). It has a branch for each
+//! byte of an integer. Where lengths vary from lease to lease, a processor mispredicts those branches. The functions here
+//! avoid most of them, and their tests compare them with that crate.
 
 /// The bit of each byte that says that another byte follows.
 const CONTINUATION_BITS: u64 = 0x8080_8080_8080_8080;
@@ -151,17 +152,39 @@ const fn join_digits(word: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use integer_encoding::VarInt;
+
     use super::*;
-    use crate::codec::reader::put;
+    use crate::model::workload::SplitMix64;
 
     /// The values at which the length of a code changes, and their neighbours.
     fn values() -> impl Iterator<Item = u64> {
         (1..56).flat_map(|bits| [(1 << bits) - 2, (1 << bits) - 1, 1 << bits])
     }
 
+    fn library_bytes(value: i64) -> Vec<u8> {
+        ((value + 1) as u64).encode_var_vec()
+    }
+
+    /// The value and the length of the first integer, unless it is −1 or not in its shortest form.
+    fn library_integer(bytes: &[u8]) -> Option<(i64, usize)> {
+        let (number, len) = u64::decode_var(bytes)?;
+        (number != 0 && len == number.required_space()).then_some((number as i64 - 1, len))
+    }
+
+    fn library_pair(bytes: [u8; 8], has_second: bool) -> Option<Pair> {
+        let (first, first_len) = library_integer(&bytes)?;
+        let (second, second_len) = if has_second {
+            library_integer(&bytes[first_len..])?
+        } else {
+            (-1, 0)
+        };
+        let len = first_len + second_len;
+        Some(Pair { first, second, len })
+    }
+
     fn expected_code(value: u64) -> Code {
-        let mut bytes = Vec::new();
-        put(&mut bytes, value as i64);
+        let mut bytes = library_bytes(value as i64);
         let len = bytes.len() as u8;
         bytes.resize(8, 0);
         let word = u64::from_le_bytes(bytes.try_into().unwrap());
@@ -169,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_have_the_bytes_of_put() {
+    fn codes_have_the_bytes_of_the_library() {
         for value in values() {
             assert_eq!(Code::of(value), expected_code(value), "{value}");
         }
@@ -182,10 +205,9 @@ mod tests {
     fn all_pairs_of_up_to_8_bytes_are_read() {
         for first in values().map(|value| value as i64) {
             for second in values().map(|value| value as i64).chain([-1]) {
-                let mut bytes = Vec::new();
-                put(&mut bytes, first);
+                let mut bytes = library_bytes(first);
                 if second >= 0 {
-                    put(&mut bytes, second);
+                    bytes.extend(library_bytes(second));
                 }
                 let len = bytes.len();
                 let expected = (len <= 8).then_some(Pair { first, second, len });
@@ -199,6 +221,20 @@ mod tests {
                     }
                 }
             }
+        }
+    }
+
+    #[test]
+    fn arbitrary_bytes_are_read_or_refused_as_by_the_library() {
+        const BYTES: [u8; 8] = [0x00, 0x01, 0x02, 0x7F, 0x80, 0x81, 0xD5, 0xFF];
+        let mut random = SplitMix64::new(1);
+        for _ in 0..100_000 {
+            let bytes = std::array::from_fn(|_| BYTES[random.below(8) as usize]);
+            let pair = library_pair(bytes, true);
+            assert_eq!(read_pair(bytes, true), pair, "{bytes:x?}");
+            assert_eq!(read_times(bytes), pair, "{bytes:x?}");
+            let single = library_pair(bytes, false);
+            assert_eq!(read_pair(bytes, false), single, "{bytes:x?}");
         }
     }
 }
