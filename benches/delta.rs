@@ -18,7 +18,8 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation};
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::workload::{SplitMix64, Workload};
+use leasehold_format::model::random::SplitMix64;
+use leasehold_format::model::workload::Workload;
 
 /// Tables of 25 partitions: 1,000, 25,000 and 1,000,000 leases.
 const TABLES: [u32; 3] = [40, 1000, 40_000];

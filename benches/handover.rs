@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 use etcd_client::{Client, Compare, CompareOp, EventType, PutOptions, Txn, TxnOp};
 use leasehold::{EmbeddedNode, LeaseEvent, NodeOptions};
 use leasehold_embed::clock::uptime;
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 use serde_json::json;
 use support::{Options, median, number};
 

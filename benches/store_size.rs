@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use leasehold_driver::records::is_batch_key;
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 use leasehold_metastorage::store::{Metastorage, Op, Transaction};
 use leasehold_scenario::Scenario;
 use leasehold_sim::Simulation;

@@ -10,7 +10,7 @@
 mod sketch_samples;
 mod table;
 
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 use peak_alloc::PeakAlloc;
 
 use crate::table::{Decoder, decoders};

@@ -226,7 +226,7 @@ fn decompress(compression: Compression, compressed: &[u8], max_size: usize) -> O
 
 #[cfg(test)]
 mod tests {
-    use leasehold_format::model::workload::SplitMix64;
+    use leasehold_format::model::random::SplitMix64;
 
     use super::*;
     use crate::packet::MAX_BODY;

@@ -24,6 +24,7 @@
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
+#[doc(hidden)]
 pub mod bom;
 pub mod codec;
 pub mod model;

@@ -3,7 +3,7 @@
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::{GroupId, Incarnation};
 use leasehold_format::model::lease::LoadReport;
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 use leasehold_sketch::sampler::{KeySampler, divide_randomly};
 use leasehold_sketch::statistics::KeySnapshot;
 

@@ -6,7 +6,7 @@
 
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::ObjectId;
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 
 use crate::statistics::{KeyStatistics, StatisticsMode};
 

@@ -9,7 +9,7 @@ use leasehold_format::model::batch::{LeaseBatch, most_frequent};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId, shorten};
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 
 use crate::query::range::parse_date;
 

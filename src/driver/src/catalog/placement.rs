@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use leasehold_format::model::ids::{AvailabilityZone, GroupId, NodeName};
+use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::topology::{AssignedReplica, Assignment};
-use leasehold_format::model::workload::SplitMix64;
 
 /// Groups of one slot have the same replicas.
 const SLOTS: u64 = 16_384;

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName, ObjectId};
 use leasehold_format::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
+use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::topology::Assignment;
-use leasehold_format::model::workload::SplitMix64;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
 use crate::catalog::rules::Rules;

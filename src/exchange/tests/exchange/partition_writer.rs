@@ -9,7 +9,7 @@ use leasehold_exchange::partition_writer::{
     Delivery, MAX_KEY_BYTES, Outgoing, PartitionWriter, RowError, partition_of,
 };
 use leasehold_format::model::ids::ObjectId;
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 
 use crate::chunks::remote;
 

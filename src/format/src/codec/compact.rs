@@ -714,7 +714,8 @@ fn timestamp(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::workload::{SplitMix64, WorkloadConfig};
+    use crate::model::random::SplitMix64;
+    use crate::model::workload::WorkloadConfig;
 
     #[test]
     fn usual_leases_are_equal_to_those_of_the_general_decoder() {

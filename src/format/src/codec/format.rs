@@ -58,6 +58,7 @@ impl Format {
     ];
 
     /// The formats that reports show side by side.
+    #[doc(hidden)]
     pub const COMPARED: [Self; 3] = [Self::Naive, Self::Compact, Self::Columnar];
 
     /// The format that the bytes of a batch get. For [`Compact`](Self::Compact) it is the oldest

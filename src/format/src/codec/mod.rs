@@ -4,21 +4,31 @@
 //! two batches. [`record`] adds the header that batches have in a store. docs/FORMATS.md has the
 //! byte tables.
 
+#[doc(hidden)]
 pub mod bits;
+#[cfg(feature = "measure")]
 pub mod breakdown;
+#[doc(hidden)]
 pub mod columnar;
 mod compact;
 pub mod delta;
 mod dictionary;
+#[doc(hidden)]
 pub mod format;
+#[doc(hidden)]
 pub mod groups;
 mod header;
+#[doc(hidden)]
 pub mod integers;
+#[doc(hidden)]
 pub mod mutf8;
 mod naive;
+#[doc(hidden)]
 pub mod reader;
 pub mod record;
+#[cfg(feature = "measure")]
 pub mod samples;
+#[cfg(feature = "measure")]
 pub mod steps;
 mod varint_words;
 

@@ -37,6 +37,7 @@ const COUNT_SIZE: usize = 4;
 const NO_TEXT: [u8; 4] = (-1i32).to_le_bytes();
 
 /// Size of one lease, given the lengths of the holder's and the candidate's name in bytes.
+#[doc(hidden)]
 pub const fn naive_row_size(holder_name: usize, candidate: Option<usize>) -> usize {
     MIN_RECORD_SIZE
         + holder_name

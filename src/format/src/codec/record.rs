@@ -44,6 +44,7 @@ impl Record<'_> {
 }
 
 /// Bytes before the payload in a record of this format.
+#[doc(hidden)]
 pub const fn header_size(format: Format) -> usize {
     match format {
         Format::Columnar => 0,
@@ -104,6 +105,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<Record<'_>, RecordFormatError> {
 }
 
 /// The code of a format in the header. Codes are never reused.
+#[doc(hidden)]
 pub const fn format_code(format: Format) -> u8 {
     match format {
         Format::Naive => 1,

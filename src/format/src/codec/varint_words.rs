@@ -155,7 +155,7 @@ mod tests {
     use integer_encoding::VarInt;
 
     use super::*;
-    use crate::model::workload::SplitMix64;
+    use crate::model::random::SplitMix64;
 
     /// The values at which the length of a code changes, and their neighbours.
     fn values() -> impl Iterator<Item = u64> {

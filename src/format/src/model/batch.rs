@@ -158,13 +158,14 @@ impl LeaseBatch {
     /// Whether both batches share the same rows in memory, so that at most the common expiration
     /// differs. O(1).
     #[inline]
+    #[doc(hidden)]
     pub fn shares_rows_with(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.rows, &other.rows) && Arc::ptr_eq(&self.dictionary, &other.dictionary)
     }
 
     /// Whether both batches have equal rows and dictionaries, so that at most the common expiration
     /// differs. O(1) if they share them, otherwise O(n).
-    pub fn has_equal_rows(&self, other: &Self) -> bool {
+    pub(crate) fn has_equal_rows(&self, other: &Self) -> bool {
         self.shares_rows_with(other)
             || (self.dictionary == other.dictionary && self.rows == other.rows)
     }
@@ -172,7 +173,7 @@ impl LeaseBatch {
     /// Shares the rows of another batch, which must [be equal](Self::has_equal_rows), and frees its
     /// own copy.
     #[must_use]
-    pub fn reuse_rows_of(mut self, other: &Self) -> Self {
+    pub(crate) fn reuse_rows_of(mut self, other: &Self) -> Self {
         debug_assert!(self.has_equal_rows(other));
         self.rows = Arc::clone(&other.rows);
         self.dictionary = Arc::clone(&other.dictionary);
@@ -423,6 +424,7 @@ impl PartialEq for LeaseBatch {
 /// The expirations of a node's accepted leases in one batch. They stay valid for each batch that shares the rows of that
 /// batch.
 #[derive(Debug, Default)]
+#[doc(hidden)]
 pub struct HolderExpirations {
     has_common: bool,
     own: Vec<HybridTimestamp>,
@@ -438,6 +440,7 @@ impl HolderExpirations {
 }
 
 /// The most frequent value and its count. Of equally frequent ones, the smallest.
+#[doc(hidden)]
 pub fn most_frequent<T: Ord + Copy + Hash>(values: impl Iterator<Item = T>) -> Option<(T, usize)> {
     // Equal values mostly follow each other, so there are few runs to add up.
     let mut runs: Vec<(T, usize)> = Vec::new();

@@ -14,6 +14,7 @@ use crate::model::rows::RowPair;
 
 /// One stored revision of the leases. It is decoded once and shared by all watchers.
 #[derive(Clone, Debug)]
+#[doc(hidden)]
 pub struct LeaseUpdate {
     /// Revision that stored the batch.
     pub revision: u64,
@@ -52,6 +53,7 @@ impl LeaseChange {
 
 /// Changes, ascending by group. Clones share them, and each node finds its own without reading the others.
 #[derive(Clone, Debug, Default)]
+#[doc(hidden)]
 pub struct LeaseChanges(Arc<SharedChanges>);
 
 #[derive(Debug, Default)]
@@ -64,6 +66,7 @@ struct SharedChanges {
 
 /// The accepted leases of one node among the changes, ascending by group.
 #[derive(PartialEq, Debug, Default)]
+#[doc(hidden)]
 pub struct HolderChanges {
     /// The node's leases before the changes.
     pub old: Vec<HeldLease>,
@@ -73,6 +76,7 @@ pub struct HolderChanges {
 
 /// An accepted lease of a known holder.
 #[derive(Clone, Copy, PartialEq, Debug)]
+#[doc(hidden)]
 pub struct HeldLease {
     /// The group.
     pub group: GroupId,
@@ -187,6 +191,7 @@ pub fn diff(old: &LeaseBatch, new: &LeaseBatch) -> Vec<LeaseChange> {
 
 /// The rows that differ between two batches, ascending by group. Two rows that both have their batch's common expiration do
 /// not differ in it.
+#[doc(hidden)]
 pub fn differing_rows<'a>(
     old: &'a LeaseBatch,
     new: &'a LeaseBatch,
@@ -199,6 +204,7 @@ pub fn differing_rows<'a>(
 }
 
 /// Converts the result of [`differing_rows`] to changes. Leases that were only prolonged are left out.
+#[doc(hidden)]
 pub fn to_changes<'a>(
     old: &LeaseBatch,
     new: &LeaseBatch,
@@ -216,6 +222,7 @@ pub fn to_changes<'a>(
 
 /// The earliest old expiration among the leases that the new batch prolongs. `None` if it prolongs
 /// none.
+#[doc(hidden)]
 pub fn earliest_prolonged_expiration(
     old: &LeaseBatch,
     new: &LeaseBatch,
@@ -232,6 +239,7 @@ pub fn earliest_prolonged_expiration(
 }
 
 /// Number of leases that the new batch prolongs although they had expired at `time` (milliseconds).
+#[doc(hidden)]
 pub fn count_prolonged_after_expiry(old: &LeaseBatch, new: &LeaseBatch, time: u64) -> usize {
     let expired = old.accepted_expiring(|expiration| expiration.physical() <= time);
     expired

@@ -167,6 +167,7 @@ pub enum TimestampError {
 ///
 /// Callers pass the physical clock as an argument, in milliseconds.
 #[derive(Debug, Clone)]
+#[doc(hidden)]
 pub struct HybridClock {
     last: Option<HybridTimestamp>,
     max_skew: u64,

@@ -13,6 +13,7 @@ use uuid::Uuid;
 pub type NodeName = Arc<str>;
 
 /// The name of an availability zone: a set of nodes that can fail together. It is no zone of Ignite, which is a set of partitions.
+#[doc(hidden)]
 pub type AvailabilityZone = Arc<str>;
 
 /// The id of an incarnation. A node draws a new one at each start.
@@ -255,6 +256,7 @@ impl TryFrom<GroupJson> for GroupId {
     derive(schemars::JsonSchema),
     schemars(extend("pattern" = "^(table|zone)/-?[0-9]{1,9}$", "examples" = ["table/7"]))
 )]
+#[doc(hidden)]
 pub struct ObjectId {
     /// Table or zone.
     pub kind: GroupKind,
@@ -323,6 +325,7 @@ impl TryFrom<String> for ObjectId {
 
 /// A table, a zone or one partition: `table/7`, `zone/1` or `table/7/3`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub enum GroupSelection {
     /// All partitions of a table or zone.
     Object(ObjectId),
@@ -390,6 +393,7 @@ pub enum IdError {
 
 /// At most 64 characters of a text, for an error.
 #[inline]
+#[doc(hidden)]
 pub fn shorten(text: &str) -> String {
     text.chars().take(64).collect()
 }

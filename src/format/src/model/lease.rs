@@ -128,6 +128,7 @@ impl fmt::Display for LeaseState {
 /// Driver → node: offers a stored lease. Repeated until the node answers, and idempotent by group
 /// and start.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct LeaseGranted {
     /// The group.
     pub group: GroupId,
@@ -148,6 +149,7 @@ pub struct LeaseGranted {
 
 /// Node → driver: the answer to [`LeaseGranted`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct LeaseGrantedResponse {
     /// The group.
     pub group: GroupId,
@@ -164,6 +166,7 @@ pub struct LeaseGrantedResponse {
 /// The decision of a node about an offered lease.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[doc(hidden)]
 pub enum GrantDecision {
     /// The node accepts. It may serve the group only after the accepted lease is stored.
     Accepted,
@@ -182,6 +185,7 @@ pub struct LeaseId {
 
 /// Driver → node: the node is to get the next leases of some groups. Repeated until it answers [`Ready`].
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub struct Prepare {
     /// The present leases of these groups.
     pub leases: Arc<[LeaseId]>,
@@ -191,6 +195,7 @@ pub struct Prepare {
 
 /// Node → driver: the node has caught up, and accepts the leases that follow these. That gives it no right to serve.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub struct Ready {
     /// The sender.
     pub node: NodeId,
@@ -201,6 +206,7 @@ pub struct Ready {
 /// Node → all drivers, at least every second. From it, a driver detects that the node's clock is wrong, or that
 /// offers or renewals do not arrive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct NodeReport {
     /// The sender.
     pub node: NodeId,
@@ -224,6 +230,7 @@ pub struct NodeReport {
 
 /// A time in which a node's process did not run, as part of a [`NodeReport`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct Pause {
     /// The duration of the pause, milliseconds.
     pub duration_ms: u64,
@@ -233,6 +240,7 @@ pub struct Pause {
 
 /// The leases that a node has applied, as part of a [`NodeReport`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct AppliedLeases {
     /// Time of the newest batch. The node ignores batches with an earlier time.
     pub batch_time: Option<HybridTimestamp>,
@@ -266,6 +274,7 @@ impl AppliedLeases {
 
 /// Leaseholder → driver: requests that a lease is not prolonged any more.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct StopProlongation {
     /// The group.
     pub group: GroupId,
@@ -290,15 +299,18 @@ impl StopProlongation {
 }
 
 /// Length of a load window, in milliseconds of cluster time.
+#[doc(hidden)]
 pub const WINDOW_MS: u64 = 10_000;
 
 /// Number of the load window that contains a time. Windows are counted from the Unix epoch.
+#[doc(hidden)]
 pub const fn window_at(milliseconds: u64) -> u64 {
     milliseconds / WINDOW_MS
 }
 
 /// The cost of all requests that a node served in one window, by group.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct LoadReport {
     /// The sender.
     pub node: Incarnation,
@@ -321,6 +333,7 @@ impl LoadReport {
 
 /// A client's request to a leaseholder.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub struct Request<K = Vec<u8>> {
     /// The group of the key.
     pub group: GroupId,

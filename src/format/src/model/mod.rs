@@ -1,18 +1,27 @@
-//! The data model: timestamps, ids, leases, batches of leases and the cluster topology.
+//! The data model: timestamps, ids, leases and batches of leases.
 
 pub mod batch;
 pub mod dictionary;
 pub mod diff;
 pub mod digest;
+#[doc(hidden)]
 pub mod group_map;
 pub mod hlc;
+#[doc(hidden)]
 pub mod identity;
 pub mod ids;
 pub mod lease;
+#[doc(hidden)]
+pub mod random;
 pub mod row;
 pub mod rows;
+#[cfg(feature = "measure")]
 pub mod shape;
+#[doc(hidden)]
 pub mod time;
+#[doc(hidden)]
 pub mod topology;
+#[doc(hidden)]
 pub mod tracker;
+#[cfg(feature = "measure")]
 pub mod workload;

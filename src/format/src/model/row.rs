@@ -31,7 +31,7 @@ impl Row {
     }
 
     /// Indexes of holders and candidates are below this.
-    pub const INDEX_LIMIT: u32 = 1 << FLAGS_SHIFT;
+    pub(crate) const INDEX_LIMIT: u32 = 1 << FLAGS_SHIFT;
 
     /// Stands for the index of a candidate if there is none.
     pub(crate) const NO_CANDIDATE: u32 = u32::MAX;

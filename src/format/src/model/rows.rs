@@ -344,6 +344,7 @@ impl Rows {
 }
 
 /// [`slice::partition_point`] for a point that is probably near the start.
+#[doc(hidden)]
 pub fn near_partition_point<T>(items: &[T], is_before: impl Fn(&T) -> bool) -> usize {
     let mut end = 4;
     while items.get(end).is_some_and(&is_before) {
@@ -438,6 +439,7 @@ pub(crate) struct Summary {
 
 /// The numbers of a node's leases.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
+#[doc(hidden)]
 pub struct HolderCounts {
     /// Number of the node's leases, accepted or not.
     pub leases: usize,

@@ -6,7 +6,8 @@ use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
 use crate::model::lease::Lease;
-use crate::model::workload::{SplitMix64, timestamp};
+use crate::model::random::SplitMix64;
+use crate::model::workload::timestamp;
 
 /// The time of the batch, milliseconds since 1970.
 const NOW: u64 = 1_774_000_000_000;

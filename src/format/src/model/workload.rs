@@ -6,10 +6,10 @@ use std::fmt;
 
 use crate::model::batch::LeaseBatch;
 use crate::model::dictionary::DictionaryBuilder;
-use crate::model::digest::mix;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
 use crate::model::lease::Lease;
+use crate::model::random::SplitMix64;
 use crate::model::row::Row;
 
 /// A named batch.
@@ -296,34 +296,6 @@ impl Iterator for RenewalGenerator {
             batch: self.batch.clone(),
             changed: changes.into_keys().collect(),
         })
-    }
-}
-
-/// The splitmix64 generator (Steele, Lea, Flood 2014).
-#[derive(Clone, Debug)]
-pub struct SplitMix64(u64);
-
-impl SplitMix64 {
-    /// Starts with a state.
-    pub const fn new(state: u64) -> Self {
-        Self(state)
-    }
-
-    /// Returns the next 64 bits.
-    pub const fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        mix(self.0)
-    }
-
-    /// Mixes a name into a seed. Must be the same in every release: it decides where replicas and leases go.
-    pub fn hash(seed: u64, name: &str) -> u64 {
-        name.bytes()
-            .fold(seed, |state, byte| Self(state ^ u64::from(byte)).next())
-    }
-
-    /// Returns a number below `bound`: the high half of a 128-bit product.
-    pub const fn below(&mut self, bound: u64) -> u64 {
-        ((self.next() as u128 * bound as u128) >> 64) as u64
     }
 }
 

@@ -70,7 +70,7 @@ fn groups() -> impl Strategy<Value = Vec<GroupId>> {
         let mut groups = Vec::new();
         for (kind, object, partitions, missing, seed, extremes) in objects {
             let first = GroupId::first_of(kind, object);
-            let mut random = leasehold_format::model::workload::SplitMix64::new(seed);
+            let mut random = leasehold_format::model::random::SplitMix64::new(seed);
             let kept = (0..partitions).filter(|_| random.below(100) >= u64::from(missing));
             groups.extend(kept.map(|partition| first.with_partition(partition)));
             groups.extend(

@@ -5,8 +5,8 @@
 use leasehold_driver::catalog::tables::Tables;
 use leasehold_format::model::ids::{GroupId, ObjectId};
 use leasehold_format::model::lease::{Request, window_at};
+use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
-use leasehold_format::model::workload::SplitMix64;
 use leasehold_scenario::{Load, Operation};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};

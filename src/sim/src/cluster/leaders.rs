@@ -4,8 +4,8 @@ use leasehold_driver::catalog::Catalog;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::{GroupId, NodeName};
+use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
-use leasehold_format::model::workload::SplitMix64;
 
 use crate::cluster::context::Context;
 

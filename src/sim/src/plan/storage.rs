@@ -11,8 +11,8 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::LeaseId;
+use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::row::Row;
-use leasehold_format::model::workload::SplitMix64;
 use serde::Serialize;
 
 use crate::measure::RunMetrics;

@@ -16,9 +16,9 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
+use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_format::model::topology::Assignments;
-use leasehold_format::model::workload::SplitMix64;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::{
     Action, Clocks, ClusterShape, InitialState, Operation, Scenario, StoreMajority, holder_ids,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 use leasehold_sketch::split::{SplitProposal, WeightDistribution, hot_keys, split};
 use leasehold_sketch::statistics::{StatisticsMode, TableStatistics};
 use proptest::prelude::*;

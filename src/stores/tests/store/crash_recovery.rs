@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 use leasehold_metastorage::store::{Bytes, Metastorage, Op, Range, Revision};
 use leasehold_stores::sled::SledStore;
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 use leasehold_metastorage::store::{Metastorage, Op, Range, StoreError};
 
 use crate::contract::run;

@@ -10,7 +10,7 @@ mod rows;
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 use leasehold_metastorage::store::{Bytes, Metastorage, Op, Revision, StoreError};
 use leasehold_stores::sled::{SledOptions, SledStore};
 use leasehold_test_util::database::open_database;

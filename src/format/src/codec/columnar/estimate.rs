@@ -8,8 +8,8 @@ use crate::codec::columnar::MAX_START_OFFSET;
 use crate::codec::columnar::bins::{BIN_COST, Rounding, log2, number};
 use crate::codec::columnar::rans::BLOCK_SIZE;
 use crate::model::digest::mix;
+use crate::model::random::SplitMix64;
 use crate::model::row::Row;
-use crate::model::workload::SplitMix64;
 
 /// Maximum number of keys in a sample.
 const SAMPLE_SIZE: usize = 512;

@@ -30,7 +30,9 @@ mod view;
 pub(crate) use crate::codec::columnar::encode::encode;
 pub(crate) use crate::codec::columnar::header::MAGIC;
 pub use crate::codec::columnar::view::LeaseBatchView;
-pub(crate) use crate::codec::columnar::view::{decode, decode_verified, for_each_part};
+#[cfg(feature = "measure")]
+pub(crate) use crate::codec::columnar::view::for_each_part;
+pub(crate) use crate::codec::columnar::view::{decode, decode_verified};
 
 /// A start less than this many milliseconds after the base of its run is stored as the offset from the base. Any other
 /// start is stored in full. A full start is never below this value, so a reader can distinguish the two.

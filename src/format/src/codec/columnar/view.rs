@@ -39,6 +39,7 @@ pub(crate) fn decode_verified(bytes: &[u8], max_leases: usize) -> Result<Decoded
 }
 
 /// Calls `mark` with the purpose and the end offset of each part of a valid batch, in their order.
+#[cfg(feature = "measure")]
 pub(crate) fn for_each_part(
     bytes: &[u8],
     mark: &mut dyn FnMut(Purpose, usize),

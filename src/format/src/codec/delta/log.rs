@@ -52,6 +52,7 @@ impl DeltaLog {
     }
 
     /// Starts at a snapshot whose batch is normalized already.
+    #[doc(hidden)]
     pub fn from_normalized(snapshot_revision: u64, batch: LeaseBatch) -> Self {
         let dictionary = LogDictionary::new(Arc::clone(batch.shared_dictionary()));
         Self {
@@ -67,6 +68,7 @@ impl DeltaLog {
     /// Compares this log, which was read from the store, with an earlier one. Returns this log and the changed leases, as
     /// [`apply`](Self::apply) does. If the rows of both are equal, this log shares those of `old`. Its digest is derived
     /// from the digest of `old`.
+    #[doc(hidden)]
     pub fn compare_with(mut self, old: &Self) -> (Self, Vec<LeaseChange>) {
         if self.batch.has_equal_rows(&old.batch) {
             self.batch = self.batch.reuse_rows_of(&old.batch);
@@ -83,6 +85,7 @@ impl DeltaLog {
     /// For the writer of a snapshot: continues with the rows of `written`, which differs from the snapshot only in its
     /// dictionary. Then the next batches still share rows with those before. `old` is the log that the snapshot replaces.
     #[must_use]
+    #[doc(hidden)]
     pub fn continue_with(mut self, written: LeaseBatch, old: &Self) -> Self {
         let size = |batch: &LeaseBatch| {
             (

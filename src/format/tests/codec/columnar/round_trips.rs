@@ -5,8 +5,9 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use leasehold_format::model::ids::{GroupId, GroupKind, NodeId};
 use leasehold_format::model::lease::Lease;
+use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::row::Row;
-use leasehold_format::model::workload::{SplitMix64, Workload, WorkloadConfig};
+use leasehold_format::model::workload::{Workload, WorkloadConfig};
 use proptest::prelude::*;
 
 use crate::arbitrary::any_batch;

@@ -6,8 +6,8 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
 use leasehold_format::model::lease::Lease;
+use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::shape::{Shape, Starts};
-use leasehold_format::model::workload::SplitMix64;
 
 const LEASES: u64 = 12_000;
 const NOW: u64 = 1_774_000_000_000;

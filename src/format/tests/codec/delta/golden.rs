@@ -2,7 +2,8 @@
 
 use leasehold_format::codec::{DeltaFrame, DeltaLog};
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::workload::{SplitMix64, Workload};
+use leasehold_format::model::random::SplitMix64;
+use leasehold_format::model::workload::Workload;
 use leasehold_test_util::golden::{documented_bytes, golden_file};
 
 use crate::delta::support::{Changes, advance, grant, incarnation, nodes, table, ts};

@@ -9,7 +9,8 @@ use leasehold_format::model::digest::Digest;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::workload::{SplitMix64, Workload};
+use leasehold_format::model::random::SplitMix64;
+use leasehold_format::model::workload::Workload;
 use proptest::prelude::*;
 
 use crate::delta::support::{Changes, advance, grant, incarnation, table, ts};

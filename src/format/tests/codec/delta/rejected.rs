@@ -3,7 +3,8 @@
 use leasehold_format::codec::delta::update_checksum;
 use leasehold_format::codec::{DeltaError, DeltaLog, EncodeError};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::workload::{SplitMix64, Workload};
+use leasehold_format::model::random::SplitMix64;
+use leasehold_format::model::workload::Workload;
 
 use crate::delta::support::{Changes, advance, grant, incarnation, nodes, random_groups, table};
 

@@ -4,7 +4,8 @@ use leasehold_format::codec::{DeltaFrame, DeltaLog};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::workload::{SplitMix64, Workload};
+use leasehold_format::model::random::SplitMix64;
+use leasehold_format::model::workload::Workload;
 
 use crate::delta::support::{Changes, advance, grant, nodes, random_groups, table};
 

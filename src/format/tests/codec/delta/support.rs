@@ -7,7 +7,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 
 pub(super) type Changes = BTreeMap<GroupId, Option<Lease>>;
 

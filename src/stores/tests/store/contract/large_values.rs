@@ -1,6 +1,6 @@
 //! Values of all sizes, up to the limit.
 
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 use leasehold_metastorage::mvcc::Limits;
 use leasehold_metastorage::store::{Bytes, Metastorage, Op, Range};
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 use leasehold_metastorage::store::{Metastorage, Op, Range, Revision};
 use leasehold_stores::sled::{SledOptions, SledStore, disk_size};
 use leasehold_test_util::database::open_database;
