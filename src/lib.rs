@@ -6,6 +6,7 @@
 //! | to | begin at |
 //! |---|---|
 //! | read and write leases | [`decode`], [`encode`], [`LeaseBatch`] |
+//! | store only the changes between batches | [`DeltaLog`] |
 //! | simulate a cluster and check it | [`Scenario`], [`Simulation`], [`MetricsCollector`], [`Checker`] |
 //! | forecast outages and stored bytes | [`plan`] |
 //! | import a dump of Apache Ignite 3 | `import`, with the feature `program` |
@@ -26,7 +27,7 @@
 //!
 //! ```toml
 //! [dependencies]
-//! leasehold = { path = "../leasehold", default-features = false, features = ["node"] }
+//! leasehold = { version = "0.1", default-features = false, features = ["node"] }
 //! ```
 //!
 //! # First steps
@@ -65,11 +66,13 @@
 //! # }
 //! ```
 //!
-//! Three short programs show more. Run them with `cargo run --example NAME`:
+//! This package has two short programs that show more. Run them with `cargo run --example NAME`:
 //!
-//! * `decode`: decode a batch of Apache Ignite 3, and compare its size in all formats
 //! * `counter`: a sharded counter with fenced writes, on an `EmbeddedNode`
 //! * `failure`: simulate the crash of a node, and measure for how long partitions were without a lease
+//!
+//! The package `leasehold-format` has the formats alone, and the example `decode`, which compares the size of a batch in
+//! all of them. The other packages whose names begin with `leasehold-` are internal.
 
 #![forbid(unsafe_code)]
 // docs.rs shows the feature that an item needs.
@@ -77,10 +80,11 @@
 
 // Leases and their byte formats.
 pub use leasehold_format::codec::{
-    DecodeError, DecodeErrorKind, DecodeLimits, Decoded, EncodeError, Format, LeaseBatchView,
-    decode, decode_as, encode, naive_size,
+    DecodeError, DecodeErrorKind, DecodeLimits, Decoded, DeltaError, DeltaLog, EncodeError, Format,
+    LeaseBatchView, decode, decode_as, encode, naive_size,
 };
 pub use leasehold_format::model::batch::{BatchError, LeaseBatch};
+pub use leasehold_format::model::diff::LeaseChange;
 pub use leasehold_format::model::hlc::HybridTimestamp;
 pub use leasehold_format::model::identity::ClusterId;
 pub use leasehold_format::model::ids::{
@@ -113,6 +117,7 @@ pub use leasehold_metastorage::{
 pub use leasehold_stores::sled::{SledOptions, SledStore};
 
 // Simulations and forecasts.
+#[cfg(feature = "simulator")]
 pub use leasehold_driver::catalog::timings::Timings;
 #[cfg(feature = "simulator")]
 pub use leasehold_scenario::{Scenario, ScenarioError};

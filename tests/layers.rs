@@ -299,6 +299,11 @@ fn modules_import_only_from_lower_layers_and_never_each_other() {
 
 /// The names of all packages that a crate needs.
 fn packages_of(name: &str) -> BTreeSet<String> {
+    cargo_tree(&["--package", &format!("leasehold-{name}")])
+}
+
+/// The first word of each line that `cargo tree` prints with these arguments.
+fn cargo_tree(arguments: &[&str]) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
         .args([
             "tree",
@@ -308,7 +313,7 @@ fn packages_of(name: &str) -> BTreeSet<String> {
             "--prefix",
             "none",
         ])
-        .args(["--package", &format!("leasehold-{name}")])
+        .args(arguments)
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -338,6 +343,25 @@ fn crates_do_not_depend_on_what_they_must_not_use() {
             assert!(!packages.contains(*package), "{name} depends on {package}");
         }
     }
+}
+
+#[test]
+fn library_without_default_features_builds_only_the_formats() {
+    let library = ["--package", "leasehold", "--no-default-features"];
+    let mut expected = packages_of("format");
+    expected.insert("leasehold".to_owned());
+    assert_eq!(cargo_tree(&library), expected);
+
+    let features_of_format = [
+        "--invert",
+        "leasehold-format",
+        "--depth",
+        "0",
+        "--format",
+        "[{f}]",
+    ];
+    let features = cargo_tree(&[&library[..], &features_of_format].concat());
+    assert_eq!(features, BTreeSet::from(["[]".to_owned()]));
 }
 
 #[test]

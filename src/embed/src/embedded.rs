@@ -110,7 +110,7 @@ impl NodeOptions {
 /// # Ok(()) }
 /// ```
 ///
-/// docs/examples/counter.rs is a whole service.
+/// The example `counter` of the package `leasehold` is a whole service.
 #[derive(Clone, Debug)]
 pub struct EmbeddedNode(Arc<Inner>);
 

@@ -234,7 +234,7 @@ impl Purpose {
 pub struct DecodeError {
     /// Offset of the first byte of the invalid field, or the end of the data if bytes are missing.
     pub offset: usize,
-    /// Name of the field in docs/FORMATS.md.
+    /// Name of the field, such as `minimum expiration`.
     pub field: &'static str,
     /// What is wrong with the field.
     pub kind: DecodeErrorKind,

@@ -1,8 +1,7 @@
 //! Byte formats of lease batches.
 //!
 //! [`encode`] and [`decode`] convert a whole batch in any [`Format`], [`delta`] the changes between
-//! two batches. [`record`] adds the header that batches have in a store. docs/FORMATS.md has the
-//! byte tables.
+//! two batches. [`record`] adds the header that batches have in a store.
 
 #[doc(hidden)]
 pub mod bits;

@@ -12,8 +12,8 @@ use crate::model::rows::RowPair;
 ///
 /// As a sum it does not depend on the order of rows and dictionary, and a change costs only the
 /// rows that it touches. Moving the common expiration of a million leases replaces one term. The
-/// digest detects mistakes, not attacks. Its definition is part of the delta format; see
-/// docs/FORMATS.md.
+/// digest detects mistakes, not attacks. Each delta frame contains a digest, so its definition
+/// changes only with a new version of that format.
 ///
 /// A row whose own expiration equals the common one has another hash than a row without an own
 /// expiration, although both are the same lease. Decoded batches and [`LeaseBatch::apply`] have

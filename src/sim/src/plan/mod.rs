@@ -1,4 +1,4 @@
-//! Forecasts for a cluster, for `leasehold plan`. docs/PLANNING.md explains each figure.
+//! Forecasts for a cluster, for `leasehold plan`. Each module explains its figures.
 //!
 //! | module | answers |
 //! |---|---|

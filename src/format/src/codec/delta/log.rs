@@ -22,6 +22,48 @@ use crate::model::row::Row;
 /// Formats differ in what they keep of a batch besides its leases. A delta log normalizes the snapshot, so that
 /// all writers and readers start from the same state: the common expiration is the most frequent one, and the
 /// dictionary contains exactly what the leases use, in order of first appearance. Deltas append to it.
+///
+/// # Example
+///
+/// A writer stores a snapshot, and then a delta that renews all leases and moves one. A reader follows it:
+///
+/// ```
+/// # use std::collections::BTreeMap;
+/// # use leasehold_format::{DeltaLog, Format, HybridTimestamp, Incarnation, Lease, LeaseBatch, NodeId, decode, encode};
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let node1 = Incarnation { name: "node1".into(), id: NodeId::from_halves(0, 1) };
+/// let node2 = Incarnation { name: "node2".into(), id: NodeId::from_halves(0, 2) };
+/// let start = HybridTimestamp::new(1_700_000_000_000, 0)?;
+/// let expiration = start.plus_millis(5_000);
+/// let (kept, moved) = ("table/1/0".parse()?, "table/1/1".parse()?);
+/// let batch = LeaseBatch::from_leases(&[
+///     Lease::new(kept, &node1, start, expiration),
+///     Lease::new(moved, &node1, start, expiration),
+/// ])?;
+///
+/// // Both logs start at the snapshot, which the store has at revision 7.
+/// let snapshot = encode(Format::Columnar, &batch)?;
+/// let writer = DeltaLog::new(7, batch);
+/// let reader = DeltaLog::new(7, decode(&snapshot)?.batch);
+///
+/// // The writer changes a clone of its batch. It lists the moved lease, but not those that it only renews.
+/// let renewed = expiration.plus_millis(2_500);
+/// let new_lease = Lease::new(moved, &node2, expiration.plus_millis(500), renewed);
+/// let mut next = writer.batch().clone();
+/// next.set_common_expiration(renewed);
+/// next.apply(&BTreeMap::from([(moved, Some(new_lease.clone()))]));
+/// let (writer, frame) = writer.make_delta(next, &[moved])?;
+///
+/// let (reader, changes) = reader.apply(&frame)?;
+/// assert_eq!(reader.batch(), writer.batch());
+/// assert_eq!(changes.len(), 1);
+/// assert_eq!(changes[0].new, Some(new_lease));
+///
+/// // A frame applies only to the state that it was made from.
+/// assert!(reader.apply(&frame).is_err());
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 pub struct DeltaLog {
     snapshot_revision: u64,

@@ -10,7 +10,7 @@
 //! state unchanged.
 //!
 //! A frame is a stored record with its own magic and checksum. Its header consists of bytes, its body is a
-//! bit stream. docs/FORMATS.md describes both.
+//! bit stream. [`DeltaFrame`] has the content of both.
 
 mod columns;
 mod dictionary;
