@@ -316,6 +316,37 @@ fn scenarios_are_listed_and_printed() {
 }
 
 #[test]
+fn all_scenario_files_are_built_in_and_valid() {
+    let folder = folder();
+    let sims = Path::new(env!("CARGO_MANIFEST_DIR")).join("sims");
+    let files = std::fs::read_dir(&sims).unwrap();
+    let files = files.map(|file| file.unwrap().path());
+    let scenarios = files.filter(|path| path.extension().is_some_and(|end| end == "toml"));
+    let mut names: Vec<_> = scenarios
+        .map(|path| path.file_stem().unwrap().to_str().unwrap().to_owned())
+        .collect();
+    // To list the scenarios, the program parses them.
+    let list = json(folder.path(), 0, "scenarios --json");
+    let mut built_in = Vec::new();
+    for row in list.as_array().unwrap() {
+        let name = row["name"].as_str().unwrap();
+        let text = std::fs::read_to_string(sims.join(format!("{name}.toml"))).unwrap();
+        assert!(
+            text.starts_with("# "),
+            "{name}: the first line must be a comment"
+        );
+        assert_ne!(row["about"], "", "{name}");
+        built_in.push(name);
+    }
+    names.sort();
+    built_in.sort();
+    assert_eq!(names, built_in);
+    for line in stdout_of(folder.path(), 0, "scenarios").lines() {
+        assert!(line.chars().count() <= 80, "{line}");
+    }
+}
+
+#[test]
 fn invalid_arguments_are_refused() {
     let folder = folder();
     std::fs::write(folder.path().join("typo.toml"), "[swarm]\nuntill = '3s'\n").unwrap();

@@ -1,13 +1,22 @@
-//! The version, the features and the commit of this build.
+//! The version, the features, the commit and the built-in scenarios of this build.
 
 use std::sync::OnceLock;
 
 /// The program passes its commit at run time, so that a new commit does not rebuild this crate.
 static COMMIT: OnceLock<&str> = OnceLock::new();
 
-/// Sets the commit. Only the first call has an effect.
-pub(crate) fn set_commit(commit: &'static str) {
+/// The program passes its scenarios too, because their files are not in the package of this crate.
+static SCENARIOS: OnceLock<&[(&str, &str)]> = OnceLock::new();
+
+/// Sets the commit and the built-in scenarios. Only the first call has an effect.
+pub(crate) fn set(commit: &'static str, scenarios: &'static [(&str, &str)]) {
     COMMIT.get_or_init(|| commit);
+    SCENARIOS.get_or_init(|| scenarios);
+}
+
+/// Names and TOML texts of the built-in scenarios.
+pub(crate) fn scenarios() -> &'static [(&'static str, &'static str)] {
+    SCENARIOS.get().copied().unwrap_or_default()
 }
 
 /// The commit from which the program was built, as `git describe` prints it.

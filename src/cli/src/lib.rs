@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! The commands of the `leasehold` program: their flags, their output, and one module for each command or group of commands.
 //!
 //! Begin at `program.rs`, which lists the commands. [`start`] combines a stored cluster with the given settings for `run`,

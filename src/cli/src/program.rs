@@ -102,8 +102,9 @@ impl Command {
 }
 
 /// Runs the command that the arguments of this process name. Reports give `commit` as the source of this build.
-pub fn main(commit: &'static str) -> ExitCode {
-    build_info::set_commit(commit);
+/// `scenarios` has the name and the TOML text of each built-in scenario.
+pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCode {
+    build_info::set(commit, scenarios);
     let (arguments, given) = match parse_arguments() {
         Ok(arguments) => arguments,
         Err(exit_code) => return exit_code,

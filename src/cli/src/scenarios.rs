@@ -11,50 +11,9 @@ use leasehold_scenario::Scenario;
 use leasehold_scenario::settings::{FileError, Origin, SettingsFile};
 use serde_json::{Value, json};
 
+use crate::build_info;
 use crate::input::{MAX_SCENARIO_BYTES, read_text};
 use crate::output::{self, CommandError, Context};
-
-macro_rules! built_in {
-    ($($name:literal)*) => {
-        /// Names and TOML texts of the built-in scenarios: the files in `sims/`.
-        const BUILT_IN: &[(&str, &str)] = &[
-            $(($name, include_str!(concat!("../../../sims/", $name, ".toml"))),)*
-        ];
-    };
-}
-
-built_in! {
-    "steady"
-    "table-churn"
-    "rolling-restart"
-    "handover"
-    "failover"
-    "hot-spot"
-    "day"
-    "swarm"
-    "one-fault"
-    "incidents"
-    "balance"
-    "beyond-skew"
-    "clock-step"
-    "compaction-lag"
-    "cut-off-holder"
-    "exchange"
-    "flapping-node"
-    "late-offer"
-    "lockstep-renewals"
-    "lost-ack"
-    "one-fast-clock"
-    "restart-storm"
-    "slow-store"
-    "store-stall"
-    "thundering-herd"
-    "two-drivers"
-    "unreachable-node"
-    "upgrade"
-    "watch-lag"
-    "zone-loss"
-}
 
 /// List the built-in scenarios, or print one as a template
 #[derive(Debug, Args)]
@@ -75,7 +34,7 @@ impl Scenarios {
             let (_, text) = find(name).ok_or_else(|| unknown_scenario(name))?;
             return output::print(text);
         }
-        let known = BUILT_IN
+        let known = build_info::scenarios()
             .iter()
             .map(|(name, text)| Ok((*name, Scenario::parse(text)?)));
         let known: Vec<_> = known.collect::<Result<_, CommandError>>()?;
@@ -123,7 +82,9 @@ fn to_json(name: &str, scenario: &Scenario) -> Value {
 }
 
 fn find(name: &str) -> Option<&'static (&'static str, &'static str)> {
-    BUILT_IN.iter().find(|(known, _)| *known == name)
+    build_info::scenarios()
+        .iter()
+        .find(|(known, _)| *known == name)
 }
 
 pub(crate) fn is_built_in(name: &str) -> bool {
@@ -151,7 +112,7 @@ pub(crate) fn load(name: &str, flags: &[&str]) -> Result<SettingsFile, CommandEr
 }
 
 fn unknown_scenario(name: &str) -> CommandError {
-    let names = BUILT_IN.iter().map(|(known, _)| *known);
+    let names = build_info::scenarios().iter().map(|(known, _)| *known);
     let likeness = |known: &&str| strsim::normalized_damerau_levenshtein(known, name);
     let nearest = names.max_by(|one, other| likeness(one).total_cmp(&likeness(other)));
     let hint = nearest.filter(|known| likeness(known) >= 0.5);
@@ -237,36 +198,4 @@ fn with_examples(page: &str) -> String {
         .find_map(|heading| examples.strip_prefix(heading));
     let text = text.unwrap_or(examples);
     format!("{before}.SH EXAMPLES\n.nf\n{text}.fi\n.SH {after}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn all_scenario_files_are_built_in_and_valid() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../sims");
-        let files = std::fs::read_dir(folder).unwrap();
-        let files = files.map(|file| file.unwrap().path());
-        let scenarios = files.filter(|path| path.extension().is_some_and(|end| end == "toml"));
-        let mut names: Vec<_> = scenarios
-            .map(|path| path.file_stem().unwrap().to_str().unwrap().to_owned())
-            .collect();
-        let mut known: Vec<_> = BUILT_IN.iter().map(|(name, _)| *name).collect();
-        names.sort();
-        known.sort();
-        assert_eq!(names, known);
-        let all = BUILT_IN
-            .iter()
-            .map(|(name, text)| (*name, Scenario::parse(text).unwrap()));
-        output::assert_fits_80_columns(&to_text(&all.collect::<Vec<_>>()));
-        for (name, text) in BUILT_IN {
-            assert!(
-                text.starts_with("# "),
-                "{name}: the first line must be a comment"
-            );
-            let scenario = Scenario::parse(text).unwrap();
-            assert!(!scenario.description.is_empty(), "{name}");
-        }
-    }
 }

@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! The daemon: runs a driver in real time on a real store, and serves its HTTP API, its metrics and its dashboard. It runs
 //! any [`StateMachine`](state_machine::StateMachine) in this way, so `leasehold run` can give it a simulated cluster. This
 //! crate does not depend on the simulator.

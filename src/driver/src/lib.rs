@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! The placement driver, as a state machine without I/O: it grants, renews and moves leases, and describes each write to
 //! the metastorage as a request. `leasehold-daemon` runs it on sockets and a real store, and `leasehold-sim` in a
 //! simulated cluster.

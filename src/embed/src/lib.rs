@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! A node of a real cluster on tokio: it connects the state machine of `leasehold-node` to its drivers by sockets, with the
 //! clocks of this machine. `leasehold node` runs it, and so can any other program.
 //!

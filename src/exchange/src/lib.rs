@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! Exchange: versioned, compressed packets between the placement driver and the nodes.
 //!
 //! The driver sends each node the stored leases that the node holds, and offers it new ones. The node replies

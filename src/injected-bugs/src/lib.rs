@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! Protocol bugs that tests can enable, to show that the simulator's checker finds them.
 //!
 //! Each [`Bug`] is a condition in the code of the protocol: search for its name. `src/sim/tests/injected_bugs.rs` enables

@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! The metastorage: a multi-version key-value store with conditional transactions and watches, like etcd. Drivers keep their
 //! leases in it, but this crate treats all values as bytes.
 //!

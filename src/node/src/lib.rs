@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! A node of a cluster, as a state machine without I/O: it accepts the leases that a driver offers, and decides for each
 //! request whether it may serve. `leasehold-embed` runs it on sockets, and `leasehold-sim` on a simulated network.
 //!

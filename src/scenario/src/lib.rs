@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! What users write in settings files, scenario files and flags: the settings of a cluster, and for a simulation also its
 //! network, clocks, faults and expectations. This crate parses and validates them, and runs nothing. `leasehold-sim` runs
 //! a scenario. The commands `init` and `driver` take only the settings of the cluster from it.

@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! The simulator: runs the drivers and nodes of a scenario in simulated time, on a simulated network and a store in memory
 //! that can lose unsynced writes, and checks invariants after each event. The same seed gives the same run.
 //!

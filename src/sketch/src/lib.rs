@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! Statistics of the keys that clients request, in bounded memory, and their compact binary encoding. Nodes collect them,
 //! and drivers merge them to find hot keys and split points. Begin at [`statistics`], then read `binary.rs`.
 //!

@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! The implementations of the metastorage that do I/O: [`sled`] on a local disk, and `etcd` with the feature of that name.
 //! [`backup`] copies any store to a file and back.
 //!

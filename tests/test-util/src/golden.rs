@@ -11,9 +11,15 @@ pub fn golden_file(path: &str, current: &[u8]) -> Vec<u8> {
     std::fs::read(path).unwrap()
 }
 
+/// Reads a text file by its path from the root of the workspace. `include_str!` would break the build of this crate's package.
+pub(crate) fn read_project_file(path: &str) -> String {
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+    std::fs::read_to_string(format!("{root}/{path}")).unwrap()
+}
+
 /// The bytes that the table under a heading lists, with the offset of each row checked.
 pub fn documented_bytes(heading: &str) -> Vec<u8> {
-    let text = include_str!("../../../docs/FORMATS.md");
+    let text = read_project_file("docs/FORMATS.md");
     let (_, section) = text.split_once(&format!("### {heading}")).unwrap();
     let section = section.split("\n##").next().unwrap();
     let mut bytes = Vec::new();

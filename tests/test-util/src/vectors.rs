@@ -5,6 +5,8 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::Lease;
 use serde::Deserialize;
 
+use crate::golden::read_project_file;
+
 /// A batch with its bytes in each format, as Ignite writes them. `None`: the format does not support the batch.
 #[derive(Deserialize)]
 pub struct Vector {
@@ -53,7 +55,7 @@ impl Vector {
 }
 
 pub fn vectors() -> Vec<Vector> {
-    serde_json::from_str(include_str!("../../data/vectors.json")).unwrap()
+    serde_json::from_str(&read_project_file("tests/data/vectors.json")).unwrap()
 }
 
 #[derive(Deserialize)]
@@ -70,7 +72,7 @@ impl Malformed {
 }
 
 pub fn malformed() -> Vec<Malformed> {
-    serde_json::from_str(include_str!("../../data/malformed.json")).unwrap()
+    serde_json::from_str(&read_project_file("tests/data/malformed.json")).unwrap()
 }
 
 /// Sorts leases by group.
