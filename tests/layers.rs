@@ -113,7 +113,9 @@ impl Source {
     /// What it re-exports by `pub use`, and what else it names, as paths from the root of the workspace.
     fn paths(&self) -> (Vec<String>, Vec<String>) {
         let is_re_export = |statement: &&str| {
-            statement.trim().starts_with("pub") && statement.contains(" use crate::")
+            let mut lines = statement.trim().lines();
+            let first = lines.find(|line| !line.starts_with("#[cfg("));
+            first.is_some_and(|line| line.starts_with("pub") && line.contains(" use crate::"))
         };
         let (re_exports, others): (Vec<_>, Vec<_>) = self.code.split(';').partition(is_re_export);
         let paths = |statements: Vec<&str>| statements.into_iter().flat_map(paths_in).collect();
