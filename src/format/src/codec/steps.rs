@@ -3,7 +3,7 @@
 //! The first ten steps are those of IGNITE-23496. The last one is in Ignite's code, but not in the
 //! ticket's list. Without any step the bytes are those of `naive`, and with all steps those of
 //! `compact`. The layouts between exist only to measure what a step saves: they are not stored,
-//! and no other decoder reads them. docs/FORMATS.md describes them.
+//! and no other decoder reads them. [`LayoutStep`] describes each step.
 
 use crate::codec::compact::{
     self, ACCEPTED, HAS_CANDIDATE, HOLE, Header, LOGICAL, OWN_EXPIRATION, PACKED_SHIFT, PROLONGABLE,
