@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold_format::model::workload::SplitMix64;
+use leasehold_format::model::random::SplitMix64;
 use leasehold_metadata::records::is_batch_key;
 use leasehold_metastorage::store::{Metastorage, Op, Transaction};
 use leasehold_scenario::Scenario;

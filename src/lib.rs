@@ -6,9 +6,10 @@
 //! | to | begin at |
 //! |---|---|
 //! | read and write leases | [`decode`], [`encode`], [`LeaseBatch`] |
+//! | store only the changes between batches | [`DeltaLog`] |
 //! | simulate a cluster and check it | [`Scenario`], [`Simulation`], [`MetricsCollector`], [`Checker`] |
 //! | forecast outages and stored bytes | [`plan`] |
-//! | import a dump of Apache Ignite 3 | `import`, with the feature `import` |
+//! | import a dump of Apache Ignite 3 | `import`, with the feature of that name |
 //! | hold leases in your program | `EmbeddedNode`, with the feature `node` |
 //!
 //! # Cargo features
@@ -27,7 +28,7 @@
 //!
 //! ```toml
 //! [dependencies]
-//! leasehold = { path = "../leasehold", default-features = false, features = ["node"] }
+//! leasehold = { version = "0.1", default-features = false, features = ["node"] }
 //! ```
 //!
 //! # First steps
@@ -66,17 +67,34 @@
 //! # }
 //! ```
 //!
-//! Three short programs show more. Run them with `cargo run --example NAME`:
+//! This package has two short programs that show more. Run them with `cargo run --example NAME`:
 //!
-//! * `decode`: decode a batch of Apache Ignite 3, and compare its size in all formats
 //! * `counter`: a sharded counter with fenced writes, on an `EmbeddedNode`
 //! * `failure`: simulate the crash of a node, and measure for how long partitions were without a lease
+//!
+//! The package `leasehold-format` has the formats alone, and the example `decode`, which compares the size of a batch in
+//! all of them. The other packages whose names begin with `leasehold-` are internal.
 
 #![forbid(unsafe_code)]
 // docs.rs shows the feature that an item needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // Leases and their byte formats.
+pub use leasehold_format::codec::{
+    DecodeError, DecodeErrorKind, DecodeLimits, Decoded, DeltaError, DeltaLog, EncodeError, Format,
+    LeaseBatchView, decode, decode_as, encode, naive_size,
+};
+pub use leasehold_format::model::batch::{BatchError, LeaseBatch};
+pub use leasehold_format::model::diff::LeaseChange;
+pub use leasehold_format::model::hlc::HybridTimestamp;
+pub use leasehold_format::model::identity::ClusterId;
+pub use leasehold_format::model::ids::{
+    GroupId, GroupKind, IdError, Incarnation, NodeId, NodeName,
+};
+pub use leasehold_format::model::lease::{Lease, LeaseId, LeaseState};
+pub use leasehold_format::model::row::Row;
+pub use leasehold_format::model::rows::Rows;
+
 // A node in a program of one's own.
 #[cfg(feature = "node")]
 pub use leasehold_embed::{
@@ -87,24 +105,7 @@ pub use leasehold_embed::{
     reload::CredentialsError,
     tls::{Tls, TlsFiles},
 };
-pub use leasehold_format::codec::{
-    DecodeError, DecodeErrorKind, DecodeLimits, Decoded, EncodeError, Format, LeaseBatchView,
-    decode, decode_as, encode, naive_size,
-};
-pub use leasehold_format::model::batch::{BatchError, LeaseBatch};
-pub use leasehold_format::model::hlc::HybridTimestamp;
-pub use leasehold_format::model::identity::ClusterId;
-pub use leasehold_format::model::ids::{
-    GroupId, GroupKind, IdError, Incarnation, NodeId, NodeName,
-};
-pub use leasehold_format::model::lease::{Lease, LeaseId, LeaseState};
-pub use leasehold_format::model::row::Row;
-pub use leasehold_format::model::rows::Rows;
-// Dumps of Apache Ignite 3.
-#[cfg(feature = "import")]
-pub use leasehold_ignite as import;
-// Simulations and forecasts.
-pub use leasehold_metadata::catalog::timings::Timings;
+
 // Stores.
 #[cfg(feature = "simulator")]
 pub use leasehold_metadata::records::{ReadError, StoredState, read as read_leases};
@@ -113,8 +114,16 @@ pub use leasehold_metastorage::{
     memory::MemoryStore,
     store::{Metastorage, StoreError},
 };
+#[cfg(feature = "import")]
+pub use leasehold_stores::sled::{SledOptions, SledStore};
+
+// Simulations and forecasts.
 #[cfg(feature = "simulator")]
-pub use leasehold_scenario::{Scenario, ScenarioError};
+pub use leasehold_metadata::catalog::error::SettingError;
+#[cfg(feature = "simulator")]
+pub use leasehold_metadata::catalog::timings::Timings;
+#[cfg(feature = "simulator")]
+pub use leasehold_scenario::{FileError, Scenario, ScenarioError};
 #[cfg(feature = "simulator")]
 pub use leasehold_sim::{
     Observer, Simulation, SimulationError,
@@ -123,5 +132,16 @@ pub use leasehold_sim::{
     measure::{Distribution, MetricsCollector, RunMetrics},
     plan,
 };
+
+// Dumps of Apache Ignite 3.
+/// Imports the leases of an Apache Ignite 3 cluster into a new store.
+///
+/// An [`Importer`](import::Importer) reads a dump of the cluster's metastorage, or single batches. It stores each batch with
+/// its revision and its time, finds the outages in them, and describes the cluster, so that simulations can continue from it.
 #[cfg(feature = "import")]
-pub use leasehold_stores::sled::{SledOptions, SledStore};
+pub mod import {
+    pub use leasehold_ignite::{
+        DETECTION_BYTES, DumpCounts, ImportError, Importer, LeaseSettings, MAX_BATCH_BYTES,
+        ObjectSummary, Summary, is_dump,
+    };
+}

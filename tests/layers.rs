@@ -114,7 +114,9 @@ impl Source {
     /// What it re-exports by `pub use`, and what else it names, as paths from the root of the workspace.
     fn paths(&self) -> (Vec<String>, Vec<String>) {
         let is_re_export = |statement: &&str| {
-            statement.trim().starts_with("pub") && statement.contains(" use crate::")
+            let mut lines = statement.trim().lines();
+            let first = lines.find(|line| !line.starts_with("#[cfg("));
+            first.is_some_and(|line| line.starts_with("pub") && line.contains(" use crate::"))
         };
         let (re_exports, others): (Vec<_>, Vec<_>) = self.code.split(';').partition(is_re_export);
         let paths = |statements: Vec<&str>| statements.into_iter().flat_map(paths_in).collect();
@@ -300,6 +302,11 @@ fn modules_import_only_from_lower_layers_and_never_each_other() {
 
 /// The names of all packages that a crate needs.
 fn packages_of(name: &str) -> BTreeSet<String> {
+    cargo_tree(&["--package", &format!("leasehold-{name}")])
+}
+
+/// The first word of each line that `cargo tree` prints with these arguments.
+fn cargo_tree(arguments: &[&str]) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
         .args([
             "tree",
@@ -309,7 +316,7 @@ fn packages_of(name: &str) -> BTreeSet<String> {
             "--prefix",
             "none",
         ])
-        .args(["--package", &format!("leasehold-{name}")])
+        .args(arguments)
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -341,6 +348,25 @@ fn crates_do_not_depend_on_what_they_must_not_use() {
             assert!(!packages.contains(*package), "{name} depends on {package}");
         }
     }
+}
+
+#[test]
+fn library_without_default_features_builds_only_the_formats() {
+    let library = ["--package", "leasehold", "--no-default-features"];
+    let mut expected = packages_of("format");
+    expected.insert("leasehold".to_owned());
+    assert_eq!(cargo_tree(&library), expected);
+
+    let features_of_format = [
+        "--invert",
+        "leasehold-format",
+        "--depth",
+        "0",
+        "--format",
+        "[{f}]",
+    ];
+    let features = cargo_tree(&[&library[..], &features_of_format].concat());
+    assert_eq!(features, BTreeSet::from(["[]".to_owned()]));
 }
 
 #[test]

@@ -134,6 +134,7 @@ impl<'a> Importer<'a> {
     ///
     /// # Errors
     /// If the API can't be reached, gives an invalid answer, or shows a node that is down.
+    #[doc(hidden)]
     pub fn read_cluster(&mut self, api: &RestApi) -> Result<(), ImportError> {
         self.name = api.url.to_string();
         let mut runtime = tokio::runtime::Builder::new_current_thread();

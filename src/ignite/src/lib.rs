@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! Imports the leases of an Apache Ignite 3 cluster into a new store.
 //!
 //! An [`Importer`] reads a dump of the cluster's metastorage, or single batches. It stores each batch with its revision

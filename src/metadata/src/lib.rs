@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! The metadata of a cluster, as the metastorage keeps it. Drivers, commands and the simulator all read and write it
 //! through this crate. It calls the store that it is given, but uses no clock, thread, file or socket.
 //!

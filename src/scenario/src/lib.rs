@@ -1,3 +1,5 @@
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//!
 //! Scenarios: the settings of a cluster, and a simulated world around it with its network, clocks, faults and expectations.
 //! This crate parses and validates them, and runs nothing. `leasehold-sim` runs a scenario.
 //!

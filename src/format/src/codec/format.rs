@@ -58,6 +58,7 @@ impl Format {
     ];
 
     /// The formats that reports show side by side.
+    #[doc(hidden)]
     pub const COMPARED: [Self; 3] = [Self::Naive, Self::Compact, Self::Columnar];
 
     /// The format that the bytes of a batch get. For [`Compact`](Self::Compact) it is the oldest
@@ -233,7 +234,7 @@ impl Purpose {
 pub struct DecodeError {
     /// Offset of the first byte of the invalid field, or the end of the data if bytes are missing.
     pub offset: usize,
-    /// Name of the field in docs/FORMATS.md.
+    /// Name of the field, such as `minimum expiration`.
     pub field: &'static str,
     /// What is wrong with the field.
     pub kind: DecodeErrorKind,

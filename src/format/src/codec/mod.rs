@@ -1,24 +1,33 @@
 //! Byte formats of lease batches.
 //!
 //! [`encode`] and [`decode`] convert a whole batch in any [`Format`], [`delta`] the changes between
-//! two batches. [`record`] adds the header that batches have in a store. docs/FORMATS.md has the
-//! byte tables.
+//! two batches. [`record`] adds the header that batches have in a store.
 
+#[doc(hidden)]
 pub mod bits;
+#[cfg(feature = "measure")]
 pub mod breakdown;
+#[doc(hidden)]
 pub mod columnar;
 mod compact;
 pub mod delta;
 mod dictionary;
+#[doc(hidden)]
 pub mod format;
+#[doc(hidden)]
 pub mod groups;
 mod header;
+#[doc(hidden)]
 pub mod integers;
+#[doc(hidden)]
 pub mod mutf8;
 mod naive;
+#[doc(hidden)]
 pub mod reader;
 pub mod record;
+#[cfg(feature = "measure")]
 pub mod samples;
+#[cfg(feature = "measure")]
 pub mod steps;
 mod varint_words;
 
