@@ -110,7 +110,7 @@ pub use leasehold_metastorage::{
     store::{Metastorage, StoreError},
 };
 #[cfg(feature = "program")]
-pub use leasehold_stores::sled::{SledOptions, SledStore};
+pub use leasehold_stores::sled::{SledOptions, SledStore, is_catching_panic};
 
 // Simulations and forecasts.
 pub use leasehold_driver::catalog::timings::Timings;

@@ -563,3 +563,21 @@ fn verify_reports_a_store_with_only_damaged_rows() {
     assert!(corrupt(data.path(), |row| row.starts_with(b"m")) > 0);
     failure(&run_on(data.path(), &["verify", "--json"]), 1);
 }
+
+#[test]
+fn panic_of_sled_at_damaged_files_is_printed_as_one_error() {
+    let data = stored_cluster();
+    leasehold_test_util::database::make_sled_panic(&store_path(data.path()));
+    for arguments in [
+        &["leases"][..],
+        &["run", "--for", "1s", "--listen", "127.0.0.1:0"],
+    ] {
+        let mut command = command(arguments);
+        command.arg("--data").arg(data.path());
+        let output = command.env("RUST_BACKTRACE", "1").output().unwrap();
+        let printed = failure(&output, 1);
+        let expected = "error: the store is damaged: sled failed to read its files: ";
+        assert!(printed.starts_with(expected), "{printed}");
+        assert_eq!(printed.lines().count(), 1, "{printed}");
+    }
+}

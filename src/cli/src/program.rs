@@ -1,8 +1,10 @@
 //! [`main`]: parses the command line, and runs a command.
 
+use std::panic;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use leasehold_stores::sled::is_catching_panic;
 
 use crate::args::given::Given;
 use crate::backup::{Backup, Restore};
@@ -104,6 +106,7 @@ impl Command {
 /// Runs the command that the arguments of this process name. Reports give `commit` as the source of this build.
 pub fn main(commit: &'static str) -> ExitCode {
     build_info::set_commit(commit);
+    hide_caught_panics_of_sled();
     let (arguments, given) = match parse_arguments() {
         Ok(arguments) => arguments,
         Err(exit_code) => return exit_code,
@@ -119,6 +122,18 @@ pub fn main(commit: &'static str) -> ExitCode {
     };
     output_queue::flush();
     exit_code
+}
+
+/// Sets a panic hook that is silent for the panics of sled that a store returns as errors. Otherwise a stack trace would
+/// precede the error about damaged files. All other panics are printed as usual, with their location.
+#[allow(clippy::disallowed_methods, reason = "this is the program")]
+fn hide_caught_panics_of_sled() {
+    let print_panic = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        if !is_catching_panic() {
+            print_panic(panic);
+        }
+    }));
 }
 
 /// The command line. A negative number is a value, not a flag: the error is then that of the value.

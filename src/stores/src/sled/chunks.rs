@@ -9,6 +9,8 @@ use std::ops::RangeInclusive;
 use ::sled::IVec;
 use leasehold_metastorage::store::Revision;
 
+use crate::sled::guarded::{GuardedDb, SledError};
+
 /// First byte of the row keys of chunks and spacers.
 pub(crate) const CHUNK_PREFIX: u8 = b'c';
 
@@ -69,25 +71,25 @@ impl ChunkedValue {
     }
 
     /// Inserts the rows of the value. This is not atomic, so no version may refer to them yet.
-    pub(crate) fn insert(self, tree: &::sled::Tree, value: &[u8]) -> ::sled::Result<()> {
+    pub(crate) fn insert(self, tree: &GuardedDb, value: &[u8]) -> Result<(), SledError> {
         for spacer in 0..LEADING_SPACERS {
-            tree.insert(self.row(spacer), &[])?;
+            tree.insert(&self.row(spacer), &[])?;
         }
         // Chunk by chunk, so that each segment has some. sled moves all pages out of a segment that is mostly free.
         for (number, chunk) in self.chunk_numbers().zip(value.chunks(CHUNK_BYTES)) {
             for spacer in number + 1..=number + SPACERS_PER_CHUNK {
-                tree.insert(self.row(spacer), &[])?;
+                tree.insert(&self.row(spacer), &[])?;
             }
-            tree.insert(self.row(number), chunk)?;
+            tree.insert(&self.row(number), chunk)?;
         }
         Ok(())
     }
 
     /// Reads the chunks, ascending. The list ends with `None` if one is missing.
-    pub(crate) fn read(self, tree: &::sled::Tree) -> ::sled::Result<Vec<Option<IVec>>> {
+    pub(crate) fn read(self, tree: &GuardedDb) -> Result<Vec<Option<IVec>>, SledError> {
         let mut chunks = Vec::new();
         for number in self.chunk_numbers() {
-            let chunk = tree.get(self.row(number))?;
+            let chunk = tree.get(&self.row(number))?;
             let is_missing = chunk.is_none();
             chunks.push(chunk);
             if is_missing {
@@ -95,34 +97,35 @@ impl ChunkedValue {
             }
             // sled's cache evicts pages only after about 16,000 accesses. With one access for each chunk, it would hold 2 GB.
             for spacer in number + 1..=number + SPACERS_PER_CHUNK {
-                tree.get(self.row(spacer))?;
+                tree.get(&self.row(spacer))?;
             }
         }
         Ok(chunks)
     }
 
     /// Removes the rows of the value, as far as they exist.
-    pub(crate) fn remove(self, tree: &::sled::Tree) -> ::sled::Result<()> {
+    pub(crate) fn remove(self, tree: &GuardedDb) -> Result<(), SledError> {
         for chunk in self.chunk_rows() {
-            tree.remove(chunk)?;
+            tree.remove(&chunk)?;
         }
         for number in 0..self.row_count() {
-            tree.remove(self.row(number))?;
+            tree.remove(&self.row(number))?;
         }
         Ok(())
     }
 }
 
 /// Removes the rows of all values of `revision` or later.
-pub(crate) fn remove_from(tree: &::sled::Tree, revision: Revision) -> ::sled::Result<()> {
+pub(crate) fn remove_from(tree: &GuardedDb, revision: Revision) -> Result<(), SledError> {
     for row in tree.range(rows_from(revision)) {
         let (key, record) = row?;
         if !record.is_empty() {
-            tree.remove(key)?;
+            tree.remove(&key)?;
         }
     }
-    for spacer in tree.range(rows_from(revision)).keys() {
-        tree.remove(spacer?)?;
+    for row in tree.range(rows_from(revision)) {
+        let (spacer, _) = row?;
+        tree.remove(&spacer)?;
     }
     Ok(())
 }

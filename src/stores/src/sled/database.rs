@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,7 +18,8 @@ use crate::sled::chunks;
 use crate::sled::commit::Commit;
 use crate::sled::commit_log::CommitLog;
 use crate::sled::durability::{DurableRevision, RedoFile, StoreMarker};
-use crate::sled::error::{Health, catch_panic, catch_panic_message, file_error, read_error};
+use crate::sled::error::{Health, file_error, read_error};
+use crate::sled::guarded::{GuardedDb, SledError};
 use crate::sled::latest::LatestVersions;
 use crate::sled::obsolete::ObsoleteRows;
 use crate::sled::options::SledOptions;
@@ -54,7 +56,7 @@ pub(crate) struct Database {
     /// Held while a revision is written or a slice is deleted. It is fair, so a commit waits for at most one slice.
     write_lock: FairMutex<Writer>,
     config: ::sled::Config,
-    pub db: ::sled::Db,
+    pub db: GuardedDb,
     /// The file that sled writes to, opened again to sync it.
     file: File,
     /// The deferred or logged writes. Read-locked while rows are read, write-locked while rows are deleted or move to sled.
@@ -98,7 +100,7 @@ impl Database {
         path: &Path,
         options: SledOptions,
         config: ::sled::Config,
-        db: ::sled::Db,
+        db: GuardedDb,
     ) -> Result<Self, StoreError> {
         let file = path.join("db");
         let file = OpenOptions::new()
@@ -223,7 +225,7 @@ impl Database {
         &self,
         read: impl FnOnce(&Rows<'_>, Position) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        catch_panic(|| self.with_rows(|rows| read(rows, self.position()?)))
+        self.with_rows(|rows| read(rows, self.position()?))
     }
 
     /// Reads a range in slices, between which commits can run.
@@ -264,15 +266,16 @@ impl Database {
         Ok(entries)
     }
 
-    /// Runs a write. If sled panics, the outcome is unknown and the store rejects further requests.
-    pub(crate) fn catch_write_panic<T>(
+    /// Runs a write. If the code of the store panics in it, memory and disk may differ. So the store rejects further
+    /// requests, and the panic continues.
+    pub(crate) fn run_write<T>(
         &self,
         write: impl FnOnce() -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        catch_panic_message(write).unwrap_or_else(|message| {
-            Err(self
-                .health
-                .record_failure(&message, StoreError::Unavailable))
+        catch_unwind(AssertUnwindSafe(write)).unwrap_or_else(|panic| {
+            self.health
+                .record_failure("leasehold has panicked", StoreError::Unavailable);
+            resume_unwind(panic)
         })
     }
 
@@ -346,7 +349,7 @@ impl Database {
         }
         self.count_slice(obsolete.row_count);
         let has_more = obsolete.has_more;
-        self.catch_write_panic(|| self.delete(&mut writer, obsolete))?;
+        self.run_write(|| self.delete(&mut writer, obsolete))?;
         Ok(has_more)
     }
 
@@ -479,7 +482,7 @@ impl Database {
 
     /// Writes and syncs a part of an import.
     pub(crate) fn write(&self, commit: Commit) -> Result<(), StoreError> {
-        self.catch_write_panic(|| {
+        self.run_write(|| {
             let mut writer = self.lock_writer()?;
             writer.space.check_write(&self.path)?;
             self.write_to_sled(&mut writer, commit)
@@ -490,7 +493,7 @@ impl Database {
         self.health.check_write()?;
         // sled also writes in the background. If that fails, its next write hangs.
         let background = self.config.global_error();
-        background.map_err(|error| self.health.record_error(&error))
+        background.map_err(|error| self.health.record_error(&error.into()))
     }
 
     fn apply(&self, batch: Overlay) -> Result<(), StoreError> {
@@ -505,12 +508,12 @@ impl Database {
         if self.options.skip_sync {
             return Ok(());
         }
-        let sync_file = |_| self.file.sync_data().map_err(::sled::Error::from);
+        let sync_file = |()| self.file.sync_data().map_err(SledError::from);
         let synced = self.db.flush().and_then(sync_file);
         synced.map_err(|error| self.record_write_error(&error))
     }
 
-    fn record_write_error(&self, error: &::sled::Error) -> StoreError {
+    fn record_write_error(&self, error: &SledError) -> StoreError {
         // If the marker can't be renamed, the next start misses a partial write.
         let _ = self.marker.set_suspect(true);
         self.health.record_error(error)
@@ -559,17 +562,62 @@ impl Database {
     fn delete_after(&self, position: Position) -> Result<(), StoreError> {
         let next = position.revision + 1;
         let versions = rows::version_prefix(&[])..rows::versions_end();
-        for row in self.db.range(versions).keys() {
-            let row = row.map_err(read_error)?;
+        for row in self.db.range(versions) {
+            let (row, _) = row.map_err(read_error)?;
             if rows::split_version_row(&row)?.1 >= next {
-                self.db.remove(row).map_err(read_error)?;
+                self.db.remove(&row).map_err(read_error)?;
             }
         }
         let events = rows::event_row_range(next..=Revision::MAX);
-        for row in self.db.range(events).keys() {
-            let row = row.map_err(read_error)?;
-            self.db.remove(row).map_err(read_error)?;
+        for row in self.db.range(events) {
+            let (row, _) = row.map_err(read_error)?;
+            self.db.remove(&row).map_err(read_error)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_metastorage::store::Metastorage;
+
+    use super::*;
+    use crate::sled::{SledStore, is_catching_panic};
+
+    fn own_bug() -> Result<(), StoreError> {
+        assert!(!is_catching_panic(), "a program would hide this panic");
+        panic!("a bug of the store");
+    }
+
+    fn assert_panics(call: impl FnOnce() -> Result<(), StoreError>) {
+        let panic = catch_unwind(AssertUnwindSafe(call)).unwrap_err();
+        assert_eq!(panic.downcast_ref(), Some(&"a bug of the store"));
+    }
+
+    #[test]
+    fn own_panic_in_a_read_is_not_taken_for_damage() {
+        let store = SledStore::create_temporary().unwrap();
+        assert_panics(|| store.database.read(|_, _| own_bug()));
+        assert_eq!(store.revision(), Ok(0));
+    }
+
+    #[test]
+    fn own_panic_in_a_write_continues_and_blocks_the_store() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = SledStore::open(directory.path(), SledOptions::create_if_missing()).unwrap();
+        assert_panics(|| store.database.run_write(own_bug));
+        let error = store.revision().unwrap_err().to_string();
+        assert!(error.contains("leasehold has panicked"), "{error}");
+    }
+
+    /// sled keeps the rows of a batch that it had inserted before the panic.
+    #[test]
+    fn panic_of_sled_in_a_write_makes_the_store_suspect() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = SledStore::open(directory.path(), SledOptions::create_if_missing()).unwrap();
+        let panic = SledError::Panicked("no page 7".to_owned());
+        let error = store.database.record_write_error(&panic);
+        assert!(matches!(error, StoreError::UnknownOutcome(_)), "{error}");
+        assert!(store.database.marker.is_suspect() && store.failure().is_some());
     }
 }

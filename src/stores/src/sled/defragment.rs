@@ -13,8 +13,9 @@ use tracing::{info, warn};
 use crate::sled::chunks::CHUNK_PREFIX;
 use crate::sled::database::Database;
 use crate::sled::durability::sync_directory;
+use crate::sled::error::read_error;
+use crate::sled::guarded::{GuardedDb, Row, SledError};
 use crate::sled::options::sled_config;
-use crate::sled::overlay::Row;
 use crate::sled::space::STOP_COMPACTION_BELOW_BYTES;
 
 /// The directory in which the new file is written.
@@ -54,16 +55,19 @@ pub(crate) fn defragment_if_due(database: &Database) -> Result<bool, StoreError>
         return Ok(false);
     }
     info!("defragmenting the store: its file of {megabytes} MB is mostly free");
-    let result = copy_rows(&database.db, &copy).and_then(|()| replace_file(path, &copy));
+    let result = copy_rows(&database.db, &copy).and_then(|()| Ok(replace_file(path, &copy)?));
     let _ = fs::remove_dir_all(&copy);
-    if let Err(error) = &result {
-        warn!("the store was not defragmented, its file stays larger than needed: {error}");
-    }
-    Ok(result.is_ok())
+    let error = match result {
+        Ok(()) => return Ok(true),
+        Err(error @ SledError::Panicked(_)) => return Err(read_error(error)),
+        Err(SledError::Failed(error)) => io::Error::from(error),
+    };
+    warn!("the store was not defragmented, its file stays larger than needed: {error}");
+    Ok(false)
 }
 
-fn copy_rows(db: &::sled::Db, directory: &Path) -> io::Result<()> {
-    let copy = sled_config(directory, CLEANUP_INTERVAL).open()?;
+fn copy_rows(db: &GuardedDb, directory: &Path) -> Result<(), SledError> {
+    let copy = GuardedDb::open(&sled_config(directory, CLEANUP_INTERVAL))?;
     // A chunk is inserted after the spacers that follow it.
     let mut last_chunk: Option<Row> = None;
     for row in db.iter() {
@@ -80,15 +84,15 @@ fn copy_rows(db: &::sled::Db, directory: &Path) -> io::Result<()> {
             Some((key, record))
         };
         if let Some((key, record)) = next {
-            copy.insert(key, record)?;
+            copy.insert(&key, record)?;
         }
     }
     if let Some((key, record)) = last_chunk {
-        copy.insert(key, record)?;
+        copy.insert(&key, record)?;
     }
     copy.flush()?;
     drop(copy);
-    fs::File::open(directory.join("db"))?.sync_all()
+    Ok(fs::File::open(directory.join("db"))?.sync_all()?)
 }
 
 /// Moves the file of the copy into the store. If this fails, the store still has its old file.

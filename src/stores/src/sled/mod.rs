@@ -13,6 +13,7 @@ mod defragment;
 mod deleter;
 mod durability;
 mod error;
+mod guarded;
 mod history_writer;
 mod latest;
 mod obsolete;
@@ -40,12 +41,16 @@ use leasehold_metastorage::store::{
 use crate::backup::{BackupReader, BackupSummary};
 use crate::sled::database::Database;
 use crate::sled::deleter::Deleter;
+pub use crate::sled::guarded::is_catching_panic;
 pub use crate::sled::history_writer::HistoryWriter;
 pub use crate::sled::options::SledOptions;
 pub use crate::sled::restore::RestoreError;
 pub use crate::sled::space::{disk_size, free_space};
 
 /// A store on disk. The directory stays locked until the store and all its watches are dropped.
+///
+/// sled panics on some kinds of damage. The store returns such a panic as an error, but the panic hook of the process still
+/// sees it: see [`is_catching_panic`].
 pub struct SledStore {
     database: Arc<Database>,
     /// `None` only while the store is dropped.
@@ -183,7 +188,7 @@ impl Drop for SledStore {
             deleter.stop();
         }
         // A caller that needs the result has called `sync` before.
-        let _ = self.database.catch_write_panic(|| self.database.close());
+        let _ = self.database.run_write(|| self.database.close());
         if self.failure().is_some() {
             std::mem::forget(Arc::clone(&self.database));
         }
@@ -210,7 +215,7 @@ impl Metastorage for SledStore {
 
     fn invoke(&self, transaction: Transaction) -> Result<Outcome, StoreError> {
         self.database
-            .catch_write_panic(|| self.database.invoke(&transaction))
+            .run_write(|| self.database.invoke(&transaction))
     }
 
     fn watch(&self, prefix: &[u8], from: Revision) -> Result<Box<dyn Watch>, StoreError> {
@@ -222,7 +227,7 @@ impl Metastorage for SledStore {
 
     fn compact(&self, revision: Revision) -> Result<(), StoreError> {
         self.database
-            .catch_write_panic(|| self.database.compact(revision))?;
+            .run_write(|| self.database.compact(revision))?;
         if self.database.delete_slice()? {
             self.wake_deleter();
         }
@@ -234,8 +239,7 @@ impl Metastorage for SledStore {
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.database
-            .catch_write_panic(|| self.database.sync_deferred())
+        self.database.run_write(|| self.database.sync_deferred())
     }
 }
 

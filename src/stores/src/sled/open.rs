@@ -14,7 +14,8 @@ use tempfile::TempDir;
 use crate::sled::database::Database;
 use crate::sled::defragment::defragment_if_due;
 use crate::sled::durability::{StoreMarker, sync_directory};
-use crate::sled::error::{catch_panic, file_error, is_disk_full, read_error};
+use crate::sled::error::{file_error, is_disk_full, read_error};
+use crate::sled::guarded::{GuardedDb, SledError};
 use crate::sled::options::{SledOptions, sled_config};
 use crate::sled::overlay::{Overlay, Tree};
 use crate::sled::rows::{self, Rows};
@@ -28,7 +29,7 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Opens or creates a database, and defragments it if its file is mostly free.
 pub(crate) fn open(path: &Path, options: SledOptions) -> Result<Database, StoreError> {
     let database = open_as_it_is(path, options.clone())?;
-    if !catch_panic(|| defragment_if_due(&database))? {
+    if !defragment_if_due(&database)? {
         return Ok(database);
     }
     sync_directory(path)?;
@@ -37,21 +38,19 @@ pub(crate) fn open(path: &Path, options: SledOptions) -> Result<Database, StoreE
 }
 
 fn open_as_it_is(path: &Path, options: SledOptions) -> Result<Database, StoreError> {
-    catch_panic(|| {
-        let exists = StoreMarker::new(path).exists();
-        if !exists {
-            check_can_create(path, options.create_if_missing)?;
-            create_directory(path)?;
-        }
-        let config = sled_config(path, options.cleanup_interval);
-        let db = open_sled(&config, path, exists, &options)?;
-        if exists {
-            check_format(path, &db)?;
-        } else {
-            initialize(path, &db)?;
-        }
-        Database::recover(path, options, config, db)
-    })
+    let exists = StoreMarker::new(path).exists();
+    if !exists {
+        check_can_create(path, options.create_if_missing)?;
+        create_directory(path)?;
+    }
+    let config = sled_config(path, options.cleanup_interval);
+    let db = open_sled(&config, path, exists, &options)?;
+    if exists {
+        check_format(path, &db)?;
+    } else {
+        initialize(path, &db)?;
+    }
+    Database::recover(path, options, config, db)
 }
 
 /// Creates a database in a temporary directory.
@@ -141,7 +140,7 @@ fn open_sled(
     path: &Path,
     exists: bool,
     options: &SledOptions,
-) -> Result<::sled::Db, StoreError> {
+) -> Result<GuardedDb, StoreError> {
     let mut waited = Duration::ZERO;
     loop {
         let is_locked = remove_leftovers(path, exists)
@@ -149,18 +148,21 @@ fn open_sled(
         if !is_locked {
             check_space_to_open(options.free_space, path)?;
         }
-        match config.open() {
-            Err(::sled::Error::Io(error)) if error.to_string().contains("acquire lock") => {
+        let error = match GuardedDb::open(config) {
+            Ok(db) => return Ok(db),
+            Err(SledError::Failed(error)) => error,
+            Err(panic) => return Err(read_error(panic)),
+        };
+        match error {
+            ::sled::Error::Io(error) if error.to_string().contains("acquire lock") => {
                 wait_for_lock(path, &mut waited, options.lock_timeout)?;
             }
-            Err(::sled::Error::Io(error)) if is_disk_full(&error) => {
+            ::sled::Error::Io(error) if is_disk_full(&error) => {
                 return Err(disk_full_error(path, &error.to_string()));
             }
-            Err(::sled::Error::Io(error)) => return Err(file_error("open", path, &error)),
-            Err(error @ (::sled::Error::Corruption { .. } | ::sled::Error::Unsupported(_)))
-                if exists =>
-            {
-                let reason = match read_error(error) {
+            ::sled::Error::Io(error) => return Err(file_error("open", path, &error)),
+            ::sled::Error::Corruption { .. } | ::sled::Error::Unsupported(_) if exists => {
+                let reason = match read_error(error.into()) {
                     StoreError::Damaged(reason) => reason,
                     _ => "sled can't read its own settings".to_owned(),
                 };
@@ -170,7 +172,7 @@ fn open_sled(
                     path.display()
                 )));
             }
-            result => return result.map_err(read_error),
+            _ => return Err(read_error(error.into())),
         }
     }
 }
@@ -231,8 +233,8 @@ fn remove_if_exists(path: &Path) -> io::Result<()> {
     }
 }
 
-fn initialize(path: &Path, db: &::sled::Db) -> Result<(), StoreError> {
-    if !db.is_empty() || db.tree_names().len() != 1 {
+fn initialize(path: &Path, db: &GuardedDb) -> Result<(), StoreError> {
+    if !db.is_empty().map_err(read_error)? || db.tree_count().map_err(read_error)? != 1 {
         check_format(path, db)?;
     }
     let row = rows::FORMAT_ROW;
@@ -250,7 +252,7 @@ fn initialize(path: &Path, db: &::sled::Db) -> Result<(), StoreError> {
     sync_directory(path)
 }
 
-fn check_format(path: &Path, db: &::sled::Db) -> Result<(), StoreError> {
+fn check_format(path: &Path, db: &GuardedDb) -> Result<(), StoreError> {
     let path = path.display();
     let rows = Rows(Tree {
         sled: db,
@@ -264,7 +266,7 @@ fn check_format(path: &Path, db: &::sled::Db) -> Result<(), StoreError> {
              wrote it, or another directory",
             rows::FORMAT
         ))),
-        None if db.is_empty() => Err(StoreError::Damaged(format!(
+        None if db.is_empty().map_err(read_error)? => Err(StoreError::Damaged(format!(
             "{path} contained a store, but none of its data is readable"
         ))),
         None => Err(StoreError::Unavailable(format!(

@@ -10,15 +10,13 @@ use leasehold_metastorage::store::StoreError;
 use parking_lot::Mutex;
 
 use crate::sled::error::read_error;
+use crate::sled::guarded::{GuardedDb, Row};
 
 /// Memory that an overlay takes for a row besides its key and record, bytes.
 const ROW_OVERHEAD_BYTES: usize = 100;
 
 /// Number of removed rows at the start of a range from which later reads begin behind them.
 const MIN_SKIPPED_ROWS: usize = 16;
-
-/// A row's key and record.
-pub(crate) type Row = (IVec, IVec);
 
 /// Inserted and removed rows.
 ///
@@ -133,7 +131,7 @@ impl Overlay {
 /// exclude the end.
 #[derive(Clone, Copy)]
 pub(crate) struct Tree<'a> {
-    pub sled: &'a ::sled::Tree,
+    pub sled: &'a GuardedDb,
     pub overlay: &'a Overlay,
     /// Counts the rows that are read from ranges of sled.
     pub rows_read: &'a Cell<usize>,
@@ -252,13 +250,13 @@ mod tests {
 
     #[test]
     fn ranges_merge_sled_with_the_overlay() {
-        let sled = ::sled::Config::new().temporary(true).open().unwrap();
+        let sled = GuardedDb::open(&::sled::Config::new().temporary(true)).unwrap();
         let mut overlay = Overlay::default();
         let mut expected = BTreeSet::new();
         for key in 0..200_u8 {
             match key % 3 {
                 0 => overlay.insert(&[key], vec![key]),
-                _ => drop(sled.insert([key], vec![key]).unwrap()),
+                _ => sled.insert(&[key], vec![key]).unwrap(),
             }
             expected.insert(key);
         }
@@ -283,6 +281,6 @@ mod tests {
         }
         let overlay = Overlay::decode(&overlay.encode()).unwrap();
         sled.apply_batch(overlay.into_batch()).unwrap();
-        assert_eq!(sled.len(), 1);
+        assert_eq!(sled.iter().count(), 1);
     }
 }

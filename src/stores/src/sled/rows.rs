@@ -14,7 +14,8 @@ use leasehold_metastorage::store::{Bytes, Range, Revision, StoreError};
 
 use crate::sled::chunks::ChunkedValue;
 use crate::sled::error::read_error;
-use crate::sled::overlay::{Overlay, Row, Tree};
+use crate::sled::guarded::Row;
+use crate::sled::overlay::{Overlay, Tree};
 
 /// Version of this layout.
 pub(crate) const FORMAT: u64 = 2;
