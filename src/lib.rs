@@ -107,7 +107,7 @@ pub use leasehold_driver::records::{ReadError, StoredState, read as read_leases}
 #[cfg(feature = "simulator")]
 pub use leasehold_metastorage::{
     memory::MemoryStore,
-    store::{Metastorage, StoreError},
+    store::{Metastorage, Reason, ReasonKind, StoreError},
 };
 #[cfg(feature = "program")]
 pub use leasehold_stores::sled::{SledOptions, SledStore, is_catching_panic};

@@ -7,7 +7,8 @@ use std::time::Duration;
 use leasehold_daemon::clock::Speed;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{
-    Entry, Metastorage, Outcome, Range, Revision, StoreError, Transaction, Watch, WatchEvent,
+    Entry, Metastorage, Outcome, Range, Reason, ReasonKind, Revision, StoreError, Transaction,
+    Watch, WatchEvent,
 };
 
 use crate::event_loop::{open_store, run};
@@ -49,7 +50,10 @@ impl Metastorage for CompactingStore {
     fn revision(&self) -> Result<Revision, StoreError> {
         let failures = self.failures.load(Ordering::Relaxed);
         if self.outages.swap(failures, Ordering::Relaxed) < failures {
-            return Err(StoreError::Unavailable("a short outage".to_owned()));
+            return Err(StoreError::Unavailable(Reason::new(
+                ReasonKind::Injected,
+                "a short outage",
+            )));
         }
         self.store.revision()
     }

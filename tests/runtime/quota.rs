@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use leasehold_daemon::clock::Speed;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{
-    Entry, Metastorage, Outcome, QuotaUsage, Range, Revision, StoreError, Transaction, Watch,
+    Entry, Metastorage, Outcome, QuotaUsage, Range, Reason, ReasonKind, Revision, StoreError,
+    Transaction, Watch,
 };
 
 use crate::event_loop::{open_store, run};
@@ -52,9 +53,10 @@ impl Metastorage for StoreWithQuota {
         if !transaction.is_read_only() && self.used_bytes() + bytes > QUOTA_BYTES {
             self.refused_writes.fetch_add(1, Ordering::Relaxed);
             // At full speed a refused write would be repeated forever.
-            return Err(StoreError::UnknownOutcome(
-                "the quota is reached".to_owned(),
-            ));
+            return Err(StoreError::UnknownOutcome(Reason::new(
+                ReasonKind::Injected,
+                "the quota is reached",
+            )));
         }
         let outcome = self.store.invoke(transaction)?;
         let mut history = self.history_bytes.lock().unwrap();

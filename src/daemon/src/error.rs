@@ -46,7 +46,7 @@ pub enum DaemonError {
     Thread(String),
     /// A write has failed, and the store must be opened again.
     #[error("the store has failed and nothing more is written: {0}")]
-    StoreFailed(StoreError),
+    StoreFailed(#[source] StoreError),
 }
 
 impl From<ReadError> for DaemonError {

@@ -99,7 +99,7 @@ pub fn open(kind: &StoreKind, speed: Speed) -> Result<OpenStore, DaemonError> {
     let sled = match SledStore::open(store_path(data), options) {
         Ok(sled) => Arc::new(sled),
         Err(StoreError::Locked(reason)) => {
-            return Err(DaemonError::InUse(in_use_message(data, reason)));
+            return Err(DaemonError::InUse(in_use_message(data, reason.to_string())));
         }
         Err(error) => return Err(error.into()),
     };

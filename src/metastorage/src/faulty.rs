@@ -13,8 +13,8 @@ use rand::{RngExt, SeedableRng};
 use tracing::debug;
 
 use crate::store::{
-    Entry, Metastorage, Outcome, QuotaUsage, Range, Revision, StoreError, Transaction, Watch,
-    WatchEvent,
+    Entry, Metastorage, Outcome, QuotaUsage, Range, Reason, ReasonKind, Revision, StoreError,
+    Transaction, Watch, WatchEvent,
 };
 
 /// Kinds of faults and their rates.
@@ -157,15 +157,21 @@ impl Metastorage for FaultyStore {
                 (rng.random_range(0..100), rng.random())
             };
             if percent < faults.write_failure_percent {
-                let reason = "injected fault: write failed".to_owned();
-                return Err(StoreError::Unavailable(reason));
+                let reason = "injected fault: write failed";
+                return Err(StoreError::Unavailable(Reason::new(
+                    ReasonKind::Injected,
+                    reason,
+                )));
             }
             if percent < faults.write_failure_percent + faults.unknown_outcome_percent {
                 if is_applied {
                     self.store.invoke(transaction)?;
                 }
-                let reason = "injected fault: connection lost".to_owned();
-                return Err(StoreError::UnknownOutcome(reason));
+                let reason = "injected fault: connection lost";
+                return Err(StoreError::UnknownOutcome(Reason::new(
+                    ReasonKind::Injected,
+                    reason,
+                )));
             }
         }
         let mut outcome = self.store.invoke(transaction)?;

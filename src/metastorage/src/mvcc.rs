@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::store::{
-    Bytes, Change, Condition, Entry, Op, Outcome, Range, Revision, StoreError, Transaction,
-    WatchEvent,
+    Bytes, Change, Condition, Entry, Op, Outcome, Range, Reason, ReasonKind, Revision, StoreError,
+    Transaction, WatchEvent,
 };
 
 /// The versions of all keys, and the keys that each revision changed.
@@ -321,9 +321,12 @@ impl Limits {
         } = transaction;
         let operations = conditions.len() + success.len() + failure.len();
         if operations > self.max_operations {
-            return Err(StoreError::Invalid(format!(
-                "{operations} conditions and operations exceed the limit of {}",
-                self.max_operations
+            return Err(StoreError::Invalid(Reason::new(
+                ReasonKind::BadRequest,
+                format!(
+                    "{operations} conditions and operations exceed the limit of {}",
+                    self.max_operations
+                ),
             )));
         }
         for condition in conditions {
@@ -383,9 +386,12 @@ fn check_distinct_keys(branch: &[Op]) -> Result<(), StoreError> {
         if let Op::Put(key, _) | Op::Delete(key) = op
             && !written.insert(key)
         {
-            return Err(StoreError::Invalid(format!(
-                "key `{}` is written twice in one branch",
-                key.escape_ascii()
+            return Err(StoreError::Invalid(Reason::new(
+                ReasonKind::BadRequest,
+                format!(
+                    "key `{}` is written twice in one branch",
+                    key.escape_ascii()
+                ),
             )));
         }
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use crate::store::StoreError;
+use crate::store::{Reason, ReasonKind, StoreError};
 
 /// A mutex and a condition variable that signals changes of its content.
 #[derive(Debug, Default)]
@@ -87,5 +87,8 @@ impl Deadline {
 
 /// The error of a store after a thread has panicked while holding its lock.
 pub fn poisoned_error() -> StoreError {
-    StoreError::Unavailable("an earlier operation on this store panicked: open it again".into())
+    StoreError::Unavailable(Reason::new(
+        ReasonKind::Panic,
+        "an earlier operation on this store panicked: open it again",
+    ))
 }

@@ -18,11 +18,13 @@
 //!
 //! All stores pass the tests in `tests/store/contract.rs` of `leasehold-stores`.
 
+mod error;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thiserror::Error;
+pub use crate::store::error::{Reason, ReasonKind, StoreError};
 
 /// Number of a change of the store. Revision 0 is the empty store.
 pub type Revision = u64;
@@ -299,59 +301,4 @@ pub trait CrashableStore: Metastorage {
     /// # Errors
     /// [`StoreError::Compacted`] if a later revision has been compacted.
     fn truncate_to(&self, revision: Revision) -> Result<(), StoreError>;
-}
-
-/// Why a store rejected a request.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum StoreError {
-    /// The revision has been compacted.
-    #[error(
-        "revision {wanted} is not available: history up to revision {compacted} has been compacted"
-    )]
-    Compacted {
-        /// The requested revision.
-        wanted: Revision,
-        /// The highest compacted revision.
-        compacted: Revision,
-    },
-    /// The revision does not exist yet.
-    #[error("revision {wanted} does not exist yet: the store is at revision {revision}")]
-    FutureRevision {
-        /// The requested revision.
-        wanted: Revision,
-        /// The latest revision.
-        revision: Revision,
-    },
-    /// A key, value or transaction exceeds a limit of the store. Nothing was changed.
-    #[error("{what} of {size} bytes exceeds this store's limit of {limit} bytes{hint}")]
-    TooLarge {
-        /// "a key", "a value" or "a transaction".
-        what: &'static str,
-        /// Its size in bytes.
-        size: u64,
-        /// The limit in bytes.
-        limit: u64,
-        /// How to raise the limit, as the end of the sentence. Empty if it is fixed.
-        hint: &'static str,
-    },
-    /// An invalid transaction, for example one that writes a key twice. Nothing was changed.
-    #[error("invalid transaction: {0}")]
-    Invalid(String),
-    /// Another process uses the directory.
-    #[error("{0}")]
-    Locked(String),
-    /// Stored data is damaged.
-    #[error("the store is damaged: {0}")]
-    Damaged(String),
-    /// The disk or the database is full, or has less free space than the store keeps in reserve.
-    /// Nothing was changed.
-    #[error("no space: {0}")]
-    Full(String),
-    /// The store can't be reached or read. Nothing was changed.
-    #[error("store unavailable: {0}")]
-    Unavailable(String),
-    /// The write may or may not have been applied: read the keys again.
-    #[error("the outcome of the write is unknown: {0}")]
-    UnknownOutcome(String),
 }

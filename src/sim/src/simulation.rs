@@ -20,7 +20,8 @@ use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_metastorage::faulty::{FaultyStore, StoreFaults, corrupt_value};
 use leasehold_metastorage::store::{
-    CrashableStore, Metastorage, Op, Range, Revision, StoreError, Transaction, Watch, WatchEvent,
+    CrashableStore, Metastorage, Op, Range, Reason, ReasonKind, Revision, StoreError, Transaction,
+    Watch, WatchEvent,
 };
 use leasehold_scenario::{InitialState, Scenario};
 use rand::SeedableRng;
@@ -72,8 +73,12 @@ impl Simulation {
 
     /// Stores the leases of an existing cluster as if they had just been renewed.
     fn store_initial_leases(&mut self, state: &InitialState) -> Result<(), StoreError> {
-        let failed =
-            |reason| StoreError::Unavailable(format!("can't store the initial leases: {reason}"));
+        let failed = |reason| {
+            StoreError::Unavailable(Reason::new(
+                ReasonKind::IncompleteCopy,
+                format!("can't store the initial leases: {reason}"),
+            ))
+        };
         let scenario = self.cluster.scenario();
         let timings = &scenario.timings;
         let time = HybridTimestamp::MIN.plus_millis(START_TIME_US / MICROS_PER_MILLI);

@@ -9,7 +9,7 @@ use leasehold_format::codec::{Decoded, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_metastorage::store::{Bytes, Entry, Revision, StoreError};
+use leasehold_metastorage::store::{Bytes, Entry, Reason, ReasonKind, Revision, StoreError};
 use leasehold_stores::sled::{HistoryWriter, SledStore};
 
 /// The estimated lease interval is a multiple of this.
@@ -96,7 +96,10 @@ impl History {
         self.time = time.max(self.time.tick());
         let Decoded { batch, format, .. } = decoded;
         let record = encode_record(format, payload);
-        let record = record.map_err(|error| StoreError::Invalid(error.to_string()))?;
+        let record = record.map_err(|error| {
+            let reason = Reason::new(ReasonKind::BadRequest, error.to_string());
+            StoreError::Invalid(reason.with_source(error))
+        })?;
         // The cause of the first batch is unknown.
         let previous = self
             .batches

@@ -32,7 +32,7 @@ use leasehold_embed::http_client::{
 };
 use leasehold_embed::tls::Tls;
 use leasehold_format::model::ids::NodeName;
-use leasehold_metastorage::store::{Metastorage, StoreError};
+use leasehold_metastorage::store::{Metastorage, Reason, StoreError};
 use leasehold_stores::sled::{SledOptions, SledStore, disk_size};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -351,7 +351,7 @@ fn is_empty(path: &Path) -> bool {
 /// Why a data directory or an etcd can't be opened.
 pub(crate) enum OpenStoreError {
     /// The whole store is damaged.
-    Damaged(String),
+    Damaged(Reason),
     /// An instance runs on the directory.
     InUse(PathBuf, Box<Instance>),
     Other(CommandError),

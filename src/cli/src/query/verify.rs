@@ -58,7 +58,7 @@ impl Verify {
                 damage: vec![Finding {
                     revision: None,
                     key: None,
-                    what: why,
+                    what: why.to_string(),
                 }],
                 ..VerifyReport::default()
             },

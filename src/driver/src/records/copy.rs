@@ -4,7 +4,7 @@
 //! The cluster record is written last: until then, drivers wait.
 
 use leasehold_metastorage::store::{
-    Bytes, Condition, Metastorage, Op, Range, StoreError, Transaction,
+    Bytes, Condition, Metastorage, Op, Range, Reason, ReasonKind, StoreError, Transaction,
 };
 use thiserror::Error;
 
@@ -153,7 +153,13 @@ pub fn copy_cluster(
             StoreReply::Written { .. } => {}
             StoreReply::Unencodable(reason)
             | StoreReply::Unavailable(reason)
-            | StoreReply::Unknown(reason) => return Err(StoreError::Unavailable(reason).into()),
+            | StoreReply::Unknown(reason) => {
+                return Err(StoreError::Unavailable(Reason::new(
+                    ReasonKind::IncompleteCopy,
+                    reason,
+                ))
+                .into());
+            }
             _ => return Err(PrefixError::ConcurrentWrite),
         }
     }

@@ -3,7 +3,9 @@
 //! History is usually compacted by age. If it grows fast, or is kept for long, the quota comes first. So the usage is checked
 //! once a minute, and before each change of the cluster record.
 
-use leasehold_metastorage::store::{Metastorage, QuotaUsage, Revision, StoreError};
+use leasehold_metastorage::store::{
+    Metastorage, QuotaUsage, Reason, ReasonKind, Revision, StoreError,
+};
 
 use crate::catalog::Catalog;
 use crate::records::keys::HEARTBEAT_KEY;
@@ -43,13 +45,19 @@ pub(super) fn prepare_swap(
         let _ = store.compact(revision);
     }
     if creates_tables && usage.is_nearly_full() {
-        return Err(StoreError::Full(format!(
-            "the store uses {usage}, and keeps the rest for renewals (raise the quota, or delete other data)"
+        return Err(StoreError::Full(Reason::new(
+            ReasonKind::Space,
+            format!(
+                "the store uses {usage}, and keeps the rest for renewals (raise the quota, or delete other data)"
+            ),
         )));
     }
     if creates_tables && new.encoded().len() > MAX_RECORD_BYTES {
-        return Err(StoreError::Full(format!(
-            "the cluster record would have more than {MAX_RECORD_BYTES} bytes (drop some tables)"
+        return Err(StoreError::Full(Reason::new(
+            ReasonKind::Space,
+            format!(
+                "the cluster record would have more than {MAX_RECORD_BYTES} bytes (drop some tables)"
+            ),
         )));
     }
     Ok(())

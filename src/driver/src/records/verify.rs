@@ -154,7 +154,7 @@ impl Verifier<'_> {
                     }
                 }
                 Err(StoreError::Damaged(what)) => {
-                    self.add_damage(damaged, Some(key), what);
+                    self.add_damage(damaged, Some(key), what.to_string());
                     if is_batch_key(key) {
                         self.state = None;
                     }
@@ -183,7 +183,7 @@ impl Verifier<'_> {
                     let findings = self.report.damaged;
                     self.check_values(Some(next), next..=next, Some(next))?;
                     if self.report.damaged == findings {
-                        self.add_finding(Some(next), None, what);
+                        self.add_finding(Some(next), None, what.to_string());
                     }
                     next = next.saturating_add(1);
                     watch = self.store.watch(b"", next)?;
@@ -345,7 +345,9 @@ impl Verifier<'_> {
     fn check_latest(&mut self) -> Result<(), StoreError> {
         match read(self.store, None) {
             Ok(_) => {}
-            Err(ReadError::Store(StoreError::Damaged(what))) => self.add_damage(None, None, what),
+            Err(ReadError::Store(StoreError::Damaged(what))) => {
+                self.add_damage(None, None, what.to_string());
+            }
             Err(ReadError::Store(error)) => return Err(error),
             Err(error) => self.add_finding(None, None, error.to_string()),
         }
@@ -401,7 +403,7 @@ impl Verifier<'_> {
         let Err(StoreError::Damaged(what)) = result else {
             return result;
         };
-        self.add_finding(None, Some(prefix), what);
+        self.add_finding(None, Some(prefix), what.to_string());
         self.report.has_unread_size_rows = true;
         Ok(())
     }

@@ -107,7 +107,7 @@ pub fn execute_request(
         }
     };
     result.unwrap_or_else(|error| match error {
-        StoreError::UnknownOutcome(reason) => StoreReply::Unknown(reason),
+        StoreError::UnknownOutcome(reason) => StoreReply::Unknown(reason.to_string()),
         StoreError::Damaged(_) => StoreReply::Unreadable(error.to_string()),
         _ => StoreReply::Unavailable(error.to_string()),
     })

@@ -11,10 +11,12 @@ use etcd_client::{
 };
 use leasehold_metastorage::mvcc::Limits;
 use leasehold_metastorage::notify::Deadline;
-use leasehold_metastorage::store::{Bytes, Op, Outcome, Revision, StoreError, Transaction};
+use leasehold_metastorage::store::{
+    Bytes, Op, Outcome, Reason, ReasonKind, Revision, StoreError, Transaction,
+};
 use tokio::time::timeout;
 
-use crate::etcd::error::{LOST_WRITE, RequestError};
+use crate::etcd::error::{LostWrite, RequestError};
 use crate::etcd::members::{Members, RetryPolicy};
 use crate::etcd::namespace::{Namespace, to_signed, to_unsigned};
 use crate::etcd::transaction::{MAX_TXN_OPS, build_txn, parse_reply};
@@ -153,12 +155,17 @@ impl EtcdClient {
         });
         let reply = match reply.await {
             Ok(reply) => reply,
-            Err(RequestError::UnknownOutcome(reason)) if policy == RetryPolicy::NonRepeatable => {
+            Err(RequestError::UnknownOutcome(reason) | RequestError::LostWrite(reason))
+                if policy == RetryPolicy::NonRepeatable =>
+            {
                 return Err(StoreError::UnknownOutcome(reason));
             }
             Err(RequestError::NoSpace) if self.was_applied(transaction, before).await => {
                 let reason = "etcd's database reached its quota with this write";
-                return Err(StoreError::UnknownOutcome(reason.to_owned()));
+                return Err(StoreError::UnknownOutcome(Reason::new(
+                    ReasonKind::Space,
+                    reason,
+                )));
             }
             Err(RequestError::TooLarge(limit)) => {
                 let limit = limit.or(self.request_limit.get().copied());
@@ -183,7 +190,10 @@ impl EtcdClient {
         let conditions = transaction.conditions.len();
         if conditions > MAX_TXN_OPS {
             let reason = format!("{conditions} conditions exceed etcd's limit of {MAX_TXN_OPS}");
-            return Err(StoreError::Invalid(reason));
+            return Err(StoreError::Invalid(Reason::new(
+                ReasonKind::BadRequest,
+                reason,
+            )));
         }
         Limits::default().check(transaction)?;
         match self.request_limit.get() {
@@ -224,7 +234,7 @@ impl EtcdClient {
         drop(answered);
         // The replies can arrive in another order.
         sleep(self.members.hedge_delay() / 4).await;
-        Error::Internal(LOST_WRITE.to_owned())
+        LostWrite.into()
     }
 
     /// Whether a transaction that etcd rejected may have been applied: one of its values was
@@ -248,26 +258,32 @@ impl EtcdClient {
 
     /// Converts the error of a request that changes nothing.
     pub(crate) fn read_error(&self, error: RequestError) -> StoreError {
-        let no_reply =
-            |reason: &str| StoreError::Unavailable(format!("etcd does not reply: {reason}"));
+        let no_reply = |reason: Reason| {
+            let message = format!("etcd does not reply: {reason}");
+            StoreError::Unavailable(reason.with_message(message))
+        };
         match error {
             RequestError::Unreachable(reason) => {
                 let members = (0..self.members.count()).map(|index| &*self.members.get(index).name);
                 let members = members.collect::<Vec<_>>().join(", ");
-                no_reply(&format!("no connection to {members} ({reason})"))
+                let message = format!("no connection to {members} ({reason})");
+                no_reply(reason.with_message(message))
             }
-            RequestError::NotReady(reason) | RequestError::UnknownOutcome(reason) => {
-                no_reply(&reason)
-            }
-            RequestError::NoSpace => StoreError::Full(
+            RequestError::NotReady(reason)
+            | RequestError::UnknownOutcome(reason)
+            | RequestError::LostWrite(reason) => no_reply(reason),
+            RequestError::NoSpace => StoreError::Full(Reason::new(
+                ReasonKind::Space,
                 "etcd's database has reached its quota (--quota-backend-bytes). Compact it, \
                  defragment each member (`etcdctl defrag`) or raise the quota, and then clear the \
-                 alarm (`etcdctl alarm disarm`)"
-                    .to_owned(),
-            ),
+                 alarm (`etcdctl alarm disarm`)",
+            )),
             RequestError::Rejected(error) => error,
             RequestError::Compacted | RequestError::FutureRevision | RequestError::TooLarge(_) => {
-                StoreError::Unavailable(format!("unexpected error of etcd: {error:?}"))
+                StoreError::Unavailable(Reason::new(
+                    ReasonKind::Backend,
+                    format!("unexpected error of etcd: {error:?}"),
+                ))
             }
         }
     }

@@ -1,24 +1,36 @@
 //! [`RequestError`]: what the error of a request to etcd says about its outcome.
 
 use std::error::Error as _;
+use std::io;
 
 use etcd_client::Error;
-use leasehold_metastorage::store::StoreError;
+use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tonic::{Code, ConnectError, Status};
 
-/// The reason of an unknown outcome for which the member is not at fault.
-pub(crate) const LOST_WRITE: &str = "a write got no reply, but a later one did";
+/// The error of a write that is probably lost. A request must fail with an error of the client library, so this one is
+/// wrapped in one. It becomes [`RequestError::LostWrite`].
+#[derive(Debug, thiserror::Error)]
+#[error("internal error: a write got no reply, but a later one did")]
+pub(crate) struct LostWrite;
+
+impl From<LostWrite> for Error {
+    fn from(lost: LostWrite) -> Self {
+        Self::IoError(io::Error::other(lost))
+    }
+}
 
 /// Why a request to etcd failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RequestError {
     /// The member was not reached. Nothing was changed, and another member may reply.
-    Unreachable(String),
+    Unreachable(Reason),
     /// The member can't process requests now, for example because there is no leader. Nothing was
     /// changed.
-    NotReady(String),
+    NotReady(Reason),
     /// The request was sent, but its outcome is unknown.
-    UnknownOutcome(String),
+    UnknownOutcome(Reason),
+    /// A write got no reply, but a later one did. Its outcome is unknown, and the member is not at fault.
+    LostWrite(Reason),
     /// The requested revision has been compacted.
     Compacted,
     /// The requested revision does not exist yet.
@@ -34,15 +46,21 @@ pub enum RequestError {
 
 impl From<Error> for RequestError {
     fn from(error: Error) -> Self {
+        let reason = |kind, error: Error| Reason::new(kind, error.to_string()).with_source(error);
         match error {
             Error::GRpcStatus(status) => Self::from_status(&status),
+            Error::IoError(error)
+                if error.get_ref().is_some_and(|inner| inner.is::<LostWrite>()) =>
+            {
+                Self::LostWrite(Reason::new(ReasonKind::NoReply, error.to_string()))
+            }
             Error::TransportError(_) | Error::EndpointError(_) => {
-                Self::Unreachable(error.to_string())
+                Self::Unreachable(reason(ReasonKind::NoReply, error))
             }
             Error::WatchError(_) | Error::IoError(_) | Error::Internal(_) => {
-                Self::UnknownOutcome(error.to_string())
+                Self::UnknownOutcome(reason(ReasonKind::NoReply, error))
             }
-            other => Self::Rejected(StoreError::Unavailable(other.to_string())),
+            _ => Self::Rejected(StoreError::Unavailable(reason(ReasonKind::Backend, error))),
         }
     }
 }
@@ -51,10 +69,17 @@ impl RequestError {
     fn from_status(status: &Status) -> Self {
         let text = status.message();
         let has = |part: &str| text.contains(part);
-        if let Some(reason) = connection_error(status) {
-            return Self::Unreachable(reason);
+        let reason = |kind, message: &str| Reason::new(kind, message).with_source(status.clone());
+        if let Some(message) = connection_error(status) {
+            return Self::Unreachable(reason(ReasonKind::NoReply, &message));
         }
-        let unavailable = |text: String| Self::Rejected(StoreError::Unavailable(text));
+        let not_ready = || Self::NotReady(reason(ReasonKind::NoReply, text));
+        let unavailable = |message: &str| {
+            Self::Rejected(StoreError::Unavailable(reason(
+                ReasonKind::Backend,
+                message,
+            )))
+        };
         match status.code() {
             Code::OutOfRange if has("has been compacted") => Self::Compacted,
             Code::OutOfRange if has("future revision") => Self::FutureRevision,
@@ -63,24 +88,26 @@ impl RequestError {
                 Self::TooLarge(parse_request_limit(text))
             }
             Code::ResourceExhausted if has("database space exceeded") => Self::NoSpace,
-            Code::ResourceExhausted if has("too many requests") => Self::NotReady(text.to_owned()),
-            Code::Unavailable if has("no leader") || has("not capable") => {
-                Self::NotReady(text.to_owned())
-            }
-            Code::PermissionDenied => unavailable(format!(
+            Code::ResourceExhausted if has("too many requests") => not_ready(),
+            Code::Unavailable if has("no leader") || has("not capable") => not_ready(),
+            Code::PermissionDenied => unavailable(&format!(
                 "{text}: the user needs the permission readwrite for the prefix (`etcdctl role \
                  grant-permission --prefix=true`)"
             )),
-            Code::InvalidArgument if has("authentication failed") => unavailable(text.to_owned()),
+            Code::InvalidArgument if has("authentication failed") => unavailable(text),
             Code::InvalidArgument if has("user name is empty") => {
-                unavailable("etcd requires a user: set one with --user".to_owned())
+                unavailable("etcd requires a user: set one with --user")
             }
-            Code::DataLoss => Self::Rejected(StoreError::Damaged(text.to_owned())),
-            Code::InvalidArgument => Self::Rejected(StoreError::Invalid(text.to_owned())),
+            Code::DataLoss => {
+                Self::Rejected(StoreError::Damaged(reason(ReasonKind::Backend, text)))
+            }
+            Code::InvalidArgument => {
+                Self::Rejected(StoreError::Invalid(reason(ReasonKind::BadRequest, text)))
+            }
             Code::Unauthenticated | Code::FailedPrecondition | Code::Unimplemented => {
-                unavailable(text.to_owned())
+                unavailable(text)
             }
-            _ => Self::UnknownOutcome(with_root_cause(text, status)),
+            _ => Self::UnknownOutcome(reason(ReasonKind::NoReply, &with_root_cause(text, status))),
         }
     }
 }

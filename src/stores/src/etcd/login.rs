@@ -13,6 +13,7 @@ use std::time::Duration;
 use etcd_client::{Channel, Client, ConnectOptions, Error};
 use leasehold_format::bom::strip_bom;
 use leasehold_metastorage::notify::Deadline;
+use leasehold_metastorage::store::{Reason, ReasonKind};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tonic::body::Body;
@@ -163,7 +164,10 @@ impl Login {
         match task.await.ok().flatten() {
             Some(Err(RequestError::UnknownOutcome(reason))) => Err(RequestError::NotReady(reason)),
             Some(result) => result,
-            None => Err(RequestError::NotReady("a login got no answer".to_owned())),
+            None => Err(RequestError::NotReady(Reason::new(
+                ReasonKind::NoReply,
+                "a login got no answer",
+            ))),
         }
     }
 

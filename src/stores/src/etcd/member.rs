@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use etcd_client::{Client, Error};
 use leasehold_format::bom::strip_bom;
-use leasehold_metastorage::store::StoreError;
+use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use crate::etcd::error::{RequestError, with_root_cause};
@@ -120,7 +120,7 @@ impl Member {
 }
 
 impl Connection {
-    fn new(name: &str, options: &EtcdOptions, files: PemFiles) -> Result<Self, String> {
+    fn new(name: &str, options: &EtcdOptions, files: PemFiles) -> Result<Self, Reason> {
         let tls = match &files {
             [Some(authorities), ..] => {
                 ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authorities))
@@ -130,11 +130,18 @@ impl Connection {
         let tls = match &files {
             [_, Some(cert), Some(key)] => tls.identity(Identity::from_pem(cert, key)),
             [_, None, None] => tls,
-            _ => return Err("--cert and --key must be used together".to_owned()),
+            _ => {
+                return Err(Reason::new(
+                    ReasonKind::BadOptions,
+                    "--cert and --key must be used together",
+                ));
+            }
         };
         let endpoint = endpoint(name, options.timeout, options.is_tls().then_some(&tls));
-        let endpoint = endpoint
-            .map_err(|error| format!("{name}: {}", with_root_cause(&error.to_string(), &error)))?;
+        let endpoint = endpoint.map_err(|error| {
+            let message = format!("{name}: {}", with_root_cause(&error.to_string(), &error));
+            Reason::new(ReasonKind::BadOptions, message).with_source(error)
+        })?;
         Ok(Self {
             files,
             endpoint,
@@ -169,15 +176,14 @@ fn paths(options: &EtcdOptions) -> [Option<&PathBuf>; 3] {
 /// Reads the TLS files.
 pub(crate) fn read_files(options: &EtcdOptions) -> Result<PemFiles, StoreError> {
     let read = |path: &PathBuf| {
+        let cannot_read =
+            |kind, why: &str| Reason::new(kind, format!("can't read {}: {why}", path.display()));
         let reason = match std::fs::read(path) {
             Ok(bytes) if !bytes.is_empty() => return Ok(strip_bom(&bytes).to_vec()),
-            Ok(_) => "it is empty".to_owned(),
-            Err(error) => error.to_string(),
+            Ok(_) => cannot_read(ReasonKind::BadOptions, "it is empty"),
+            Err(error) => cannot_read(ReasonKind::Io, &error.to_string()).with_source(error),
         };
-        Err(StoreError::Unavailable(format!(
-            "can't read {}: {reason}",
-            path.display()
-        )))
+        Err(StoreError::Unavailable(reason))
     };
     let [authorities, cert, key] = paths(options).map(|path| path.map(read).transpose());
     Ok([authorities?, cert?, key?])

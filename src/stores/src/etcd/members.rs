@@ -9,10 +9,10 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use leasehold_format::model::time::{SHORT_LEASE_MS, scaled};
 use leasehold_metastorage::notify::Deadline;
-use leasehold_metastorage::store::StoreError;
+use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tracing::debug;
 
-use crate::etcd::error::{LOST_WRITE, RequestError};
+use crate::etcd::error::RequestError;
 use crate::etcd::login::Login;
 use crate::etcd::member::{Member, read_files};
 use crate::etcd::transport::sleep;
@@ -67,7 +67,10 @@ impl Members {
         let members = members.collect::<Result<Vec<_>, _>>()?;
         if members.is_empty() {
             let reason = "the address of etcd has no members";
-            return Err(StoreError::Unavailable(reason.to_owned()));
+            return Err(StoreError::Unavailable(Reason::new(
+                ReasonKind::BadOptions,
+                reason,
+            )));
         }
         Ok(Self {
             members,
@@ -201,7 +204,7 @@ impl Members {
                     match &error {
                         RequestError::Unreachable(_) => unreachable_in_a_row += 1,
                         // The current member is the one that has replied to the later write.
-                        RequestError::UnknownOutcome(reason) if reason.ends_with(LOST_WRITE) => return Err(error),
+                        RequestError::LostWrite(_) => return Err(error),
                         RequestError::UnknownOutcome(_) if !is_repeatable => {
                             self.switch_from(index);
                             return Err(error);
@@ -250,10 +253,13 @@ impl Members {
         let member = self.get(first);
         member.set_client(None);
         self.switch_from(first);
-        Err(RequestError::UnknownOutcome(format!(
-            "no answer from {} within {}",
-            member.name,
-            humantime::format_duration(self.timeout)
+        Err(RequestError::UnknownOutcome(Reason::new(
+            ReasonKind::NoReply,
+            format!(
+                "no answer from {} within {}",
+                member.name,
+                humantime::format_duration(self.timeout)
+            ),
         )))
     }
 }

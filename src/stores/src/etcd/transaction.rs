@@ -4,7 +4,9 @@
 //! itself. So a longer branch is sent as groups, each a nested transaction without conditions.
 
 use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp, TxnOpResponse, TxnResponse};
-use leasehold_metastorage::store::{Bytes, Condition, Entry, Op, StoreError, Transaction};
+use leasehold_metastorage::store::{
+    Bytes, Condition, Entry, Op, Reason, ReasonKind, StoreError, Transaction,
+};
 
 use crate::etcd::namespace::{Namespace, to_signed};
 
@@ -75,7 +77,7 @@ pub(crate) fn parse_reply(
 ) -> Result<OpResults, StoreError> {
     let mismatch = || {
         let reason = "etcd's reply does not match the transaction";
-        StoreError::UnknownOutcome(reason.to_owned())
+        StoreError::UnknownOutcome(Reason::new(ReasonKind::Backend, reason))
     };
     let branch = if reply.succeeded() {
         &transaction.success

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
-use leasehold_metastorage::store::StoreError;
+use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tokio::runtime::{Builder, Runtime};
 use tonic::Status;
 use tonic::body::Body;
@@ -25,7 +25,10 @@ pub(crate) fn runtime() -> Result<&'static Runtime, StoreError> {
         builder.enable_all().build()
     });
     let runtime = RUNTIME.as_ref();
-    runtime.map_err(|error| StoreError::Unavailable(format!("can't start a thread: {error}")))
+    runtime.map_err(|error| {
+        let reason = Reason::new(ReasonKind::Io, format!("can't start a thread: {error}"));
+        StoreError::Unavailable(reason.with_source(error))
+    })
 }
 
 /// Waits for the reply to a request, which must have a time-out.

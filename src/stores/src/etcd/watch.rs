@@ -7,7 +7,7 @@ use std::time::Duration;
 use etcd_client::{Error, EventType, WatchOptions, WatchResponse, WatchStream};
 use leasehold_metastorage::notify::poisoned_error;
 use leasehold_metastorage::store::{
-    Bytes, Change, Revision, StoreError, Watch, WatchEvent, prefix_end,
+    Bytes, Change, Reason, ReasonKind, Revision, StoreError, Watch, WatchEvent, prefix_end,
 };
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -234,8 +234,11 @@ impl EventReceiver {
                 return Ok(());
             };
             if message.canceled() {
-                let reason = message.cancel_reason().to_owned();
-                return Err(StoreError::Unavailable(reason));
+                let reason = message.cancel_reason();
+                return Err(StoreError::Unavailable(Reason::new(
+                    ReasonKind::Backend,
+                    reason,
+                )));
             }
             for event in to_events(&client.namespace, &message) {
                 self.next = event.revision + 1;

@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use leasehold_metastorage::mvcc::Position;
-use leasehold_metastorage::store::StoreError;
+use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 
 use crate::sled::durability::{REVISION_FILE, sync_directory};
 use crate::sled::error::file_error;
@@ -40,16 +40,19 @@ impl CommitLog {
         let path = directory.join(LOG_FILE);
         let is_new = !path.exists();
         let revision_file = directory.join(REVISION_FILE);
-        let damaged = |what: &str| {
-            StoreError::Damaged(format!(
-                "{} {what}: restore a backup. To continue without the lost revisions, delete both it and {}",
-                path.display(),
-                revision_file.display()
+        let damaged = |kind, what: &str| {
+            StoreError::Damaged(Reason::new(
+                kind,
+                format!(
+                    "{} {what}: restore a backup. To continue without the lost revisions, delete both it and {}",
+                    path.display(),
+                    revision_file.display()
+                ),
             ))
         };
         // The log is created before the revision file.
         if is_new && revision_file.exists() {
-            return Err(damaged("is missing"));
+            return Err(damaged(ReasonKind::InvalidData, "is missing"));
         }
         let mut open = || {
             let mut options = OpenOptions::new();
@@ -74,13 +77,16 @@ impl CommitLog {
             let has_gap = later.any(|(after, ..)| after.revision > position.revision);
             Ok((Self { file, bytes }, overlay, has_gap))
         };
-        let (log, overlay, has_gap) = open().map_err(|error| file_error("open", &path, &error))?;
+        let (log, overlay, has_gap) = open().map_err(|error| file_error("open", &path, error))?;
         if has_gap {
-            return Err(damaged(&format!(
-                "has lost revision {} at byte {}, but has later ones",
-                position.revision + 1,
-                log.bytes
-            )));
+            return Err(damaged(
+                ReasonKind::LostRevisions,
+                &format!(
+                    "has lost revision {} at byte {}, but has later ones",
+                    position.revision + 1,
+                    log.bytes
+                ),
+            ));
         }
         if is_new {
             sync_directory(directory)?;

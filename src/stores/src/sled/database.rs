@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use leasehold_metastorage::mvcc::{self, History, Limits, Position};
 use leasehold_metastorage::notify::{Monitor, poisoned_error};
-use leasehold_metastorage::store::{Entry, Outcome, Range, Revision, StoreError, Transaction};
+use leasehold_metastorage::store::{
+    Entry, Outcome, Range, Reason, ReasonKind, Revision, StoreError, Transaction,
+};
 use parking_lot::{FairMutex, FairMutexGuard};
 use tempfile::TempDir;
 
@@ -106,7 +108,7 @@ impl Database {
         let file = OpenOptions::new()
             .write(true)
             .open(&file)
-            .map_err(|error| file_error("open", &file, &error))?;
+            .map_err(|error| file_error("open", &file, error))?;
         let marker = StoreMarker::new(path);
         let redo_file = RedoFile::new(path);
         if marker.is_suspect()
@@ -164,11 +166,11 @@ impl Database {
             position = logged_position;
         }
         let removed = database.redo_file.remove();
-        removed.map_err(|error| file_error("remove a file in", path, &error))?;
+        removed.map_err(|error| file_error("remove a file in", path, error))?;
         *database.overlay.write().map_err(|_| poisoned_error())? = logged;
         database.durable_revision.check(position.revision)?;
         let cut = database.lock_writer()?.log.cut_invalid_end();
-        cut.map_err(|error| file_error("truncate a file in", path, &error))?;
+        cut.map_err(|error| file_error("truncate a file in", path, error))?;
         // The large values of a commit or an import that was not completed.
         chunks::remove_from(&database.db, position.revision + 1).map_err(read_error)?;
         if position.revision == 0 {
@@ -273,8 +275,8 @@ impl Database {
         write: impl FnOnce() -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         catch_unwind(AssertUnwindSafe(write)).unwrap_or_else(|panic| {
-            self.health
-                .record_failure("leasehold has panicked", StoreError::Unavailable);
+            let reason = Reason::new(ReasonKind::Panic, "leasehold has panicked");
+            self.health.record_failure(reason, StoreError::Unavailable);
             resume_unwind(panic)
         })
     }
@@ -364,7 +366,7 @@ impl Database {
         }
         for chunked in obsolete.large_values {
             let removed = chunked.remove(&self.db);
-            removed.map_err(|error| self.record_write_error(&error))?;
+            removed.map_err(|error| self.record_write_error(error))?;
         }
         let mut overlay = self.overlay.write().map_err(|_| poisoned_error())?;
         for row in obsolete.rows {
@@ -420,7 +422,7 @@ impl Database {
                 self.sync()?;
             }
             let appended = writer.log.append(after, &commit.rows);
-            appended.map_err(|error| self.health.record_error(&error.into()))?;
+            appended.map_err(|error| self.health.record_error(error.into()))?;
         }
         writer.record_versions(&mut commit);
         let mut overlay = self.overlay.write().map_err(|_| poisoned_error())?;
@@ -442,7 +444,7 @@ impl Database {
         let mut bytes = 0;
         for (chunked, value) in &commit.large_values {
             let inserted = chunked.insert(&self.db, value);
-            inserted.map_err(|error| self.record_write_error(&error))?;
+            inserted.map_err(|error| self.record_write_error(error))?;
             bytes += value.len();
         }
         Ok(bytes)
@@ -468,7 +470,7 @@ impl Database {
             return Ok(());
         }
         writer.add_bytes_row(&mut overlay);
-        let record_error = |error: io::Error| self.health.record_error(&error.into());
+        let record_error = |error: io::Error| self.health.record_error(error.into());
         self.redo_file.write(&overlay).map_err(record_error)?;
         self.apply(std::mem::take(&mut *overlay))?;
         drop(overlay);
@@ -493,13 +495,13 @@ impl Database {
         self.health.check_write()?;
         // sled also writes in the background. If that fails, its next write hangs.
         let background = self.config.global_error();
-        background.map_err(|error| self.health.record_error(&error.into()))
+        background.map_err(|error| self.health.record_error(error.into()))
     }
 
     fn apply(&self, batch: Overlay) -> Result<(), StoreError> {
         self.count_slice(batch.inserted().len() + batch.removed_count());
         let applied = self.db.apply_batch(batch.into_batch());
-        applied.map_err(|error| self.record_write_error(&error))
+        applied.map_err(|error| self.record_write_error(error))
     }
 
     /// Makes all applied batches durable. `flush` alone is not enough: it calls `sync_file_range`,
@@ -510,10 +512,10 @@ impl Database {
         }
         let sync_file = |()| self.file.sync_data().map_err(SledError::from);
         let synced = self.db.flush().and_then(sync_file);
-        synced.map_err(|error| self.record_write_error(&error))
+        synced.map_err(|error| self.record_write_error(error))
     }
 
-    fn record_write_error(&self, error: &SledError) -> StoreError {
+    fn record_write_error(&self, error: SledError) -> StoreError {
         // If the marker can't be renamed, the next start misses a partial write.
         let _ = self.marker.set_suspect(true);
         self.health.record_error(error)
@@ -531,7 +533,7 @@ impl Database {
         self.delete_after(position)?;
         self.db.flush().map_err(read_error)?;
         let synced = self.file.sync_all();
-        synced.map_err(|error| file_error("sync", &self.path, &error))?;
+        synced.map_err(|error| file_error("sync", &self.path, error))?;
         self.marker.set_suspect(false)?;
         Ok(position)
     }
@@ -616,7 +618,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = SledStore::open(directory.path(), SledOptions::create_if_missing()).unwrap();
         let panic = SledError::Panicked("no page 7".to_owned());
-        let error = store.database.record_write_error(&panic);
+        let error = store.database.record_write_error(panic);
         assert!(matches!(error, StoreError::UnknownOutcome(_)), "{error}");
         assert!(store.database.marker.is_suspect() && store.failure().is_some());
     }

@@ -5,7 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use leasehold_metastorage::store::{Revision, StoreError};
+use leasehold_metastorage::store::{Reason, ReasonKind, Revision, StoreError};
 
 use crate::sled::error::file_error;
 use crate::sled::overlay::Overlay;
@@ -38,7 +38,7 @@ impl StoreMarker {
 
     pub(crate) fn create(&self) -> Result<(), StoreError> {
         let created = File::create(&self.path).and_then(|file| file.sync_all());
-        created.map_err(|error| file_error("create", &self.path, &error))
+        created.map_err(|error| file_error("create", &self.path, error))
     }
 
     /// Renames the marker, which needs no disk space.
@@ -48,7 +48,7 @@ impl StoreMarker {
         } else {
             (&self.suspect_path, &self.path)
         };
-        fs::rename(from, to).map_err(|error| file_error("rename", from, &error))
+        fs::rename(from, to).map_err(|error| file_error("rename", from, error))
     }
 }
 
@@ -56,7 +56,7 @@ impl StoreMarker {
 pub(crate) fn sync_directory(path: &Path) -> Result<(), StoreError> {
     if cfg!(unix) {
         let synced = File::open(path).and_then(|directory| directory.sync_all());
-        synced.map_err(|error| file_error("sync", path, &error))?;
+        synced.map_err(|error| file_error("sync", path, error))?;
     }
     Ok(())
 }
@@ -83,14 +83,14 @@ impl RedoFile {
     pub(crate) fn read(&self) -> Result<Option<Overlay>, StoreError> {
         let record = match fs::read(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            record => record.map_err(|error| file_error("read", &self.0, &error))?,
+            record => record.map_err(|error| file_error("read", &self.0, error))?,
         };
         let content = rows::verify_checksum(REDO_FILE.as_bytes(), &record).ok();
         content.and_then(Overlay::decode).map(Some).ok_or_else(|| {
-            StoreError::Damaged(format!(
+            StoreError::Damaged(Reason::new(ReasonKind::InvalidData, format!(
                 "{} is invalid, so a failed write can't be completed: replace the directory with a copy",
                 self.0.display()
-            ))
+            )))
         })
     }
 
@@ -134,7 +134,7 @@ impl DurableRevision {
         };
         match open() {
             Ok(file) => Ok(Self { path, file }),
-            Err(error) => Err(file_error("open", &path, &error)),
+            Err(error) => Err(file_error("open", &path, error)),
         }
     }
 
@@ -145,18 +145,24 @@ impl DurableRevision {
     pub(crate) fn check(&self, recovered: Revision) -> Result<(), StoreError> {
         let path = self.path.display();
         let record = read_record(&self.file);
-        let record = record.map_err(|error| file_error("read", &self.path, &error))?;
+        let record = record.map_err(|error| file_error("read", &self.path, error))?;
         let Ok(acknowledged) = rows::decode_number(REVISION_FILE.as_bytes(), &record) else {
-            return Err(StoreError::Damaged(format!(
-                "{path} is invalid, so lost revisions can't be detected: delete it to continue \
+            return Err(StoreError::Damaged(Reason::new(
+                ReasonKind::InvalidData,
+                format!(
+                    "{path} is invalid, so lost revisions can't be detected: delete it to continue \
                  without this check"
+                ),
             )));
         };
         if acknowledged > recovered {
-            return Err(StoreError::Damaged(format!(
-                "revisions {} to {acknowledged} are lost: replace the directory with a copy, or \
+            return Err(StoreError::Damaged(Reason::new(
+                ReasonKind::LostRevisions,
+                format!(
+                    "revisions {} to {acknowledged} are lost: replace the directory with a copy, or \
                  delete {path} to continue without them",
-                recovered + 1
+                    recovered + 1
+                ),
             )));
         }
         if acknowledged < recovered {

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::OnceLock;
 
-use leasehold_metastorage::store::StoreError;
+use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 
 use crate::sled::guarded::SledError;
 
@@ -25,18 +25,19 @@ impl Health {
     /// [`StoreError::Unavailable`] after a failed write.
     pub(crate) fn check_read(&self) -> Result<(), StoreError> {
         self.check_write().map_err(|error| match error {
-            StoreError::Full(message) => StoreError::Unavailable(message),
+            StoreError::Full(reason) => StoreError::Unavailable(reason),
             error => error,
         })
     }
 
     /// Records that a write failed with an error of sled. Returns [`StoreError::UnknownOutcome`].
-    pub(crate) fn record_error(&self, error: &SledError) -> StoreError {
+    pub(crate) fn record_error(&self, error: SledError) -> StoreError {
         match error {
-            SledError::Failed(::sled::Error::Io(error)) if is_disk_full(error) => {
-                self.record_failure("the disk is full", StoreError::Full)
+            SledError::Failed(::sled::Error::Io(error)) if is_disk_full(&error) => {
+                let reason = Reason::new(ReasonKind::Space, "the disk is full");
+                self.record_failure(reason.with_source(error), StoreError::Full)
             }
-            error => self.record_failure(&error.to_string(), StoreError::Unavailable),
+            error => self.record_failure(reason_of(error), StoreError::Unavailable),
         }
     }
 
@@ -44,45 +45,63 @@ impl Health {
     /// the result of `to_error`.
     pub(crate) fn record_failure(
         &self,
-        reason: &str,
-        to_error: fn(String) -> StoreError,
+        reason: Reason,
+        to_error: fn(Reason) -> StoreError,
     ) -> StoreError {
         let message =
             format!("a write failed ({reason}): end this process and open the store again");
+        let reason = reason.with_message(message);
         // The first failure is the cause of later ones.
-        let _ = self.0.set(to_error(message.clone()));
-        StoreError::UnknownOutcome(message)
+        let _ = self.0.set(to_error(reason.clone()));
+        StoreError::UnknownOutcome(reason)
     }
 }
 
 /// Converts an error of sled during a read.
 pub(crate) fn read_error(error: SledError) -> StoreError {
-    match error {
-        SledError::Failed(::sled::Error::Corruption { at: Some(at), .. }) => {
-            // The offset is private, but its debug output contains it as the first number.
-            let text = format!("{at:?}");
-            let digits = text.trim_start_matches(|c: char| !c.is_ascii_digit());
-            let offset = digits.split(|c: char| !c.is_ascii_digit()).next();
-            StoreError::Damaged(format!(
-                "sled found damage at byte {} of its file db",
-                offset.unwrap_or_default()
-            ))
+    match &error {
+        SledError::Failed(corruption @ ::sled::Error::Corruption { .. }) => {
+            let message = describe_corruption(corruption);
+            StoreError::Damaged(reason_of(error).with_message(message))
         }
-        SledError::Failed(::sled::Error::Corruption { .. }) => {
-            StoreError::Damaged("sled found damage in its files".to_owned())
-        }
-        SledError::Panicked(_) => StoreError::Damaged(error.to_string()),
-        SledError::Failed(_) => StoreError::Unavailable(error.to_string()),
+        SledError::Panicked(_) => StoreError::Damaged(reason_of(error)),
+        SledError::Failed(_) => StoreError::Unavailable(reason_of(error)),
     }
 }
 
+fn reason_of(error: SledError) -> Reason {
+    let message = error.to_string();
+    match error {
+        SledError::Failed(::sled::Error::Io(error)) => {
+            Reason::new(ReasonKind::Io, message).with_source(error)
+        }
+        SledError::Failed(error) => Reason::new(ReasonKind::Backend, message).with_source(error),
+        SledError::Panicked(_) => Reason::new(ReasonKind::Panic, message),
+    }
+}
+
+/// Says where sled has found damage, as far as its error does.
+pub(crate) fn describe_corruption(error: &::sled::Error) -> String {
+    let ::sled::Error::Corruption { at: Some(at), .. } = error else {
+        return "sled found damage in its files".to_owned();
+    };
+    // The offset is private, but its debug output contains it as the first number.
+    let text = format!("{at:?}");
+    let digits = text.trim_start_matches(|c: char| !c.is_ascii_digit());
+    let offset = digits.split(|c: char| !c.is_ascii_digit()).next();
+    format!(
+        "sled found damage at byte {} of its file db",
+        offset.unwrap_or_default()
+    )
+}
+
 /// Converts an error of the file system: "cannot {action} {path}: …".
-pub(crate) fn file_error(action: &str, path: &Path, error: &io::Error) -> StoreError {
+pub(crate) fn file_error(action: &str, path: &Path, error: io::Error) -> StoreError {
     let message = format!("cannot {action} {}: {error}", path.display());
-    if is_disk_full(error) {
-        StoreError::Full(message)
+    if is_disk_full(&error) {
+        StoreError::Full(Reason::new(ReasonKind::Space, message).with_source(error))
     } else {
-        StoreError::Unavailable(message)
+        StoreError::Unavailable(Reason::new(ReasonKind::Io, message).with_source(error))
     }
 }
 

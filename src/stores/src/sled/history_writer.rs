@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold_metastorage::mvcc::{Limits, Position};
-use leasehold_metastorage::store::{Entry, Revision, StoreError};
+use leasehold_metastorage::store::{Entry, Reason, ReasonKind, Revision, StoreError};
 
 use crate::sled::commit::Commit;
 use crate::sled::database::Database;
@@ -23,7 +23,10 @@ impl HistoryWriter {
     pub(super) fn new(database: Arc<Database>) -> Result<Self, StoreError> {
         if database.position()?.revision > 0 {
             let reason = "a history needs an empty store";
-            return Err(StoreError::Invalid(reason.to_owned()));
+            return Err(StoreError::Invalid(Reason::new(
+                ReasonKind::BadRequest,
+                reason,
+            )));
         }
         Ok(Self {
             database,
@@ -43,7 +46,10 @@ impl HistoryWriter {
             Some(previous) if previous == last => {}
             _ => {
                 let reason = format!("revision {revision} does not follow revision {last}");
-                return Err(StoreError::Invalid(reason));
+                return Err(StoreError::Invalid(Reason::new(
+                    ReasonKind::BadRequest,
+                    reason,
+                )));
             }
         }
         for entry in &entries {

@@ -34,8 +34,8 @@ use std::time::Duration;
 use leasehold_metastorage::mvcc::{self, Cursor};
 use leasehold_metastorage::notify::Deadline;
 use leasehold_metastorage::store::{
-    CrashableStore, Entry, Metastorage, Outcome, Range, Revision, StoreError, Transaction, Watch,
-    WatchEvent,
+    CrashableStore, Entry, Metastorage, Outcome, Range, Reason, ReasonKind, Revision, StoreError,
+    Transaction, Watch, WatchEvent,
 };
 
 use crate::backup::{BackupReader, BackupSummary};
@@ -131,8 +131,10 @@ impl SledStore {
 
     fn new(database: Database) -> Result<Self, StoreError> {
         let database = Arc::new(database);
-        let deleter = Deleter::spawn(Arc::clone(&database))
-            .map_err(|error| StoreError::Unavailable(format!("can't start a thread: {error}")))?;
+        let deleter = Deleter::spawn(Arc::clone(&database)).map_err(|error| {
+            let reason = Reason::new(ReasonKind::Io, format!("can't start a thread: {error}"));
+            StoreError::Unavailable(reason.with_source(error))
+        })?;
         Ok(Self {
             database,
             deleter: Some(deleter),
@@ -245,8 +247,9 @@ impl Metastorage for SledStore {
 
 impl CrashableStore for SledStore {
     fn truncate_to(&self, revision: Revision) -> Result<(), StoreError> {
-        Err(StoreError::Invalid(format!(
-            "can't truncate to revision {revision}: sled has synced later revisions"
+        Err(StoreError::Invalid(Reason::new(
+            ReasonKind::BadRequest,
+            format!("can't truncate to revision {revision}: sled has synced later revisions"),
         )))
     }
 }

@@ -8,19 +8,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use fs2::FileExt;
-use leasehold_metastorage::store::StoreError;
+use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tempfile::TempDir;
 
 use crate::sled::database::Database;
 use crate::sled::defragment::defragment_if_due;
 use crate::sled::durability::{StoreMarker, sync_directory};
-use crate::sled::error::{file_error, is_disk_full, read_error};
+use crate::sled::error::{describe_corruption, file_error, is_disk_full, read_error};
 use crate::sled::guarded::{GuardedDb, SledError};
 use crate::sled::options::{SledOptions, sled_config};
 use crate::sled::overlay::{Overlay, Tree};
 use crate::sled::rows::{self, Rows};
 use crate::sled::space::{
-    MIN_FREE_BYTES_TO_OPEN, check_space_to_open, disk_full_error, disk_size, free_space,
+    MIN_FREE_BYTES_TO_OPEN, check_space_to_open, disk_full_reason, disk_size, free_space,
 };
 
 /// Interval between attempts to lock the directory.
@@ -59,7 +59,7 @@ pub(crate) fn create_temporary() -> Result<Database, StoreError> {
     let directory = tempfile::Builder::new()
         .prefix("leasehold-")
         .tempdir_in(&parent)
-        .map_err(|error| file_error("create a directory in", &parent, &error))?;
+        .map_err(|error| file_error("create a directory in", &parent, error))?;
     let mut database = open(directory.path(), SledOptions::create_if_missing())?;
     database.temporary_directory = Some(directory);
     Ok(database)
@@ -77,14 +77,15 @@ pub(crate) fn open_to_read(
         return open(path, options);
     }
     let copy = create_temporary_copy(path, options.lock_timeout, on_create)?;
-    let rename = |message: String| {
+    let rename = |reason: Reason| {
         let [copy, original] = [copy.path(), path].map(|path| path.display().to_string());
-        message.replace(&copy, &original)
+        let message = reason.message().replace(&copy, &original);
+        reason.with_message(message)
     };
     // The original has the same damage, and the same format.
     let mut database = open_as_it_is(copy.path(), options).map_err(|error| match error {
-        StoreError::Damaged(message) => StoreError::Damaged(rename(message)),
-        StoreError::Unavailable(message) => StoreError::Unavailable(rename(message)),
+        StoreError::Damaged(reason) => StoreError::Damaged(rename(reason)),
+        StoreError::Unavailable(reason) => StoreError::Unavailable(rename(reason)),
         error => error,
     })?;
     // sled has the file open. Without a name its space is freed even if the process is killed.
@@ -98,20 +99,23 @@ pub(crate) fn open_to_read(
 fn check_can_create(path: &Path, create_if_missing: bool) -> Result<(), StoreError> {
     let no_store = |reason: &str| {
         let path = path.display();
-        StoreError::Unavailable(format!("no store in {path}: {reason}"))
+        StoreError::Unavailable(Reason::new(
+            ReasonKind::NoStore,
+            format!("no store in {path}: {reason}"),
+        ))
     };
     let files = match fs::read_dir(path) {
         Err(error) if error.kind() == ErrorKind::NotFound && create_if_missing => return Ok(()),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Err(no_store("the directory does not exist"));
         }
-        files => files.map_err(|error| file_error("read", path, &error))?,
+        files => files.map_err(|error| file_error("read", path, error))?,
     };
     if !create_if_missing {
         return Err(no_store("the directory contains none"));
     }
     for file in files {
-        let file = file.map_err(|error| file_error("read", path, &error))?;
+        let file = file.map_err(|error| file_error("read", path, error))?;
         let name = file.file_name();
         let name = name.to_string_lossy();
         // An interrupted creation leaves files of sled.
@@ -126,7 +130,7 @@ fn check_can_create(path: &Path, create_if_missing: bool) -> Result<(), StoreErr
 }
 
 fn create_directory(path: &Path) -> Result<(), StoreError> {
-    fs::create_dir_all(path).map_err(|error| file_error("create", path, &error))?;
+    fs::create_dir_all(path).map_err(|error| file_error("create", path, error))?;
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => sync_directory(parent),
         _ => Ok(()),
@@ -144,7 +148,7 @@ fn open_sled(
     let mut waited = Duration::ZERO;
     loop {
         let is_locked = remove_leftovers(path, exists)
-            .map_err(|error| file_error("remove leftovers in", path, &error))?;
+            .map_err(|error| file_error("remove leftovers in", path, error))?;
         if !is_locked {
             check_space_to_open(options.free_space, path)?;
         }
@@ -158,19 +162,22 @@ fn open_sled(
                 wait_for_lock(path, &mut waited, options.lock_timeout)?;
             }
             ::sled::Error::Io(error) if is_disk_full(&error) => {
-                return Err(disk_full_error(path, &error.to_string()));
+                let reason = disk_full_reason(path, &error.to_string());
+                return Err(StoreError::Full(reason.with_source(error)));
             }
-            ::sled::Error::Io(error) => return Err(file_error("open", path, &error)),
+            ::sled::Error::Io(error) => return Err(file_error("open", path, error)),
             ::sled::Error::Corruption { .. } | ::sled::Error::Unsupported(_) if exists => {
-                let reason = match read_error(error.into()) {
-                    StoreError::Damaged(reason) => reason,
+                let what = match error {
+                    ::sled::Error::Corruption { .. } => describe_corruption(&error),
                     _ => "sled can't read its own settings".to_owned(),
                 };
-                return Err(StoreError::Damaged(format!(
-                    "cannot open {}: {reason}. Replace the directory with a copy. If only snap.* or \
+                let message = format!(
+                    "cannot open {}: {what}. Replace the directory with a copy. If only snap.* or \
                      conf is damaged, delete it: sled creates them from db",
                     path.display()
-                )));
+                );
+                let reason = Reason::new(ReasonKind::Backend, message);
+                return Err(StoreError::Damaged(reason.with_source(error)));
             }
             _ => return Err(read_error(error.into())),
         }
@@ -180,9 +187,12 @@ fn open_sled(
 /// Waits for another process that has the database open. Fails if that takes longer than `timeout`.
 fn wait_for_lock(path: &Path, waited: &mut Duration, timeout: Duration) -> Result<(), StoreError> {
     if *waited >= timeout {
-        return Err(StoreError::Locked(format!(
-            "{} is in use by another process: stop it, or query it over HTTP",
-            path.display()
+        return Err(StoreError::Locked(Reason::new(
+            ReasonKind::InUse,
+            format!(
+                "{} is in use by another process: stop it, or query it over HTTP",
+                path.display()
+            ),
         )));
     }
     #[allow(
@@ -247,7 +257,7 @@ fn initialize(path: &Path, db: &GuardedDb) -> Result<(), StoreError> {
     };
     // sled does not sync its settings.
     let synced = sync_file("conf").and_then(|()| sync_file("db"));
-    synced.map_err(|error| file_error("write to", path, &error))?;
+    synced.map_err(|error| file_error("write to", path, error))?;
     StoreMarker::new(path).create()?;
     sync_directory(path)
 }
@@ -261,16 +271,21 @@ fn check_format(path: &Path, db: &GuardedDb) -> Result<(), StoreError> {
     });
     match rows.read_number(rows::FORMAT_ROW)? {
         Some(rows::FORMAT) => Ok(()),
-        Some(format) => Err(StoreError::Unavailable(format!(
-            "the store in {path} has format {format}, this program reads format {}: use the build that \
+        Some(format) => Err(StoreError::Unavailable(Reason::new(
+            ReasonKind::OtherFormat,
+            format!(
+                "the store in {path} has format {format}, this program reads format {}: use the build that \
              wrote it, or another directory",
-            rows::FORMAT
+                rows::FORMAT
+            ),
         ))),
-        None if db.is_empty().map_err(read_error)? => Err(StoreError::Damaged(format!(
-            "{path} contained a store, but none of its data is readable"
+        None if db.is_empty().map_err(read_error)? => Err(StoreError::Damaged(Reason::new(
+            ReasonKind::InvalidData,
+            format!("{path} contained a store, but none of its data is readable"),
         ))),
-        None => Err(StoreError::Unavailable(format!(
-            "the database in {path} is not a store of leasehold"
+        None => Err(StoreError::Unavailable(Reason::new(
+            ReasonKind::NoStore,
+            format!("the database in {path} is not a store of leasehold"),
         ))),
     }
 }
@@ -285,7 +300,7 @@ fn create_temporary_copy(
     let mut waited = Duration::ZERO;
     // The file is opened for each attempt, because a defragmentation replaces it.
     let _lock = loop {
-        let file = File::open(&database).map_err(|error| file_error("open", &database, &error))?;
+        let file = File::open(&database).map_err(|error| file_error("open", &database, error))?;
         if file.try_lock_exclusive().is_ok() {
             break file;
         }
@@ -296,10 +311,13 @@ fn create_temporary_copy(
     let candidates = [std::env::temp_dir(), PathBuf::from("/dev/shm"), parent];
     let has_space = |directory: &&PathBuf| free_space(directory).is_ok_and(|free| free >= needed);
     let Some(parent) = candidates.iter().find(has_space) else {
-        return Err(StoreError::Full(format!(
-            "reading {} needs a temporary copy: set TMPDIR to a directory on a disk with {} MB free",
-            path.display(),
-            needed.div_ceil(1_000_000)
+        return Err(StoreError::Full(Reason::new(
+            ReasonKind::Space,
+            format!(
+                "reading {} needs a temporary copy: set TMPDIR to a directory on a disk with {} MB free",
+                path.display(),
+                needed.div_ceil(1_000_000)
+            ),
         )));
     };
     let create = || {
@@ -310,7 +328,7 @@ fn create_temporary_copy(
         copy_files(path, copy.path())?;
         Ok(copy)
     };
-    create().map_err(|error| file_error("copy the store to", parent, &error))
+    create().map_err(|error| file_error("copy the store to", parent, error))
 }
 
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {

@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use leasehold_metastorage::mvcc::{Position, Version};
-use leasehold_metastorage::store::{Entry, StoreError};
+use leasehold_metastorage::store::{Entry, Reason, ReasonKind, StoreError};
 use thiserror::Error;
 
 use crate::backup::{BackupReadError, BackupReader, BackupSummary};
@@ -38,7 +38,7 @@ pub(crate) fn import<R: Read>(
             "the store in {} is at revision {revision}: a backup needs an empty one",
             database.path.display()
         );
-        return Err(StoreError::Unavailable(reason).into());
+        return Err(StoreError::Unavailable(Reason::new(ReasonKind::BadRequest, reason)).into());
     }
     database.marker.set_suspect(true)?;
     sync_directory(&database.path)?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ::sled::IVec;
 use leasehold_metastorage::mvcc::{History, KeyVersion, Version};
-use leasehold_metastorage::store::{Bytes, Range, Revision, StoreError};
+use leasehold_metastorage::store::{Bytes, Range, Reason, ReasonKind, Revision, StoreError};
 
 use crate::sled::chunks::ChunkedValue;
 use crate::sled::error::read_error;
@@ -405,7 +405,10 @@ pub(crate) fn decode_number(row: &[u8], record: &[u8]) -> Result<u64, StoreError
 }
 
 fn damaged(row: &[u8], reason: &str) -> StoreError {
-    StoreError::Damaged(format!("row `{}`: {reason}", row.escape_ascii()))
+    StoreError::Damaged(Reason::new(
+        ReasonKind::InvalidData,
+        format!("row `{}`: {reason}", row.escape_ascii()),
+    ))
 }
 
 pub(crate) fn append_checksum(row: &[u8], mut content: Vec<u8>) -> Vec<u8> {

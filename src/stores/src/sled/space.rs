@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::{fs, io};
 
-use leasehold_metastorage::store::StoreError;
+use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 
 use crate::sled::error::file_error;
 
@@ -60,37 +60,46 @@ impl SpaceChecker {
 
 fn check_free_bytes(path: &Path, free: u64, needed: u64) -> Result<(), StoreError> {
     if free < needed {
-        return Err(StoreError::Full(format!(
-            "the disk of {} has {} MB free, and writing needs {} MB: free some space there. To keep less \
+        return Err(StoreError::Full(Reason::new(
+            ReasonKind::Space,
+            format!(
+                "the disk of {} has {} MB free, and writing needs {} MB: free some space there. To keep less \
              history, then run with a shorter --retain",
-            path.display(),
-            free / 1_000_000,
-            needed.div_ceil(1_000_000)
+                path.display(),
+                free / 1_000_000,
+                needed.div_ceil(1_000_000)
+            ),
         )));
     }
     Ok(())
 }
 
 fn free_bytes(free_space: FreeSpaceFn, path: &Path) -> Result<u64, StoreError> {
-    free_space(path).map_err(|error| file_error("determine the free space of", path, &error))
+    free_space(path).map_err(|error| file_error("determine the free space of", path, error))
 }
 
 /// Checks that sled can open a store without running out of space.
 pub(crate) fn check_space_to_open(free_space: FreeSpaceFn, path: &Path) -> Result<(), StoreError> {
     match free_bytes(free_space, path)? {
         MIN_FREE_BYTES_TO_OPEN.. => Ok(()),
-        free => Err(disk_full_error(path, &format!("{free} bytes free"))),
+        free => Err(StoreError::Full(disk_full_reason(
+            path,
+            &format!("{free} bytes free"),
+        ))),
     }
 }
 
-/// The error of opening a store on a full disk.
-pub(crate) fn disk_full_error(path: &Path, reason: &str) -> StoreError {
-    StoreError::Full(format!(
-        "the disk of {} is full ({reason}), and opening a store writes to it: free {} MB there, or \
+/// Why a store on a full disk can't be opened.
+pub(crate) fn disk_full_reason(path: &Path, reason: &str) -> Reason {
+    Reason::new(
+        ReasonKind::Space,
+        format!(
+            "the disk of {} is full ({reason}), and opening a store writes to it: free {} MB there, or \
          copy the data directory to another disk and use the copy",
-        path.display(),
-        STOP_BELOW_BYTES.div_ceil(1_000_000)
-    ))
+            path.display(),
+            STOP_BELOW_BYTES.div_ceil(1_000_000)
+        ),
+    )
 }
 
 /// Free bytes on the disk of a directory.
@@ -106,7 +115,7 @@ pub fn free_space(path: &Path) -> Result<u64, StoreError> {
 /// # Errors
 /// If the directory can't be read.
 pub fn disk_size(path: &Path) -> Result<u64, StoreError> {
-    let read_error = |error| file_error("read", path, &error);
+    let read_error = |error| file_error("read", path, error);
     let mut total = 0;
     for file in fs::read_dir(path).map_err(read_error)? {
         let file = file.map_err(read_error)?;

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use leasehold_format::model::workload::SplitMix64;
-use leasehold_metastorage::store::{Metastorage, Op, Range, StoreError};
+use leasehold_metastorage::store::{Metastorage, Op, Range, ReasonKind, StoreError};
 
 use crate::contract::run;
 use crate::sled::{open, open_existing, open_logged};
@@ -89,9 +89,15 @@ fn truncated_log_is_refused_until_the_revision_file_is_deleted() {
         let Err(StoreError::Damaged(error)) = refused else {
             panic!("{refused:?}")
         };
-        assert!(error.contains("revisions 61 to 120 are lost"), "{error}");
+        assert_eq!(error.kind(), ReasonKind::LostRevisions);
         assert!(
-            error.contains(&revision_file.display().to_string()),
+            error.message().contains("revisions 61 to 120 are lost"),
+            "{error}"
+        );
+        assert!(
+            error
+                .message()
+                .contains(&revision_file.display().to_string()),
             "{error}"
         );
     }

@@ -163,7 +163,7 @@ pub(super) fn transaction_that_writes_a_key_twice_is_refused(store: &dyn Metasto
         for transaction in [in_success, in_failure] {
             let refused = store.invoke(transaction);
             assert!(
-                matches!(&refused, Err(StoreError::Invalid(error)) if error.contains("`a`")),
+                matches!(&refused, Err(StoreError::Invalid(error)) if error.message().contains("`a`")),
                 "{refused:?}"
             );
         }

@@ -16,7 +16,9 @@ fn user(name: &str, password: &str) -> Option<User> {
 /// The error of opening a store, or of its first write.
 fn connection_error(options: &EtcdOptions) -> String {
     match EtcdStore::open(options).map(|store| put(&store, "a", b"")) {
-        Err(StoreError::Unavailable(error)) | Ok(Err(StoreError::Unavailable(error))) => error,
+        Err(StoreError::Unavailable(error)) | Ok(Err(StoreError::Unavailable(error))) => {
+            error.to_string()
+        }
         Ok(result) => panic!("{result:?}"),
         Err(error) => panic!("{error}"),
     }

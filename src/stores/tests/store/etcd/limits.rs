@@ -89,7 +89,7 @@ fn full_database_is_readable_and_can_be_repaired() {
         panic!("{full:?}");
     };
     assert!(
-        instructions.contains("etcdctl alarm disarm"),
+        instructions.message().contains("etcdctl alarm disarm"),
         "{instructions}"
     );
     // Reads and compactions work.

@@ -71,7 +71,7 @@ fn acknowledged_writes_survive_a_killed_server() {
         // A write without a connection is not sent, so its outcome is known.
         wait_until("the lost connection is detected", || {
             let result = put(&store, "last", b"unsent");
-            matches!(result, Err(StoreError::Unavailable(error)) if error.contains("no connection"))
+            matches!(result, Err(StoreError::Unavailable(error)) if error.message().contains("no connection"))
         });
         assert!(matches!(store.revision(), Err(StoreError::Unavailable(_))));
         check_events(&mut *watch, &acknowledged);

@@ -2,6 +2,8 @@
 //!
 //! They are not unit tests, because those would need another build of the crate for the feature `etcd`.
 
+use std::error::Error as _;
+
 use etcd_client::Error;
 use leasehold_stores::etcd::{RequestError, should_defragment};
 use tonic::{Code, Status};
@@ -27,6 +29,20 @@ fn classifies_errors_by_outcome() {
     }
     let error = classify(Code::Unavailable, "etcdserver: no leader");
     assert!(matches!(error, RequestError::NotReady(_)));
+}
+
+#[test]
+fn status_of_etcd_is_the_source_of_the_error() {
+    let status = Status::new(Code::DataLoss, "etcdserver: corrupt cluster");
+    let RequestError::Rejected(error) = Error::GRpcStatus(status).into() else {
+        panic!("the request is not rejected");
+    };
+    assert_eq!(
+        error.to_string(),
+        "the store is damaged: etcdserver: corrupt cluster"
+    );
+    let source: &Status = error.source().unwrap().downcast_ref().unwrap();
+    assert_eq!(source.code(), Code::DataLoss);
 }
 
 #[test]

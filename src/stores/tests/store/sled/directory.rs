@@ -1,12 +1,28 @@
 //! Creating, locking and reopening a store's directory.
 
-use std::fs;
+use std::error::Error;
 use std::time::Duration;
+use std::{fs, io};
 
-use leasehold_metastorage::store::{Metastorage, StoreError};
+use leasehold_metastorage::store::{Metastorage, ReasonKind, StoreError};
 use leasehold_stores::sled::{SledOptions, SledStore};
 
 use super::{large_value, open, open_database, options, put};
+
+fn kind(error: &StoreError) -> ReasonKind {
+    error.reason().unwrap().kind()
+}
+
+#[test]
+fn error_of_the_file_system_is_the_source_and_is_named_once() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let refused = SledStore::open(file.path(), options()).unwrap_err();
+    assert_eq!(kind(&refused), ReasonKind::Io);
+    let source: &io::Error = refused.source().unwrap().downcast_ref().unwrap();
+    let path = file.path().display();
+    let expected = format!("store unavailable: cannot read {path}: {source}");
+    assert_eq!(refused.to_string(), expected);
+}
 
 #[test]
 fn store_is_created_only_on_request() {
@@ -14,6 +30,7 @@ fn store_is_created_only_on_request() {
     let missing = directory.path().join("missing");
     let refused = SledStore::open_existing(&missing).unwrap_err();
     assert!(refused.to_string().contains("missing"), "{refused}");
+    assert_eq!(kind(&refused), ReasonKind::NoStore);
     assert!(!missing.exists());
     let refused = SledStore::open_existing(directory.path()).unwrap_err();
     assert!(matches!(refused, StoreError::Unavailable(_)), "{refused}");
@@ -66,6 +83,7 @@ fn unknown_format_is_refused() {
     drop(db);
     let refused = SledStore::open(directory.path(), options()).unwrap_err();
     assert!(refused.to_string().contains("has format 1"), "{refused}");
+    assert_eq!(kind(&refused), ReasonKind::OtherFormat);
 }
 
 #[test]
@@ -91,7 +109,7 @@ fn opening_waits_for_the_lock_until_its_timeout() {
     let refused = SledStore::open(directory.path(), no_wait).unwrap_err();
     let path = directory.path().display().to_string();
     assert!(
-        matches!(&refused, StoreError::Locked(error) if error.contains(&path)),
+        matches!(&refused, StoreError::Locked(error) if error.message().contains(&path)),
         "{refused}"
     );
     std::thread::scope(|scope| {

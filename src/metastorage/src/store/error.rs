@@ -1,0 +1,201 @@
+//! [`StoreError`] and its [`Reason`].
+
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+
+use crate::store::Revision;
+
+/// Why a store rejected a request.
+///
+/// The variant says what has become of the request, and its [`Reason`] says why. The message is complete: it includes that
+/// of the [`source`](Error::source), so print it alone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StoreError {
+    /// The revision has been compacted.
+    Compacted {
+        /// The requested revision.
+        wanted: Revision,
+        /// The highest compacted revision.
+        compacted: Revision,
+    },
+    /// The revision does not exist yet.
+    FutureRevision {
+        /// The requested revision.
+        wanted: Revision,
+        /// The latest revision.
+        revision: Revision,
+    },
+    /// A key, value or transaction exceeds a limit of the store. Nothing was changed.
+    TooLarge {
+        /// "a key", "a value" or "a transaction".
+        what: &'static str,
+        /// Its size in bytes.
+        size: u64,
+        /// The limit in bytes.
+        limit: u64,
+        /// How to raise the limit, as the end of the sentence. Empty if it is fixed.
+        hint: &'static str,
+    },
+    /// An invalid transaction, for example one that writes a key twice. Nothing was changed.
+    Invalid(Reason),
+    /// Another process uses the directory.
+    Locked(Reason),
+    /// Stored data is damaged.
+    Damaged(Reason),
+    /// The disk or the database is full, or has less free space than the store keeps in reserve.
+    /// Nothing was changed.
+    Full(Reason),
+    /// The store can't be reached or read. Nothing was changed.
+    Unavailable(Reason),
+    /// The write may or may not have been applied: read the keys again.
+    UnknownOutcome(Reason),
+}
+
+impl StoreError {
+    /// The reason, unless the error is about a revision or a size.
+    pub const fn reason(&self) -> Option<&Reason> {
+        match self {
+            Self::Compacted { .. } | Self::FutureRevision { .. } | Self::TooLarge { .. } => None,
+            Self::Invalid(reason)
+            | Self::Locked(reason)
+            | Self::Damaged(reason)
+            | Self::Full(reason)
+            | Self::Unavailable(reason)
+            | Self::UnknownOutcome(reason) => Some(reason),
+        }
+    }
+}
+
+impl fmt::Display for StoreError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Compacted { wanted, compacted } => write!(
+                f,
+                "revision {wanted} is not available: history up to revision {compacted} has been compacted"
+            ),
+            Self::FutureRevision { wanted, revision } => write!(
+                f,
+                "revision {wanted} does not exist yet: the store is at revision {revision}"
+            ),
+            Self::TooLarge {
+                what,
+                size,
+                limit,
+                hint,
+            } => write!(
+                f,
+                "{what} of {size} bytes exceeds this store's limit of {limit} bytes{hint}"
+            ),
+            Self::Invalid(reason) => write!(f, "invalid transaction: {reason}"),
+            Self::Locked(reason) => write!(f, "{reason}"),
+            Self::Damaged(reason) => write!(f, "the store is damaged: {reason}"),
+            Self::Full(reason) => write!(f, "no space: {reason}"),
+            Self::Unavailable(reason) => write!(f, "store unavailable: {reason}"),
+            Self::UnknownOutcome(reason) => {
+                write!(f, "the outcome of the write is unknown: {reason}")
+            }
+        }
+    }
+}
+
+impl Error for StoreError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        let source = self.reason()?.source.as_deref()?;
+        Some(source)
+    }
+}
+
+/// The kind of a [`Reason`]. Decide by it, and not by the text of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReasonKind {
+    /// The request breaks a rule of the store.
+    BadRequest,
+    /// The options for opening the store are invalid.
+    BadOptions,
+    /// The directory contains no store, or files of another program.
+    NoStore,
+    /// The store was written in a format that this build does not read.
+    OtherFormat,
+    /// Another process has the store open.
+    InUse,
+    /// A row or a file of the store is missing, or fails its checks.
+    InvalidData,
+    /// Revisions are missing that the store had acknowledged.
+    LostRevisions,
+    /// The disk or the quota has too little space.
+    Space,
+    /// A call of the operating system has failed.
+    Io,
+    /// sled or etcd has reported an error.
+    Backend,
+    /// etcd was not reached, can't process requests now, or has not replied.
+    NoReply,
+    /// sled or the store has panicked.
+    Panic,
+    /// A write has failed, and the store that was to be filled is incomplete.
+    IncompleteCopy,
+    /// A test or a simulation has injected the fault.
+    Injected,
+}
+
+/// What has caused a [`StoreError`]: a kind, a message for people, and the underlying error if there is one.
+///
+/// Two reasons are equal if their kinds and messages are.
+#[derive(Debug, Clone)]
+pub struct Reason {
+    kind: ReasonKind,
+    message: String,
+    source: Option<Arc<dyn Error + Send + Sync>>,
+}
+
+impl Reason {
+    /// A reason without an underlying error.
+    pub fn new(kind: ReasonKind, message: impl Into<String>) -> Self {
+        Self {
+            kind,
+            message: message.into(),
+            source: None,
+        }
+    }
+
+    /// Adds the underlying error. The message does not change, so it must describe that error already.
+    #[must_use]
+    pub fn with_source(mut self, source: impl Error + Send + Sync + 'static) -> Self {
+        self.source = Some(Arc::new(source));
+        self
+    }
+
+    /// Replaces the message, and keeps the kind and the underlying error.
+    #[must_use]
+    pub fn with_message(mut self, message: String) -> Self {
+        self.message = message;
+        self
+    }
+
+    /// The kind.
+    pub const fn kind(&self) -> ReasonKind {
+        self.kind
+    }
+
+    /// The message. Its words may change with any release.
+    pub fn message(&self) -> &str {
+        &self.message
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl PartialEq for Reason {
+    fn eq(&self, other: &Self) -> bool {
+        self.kind == other.kind && self.message == other.message
+    }
+}
+
+impl Eq for Reason {}
