@@ -1,5 +1,6 @@
 //! Processes that share an etcd.
 
+use leasehold_daemon::view::DriverState;
 use leasehold_driver::records::cluster::read_catalog;
 use leasehold_test_util::etcd::Etcd;
 use leasehold_test_util::{eventually, wait_until};
@@ -43,7 +44,7 @@ fn tables_created_at_a_standby_are_stored_and_served() {
     let arguments = ["--store", &etcd.address("tables"), "--nodes", "1"];
     let drivers = [0, 1].map(|_| Instance::start(&arguments));
     let _node = Node::start(&drivers[0], "a", &["--driver", &drivers[1].url]);
-    let is_standby = |driver: &&Instance| driver.until_held().drivers == ["standby"];
+    let is_standby = |driver: &&Instance| driver.until_held().drivers == [DriverState::Standby];
     let standby = eventually("one is a standby", || {
         drivers.iter().find(is_standby).ok_or("none")
     });

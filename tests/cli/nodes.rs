@@ -7,7 +7,7 @@ mod refusals;
 
 use std::time::Duration;
 
-use leasehold_daemon::view::Status;
+use leasehold_daemon::view::{NodeState, Status};
 use leasehold_test_util::{eventually, wait_until};
 use serde_json::Value;
 
@@ -171,7 +171,7 @@ fn fourth_node_joins_and_gets_leases_of_new_tables() {
     until_held_with_nodes(&instance, 3);
     let _fourth = Node::start(&instance, "a", &[]);
     instance.until("it is up", |status| {
-        status.nodes.len() == 4 && status.nodes[0].state == "up"
+        status.nodes.len() == 4 && status.nodes[0].state == NodeState::Up
     });
     instance.create_tables(20);
     let status = instance.until("all tables are served", |status| status.served == 140);
@@ -192,15 +192,15 @@ fn fourth_node_joins_and_gets_leases_of_new_tables() {
 fn partitions_of_a_stopped_node_are_unknown_until_its_leases_expire() {
     let instance = Instance::start(&["--nodes", "1", "--lease-interval", "12s"]);
     let node = Node::start(&instance, "a", &[]);
-    let counts = |status: &Status| (status.served, status.unknown, status.nodes[0].state.clone());
-    assert_eq!(counts(&instance.until_held()), (40, 0, "up".to_owned()));
+    let counts = |status: &Status| (status.served, status.unknown, status.nodes[0].state);
+    assert_eq!(counts(&instance.until_held()), (40, 0, NodeState::Up));
     node.signal("STOP");
     let status = instance.until("it does not report", |status| status.served < 40);
-    assert_eq!(counts(&status), (0, 40, "unknown".to_owned()));
+    assert_eq!(counts(&status), (0, 40, NodeState::Unknown));
     let status = instance.until("its leases have expired", |status| status.unknown == 0);
-    assert_eq!(counts(&status), (0, 0, "down".to_owned()));
+    assert_eq!(counts(&status), (0, 0, NodeState::Down));
     node.signal("CONT");
-    assert_eq!(counts(&instance.until_held()), (40, 0, "up".to_owned()));
+    assert_eq!(counts(&instance.until_held()), (40, 0, NodeState::Up));
 }
 
 /// The driver sends the token to the address of a peer. The nodes connect from 127.0.0.1.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::store_client::OpenStore;
+use leasehold_daemon::view::NodeState;
 use leasehold_driver::records::cluster::read_catalog;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::mvcc::Limits;
@@ -32,7 +33,7 @@ fn crashed_node_loses_its_leases_until_it_starts() {
     let crash = json!({"do": "crash-node", "node": "node2"});
     send(&live, "POST", "/v1/operations", &crash, 202);
     live.until("the node is down", |view| {
-        view.status().nodes[1].state == "down"
+        view.status().nodes[1].state == NodeState::Down
     });
     live.until("the other nodes have its leases", |view| {
         let nodes = view.status().nodes;
@@ -42,7 +43,7 @@ fn crashed_node_loses_its_leases_until_it_starts() {
     let start = json!({"do": "start-node", "node": "node2"});
     send(&live, "POST", "/v1/operations", &start, 202);
     live.until("the node is up", |view| {
-        view.status().nodes[1].state == "up"
+        view.status().nodes[1].state == NodeState::Up
     });
     let after = live.server.view.status();
     assert_ne!(after.nodes[1].id, before.nodes[1].id);
@@ -55,10 +56,10 @@ fn node_can_be_paused() {
     let pause = json!({"do": "pause-node", "node": "node1", "for": "60s"});
     send(&live, "POST", "/v1/operations", &pause, 202);
     live.until("the node is paused", |view| {
-        view.status().nodes[0].state == "paused"
+        view.status().nodes[0].state == NodeState::Paused
     });
     live.until("the node is up", |view| {
-        view.status().nodes[0].state == "up"
+        view.status().nodes[0].state == NodeState::Up
     });
 }
 
@@ -71,7 +72,7 @@ fn node_with_a_wrong_clock_is_shown_and_keeps_its_leases() {
     send(&live, "POST", "/v1/operations", &step, 202);
     live.until("its clock is shown", |view| {
         let node = &view.status().nodes[2];
-        node.state == "wrong-clock" && node.leases > 0
+        node.state == NodeState::WrongClock && node.leases > 0
     });
     let metrics = call(&live.server.url, "GET", "/metrics", "").body;
     let ahead = "\nleasehold_node_clock_ahead_seconds{node=\"node3\"} 0.7\n";

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_daemon::view::{LiveEvent, NodeStatus, View};
+use leasehold_daemon::view::{LiveEvent, NodeState, NodeStatus, View};
 use leasehold_metastorage::memory::MemoryStore;
 use serde_json::{Value, json};
 
@@ -17,11 +17,11 @@ fn empty_server() -> TestServer {
 }
 
 /// Shows two nodes with their states and leases at a time.
-fn show(view: &View, time: u64, nodes: [(&str, u64); 2]) {
-    let status = |(index, (state, leases)): (usize, (&str, u64))| NodeStatus {
+fn show(view: &View, time: u64, nodes: [(NodeState, u64); 2]) {
+    let status = |(index, (state, leases)): (usize, (NodeState, u64))| NodeStatus {
         name: format!("node{}", index + 1).into(),
         id: None,
-        state: state.to_owned(),
+        state,
         leases,
         starts: 1,
         membership: Default::default(),
@@ -47,13 +47,33 @@ fn node_down(time: u64) -> LiveEvent {
 fn leases_by_holder_are_recorded_when_they_change() {
     let server = empty_server();
     let timeline = || get(&server.url, "/v1/timeline");
-    show(&server.view, 1_000, [("up", 4), ("wrong-clock", 6)]);
-    show(&server.view, 5_000, [("up", 4), ("wrong-clock", 6)]);
+    show(
+        &server.view,
+        1_000,
+        [(NodeState::Up, 4), (NodeState::WrongClock, 6)],
+    );
+    show(
+        &server.view,
+        5_000,
+        [(NodeState::Up, 4), (NodeState::WrongClock, 6)],
+    );
     // A paused node holds leases, but does not serve.
-    show(&server.view, 6_000, [("paused", 4), ("up", 6)]);
+    show(
+        &server.view,
+        6_000,
+        [(NodeState::Paused, 4), (NodeState::Up, 6)],
+    );
     // At most one entry per second.
-    show(&server.view, 6_900, [("down", 0), ("up", 7)]);
-    show(&server.view, 7_000, [("down", 0), ("up", 10)]);
+    show(
+        &server.view,
+        6_900,
+        [(NodeState::Down, 0), (NodeState::Up, 7)],
+    );
+    show(
+        &server.view,
+        7_000,
+        [(NodeState::Down, 0), (NodeState::Up, 10)],
+    );
     let expected = json!({
         "events": [],
         "nodes": ["node1", "node2"],
@@ -66,9 +86,17 @@ fn leases_by_holder_are_recorded_when_they_change() {
     assert_eq!(timeline(), expected);
 
     // The entry from before the last hour holds at its begin.
-    show(&server.view, HOUR + 6_500, [("down", 0), ("up", 10)]);
+    show(
+        &server.view,
+        HOUR + 6_500,
+        [(NodeState::Down, 0), (NodeState::Up, 10)],
+    );
     assert_eq!(timeline()["holders"][0]["time"], 6_000);
-    show(&server.view, HOUR + 7_000, [("down", 0), ("up", 10)]);
+    show(
+        &server.view,
+        HOUR + 7_000,
+        [(NodeState::Down, 0), (NodeState::Up, 10)],
+    );
     assert_eq!(timeline()["holders"].as_array().unwrap().len(), 1);
 }
 
@@ -90,7 +118,11 @@ fn events_are_limited_in_age_and_number() {
     ]);
     assert_eq!(events(), expected);
 
-    show(&server.view, HOUR + 1, [("up", 5), ("up", 5)]);
+    show(
+        &server.view,
+        HOUR + 1,
+        [(NodeState::Up, 5), (NodeState::Up, 5)],
+    );
     assert_eq!(events(), json!([]));
     for time in 0..1_500 {
         server.view.publish(node_down(time));
@@ -114,7 +146,7 @@ fn timeline_of_a_crash() {
     assert_eq!(call(url, "POST", "/v1/operations", &crash).status, 202);
     live.until("the other nodes have its leases", |view| {
         let nodes = view.status().nodes;
-        nodes[1].state == "down" && nodes[0].leases + nodes[2].leases == 20
+        nodes[1].state == NodeState::Down && nodes[0].leases + nodes[2].leases == 20
     });
     // No events about leases and batches.
     let timeline = get(url, "/v1/timeline");

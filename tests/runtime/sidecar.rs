@@ -6,6 +6,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
+use leasehold_daemon::view::NodeState;
 use leasehold_test_util::{RunningProcess, TIMEOUT, eventually, free_port, send_signal};
 
 use crate::support::processes::{Instance, Node};
@@ -134,7 +135,10 @@ fn the_example_loses_no_acknowledged_write() {
     let mut cluster = Cluster::start(EXAMPLE);
     cluster.stop_and_kill_services();
     cluster.driver.until("a service is down", |status| {
-        status.nodes.iter().any(|node| node.state == "service-down")
+        status
+            .nodes
+            .iter()
+            .any(|node| node.state == NodeState::ServiceDown)
     });
     cluster.start_service(1);
     cluster.nodes[0].signal("STOP");

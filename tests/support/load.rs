@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_daemon::view::{NodeLoad, NodeStatus, View};
+use leasehold_daemon::view::{NodeLoad, NodeState, NodeStatus, View};
 use leasehold_format::model::ids::{Incarnation, NodeId};
 use leasehold_format::model::lease::window_at;
 use leasehold_node::load_meter::LoadMeter;
@@ -53,7 +53,7 @@ pub fn show(view: &View) {
         nodes.push(NodeStatus {
             name: name.into(),
             id: Some(id),
-            state: "up".to_owned(),
+            state: NodeState::Up,
             leases: 17,
             starts: 1,
             membership: Default::default(),

@@ -7,7 +7,7 @@ use leasehold_daemon::commands::{AdminRequest, DriverCommand, InvalidOperation};
 use leasehold_daemon::event::{DaemonEvent, DaemonOutput, LocalClusterEvent};
 use leasehold_daemon::settings::ProcessSettings;
 use leasehold_daemon::state_machine::{LeasesByHolder, StateMachine, driver_state};
-use leasehold_daemon::view::{KeptLeases, NodeStatus, Status, UnservedPeriod, View};
+use leasehold_daemon::view::{KeptLeases, NodeState, NodeStatus, Status, UnservedPeriod, View};
 use leasehold_driver::catalog::Catalog;
 use leasehold_driver::catalog::change::CatalogChange;
 use leasehold_driver::catalog::command::{AdminError, CommandId};
@@ -154,15 +154,15 @@ impl StateMachine for SimulatedCluster {
         let node_status = |node: &NodeProcess| {
             let ahead = node.clock.ahead(self.cluster.now());
             let state = match node.id() {
-                None => "down",
-                Some(_) if node.is_paused() => "paused",
-                Some(_) if ahead.unsigned_abs() > max_skew => "wrong-clock",
-                Some(_) => "up",
+                None => NodeState::Down,
+                Some(_) if node.is_paused() => NodeState::Paused,
+                Some(_) if ahead.unsigned_abs() > max_skew => NodeState::WrongClock,
+                Some(_) => NodeState::Up,
             };
             NodeStatus {
                 name: node.name.clone(),
                 id: node.id(),
-                state: state.to_owned(),
+                state,
                 membership: self.cluster.member_states().of(&node.name),
                 availability_zone: self
                     .cluster

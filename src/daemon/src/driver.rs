@@ -29,7 +29,7 @@ use crate::commands::{AdminRequest, DriverCommand};
 use crate::event::{DaemonEvent, DaemonOutput};
 use crate::settings::ProcessSettings;
 use crate::state_machine::{LeasesByHolder, StateMachine, driver_state};
-use crate::view::{KeptLeases, NodeStatus, Status, UnservedPeriod, View};
+use crate::view::{KeptLeases, NodeState, NodeStatus, Status, UnservedPeriod, View};
 
 /// The index of the only driver of this process.
 const DRIVER_INDEX: usize = 0;
@@ -403,20 +403,22 @@ impl StateMachine for DriverRuntime {
             let member = members.get(name);
             let state = match member {
                 Some(member) if member.status.is_some_and(|status| status.is_service_down) => {
-                    "service-down"
+                    NodeState::ServiceDown
                 }
-                Some(member) if member.is_up || member.status.is_some() => "up",
+                Some(member) if member.is_up || member.status.is_some() => NodeState::Up,
                 // It may be running, and serve until its leases expire.
-                _ if member.map_or(status.unknown, held_by) > 0 => "unknown",
-                _ => "down",
+                _ if member.map_or(status.unknown, held_by) > 0 => NodeState::Unknown,
+                _ => NodeState::Down,
             };
             let ahead_ms = member
                 .and_then(|member| member.status)
                 .map_or(0, |status| status.ahead_of_machine_ms);
             NodeStatus {
                 name: name.clone(),
-                id: member.filter(|_| state != "down").map(|member| member.id),
-                state: state.to_owned(),
+                id: member
+                    .filter(|_| state != NodeState::Down)
+                    .map(|member| member.id),
+                state,
                 membership: states.of(name),
                 availability_zone: states.availability_zone(name).cloned(),
                 leases: member.map_or(0, served),

@@ -11,7 +11,7 @@ use leasehold_driver::records::outages;
 use leasehold_format::model::hlc::MAX_PHYSICAL;
 use tracing::{info, warn};
 
-use crate::view::{LiveEvent, View};
+use crate::view::{DriverState, LiveEvent, View};
 
 /// An open outage of a simulated cluster is stored again when it has lasted longer by this fraction of its duration.
 const STORE_AGAIN_DIVISOR: u64 = 64;
@@ -90,7 +90,8 @@ impl OutageLog {
             return;
         };
         // A standby or a starting driver may be waiting for the store.
-        let is_waiting = |state: &String| ["standby", "starting"].contains(&&**state);
+        let is_waiting =
+            |state: &DriverState| matches!(state, DriverState::Standby | DriverState::Starting);
         let cause = if status.drivers.iter().any(is_waiting) {
             OutageCause::Unknown
         } else {

@@ -20,7 +20,7 @@ use leasehold_metastorage::store::Revision;
 use crate::commands::{AdminRequest, DriverCommand};
 use crate::event::DaemonOutput;
 use crate::settings::ProcessSettings;
-use crate::view::{Status, View};
+use crate::view::{DriverState, Status, View};
 
 /// Number of leases by the id of their holder.
 pub type LeasesByHolder = BTreeMap<NodeId, u64>;
@@ -105,15 +105,14 @@ pub trait StateMachine: Send {
 }
 
 /// The state of a driver in the status.
-pub fn driver_state(role: Option<Role>) -> String {
-    let state = match role {
-        None => "down",
-        Some(Role::Active) => "active",
-        Some(Role::Standby) => "standby",
-        Some(Role::Halted) => "halted",
-        Some(_) => "starting",
-    };
-    state.to_owned()
+pub const fn driver_state(role: Option<Role>) -> DriverState {
+    match role {
+        None => DriverState::Down,
+        Some(Role::Active) => DriverState::Active,
+        Some(Role::Standby) => DriverState::Standby,
+        Some(Role::Halted) => DriverState::Halted,
+        Some(_) => DriverState::Starting,
+    }
 }
 
 /// A cluster or a driver that is ready to run, new or from stored data.

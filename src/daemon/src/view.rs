@@ -514,7 +514,8 @@ pub struct Status {
     /// The nodes.
     pub nodes: Vec<NodeStatus>,
     /// The state of each driver: `active`, `standby`, `starting`, `down` or `halted`. `leasehold driver` lists only itself.
-    pub drivers: Vec<String>,
+    #[schemars(with = "Vec<String>")]
+    pub drivers: Vec<DriverState>,
 }
 
 impl Status {
@@ -583,6 +584,54 @@ pub struct UnservedPeriod {
     pub is_upper_bound: bool,
 }
 
+/// The state of a node in the status.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum NodeState {
+    /// It is running.
+    Up,
+    /// It is running, but its clock differs by more than the maximum skew.
+    WrongClock,
+    /// It is a simulated node that stands still.
+    Paused,
+    /// It is running, but the checks of its `--service-health` fail.
+    ServiceDown,
+    /// It does not report to this driver, but may still serve.
+    Unknown,
+    /// It is not running, or it does not report and holds no lease.
+    Down,
+}
+
+impl NodeState {
+    /// The name of the state, as in JSON.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::WrongClock => "wrong-clock",
+            Self::Paused => "paused",
+            Self::ServiceDown => "service-down",
+            Self::Unknown => "unknown",
+            Self::Down => "down",
+        }
+    }
+}
+
+/// The state of a driver in the status.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DriverState {
+    /// It grants and renews the leases.
+    Active,
+    /// It is ready to take over.
+    Standby,
+    /// It is not active or a standby yet.
+    Starting,
+    /// It is a simulated driver that is not running.
+    Down,
+    /// It has found stored data that it can't read and must not overwrite.
+    Halted,
+}
+
 /// The status of a node.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeStatus {
@@ -593,8 +642,9 @@ pub struct NodeStatus {
     /// `wrong-clock`: up, but its clock differs by more than the maximum skew, so that it gets no new leases.
     /// `service-down`: up, but its `--service-health` fails, so that its leases go to other replicas.
     /// `unknown`: it does not report to this driver, but may still serve.
+    #[schemars(with = "String")]
     #[schemars(extend("enum" = ["up", "wrong-clock", "paused", "service-down", "unknown", "down"]))]
-    pub state: String,
+    pub state: NodeState,
     /// Its part in the cluster. A removed node is not listed.
     #[serde(default)]
     pub membership: MemberState,
@@ -637,7 +687,7 @@ impl KeptLeases {
 impl NodeStatus {
     /// The leases under which the node serves now. A paused node serves nothing.
     fn serving_leases(&self) -> u64 {
-        let is_running = ["up", "wrong-clock"].contains(&&*self.state);
+        let is_running = matches!(self.state, NodeState::Up | NodeState::WrongClock);
         if is_running { self.leases } else { 0 }
     }
 }
@@ -945,5 +995,29 @@ impl HistoryPins {
     pub fn is_pinned(&self) -> bool {
         self.long_reads.available_permits() < MAX_PINS
             || self.short_reads.load(Ordering::SeqCst) > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn states_have_the_names_that_the_api_describes() {
+        let schema = schemars::schema_for!(NodeStatus).to_value();
+        let names = schema["properties"]["state"]["enum"].as_array().unwrap();
+        assert_eq!(names.len(), 6);
+        for name in names {
+            assert_eq!(name, NodeState::deserialize(name).unwrap().name());
+        }
+        let drivers = [
+            DriverState::Active,
+            DriverState::Standby,
+            DriverState::Starting,
+            DriverState::Down,
+            DriverState::Halted,
+        ];
+        let expected = serde_json::json!(["active", "standby", "starting", "down", "halted"]);
+        assert_eq!(serde_json::to_value(drivers).unwrap(), expected);
     }
 }

@@ -35,7 +35,8 @@ use crate::settings::ProcessSettings;
 use crate::state_machine::{LeasesByHolder, StateMachine};
 use crate::store_client::{CompletedCall, ReceivedBatch, StoredBatch, WriteStats};
 use crate::view::{
-    BatchStats, FirstAllServed, LeaseInfo, LiveEvent, MAX_STALL, NodeLoad, Renewal, Status, View,
+    BatchStats, FirstAllServed, LeaseInfo, LiveEvent, MAX_STALL, NodeLoad, NodeState, Renewal,
+    Status, View,
 };
 
 /// Cluster time between two log lines about the status, microseconds. There is at most one in a second of real
@@ -685,7 +686,10 @@ impl ViewUpdater {
         unserved_since: Option<Micros>,
     ) -> Option<String> {
         if status.groups > 0 && status.without_candidate == status.groups {
-            let has_wrong_clock = status.nodes.iter().any(|node| node.state == "wrong-clock");
+            let has_wrong_clock = status
+                .nodes
+                .iter()
+                .any(|node| node.state == NodeState::WrongClock);
             return Some(if has_wrong_clock {
                 "no replica is up with a correct clock".to_owned()
             } else {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use leasehold_daemon::view::NodeState;
 use leasehold_test_util::eventually;
 
 use crate::queries::{run, text};
@@ -83,7 +84,7 @@ fn drain_and_settings_survive_a_kill_and_a_simulated_run() {
             && status
                 .nodes
                 .iter()
-                .filter(|node| node.state == "up")
+                .filter(|node| node.state == NodeState::Up)
                 .count()
                 == 2
     });

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use hyper::Method;
 use leasehold_daemon::server::api;
-use leasehold_daemon::view::NodeStatus;
+use leasehold_daemon::view::{NodeState, NodeStatus};
 use leasehold_driver::catalog::command::NodeCommand;
 use leasehold_driver::catalog::members::{MemberState, list_groups};
 use leasehold_driver::catalog::settings::BalancePolicy;
@@ -276,7 +276,7 @@ impl Wait<'_> {
         let holds = format!("holds {}", counted(node.leases, "lease"));
         match (self.command, node.membership) {
             (NodeCommand::Drain, MemberState::Draining) => match &node.kept {
-                _ if node.state == "unknown" => {
+                _ if node.state == NodeState::Unknown => {
                     Progress::Waiting(format!("{name} does not report, and may hold leases"))
                 }
                 _ if node.leases == 0 => {
@@ -293,7 +293,7 @@ impl Wait<'_> {
             (
                 NodeCommand::Drain | NodeCommand::Resume,
                 MemberState::Replaced | MemberState::Forgotten,
-            ) if node.state.ends_with("down") => {
+            ) if matches!(node.state, NodeState::Down | NodeState::ServiceDown) => {
                 Progress::Complete(format!("{name} is down: the change applies if it returns"))
             }
             (NodeCommand::Drain | NodeCommand::Add, MemberState::Replaced) => {
@@ -310,13 +310,13 @@ impl Wait<'_> {
                 let has_share = node.leases as f64 + 1.0 >= 0.98 * even;
                 let of_share = format!("{holds} of about {}", count(even.round() as u64));
                 match self.command {
-                    NodeCommand::Resume if node.state == "down" => {
+                    NodeCommand::Resume if node.state == NodeState::Down => {
                         Progress::Complete(format!("{name} is a member again, but it is down"))
                     }
-                    _ if node.state == "up" && has_share => {
+                    _ if node.state == NodeState::Up && has_share => {
                         Progress::Complete(format!("{name} is a member, and {holds}"))
                     }
-                    _ if node.state == "up" && !self.has_even_shares => {
+                    _ if node.state == NodeState::Up && !self.has_even_shares => {
                         Progress::Complete(format!(
                             "{name} is a member, and {holds}.\nLeases move for even shares only with --balance count."
                         ))
@@ -357,7 +357,7 @@ fn describe_trust(node: &NodeStatus) -> Option<String> {
 fn average(nodes: &[NodeStatus]) -> Option<f64> {
     let leases: u64 = nodes.iter().map(|node| node.leases).sum();
     let is_active =
-        |node: &&NodeStatus| node.state == "up" && node.membership == MemberState::Member;
+        |node: &&NodeStatus| node.state == NodeState::Up && node.membership == MemberState::Member;
     let active = nodes.iter().filter(is_active).count();
     (leases > 0 && active > 0).then(|| leases as f64 / active as f64)
 }
@@ -376,14 +376,16 @@ fn print_nodes(out: &mut impl Write, nodes: &[NodeStatus]) -> io::Result<()> {
             node.availability_zone.as_deref().unwrap_or("-").to_owned()
         })
         .only_if(nodes.iter().any(|node| node.availability_zone.is_some()))
-        .left("state", |node| node.state.clone())
+        .left("state", |node| node.state.name().to_owned())
         .left("membership", |node| node.membership.name().to_owned())
-        .right("leases", |node| match &*node.state {
-            "unknown" => "?".to_owned(),
+        .right("leases", |node| match node.state {
+            NodeState::Unknown => "?".to_owned(),
             _ => count(node.leases),
         })
         .right("share", |node| match average {
-            Some(average) if node.state != "unknown" => decimal(node.leases as f64 / average, 2),
+            Some(average) if node.state != NodeState::Unknown => {
+                decimal(node.leases as f64 / average, 2)
+            }
             _ => "-".to_owned(),
         })
         .write(out)?;
@@ -412,11 +414,11 @@ mod tests {
     use super::*;
     use crate::output::assert_fits_80_columns;
 
-    fn node(name: &str, state: &str, membership: MemberState, leases: u64) -> NodeStatus {
+    fn node(name: &str, state: NodeState, membership: MemberState, leases: u64) -> NodeStatus {
         NodeStatus {
             name: name.into(),
             id: None,
-            state: state.to_owned(),
+            state,
             membership,
             kept: None,
             trusted_in_ms: None,
@@ -431,7 +433,7 @@ mod tests {
     fn table_fits_80_columns() {
         let mut node = node(
             "cache-node-0012.rack",
-            "wrong-clock",
+            NodeState::WrongClock,
             MemberState::Draining,
             16_777_216,
         );
@@ -447,7 +449,7 @@ mod tests {
 
     #[test]
     fn a_wait_ends_only_when_the_leases_have_moved_or_stand_still() {
-        let progress = |command, states: &[(u64, &str, MemberState, u64)]| {
+        let progress = |command, states: &[(u64, NodeState, MemberState, u64)]| {
             let mut wait = Wait {
                 command,
                 name: "a",
@@ -456,7 +458,7 @@ mod tests {
                 last_change: None,
             };
             let steps = states.iter().map(|&(time, state, membership, leases)| {
-                let other = node("b", "up", MemberState::Member, 100 - leases);
+                let other = node("b", NodeState::Up, MemberState::Member, 100 - leases);
                 let nodes = vec![node("a", state, membership, leases), other];
                 match wait.progress(&api::Nodes {
                     time,
@@ -473,30 +475,36 @@ mod tests {
         let member = MemberState::Member;
         let draining = MemberState::Draining;
         let drain = [
-            (0, "up", member, 0),
-            (1, "unknown", draining, 0),
-            (2, "up", draining, 9),
-            (3, "up", draining, 0),
+            (0, NodeState::Up, member, 0),
+            (1, NodeState::Unknown, draining, 0),
+            (2, NodeState::Up, draining, 9),
+            (3, NodeState::Up, draining, 0),
         ];
         assert_eq!(progress(NodeCommand::Drain, &drain), "wwwc");
         assert_eq!(
             progress(
                 NodeCommand::Drain,
-                &[(0, "up", member, 9), (11, "up", member, 9)]
+                &[
+                    (0, NodeState::Up, member, 9),
+                    (11, NodeState::Up, member, 9)
+                ]
             ),
             "wf"
         );
         let resume = [
-            (0, "up", member, 0),
-            (9, "up", member, 30),
-            (15, "up", member, 30),
-            (16, "up", member, 50),
+            (0, NodeState::Up, member, 0),
+            (9, NodeState::Up, member, 30),
+            (15, NodeState::Up, member, 30),
+            (16, NodeState::Up, member, 50),
         ];
         assert_eq!(progress(NodeCommand::Resume, &resume), "wwwc");
         assert_eq!(
             progress(
                 NodeCommand::Resume,
-                &[(0, "up", member, 30), (11, "up", member, 30)]
+                &[
+                    (0, NodeState::Up, member, 30),
+                    (11, NodeState::Up, member, 30)
+                ]
             ),
             "wc"
         );

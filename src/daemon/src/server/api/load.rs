@@ -28,7 +28,7 @@ use crate::server::api::{
 use crate::server::app::App;
 use crate::server::extract::{ApiError, IdPath, Json, NoParameters, NumberOrLatest, Path, Query};
 use crate::server::memory;
-use crate::view::{NodeLoad, NodeLoads, Status, View};
+use crate::view::{NodeLoad, NodeLoads, NodeState, Status, View};
 
 const DEFAULT_TABLES: usize = 10;
 
@@ -134,7 +134,8 @@ pub(crate) fn node_costs(loads: &NodeLoads, status: Status) -> Vec<NodeCost> {
     let nodes = status.nodes.into_iter().map(|node| {
         let cost = costs.get(&node.name).copied();
         let load = loads.get(&node.name);
-        let not_up = (node.state != "up").then(|| format!("the node is {}", node.state));
+        let not_up =
+            (node.state != NodeState::Up).then(|| format!("the node is {}", node.state.name()));
         NodeCost {
             leases: node.leases,
             cost,

@@ -33,7 +33,9 @@ use leasehold_sketch::split::{KeyShare, WeightDistribution, hot_keys, split};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::view::{Exchange, FormatSample, HolderCounts, LiveEvent, NodeStatus, Renewal};
+use crate::view::{
+    DriverState, Exchange, FormatSample, HolderCounts, LiveEvent, NodeStatus, Renewal,
+};
 
 /// An error: problem details (RFC 9457).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -243,7 +245,8 @@ pub struct Nodes {
     /// The nodes.
     pub nodes: Vec<NodeStatus>,
     /// State of each placement driver: `active`, `standby`, `starting`, `down` or `halted`.
-    pub drivers: Vec<String>,
+    #[schemars(with = "Vec<String>")]
+    pub drivers: Vec<DriverState>,
 }
 
 /// `GET /v1/nodes/{node}/key-statistics`
