@@ -8,6 +8,7 @@ use crate::check::budgets::Budgets;
 
 /// The start or the end of an injected fault, or a direct consequence of one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(test, derive(strum::VariantArray))]
 pub(crate) enum FaultEvent {
     /// A node crashes, or its pause starts.
     NodeCrashedOrPaused,
@@ -98,34 +99,15 @@ impl FaultEvent {
 #[cfg(test)]
 mod tests {
     use leasehold_scenario::Scenario;
+    use strum::VariantArray;
 
     use super::*;
 
     #[test]
     fn table_of_the_documentation_is_that_of_the_check() {
-        use FaultEvent::*;
-
         let document = include_str!("../../../../docs/SIMULATION.md");
         let budgets = Budgets::of(&Scenario::default());
-        for event in [
-            NodeCrashedOrPaused,
-            NodeResumed,
-            OtherNodeChange,
-            FirstNodeStarted,
-            NodeClockChanged,
-            ActiveLinkChanged,
-            StandbyLinkChanged,
-            ActiveDriverHealthChanged,
-            ActiveDriverReplaceable,
-            ActiveDriverImpaired,
-            StandbyOrWatchChanged,
-            StandbyImpaired,
-            StoreOrDriversDown,
-            LatencyChanged,
-            WritesLost,
-            WriteRepeated,
-            WriteRepeatedSlowly,
-        ] {
+        for event in FaultEvent::VARIANTS {
             let Tolerance { budget, effect } = event.tolerance(&budgets);
             let interrupts = if effect == Effect::Interrupts {
                 "yes"
