@@ -200,6 +200,87 @@ fn page_follows_the_cluster_and_injects_faults() {
     browser.wait(&format!("{}.startsWith('No connection')", text("headline")));
 }
 
+/// Collects the stack traces of the page's uncaught errors in `uncaught`, and lets a test disturb the page's requests. With
+/// `isOffline` they fail. Those that begin with `sessionStorage.path` get the response `sessionStorage.body`.
+const DISTURB_REQUESTS: &str = "{
+    Object.assign(window, { uncaught: [], failures: 0, isOffline: false });
+    addEventListener('error', (event) => uncaught.push(event.error.stack));
+    addEventListener('unhandledrejection', (event) => uncaught.push(event.reason.stack));
+    const realFetch = fetch;
+    window.fetch = async (path, options) => {
+        if (isOffline) {
+            failures++;
+            throw new TypeError('Failed to fetch');
+        }
+        if (path.startsWith(sessionStorage.path)) return new Response(sessionStorage.body);
+        return realFetch(path, options);
+    };
+}";
+
+#[test]
+#[ignore = "needs chromedriver"]
+fn page_hides_failed_requests_but_not_its_own_errors() {
+    let browser = Browser::open();
+    let cluster = Cluster::start(&["--allow-faults"]);
+    browser.run_before_each_page(DISTURB_REQUESTS);
+    browser.visit(&cluster.url);
+    browser.wait(&format!(
+        "{} === 'All 1,000 partitions served'",
+        text("headline")
+    ));
+
+    browser.value("isOffline = true");
+    browser.value("snapshot.click()");
+    let result = text("command-result");
+    browser.wait(&format!(
+        "{result} === 'Failed: the server does not respond'"
+    ));
+    browser.wait("failures > 3");
+    browser.value("isOffline = false");
+    assert_eq!(browser.value("uncaught.join()"), "");
+
+    // A response that the page does not expect makes its own code fail.
+    let respond = |path: &str, body: &str| {
+        browser.value(&format!(
+            "(sessionStorage.path = '{path}', sessionStorage.body = '{body}', uncaught = [])"
+        ));
+    };
+    let wait_for_errors = |count: usize, function: &str| {
+        browser.wait(&format!(
+            "uncaught.filter((stack) => stack.includes('{function}')).length >= {count}"
+        ));
+    };
+    // The second error shows that the requests go on after the first one.
+    respond("v1/status", "{}");
+    wait_for_errors(2, "refreshStatus");
+    respond("v1/hot", "null");
+    wait_for_errors(2, "poll");
+
+    respond("v1/snapshot", "null");
+    browser.value("snapshot.click()");
+    wait_for_errors(1, "sendCommand");
+    respond("v1/leases/", "{}");
+    browser.value("map.dispatchEvent(new KeyboardEvent('keydown', { key: 'ArrowRight' }))");
+    wait_for_errors(1, "showLease");
+    respond("v1/outages?", "null");
+    browser.value("void import('./page/history.js').then((module) => module.expireHistory())");
+    wait_for_errors(1, "history.js");
+    respond("v1/outages/", "{}");
+    browser.value("void import('./page/outages.js').then((module) => module.openOutage(1))");
+    wait_for_errors(1, "openOutage");
+
+    // The page requests these when it is opened.
+    for (path, body, function) in [
+        ("v1/tables", "{}", "partitions.js"),
+        ("v1/timeline", "{}", "loadRecent"),
+        ("v1/events", "data: null\\n\\n", "onEvent"),
+    ] {
+        respond(path, body);
+        browser.visit(&cluster.url);
+        wait_for_errors(1, function);
+    }
+}
+
 #[test]
 #[ignore = "needs chromedriver"]
 fn page_asks_for_the_token_and_hides_forbidden_controls() {

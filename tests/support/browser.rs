@@ -52,6 +52,13 @@ impl Browser {
         post(&format!("{}/url", self.session), &json!({"url": url}));
     }
 
+    /// Runs a script in each page that is opened from now on, before the page's own scripts.
+    pub fn run_before_each_page(&self, script: &str) {
+        let command =
+            json!({"cmd": "Page.addScriptToEvaluateOnNewDocument", "params": {"source": script}});
+        post(&format!("{}/goog/cdp/execute", self.session), &command);
+    }
+
     /// Evaluates a JavaScript expression in the page.
     pub fn value(&self, expression: &str) -> Value {
         let body = json!({"script": format!("return {expression}"), "args": []});

@@ -5,12 +5,29 @@ import { askForToken } from './token.js';
 
 const STORAGE_KEY = 'leasehold-token';
 
-/** An error response, with the server's message. */
+/** A failed request. For an error response it has the server's message. */
 export class RequestError extends Error {}
+
+/** A request that got no complete response. */
+export class NoResponseError extends RequestError {}
+
+/** Handles the rejection of `fetch`, or of reading a response. @returns {never} */
+export function throwNoResponse() {
+  throw new NoResponseError('the server does not respond');
+}
+
+/**
+ * Throws a caught error again unless it is a failed request. Each `catch` around a request calls this first, so that a
+ * mistake in the page's own code reaches the browser's console.
+ * @param {unknown} error @returns {asserts error is RequestError}
+ */
+export function rethrowOwnError(error) {
+  if (!(error instanceof RequestError)) throw error;
+}
 
 /**
  * Sends a request, and asks for the token if it is missing or wrong.
- * Throws `RequestError` for error responses, `TypeError` if the server does not respond.
+ * Throws `RequestError` for an error response, and its subclass `NoResponseError` if the server does not respond.
  * @param {string} path relative to the page
  * @param {RequestInit} [options]
  * @returns {Promise<Response>}
@@ -18,9 +35,8 @@ export class RequestError extends Error {}
 export async function request(path, options = {}) {
   for (;;) {
     const token = sessionStorage.getItem(STORAGE_KEY);
-    const headers = new Headers(options.headers);
-    if (token) headers.set('authorization', `Bearer ${token}`);
-    const response = await fetch(path, { ...options, headers });
+    const headers = token ? { ...options.headers, authorization: `Bearer ${token}` } : options.headers;
+    const response = await fetch(path, { ...options, headers }).catch(throwNoResponse);
     if (response.status === 401) {
       // Another request may have stored a new token meanwhile.
       if (token === sessionStorage.getItem(STORAGE_KEY)) {
@@ -47,13 +63,13 @@ export function forgetToken() {
 export const hasToken = () => sessionStorage.getItem(STORAGE_KEY) !== null;
 
 /** @param {string} path @returns {Promise<any>} */
-export const getJson = async (path) => (await request(path)).json();
+export const getJson = async (path) => (await request(path)).json().catch(throwNoResponse);
 
 /** @param {string} method @param {string} path @param {object} [body] @returns {Promise<any>} */
 export async function sendJson(method, path, body) {
   const headers = { 'content-type': 'application/json' };
   const response = await request(path, body ? { method, headers, body: JSON.stringify(body) } : { method });
-  return response.json();
+  return response.json().catch(throwNoResponse);
 }
 
 /**
@@ -65,10 +81,12 @@ export async function poll(path, update, interval) {
   const start = performance.now();
   try {
     update(await getJson(path));
-  } catch {
+  } catch (error) {
+    rethrowOwnError(error);
     // The event stream reports lost connections.
+  } finally {
+    const duration = performance.now() - start;
+    const pause = Math.min(Math.max(interval(), 50 * duration), 10 * interval());
+    setTimeout(() => poll(path, update, interval), pause);
   }
-  const duration = performance.now() - start;
-  const pause = Math.min(Math.max(interval(), 50 * duration), 10 * interval());
-  setTimeout(() => poll(path, update, interval), pause);
 }

@@ -1,7 +1,7 @@
 // @ts-check
 // Requests that change the cluster, and the message with their result.
 
-import { sendJson } from './api.js';
+import { rethrowOwnError, sendJson } from './api.js';
 import { isDriver } from './cluster.js';
 import { element, setText } from './dom.js';
 
@@ -20,8 +20,8 @@ export async function sendCommand(action, method, path, body, describe = (respon
     showResult(`Done: ${describe(await sendJson(method, path, body))}`, false);
     return true;
   } catch (error) {
-    const reason = error instanceof TypeError ? 'the server does not respond' : error;
-    showResult(`Failed: ${reason instanceof Error ? reason.message : reason}`, true);
+    rethrowOwnError(error);
+    showResult(`Failed: ${error.message}`, true);
     return false;
   }
 }

@@ -1,7 +1,7 @@
 // @ts-check
 // Loads the sizes and the outages of the selected range, and keeps them up to date.
 
-import { getJson, RequestError } from './api.js';
+import { getJson, rethrowOwnError } from './api.js';
 import { cluster } from './cluster.js';
 import { element, setText } from './dom.js';
 import { sentence } from './format.js';
@@ -93,11 +93,13 @@ async function load() {
     sizes = await getJson(`v1/sizes?${query}&max_buckets=${MAX_BUCKETS}`);
     if (number === selection().number) ({ outages } = await getJson(`v1/outages?${query}`));
   } catch (error) {
+    rethrowOwnError(error);
     sizes = null;
     isOutdated = true;
-    problem = error instanceof RequestError ? error.message : 'the server does not respond';
+    problem = error.message;
+  } finally {
+    isLoading = false;
   }
-  isLoading = false;
   if (number === selection().number) {
     // After an error, the last response for the same selection stays.
     if (sizes || number !== last.number) {

@@ -2,7 +2,7 @@
 // Entry point of the dashboard. Loads the current state, then follows the event stream. Loads the state again after
 // missed events.
 
-import { getJson, poll } from './api.js';
+import { getJson, poll, rethrowOwnError } from './api.js';
 import { setFormats, startBatchCharts } from './batch-charts.js';
 import { startBucketCharts } from './bucket-charts.js';
 import { startCharts } from './chart.js';
@@ -56,11 +56,13 @@ async function refreshStatus() {
     addHolders(status.time, [status.groups, ...status.nodes.map(servedBy)]);
     notify('clock');
     if (status.groups !== partitions.holders.length || changes > MAX_STREAMED_CHANGES) reload();
-  } catch {
+  } catch (error) {
+    rethrowOwnError(error);
     // The event stream reports lost connections.
+  } finally {
+    const pause = isOutage() ? OUTAGE_STATUS_INTERVAL : STATUS_INTERVAL;
+    if (number === statusRequests) statusTimer = window.setTimeout(refreshStatus, pause);
   }
-  const pause = isOutage() ? OUTAGE_STATUS_INTERVAL : STATUS_INTERVAL;
-  if (number === statusRequests) statusTimer = window.setTimeout(refreshStatus, pause);
 }
 
 /** Returns a function that calls `action` after a delay. Calls during the delay have no effect. @param {() => void} action @param {number} delay */
@@ -97,10 +99,11 @@ async function loadRecent() {
     addEarlierEvents(rows.map((/** @type {object} */ row) => ({ ...row, event: 'stored' })));
     cluster.timings = scenario.timings;
     const newest = rows.at(-1);
-    if (newest?.revision === cluster.status?.revision) cluster.storedAt = newest.time;
+    if (newest && newest.revision === cluster.status?.revision) cluster.storedAt = newest.time;
     cluster.isBalanced = scenario.balance.by !== 'off';
     notify('batches', 'events');
-  } catch {
+  } catch (error) {
+    rethrowOwnError(error);
     // The event stream reports lost connections.
   }
 }

@@ -1,7 +1,7 @@
 // @ts-check
 // The list of outages, and the dialog with the timeline of one.
 
-import { getJson, RequestError } from './api.js';
+import { getJson, rethrowOwnError } from './api.js';
 import { clusterTime } from './cluster.js';
 import { create, element, setText, updateList } from './dom.js';
 import { clock, count, date, dayAndClock, offset, plural, seconds, sentence } from './format.js';
@@ -133,7 +133,8 @@ export async function openOutage(number) {
       if (outage && isOpen()) showDetails(outage);
       if (outage && outage.to_ms !== null) return;
     } catch (error) {
-      if (isOpen()) showText(sentence(error instanceof RequestError ? error.message : 'the server does not respond'));
+      rethrowOwnError(error);
+      if (isOpen()) showText(sentence(error.message));
       return;
     }
     await new Promise((resolve) => setTimeout(resolve, DETAILS_INTERVAL));

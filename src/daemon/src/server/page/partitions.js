@@ -1,7 +1,7 @@
 // @ts-check
 // The leaseholder of every partition. Two bytes each, because there can be a million.
 
-import { getJson } from './api.js';
+import { getJson, rethrowOwnError } from './api.js';
 import { notify } from './redraw.js';
 
 /** Value in `partitions.holders` of a partition whose holder has stopped or whose lease has expired. */
@@ -48,12 +48,14 @@ export function reload() {
     const start = performance.now();
     try {
       await load();
-    } catch {
+    } catch (error) {
+      rethrowOwnError(error);
       // The event stream reports lost connections. The page reloads everything with the next one.
+    } finally {
       changes = null;
+      pause = Math.max(100, 3 * (performance.now() - start));
+      if (isStale) reload();
     }
-    pause = Math.max(100, 3 * (performance.now() - start));
-    if (isStale) reload();
   }, pause);
 }
 

@@ -1,7 +1,7 @@
 // @ts-check
 // The selected partition of the map: selection by pointer or keyboard, its lease, and commands for it.
 
-import { getJson, RequestError } from './api.js';
+import { getJson, NoResponseError, rethrowOwnError } from './api.js';
 import { cluster, clusterTime } from './cluster.js';
 import { sendCommand } from './commands.js';
 import { element, setText } from './dom.js';
@@ -122,7 +122,8 @@ async function showLease() {
       `${lease.holder_name}${shownState === 'accepted' ? '' : ` (${shownState})`}, ` +
       `since ${clock(start)} (${duration(Math.max(0, time - start))}), until ${clock(end)}`;
   } catch (error) {
-    if (!(error instanceof RequestError)) return;
+    rethrowOwnError(error);
+    if (error instanceof NoResponseError) return;
     text = `no lease at ${clock(clusterTime())}`;
   }
   if (partition === map.selected) setText(element('selected-lease'), text);

@@ -1,7 +1,7 @@
 // @ts-check
 // The event stream of the server. Uses `fetch`, because an `EventSource` cannot send a token.
 
-import { RequestError, request } from './api.js';
+import { request, rethrowOwnError, throwNoResponse } from './api.js';
 
 /** Longest time to process events before the browser can draw, milliseconds. */
 const MAX_TURN = 8;
@@ -24,14 +24,24 @@ export async function followEvents({ onEvent, onOpen, onClose }) {
       const abort = new AbortController();
       const response = await request('v1/events', { signal: abort.signal });
       failures = 0;
-      onOpen();
+      runHandler(onOpen);
       if (response.body) await read(response.body.getReader(), onEvent, abort);
     } catch (error) {
-      reason = error instanceof RequestError ? error.message : 'the server does not respond';
+      rethrowOwnError(error);
+      reason = error.message;
     }
     const pause = Math.min(MAX_BACKOFF, 500 * 2 ** failures) * (0.75 + Math.random() / 2);
     onClose(Date.now() + pause, reason);
     await new Promise((resolve) => setTimeout(resolve, pause));
+  }
+}
+
+/** Runs a handler. Its error goes to the browser's console, and the stream continues. @param {() => void} handler */
+function runHandler(handler) {
+  try {
+    handler();
+  } catch (error) {
+    reportError(error);
   }
 }
 
@@ -46,13 +56,13 @@ async function read(reader, onEvent, abort) {
   let turnStart = performance.now();
   for (;;) {
     const timeout = setTimeout(() => abort.abort(), READ_TIMEOUT);
-    const { done, value } = await reader.read().finally(() => clearTimeout(timeout));
+    const { done, value } = await reader.read().catch(throwNoResponse).finally(() => clearTimeout(timeout));
     if (done) return;
     text += decoder.decode(value, { stream: true });
     let start = 0;
     for (let end = text.indexOf('\n\n'); end >= 0; end = text.indexOf('\n\n', start)) {
       const data = text.slice(start, end).match(/^data: (.*)$/m);
-      if (data) onEvent(JSON.parse(data[1]));
+      if (data) runHandler(() => onEvent(JSON.parse(data[1])));
       start = end + 2;
       // Events do not accumulate here: the server drops those that the page does not read in time.
       if (performance.now() - turnStart > MAX_TURN) {
