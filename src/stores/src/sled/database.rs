@@ -97,7 +97,8 @@ impl Writer {
 }
 
 impl Database {
-    /// Takes over an open sled database, reads its position and completes interrupted operations.
+    /// Takes over an open sled database, reads its position and completes interrupted operations. "Recovery" in
+    /// docs/STORE.md lists the steps, and the crash that each one repairs.
     pub(crate) fn recover(
         path: &Path,
         options: SledOptions,

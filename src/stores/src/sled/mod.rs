@@ -3,7 +3,7 @@
 //! A transaction is one batch, synced before it is acknowledged. With [`SledOptions::defer_sync`]
 //! many transactions share a batch and a sync, with [`SledOptions::log_small_commits`] only a batch.
 //! Large values are stored in chunks, and a thread deletes compacted history. docs/STORE.md describes the
-//! rows and the guarantees.
+//! rows and the guarantees. Its section "Recovery" lists what a crash leaves at each point, with the tests.
 
 mod chunks;
 mod commit;

@@ -1,5 +1,6 @@
 //! The sled store: directories and locks, full disks, damage, and the rows on disk.
 
+mod crash_points;
 mod damaged_rows;
 mod directory;
 mod full_disk;

@@ -109,7 +109,7 @@ fn reads_during_compaction_are_correct_or_refused() {
 }
 
 /// Renames the store's marker, as the store does after a failed write. Returns both paths.
-fn mark_suspect(path: &Path) -> [PathBuf; 2] {
+pub(super) fn mark_suspect(path: &Path) -> [PathBuf; 2] {
     let paths = ["leasehold.store", "leasehold.store.suspect"].map(|name| path.join(name));
     fs::rename(&paths[0], &paths[1]).unwrap();
     paths
