@@ -112,10 +112,10 @@ pub use leasehold_metadata::records::{ReadError, StoredState, read as read_lease
 #[cfg(feature = "simulator")]
 pub use leasehold_metastorage::{
     memory::MemoryStore,
-    store::{Metastorage, StoreError},
+    store::{Metastorage, Reason, ReasonKind, StoreError},
 };
 #[cfg(feature = "import")]
-pub use leasehold_stores::sled::{SledOptions, SledStore};
+pub use leasehold_stores::sled::{SledOptions, SledStore, is_catching_panic};
 
 // Simulations and forecasts.
 #[cfg(feature = "simulator")]

@@ -3,7 +3,7 @@
 //! A transaction is one batch, synced before it is acknowledged. With [`SledOptions::defer_sync`]
 //! many transactions share a batch and a sync, with [`SledOptions::log_small_commits`] only a batch.
 //! Large values are stored in chunks, and a thread deletes compacted history. docs/STORE.md describes the
-//! rows and the guarantees.
+//! rows and the guarantees. Its section "Recovery" lists what a crash leaves at each point, with the tests.
 
 mod chunks;
 mod commit;
@@ -13,6 +13,7 @@ mod defragment;
 mod deleter;
 mod durability;
 mod error;
+mod guarded;
 mod history_writer;
 mod latest;
 mod obsolete;
@@ -33,19 +34,23 @@ use std::time::Duration;
 use leasehold_metastorage::mvcc::{self, Cursor};
 use leasehold_metastorage::notify::Deadline;
 use leasehold_metastorage::store::{
-    CrashableStore, Entry, Metastorage, Outcome, Range, Revision, StoreError, Transaction, Watch,
-    WatchEvent,
+    CrashableStore, Entry, Metastorage, Outcome, Range, Reason, ReasonKind, Revision, StoreError,
+    Transaction, Watch, WatchEvent,
 };
 
 use crate::backup::{BackupReader, BackupSummary};
 use crate::sled::database::Database;
 use crate::sled::deleter::Deleter;
+pub use crate::sled::guarded::is_catching_panic;
 pub use crate::sled::history_writer::HistoryWriter;
 pub use crate::sled::options::SledOptions;
 pub use crate::sled::restore::RestoreError;
 pub use crate::sled::space::{disk_size, free_space};
 
 /// A store on disk. The directory stays locked until the store and all its watches are dropped.
+///
+/// sled panics on some kinds of damage. The store returns such a panic as an error, but the panic hook of the process still
+/// sees it: see [`is_catching_panic`].
 pub struct SledStore {
     database: Arc<Database>,
     /// `None` only while the store is dropped.
@@ -126,8 +131,10 @@ impl SledStore {
 
     fn new(database: Database) -> Result<Self, StoreError> {
         let database = Arc::new(database);
-        let deleter = Deleter::spawn(Arc::clone(&database))
-            .map_err(|error| StoreError::Unavailable(format!("can't start a thread: {error}")))?;
+        let deleter = Deleter::spawn(Arc::clone(&database)).map_err(|error| {
+            let reason = Reason::new(ReasonKind::Io, format!("can't start a thread: {error}"));
+            StoreError::Unavailable(reason.with_source(error))
+        })?;
         Ok(Self {
             database,
             deleter: Some(deleter),
@@ -183,7 +190,7 @@ impl Drop for SledStore {
             deleter.stop();
         }
         // A caller that needs the result has called `sync` before.
-        let _ = self.database.catch_write_panic(|| self.database.close());
+        let _ = self.database.run_write(|| self.database.close());
         if self.failure().is_some() {
             std::mem::forget(Arc::clone(&self.database));
         }
@@ -210,7 +217,7 @@ impl Metastorage for SledStore {
 
     fn invoke(&self, transaction: Transaction) -> Result<Outcome, StoreError> {
         self.database
-            .catch_write_panic(|| self.database.invoke(&transaction))
+            .run_write(|| self.database.invoke(&transaction))
     }
 
     fn watch(&self, prefix: &[u8], from: Revision) -> Result<Box<dyn Watch>, StoreError> {
@@ -222,7 +229,7 @@ impl Metastorage for SledStore {
 
     fn compact(&self, revision: Revision) -> Result<(), StoreError> {
         self.database
-            .catch_write_panic(|| self.database.compact(revision))?;
+            .run_write(|| self.database.compact(revision))?;
         if self.database.delete_slice()? {
             self.wake_deleter();
         }
@@ -234,15 +241,15 @@ impl Metastorage for SledStore {
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.database
-            .catch_write_panic(|| self.database.sync_deferred())
+        self.database.run_write(|| self.database.sync_deferred())
     }
 }
 
 impl CrashableStore for SledStore {
     fn truncate_to(&self, revision: Revision) -> Result<(), StoreError> {
-        Err(StoreError::Invalid(format!(
-            "can't truncate to revision {revision}: sled has synced later revisions"
+        Err(StoreError::Invalid(Reason::new(
+            ReasonKind::BadRequest,
+            format!("can't truncate to revision {revision}: sled has synced later revisions"),
         )))
     }
 }
