@@ -16,7 +16,7 @@ use criterion::measurement::WallTime;
 use criterion::{
     BenchmarkGroup, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main,
 };
-use leasehold_cli::timing::retain_freed_memory;
+use leasehold_compare::timing::retain_freed_memory;
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self, Format, LeaseBatchView};
 use leasehold_format::model::batch::LeaseBatch;

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use chart::{Panel, Series};
 use leasehold::{Format, LeaseBatchView, decode_as, encode};
-use leasehold_cli::timing::{Timing, measure, task};
+use leasehold_compare::timing::{Timing, measure, task};
 use leasehold_format::codec::samples::Sample;
 use serde_json::json;
 use support::{Options, number};

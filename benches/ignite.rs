@@ -21,7 +21,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use leasehold::{Format, Lease, LeaseBatch, decode_as, encode};
-use leasehold_cli::timing::retain_freed_memory;
+use leasehold_compare::timing::retain_freed_memory;
 use leasehold_format::model::workload::Workload;
 use serde::Serialize;
 use serde_json::Value;

@@ -19,7 +19,7 @@ mod support;
 
 use std::time::Duration;
 
-use leasehold_cli::timing::{measure, task};
+use leasehold_compare::timing::{measure, task};
 use leasehold_sketch::benchmark::{SketchSample, SketchTransfer};
 use leasehold_sketch::encoding::Encoding;
 use peak_alloc::PeakAlloc;

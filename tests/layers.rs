@@ -37,7 +37,7 @@ const DETERMINISTIC: &[&str] = &[
 ];
 
 /// The other code without I/O. It may use hash maps, because no trace depends on their order.
-const FORMATS: &[&str] = &["format", "sketch", "stores::backup"];
+const FORMATS: &[&str] = &["format", "sketch", "stores::backup", "text"];
 
 /// What code without I/O must not name, and why.
 const IMPURE: &[(&str, &str)] = &[
@@ -328,6 +328,12 @@ fn crates_do_not_depend_on_what_they_must_not_use() {
         ("sim", &io),
         ("embed", &["leasehold-driver", "sled", "clap"]),
         ("daemon", &["leasehold-sim", "leasehold-scenario", "clap"]),
+        ("text", &["leasehold-driver", "tokio", "sled", "clap"]),
+        (
+            "compare",
+            &["leasehold-driver", "tokio", "indicatif", "clap"],
+        ),
+        ("replay", &["leasehold-driver", "sled", "indicatif", "clap"]),
     ] {
         let packages = packages_of(name);
         assert!(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{Format, decode, encode};
-use leasehold_cli::timing::{measure, task};
+use leasehold_compare::timing::{measure, task};
 use leasehold_format::model::shape::Shape;
 use serde::Serialize;
 

@@ -1,7 +1,5 @@
 //! `GET /v1/backup`
 
-use std::io::Read;
-
 use leasehold_metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
 use leasehold_stores::backup::{BackupReadError, BackupReader};
 use leasehold_test_util::wait_until;
@@ -9,11 +7,11 @@ use leasehold_test_util::wait_until;
 use crate::client::open;
 use crate::support::server::{TestServer, serve_simulation};
 
-fn read_entries(mut reader: BackupReader<impl Read>) -> Vec<Entry> {
+fn read_entries(mut reader: BackupReader<'_>) -> Vec<Entry> {
     std::iter::from_fn(|| reader.next().unwrap()).collect()
 }
 
-fn start_backup(url: &str) -> BackupReader<impl Read + use<>> {
+fn start_backup(url: &str) -> BackupReader<'static> {
     let response = ureq::get(format!("{url}/v1/backup")).call().unwrap();
     BackupReader::new(response.into_body().into_reader()).unwrap()
 }

@@ -416,7 +416,7 @@ impl Restore {
     }
 }
 
-fn check_backup(mut backup: BackupReader<impl Read>) -> Result<Contents, BackupReadError> {
+fn check_backup(mut backup: BackupReader<'_>) -> Result<Contents, BackupReadError> {
     let mut progress = CopyProgress::new();
     while let Some(entry) = backup.next()? {
         progress.add(backup.revision(), &entry);
@@ -426,7 +426,7 @@ fn check_backup(mut backup: BackupReader<impl Read>) -> Result<Contents, BackupR
 
 /// Restores a backup into a new store.
 fn restore_backup(
-    backup: BackupReader<impl Read>,
+    backup: BackupReader<'_>,
     store: &Path,
     name: &str,
 ) -> Result<(SledStore, Contents), CommandError> {

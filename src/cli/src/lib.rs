@@ -40,6 +40,5 @@ mod signals;
 pub mod simulated;
 pub mod start;
 mod store_bench;
-pub mod timing;
 
 pub use crate::program::main;

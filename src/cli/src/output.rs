@@ -5,18 +5,19 @@ use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::{Duration, UNIX_EPOCH};
 
 use clap::ValueEnum;
 use indicatif::ProgressBar;
-use leasehold_format::model::hlc::MAX_PHYSICAL;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
+use leasehold_text::table::{Column, write_columns};
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::output_queue;
 use crate::signals::EndSignal;
 pub(crate) use leasehold_metadata::text::{count, counted};
+pub(crate) use leasehold_text::numbers::{bytes, decimal, fraction_of_naive};
+pub(crate) use leasehold_text::time::{relative_time, short_duration, utc, utc_seconds};
 
 /// Exit code for a wrong command line.
 pub(crate) const USAGE_EXIT_CODE: u8 = 2;
@@ -290,13 +291,6 @@ pub(crate) struct Table<'a, T> {
     columns: Vec<Column<'a>>,
 }
 
-struct Column<'a> {
-    name: &'a str,
-    is_aligned_right: bool,
-    /// The text for the row with this index.
-    cell: Box<dyn Fn(usize) -> String + 'a>,
-}
-
 impl<'a, T> Table<'a, T> {
     pub(crate) const fn of(rows: &'a [T]) -> Self {
         Self {
@@ -349,40 +343,6 @@ impl<'a, T> Table<'a, T> {
     pub(crate) fn write(&self, out: &mut impl Write) -> io::Result<()> {
         write_columns(out, &self.columns, self.rows.len())
     }
-}
-
-/// Not generic, so that it is compiled once for all tables.
-fn write_columns(out: &mut dyn Write, columns: &[Column<'_>], rows: usize) -> io::Result<()> {
-    let names = columns.iter().map(|column| column.name);
-    let header_lines = names.clone().map(|name| name.lines().count()).max();
-    let header = (0..header_lines.unwrap_or(0)).map(|line| {
-        let names = names.clone().map(|name| name.lines().nth(line));
-        names
-            .map(|name| name.unwrap_or_default().to_owned())
-            .collect()
-    });
-    let cells = |row| columns.iter().map(|column| (column.cell)(row)).collect();
-    let lines: Vec<Vec<String>> = header.chain((0..rows).map(cells)).collect();
-    let mut widths = vec![0; columns.len()];
-    for line in &lines {
-        for (width, cell) in widths.iter_mut().zip(line) {
-            *width = cell.chars().count().max(*width);
-        }
-    }
-    let mut text = String::new();
-    for line in &lines {
-        text.clear();
-        for ((cell, width), column) in line.iter().zip(&widths).zip(columns) {
-            let padding = " ".repeat(width - cell.chars().count());
-            if column.is_aligned_right {
-                text.extend([&padding, cell, "  "]);
-            } else {
-                text.extend([cell, &padding, "  "]);
-            }
-        }
-        writeln!(out, "{}", text.trim_end())?;
-    }
-    Ok(())
 }
 
 /// Formats a table of texts. The first column is aligned left, the others right.
@@ -450,26 +410,6 @@ fn wrap(items: impl Iterator<Item = String>, separator: &str) -> String {
     text
 }
 
-/// A duration in its two largest units: `7d 1h`, `4h 35m`, `32s`, `850ms`.
-pub(crate) fn short_duration(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    let units = [
-        ("d", seconds / 86_400),
-        ("h", seconds / 3_600 % 24),
-        ("m", seconds / 60 % 60),
-        ("s", seconds % 60),
-        ("ms", duration.subsec_millis().into()),
-    ];
-    let first = units.iter().position(|(_, value)| *value > 0);
-    let first = first.unwrap_or(units.len() - 1);
-    let parts = units.iter().enumerate().skip(first).take(2);
-    let parts = parts.filter(|(index, (_, value))| *index == first || *value > 0);
-    let parts: Vec<_> = parts
-        .map(|(_, (unit, value))| format!("{value}{unit}"))
-        .collect();
-    parts.join(" ")
-}
-
 /// Formats microseconds as µs, ms or s.
 pub(crate) fn precise_duration(micros: u64) -> String {
     match micros {
@@ -487,59 +427,6 @@ pub(crate) fn renewals_among_them(number: u64) -> String {
     }
 }
 
-/// A number with `digits` decimal places and thousands separators.
-pub(crate) fn decimal(number: f64, digits: usize) -> String {
-    let text = format!("{number:.digits$}");
-    match text.split_once('.') {
-        Some((whole, fraction)) => match whole.parse() {
-            Ok(whole) => format!("{}.{fraction}", count(whole)),
-            Err(_) => text,
-        },
-        None => text.parse().map_or(text, count),
-    }
-}
-
-/// A time in milliseconds since the Unix epoch, as UTC: `2026-03-20 09:46:40.123`.
-pub(crate) fn utc(time: u64) -> String {
-    if time > MAX_PHYSICAL {
-        return format!("{time} ms");
-    }
-    let time = UNIX_EPOCH + Duration::from_millis(time);
-    let text = humantime::format_rfc3339_millis(time).to_string();
-    text.trim_end_matches('Z').replace('T', " ")
-}
-
-/// A time in milliseconds since the Unix epoch, as UTC without fractions of a second: `2026-03-20 09:46:40`.
-pub(crate) fn utc_seconds(time: u64) -> String {
-    let text = utc(time);
-    text.split('.').next().unwrap_or(&text).to_owned()
-}
-
-/// A time relative to `now`, both in milliseconds since the Unix epoch: `in 3s`, `12m 5s ago`.
-pub(crate) fn relative_time(time: u64, now: u64) -> String {
-    let mut distance = Duration::from_millis(time.abs_diff(now));
-    if distance.as_secs() > 0 {
-        distance = Duration::from_secs(distance.as_secs());
-    }
-    let distance = short_duration(distance);
-    if time > now {
-        format!("in {distance}")
-    } else {
-        format!("{distance} ago")
-    }
-}
-
-/// The size of a batch as a fraction of its size in the naive format: `1/37.3`.
-pub(crate) fn fraction_of_naive(bytes: u64, naive_bytes: u64) -> String {
-    let ratio = naive_bytes as f64 / bytes as f64;
-    match bytes {
-        0 => "-".to_owned(),
-        _ if bytes == naive_bytes => "1".to_owned(),
-        _ if bytes > naive_bytes => decimal(1.0 / ratio, 1),
-        _ => format!("1/{}", decimal(ratio, if ratio < 1000.0 { 1 } else { 0 })),
-    }
-}
-
 /// Names of formats, each with a size if it has one: `naive 4.43 MB · compact 152.00 kB`.
 pub(crate) fn sizes_by_format<'a>(sizes: impl Iterator<Item = (&'a str, Option<u64>)>) -> String {
     let sizes = sizes.map(|(format, size)| match size {
@@ -547,18 +434,6 @@ pub(crate) fn sizes_by_format<'a>(sizes: impl Iterator<Item = (&'a str, Option<u
         None => format!("{format} -"),
     });
     sizes.collect::<Vec<_>>().join(" · ")
-}
-
-/// A number of bytes with a unit: `4.71 MB`.
-pub(crate) fn bytes(mut number: f64) -> String {
-    for unit in ["bytes", "kB", "MB", "GB", "TB"] {
-        if number < 1000.0 {
-            let digits = if unit == "bytes" { 0 } else { 2 };
-            return format!("{number:.digits$} {unit}");
-        }
-        number /= 1000.0;
-    }
-    format!("{number:.2} PB")
 }
 
 /// Fails if a line is longer than 80 characters. Tests call it with the largest realistic numbers
@@ -575,68 +450,6 @@ pub(crate) fn assert_fits_80_columns(text: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn short_duration_has_at_most_two_units() {
-        for (milliseconds, text) in [
-            (0, "0ms"),
-            (850, "850ms"),
-            (32_000, "32s"),
-            (32_100, "32s 100ms"),
-            (3_600_000, "1h"),
-            (16_557_000, "4h 35m"),
-            (86_400_000, "1d"),
-            (17_377_200_000, "201d 3h"),
-        ] {
-            assert_eq!(short_duration(Duration::from_millis(milliseconds)), text);
-        }
-    }
-
-    #[test]
-    fn numbers_have_thousands_separators_and_plurals() {
-        assert_eq!(count(4_712_658), "4,712,658");
-        assert_eq!(counted(0, "lease"), "0 leases");
-        assert_eq!(counted(1, "batch"), "1 batch");
-        assert_eq!(counted(1_441, "batch"), "1,441 batches");
-        assert_eq!(decimal(1234.567, 1), "1,234.6");
-        assert_eq!(decimal(0.5, 2), "0.50");
-    }
-
-    #[test]
-    fn utc_and_bytes_format_extreme_values() {
-        assert_eq!(utc(1_774_000_000_123), "2026-03-20 09:46:40.123");
-        assert_eq!(utc(MAX_PHYSICAL).len(), "6429-10-17 02:45:55.327".len());
-        assert_eq!(utc(u64::MAX), "18446744073709551615 ms");
-        assert_eq!(utc_seconds(1_774_000_000_123), "2026-03-20 09:46:40");
-        assert_eq!(bytes(999.0), "999 bytes");
-        assert_eq!(bytes(4_712_658.0), "4.71 MB");
-        assert_eq!(bytes(2e18), "2000.00 PB");
-    }
-
-    #[test]
-    fn times_are_relative_to_the_given_clock() {
-        for (time, text) in [
-            (1_000_000, "0ms ago"),
-            (1_000_850, "in 850ms"),
-            (1_003_850, "in 3s"),
-            (274_100, "12m 5s ago"),
-        ] {
-            assert_eq!(relative_time(time, 1_000_000), text);
-        }
-    }
-
-    #[test]
-    fn fraction_of_naive_has_a_decimal_place_below_1000() {
-        for (bytes, text) in [
-            (0, "-"),
-            (22, "1/60,341"),
-            (35_000, "1/37.9"),
-            (1_327_504, "1"),
-            (2_000_000, "1.5"),
-        ] {
-            assert_eq!(fraction_of_naive(bytes, 1_327_504), text);
-        }
-    }
 
     #[test]
     fn table_aligns_columns_under_header_of_several_lines() {

@@ -22,6 +22,7 @@ use thiserror::Error;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
+use crate::BoxFuture;
 use crate::bearer::BearerTokens;
 use crate::tls::{Connector, Tls};
 
@@ -309,7 +310,20 @@ impl HttpClient {
         Ok((TokioIo::new(upgraded), addresses))
     }
 
-    async fn send(&self, request: Builder, body: Bytes) -> Result<Response<Incoming>, HttpError> {
+    /// The future is boxed, so that other crates don't compile hyper's client again.
+    fn send(
+        &self,
+        request: Builder,
+        body: Bytes,
+    ) -> BoxFuture<'_, Result<Response<Incoming>, HttpError>> {
+        Box::pin(self.exchange(request, body))
+    }
+
+    async fn exchange(
+        &self,
+        request: Builder,
+        body: Bytes,
+    ) -> Result<Response<Incoming>, HttpError> {
         let tokens = self.token.as_ref().map(BearerTokens::current);
         let request = match (tokens.as_deref().and_then(<[_]>::first), &self.basic) {
             (Some(token), _) => request.header(AUTHORIZATION, format!("Bearer {}", token.secret)),

@@ -177,6 +177,15 @@ impl Campaign<'_> {
         seeds: Range<u64>,
         mut should_continue: impl FnMut(&CampaignSummary) -> bool,
     ) -> Result<CampaignSummary, StoreError> {
+        self.run_on_threads(seeds, &mut should_continue)
+    }
+
+    /// The work of [`run`](Self::run). It is not generic, so that it is compiled in this crate, with optimisation.
+    fn run_on_threads(
+        &self,
+        seeds: Range<u64>,
+        should_continue: &mut dyn FnMut(&CampaignSummary) -> bool,
+    ) -> Result<CampaignSummary, StoreError> {
         let next_seed = AtomicU64::new(seeds.start);
         let is_ending = AtomicBool::new(false);
         let mut summary = CampaignSummary::default();

@@ -40,14 +40,14 @@ pub struct Filter {
 }
 
 /// An observer that prints the selected events.
-pub struct Transcript<W> {
+pub struct Transcript<'a> {
     filter: Filter,
-    write_line: W,
+    write_line: &'a mut dyn FnMut(&str),
 }
 
-impl<W: FnMut(&str)> Transcript<W> {
+impl<'a> Transcript<'a> {
     /// Creates a transcript that passes each line, without a line break, to `write_line`.
-    pub fn new(filter: Filter, write_line: W) -> Self {
+    pub fn new(filter: Filter, write_line: &'a mut dyn FnMut(&str)) -> Self {
         Self { filter, write_line }
     }
 
@@ -72,7 +72,7 @@ impl<W: FnMut(&str)> Transcript<W> {
     }
 }
 
-impl<W: FnMut(&str)> Observer for Transcript<W> {
+impl Observer for Transcript<'_> {
     fn before_event(&mut self, cluster: &Cluster, event: &Event) {
         if let Some(entry) = event_entry(cluster, event) {
             self.write(cluster, cluster.now(), &entry);

@@ -105,9 +105,19 @@ pub enum BackupReadError {
 /// If the store or the output fails, or if the revision was compacted.
 pub fn export<W: Write>(
     store: &dyn Metastorage,
-    output: W,
+    mut output: W,
     mut on_entry: impl FnMut(Revision, &Entry),
 ) -> Result<(BackupSummary, W), WriteError> {
+    let summary = write_entries(store, &mut output, &mut on_entry)?;
+    Ok((summary, output))
+}
+
+/// The work of [`export`]. It is not generic, so that it is compiled in this crate, with optimisation.
+fn write_entries(
+    store: &dyn Metastorage,
+    output: &mut dyn Write,
+    on_entry: &mut dyn FnMut(Revision, &Entry),
+) -> Result<BackupSummary, WriteError> {
     let revision = store.revision()?;
     store.sync()?;
     let mut writer = BackupWriter::new(output, revision)?;
@@ -119,7 +129,7 @@ pub fn export<W: Write>(
     loop {
         let page = store.range(&range)?;
         let Some(last) = page.last() else {
-            return writer.finish();
+            return writer.finish().map(|(summary, _)| summary);
         };
         range.start = [&*last.key, &[0]].concat();
         for entry in &page {
@@ -232,9 +242,10 @@ impl<W: Write> BackupWriter<W> {
     }
 }
 
-/// Reads a backup from `R` and validates it completely. The input is not trusted.
-pub struct BackupReader<R> {
-    input: R,
+/// Reads a backup and validates it completely. The input is not trusted.
+pub struct BackupReader<'a> {
+    /// Boxed, so that the reader is compiled in this crate, with optimisation.
+    input: Box<dyn Read + 'a>,
     /// Number of bytes read.
     offset: u64,
     /// Over all bytes read except checksums.
@@ -257,14 +268,14 @@ struct Trailer {
     bytes: u64,
 }
 
-impl<R: Read> BackupReader<R> {
+impl<'a> BackupReader<'a> {
     /// Reads the header.
     ///
     /// # Errors
     /// If the input is not a backup that this program can read.
-    pub fn new(input: R) -> Result<Self, BackupReadError> {
+    pub fn new(input: impl Read + 'a) -> Result<Self, BackupReadError> {
         let mut reader = Self {
-            input,
+            input: Box::new(input),
             offset: 0,
             checksum: crc32fast::Hasher::new(),
             block_offset: 0,

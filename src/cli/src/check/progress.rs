@@ -113,13 +113,14 @@ pub(crate) fn print_transcript(
 ) -> Result<RunResult, CommandError> {
     let mut out = BufWriter::new(std::io::stdout().lock());
     let mut failed = None;
-    let mut transcript = Transcript::new(filter, |line: &str| {
+    let mut write_line = |line: &str| {
         if failed.is_none() {
             failed = writeln!(out, "{line}").err();
             // The rest of the run could not be printed either.
             campaign.stop.fetch_or(failed.is_some(), Ordering::Relaxed);
         }
-    });
+    };
+    let mut transcript = Transcript::new(filter, &mut write_line);
     let result = campaign.run_seed(seed, &mut transcript)?;
     let end = match &result.violation {
         Some(violation) => describe_violation(violation),

@@ -4,11 +4,10 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use clap::Args;
-use leasehold_format::codec::breakdown::SizeBreakdown;
+use leasehold_format::codec::breakdown::{BatchProfile, SizeBreakdown};
 use leasehold_format::codec::delta::{DeltaFrame, DeltaLease, DeltaLog, OwnExpiration};
 use leasehold_format::codec::{Format, columnar, is_delta};
-use leasehold_format::model::ids::{GroupId, GroupKind};
-use leasehold_format::model::row::Row;
+use leasehold_format::model::ids::GroupId;
 use serde_json::{Value, json};
 
 use crate::args::{name_parser, parse_revision};
@@ -108,28 +107,19 @@ impl Inspect {
 /// Label, JSON key and value of each count of a batch.
 fn counts(breakdown: &SizeBreakdown) -> [(&'static str, &'static str, usize); 9] {
     let batch = &breakdown.decoded.batch;
-    let rows = batch.rows().contiguous();
-    let objects = |kind: GroupKind| {
-        let objects = rows.chunk_by(|a, b| a.group().same_object(b.group()));
-        let firsts = objects.filter_map(<[Row]>::first);
-        firsts.filter(|row| row.group().kind() == kind).count()
-    };
-    let rows_where = |test: fn(&Row) -> bool| rows.iter().filter(|row| test(row)).count();
+    let profile = BatchProfile::of(batch);
     let nodes = batch.dictionary().nodes();
     let names = batch.dictionary().names();
-    let candidates = rows_where(|row| row.candidate().is_some());
-    let unaccepted = rows_where(|row| !row.is_accepted());
-    let own_expirations = rows_where(|row| row.own_expiration().is_some());
     [
-        ("leases", "leases", rows.len()),
-        ("tables", "tables", objects(GroupKind::Table)),
-        ("zones", "zones", objects(GroupKind::Zone)),
+        ("leases", "leases", batch.len()),
+        ("tables", "tables", profile.tables),
+        ("zones", "zones", profile.zones),
         ("holes", "holes", breakdown.holes),
         ("node ids", "nodes", nodes.len()),
         ("node names", "names", names.len()),
-        ("with a candidate", "candidates", candidates),
-        ("not accepted", "unaccepted", unaccepted),
-        ("own expiration", "own_expirations", own_expirations),
+        ("with a candidate", "candidates", profile.candidates),
+        ("not accepted", "unaccepted", profile.unaccepted),
+        ("own expiration", "own_expirations", profile.own_expirations),
     ]
 }
 

@@ -1,26 +1,21 @@
 //! `leasehold decode` and `leasehold encode`.
 
 pub(crate) mod compare;
-mod csv_leases;
 pub(crate) mod inspect;
 
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use leasehold_compare::csv_leases;
 use leasehold_format::bom::strip_bom;
 use leasehold_format::codec::{self, Format, record};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::group_map::GroupMap;
-use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::ids::{GroupId, NodeId};
-use leasehold_format::model::lease::Lease;
-use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
+use leasehold_text::json_lines;
 
 use crate::args::{name_parser, parse_revision};
 use crate::input::{Input, Payload};
-use crate::output::{CommandError, Context, print_with, write_file, write_json};
+use crate::output::{CommandError, Context, print_with, write_file};
 use crate::query::records::print_leases;
 
 /// Print the leases of a stored batch, one JSON object per line
@@ -62,7 +57,7 @@ impl Decode {
                 payload.decode(self.strict)?.batch
             }
         };
-        print_with(|out| batch.leases().try_for_each(|lease| write_json(out, &lease)))
+        print_with(|out| json_lines::write(out, &batch))
     }
 }
 
@@ -98,7 +93,7 @@ impl Encode {
             return Err(CommandError::Usage(message.to_owned()));
         }
         let input = Input::new(self.file);
-        let batch = parse_json_lines(&input, strip_bom(&input.read()?))?;
+        let batch = json_lines::parse(strip_bom(&input.read()?)).context(input.name())?;
         let format = self.format.variant_for(&batch);
         let mut bytes = codec::encode(format, &batch).context(input.name())?;
         if self.record {
@@ -124,72 +119,7 @@ fn read_batch(input: &Input) -> Result<LeaseBatch, CommandError> {
     }
     let text = strip_bom(&bytes);
     match text.trim_ascii_start().first() {
-        Some(b'{' | b'[') => parse_json_lines(input, text),
+        Some(b'{' | b'[') => json_lines::parse(text).context(input.name()),
         _ => csv_leases::parse(text).context(input.name()),
     }
-}
-
-/// Reads leases as `decode` prints them. An error names the line and the field.
-fn parse_json_lines(input: &Input, bytes: &[u8]) -> Result<LeaseBatch, CommandError> {
-    let at = |line: usize, why: String| {
-        CommandError::Failed(format!("{}: line {}, {why}", input.name(), line + 1))
-    };
-    let mut leases = Vec::new();
-    let mut lines = GroupMap::new();
-    for (line, text) in bytes.split(|byte| *byte == b'\n').enumerate() {
-        if text.iter().all(u8::is_ascii_whitespace) {
-            continue;
-        }
-        // The deserializer would also accept an array of values.
-        if text.trim_ascii_start().first() != Some(&b'{') {
-            let why = if strip_bom(text) == text {
-                "not a JSON object"
-            } else {
-                "a byte order mark within the file: remove it"
-            };
-            return Err(at(line, why.to_owned()));
-        }
-        let lease = serde_json::from_slice::<Lease>(text);
-        let lease = lease.map_err(|error| at(line, diagnose(text, &error)))?;
-        if let Some(first) = lines.insert(lease.group, line + 1) {
-            let group = lease.group;
-            let why = format!("group: {group} has a lease on line {first} already");
-            return Err(at(line, why));
-        }
-        leases.push(lease);
-    }
-    LeaseBatch::from_leases(&leases).context(input.name())
-}
-
-/// Why a line is not a lease. Adds the name of the field to serde's message about a wrong value.
-fn diagnose(text: &[u8], error: &serde_json::Error) -> String {
-    type Validator = fn(&Value) -> Option<String>;
-    const FIELDS: [(&str, Validator); 8] = [
-        ("group", field_error::<GroupId>),
-        ("holder_name", field_error::<String>),
-        ("holder_id", field_error::<NodeId>),
-        ("start", field_error::<HybridTimestamp>),
-        ("expiration", field_error::<HybridTimestamp>),
-        ("accepted", field_error::<bool>),
-        ("prolongable", field_error::<bool>),
-        ("proposed_candidate", field_error::<Option<String>>),
-    ];
-    let fields = serde_json::from_slice::<Map<String, Value>>(text).unwrap_or_default();
-    for (name, validate) in FIELDS {
-        if let Some(why) = fields.get(name).and_then(validate) {
-            return format!("{name}: {why}");
-        }
-    }
-    let message = error.to_string();
-    let message = message.split(" at line ").next().unwrap_or_default();
-    if error.is_data() {
-        message.to_owned()
-    } else {
-        format!("column {}: {message}", error.column())
-    }
-}
-
-fn field_error<T: DeserializeOwned>(value: &Value) -> Option<String> {
-    let error = serde_json::from_value::<T>(value.clone()).err()?;
-    Some(error.to_string())
 }

@@ -4,6 +4,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::num::NonZero;
 
 use clap::Args;
+use leasehold_daemon::server::api::client_json::{self, WatchEvent};
 use leasehold_daemon::server::api::leases::{LeaseQuery, LeasesQuery};
 use leasehold_daemon::server::api::{self, LeaseDetails, LeaseEntry};
 use leasehold_daemon::view::LeaseInfo;
@@ -11,13 +12,12 @@ use leasehold_format::model::ids::{GroupId, GroupSelection, NodeName};
 use leasehold_format::model::lease::LeaseState;
 use leasehold_metadata::catalog::node_names::check_node;
 use leasehold_metadata::records::sizes::BucketWidth;
-use serde::Deserialize;
 
 use crate::args::parse_revision;
 use crate::live::exit_on_signal;
 use crate::output::{
     CommandError, Table, count, counted, print_message, print_with, relative_time,
-    stdout_is_terminal, utc, utc_seconds, warn, write_json, write_json_array,
+    stdout_is_terminal, utc, utc_seconds, warn, write_json,
 };
 use crate::query::range::{PastTime, parse_past_time};
 use crate::query::{Client, Source, SourceArgs};
@@ -98,7 +98,7 @@ impl Leases {
             }
             return print_with(|out| {
                 if self.json {
-                    print_json(out, &listing)
+                    client_json::write_leases(out, &listing)
                 } else {
                     print_listing(out, &listing, self.wide)?;
                     print_time(out, listing.time, listing.revision)
@@ -138,9 +138,11 @@ impl Leases {
             self.check_holder(|| source.nodes())?;
         }
         let mut listing = listing?;
-        listing
-            .leases
-            .retain(|entry| self.selects(entry.lease.group));
+        if self.selection.is_some() {
+            listing
+                .leases
+                .retain(|entry| self.selects(entry.lease.group));
+        }
         match self.selection {
             Some(GroupSelection::Object(object)) if listing.leases.is_empty() => {
                 let on = holder.map(|name| format!(" on {name}")).unwrap_or_default();
@@ -227,13 +229,6 @@ fn read_all(
         listing.leases.extend(page.leases);
     }
     Ok(listing)
-}
-
-fn print_json(out: &mut impl Write, listing: &api::Leases) -> io::Result<()> {
-    let api::Leases { revision, time, .. } = listing;
-    write!(out, "{{\"revision\":{revision},\"time\":{time},\"leases\":")?;
-    write_json_array(out, &listing.leases)?;
-    writeln!(out, "}}")
 }
 
 fn print_listing(out: &mut impl Write, listing: &api::Leases, wide: bool) -> io::Result<()> {
@@ -334,19 +329,6 @@ fn describe_past_time(out: &mut impl Write, time: u64, revision: u64) -> io::Res
     writeln!(out, "at {} UTC; revision {}", utc(time), count(revision))
 }
 
-/// The events of `/v1/events` that are printed.
-#[derive(Debug, Deserialize)]
-#[serde(tag = "event", rename_all = "kebab-case")]
-enum Event {
-    Elected(LeaseInfo),
-    Expired(LeaseInfo),
-    Lagged {
-        lost: u64,
-    },
-    #[serde(other)]
-    Other,
-}
-
 impl Leases {
     /// Prints lease events until interrupted. Fails when the instance ends or sends nothing more.
     fn follow(&self, client: &Client) -> Result<(), CommandError> {
@@ -362,18 +344,18 @@ impl Leases {
             let Some(data) = line.strip_prefix("data: ") else {
                 continue;
             };
-            let event = serde_json::from_str(data).map_err(|error| failed(&error))?;
+            let event = client_json::parse_event(data).map_err(|error| failed(&error))?;
             let (name, change) = match event {
-                Event::Elected(change) => ("elected", change),
-                Event::Expired(change) => ("expired", change),
-                Event::Lagged { lost } => {
+                WatchEvent::Elected(change) => ("elected", change),
+                WatchEvent::Expired(change) => ("expired", change),
+                WatchEvent::Lagged { lost } => {
                     warn(format!(
                         "the output is too slow: {} skipped",
                         counted(lost, "event")
                     ));
                     continue;
                 }
-                Event::Other => continue,
+                WatchEvent::Other => continue,
             };
             if !self.selects(change.lease.group)
                 || self

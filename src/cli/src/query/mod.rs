@@ -93,7 +93,7 @@ impl Source {
     /// Sends a query to the instance, or answers it from the store with the code of its route.
     pub(crate) fn ask<Q: StoreQuery>(&self, query: &Q) -> Result<Q::Answer, CommandError> {
         match self {
-            Self::Instance(client) => client.get_with(&query.path(), query),
+            Self::Instance(client) => client.get_with(&query.path(), query, Q::parse_answer),
             Self::Store(store) => Ok(query.answer(&**store)?),
         }
     }
@@ -493,13 +493,15 @@ impl Client {
         path: &str,
         query: &[(&str, &str)],
     ) -> Result<T, CommandError> {
-        self.get_with(path, &query)
+        self.get_with(path, &query, |body| serde_json::from_slice(body))
     }
 
-    fn get_with<T: DeserializeOwned>(
+    /// Gets a JSON document, and reads it with `parse`. The parser of a large document belongs in an optimised crate.
+    pub(crate) fn get_with<T>(
         &self,
         path: &str,
         query: &impl Serialize,
+        parse: fn(&[u8]) -> serde_json::Result<T>,
     ) -> Result<T, CommandError> {
         let failed = |error: &dyn Display| CommandError::with_context(self.url(), error);
         let mut body = Vec::new();
@@ -508,7 +510,7 @@ impl Client {
             self.request(Method::GET, format!("{path}?{query}").trim_end_matches('?'))?;
         let read = response.take(MAX_RESPONSE_BYTES).read_to_end(&mut body);
         read.map_err(|error| failed(&error))?;
-        serde_json::from_slice(&body).map_err(|error| {
+        parse(&body).map_err(|error| {
             failed(&format!(
                 "this is not `leasehold run` or `leasehold driver` of this release: give the URL of \
                  one, not that of a node ({path}: {error})"

@@ -1,8 +1,9 @@
 //! Cluster times on the command line, and the range of `--since` and `--until`.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use clap::Args;
+use leasehold_text::time::parse_date;
 
 use crate::output::{CommandError, utc};
 
@@ -44,26 +45,6 @@ pub(crate) fn parse_past_time(text: &str) -> Result<PastTime, String> {
          Unix milliseconds"
             .to_owned()
     })
-}
-
-/// Returns the time since the Unix epoch.
-pub(crate) fn parse_date(text: &str) -> Option<Duration> {
-    let text = text.trim_end_matches(" UTC").trim_end_matches('Z');
-    let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
-    let (time, offset) = time.split_at(time.find(['+', '-']).unwrap_or(time.len()));
-    let parse = |date: &str, time: &str| {
-        let seconds = if time.len() == 5 { ":00" } else { "" };
-        let time = humantime::parse_rfc3339_weak(&format!("{date}T{time}{seconds}")).ok()?;
-        time.duration_since(UNIX_EPOCH).ok()
-    };
-    let time = parse(date, time)?;
-    // PostgreSQL writes only the hours of an offset.
-    let offset = format!("{offset}{}", if offset.len() == 3 { ":00" } else { "" });
-    match offset.split_at_checked(1) {
-        None => Some(time),
-        Some(("+", offset)) => time.checked_sub(parse("1970-01-01", offset)?),
-        Some((_, offset)) => time.checked_add(parse("1970-01-01", offset)?),
-    }
 }
 
 /// Selects a range of cluster time.

@@ -8,8 +8,9 @@ use leasehold_format::codec::is_delta;
 use leasehold_format::codec::record::decode_record;
 use leasehold_metadata::records;
 use leasehold_metastorage::store::Revision;
+use leasehold_text::json_lines;
 
-use crate::output::{CommandError, Context, print_with, write_json};
+use crate::output::{CommandError, Context, print_with};
 use crate::query::{Client, Source, open_data, read_error};
 
 /// The last record at a revision.
@@ -49,8 +50,7 @@ pub(crate) fn print_leases(data: &Path, revision: Option<Revision>) -> Result<()
         Source::Store(store) => {
             let state = records::read(&*store, revision).map_err(read_error)?;
             let state = state.ok_or_else(|| no_batch_error(data, revision))?;
-            let mut leases = state.delta_log.batch().leases();
-            return print_with(|out| leases.try_for_each(|lease| write_json(out, &lease)));
+            return print_with(|out| json_lines::write(out, state.delta_log.batch()));
         }
     };
     let mut lines = client.stream(&batch_path(revision))?;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use http_body_util::BodyExt;
+use leasehold_embed::BoxFuture;
 use leasehold_embed::http_client::HttpError;
 use leasehold_embed::statistics::{KEY_STATISTICS, TableSummary, Windows};
 use leasehold_format::model::group_map::GroupMap;
@@ -102,7 +103,11 @@ impl StatisticsPoller {
     }
 
     /// Runs until it is dropped.
-    pub async fn run(mut self) {
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(self.poll_windows())
+    }
+
+    async fn poll_windows(mut self) {
         loop {
             let time = self.context.directory.view.status().time;
             if let Some(window) = newest_window(time)

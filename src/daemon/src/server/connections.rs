@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::future::{Future, pending};
+use std::future::pending;
 use std::io;
 use std::net::IpAddr;
 use std::pin::pin;
@@ -21,6 +21,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use leasehold_embed::BoxFuture;
 use leasehold_embed::tls::Tls;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -63,11 +64,20 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Serves requests until `shutdown` completes, then waits up to 3 seconds for requests in progress. Does not wait
 /// for upgraded connections.
-pub(crate) async fn serve_connections(
+pub(crate) fn serve_connections(
     listener: TcpListener,
     tls: Tls,
     router: Router,
-    shutdown: impl Future<Output = ()>,
+    shutdown: BoxFuture<'_, ()>,
+) -> BoxFuture<'_, ()> {
+    Box::pin(accept_connections(listener, tls, router, shutdown))
+}
+
+async fn accept_connections(
+    listener: TcpListener,
+    tls: Tls,
+    router: Router,
+    mut shutdown: BoxFuture<'_, ()>,
 ) {
     // Tokio has set a backlog of 128.
     #[cfg(target_os = "linux")]
@@ -80,7 +90,6 @@ pub(crate) async fn serve_connections(
     http.timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(MAX_BUFFER);
-    let mut shutdown = pin!(shutdown);
     loop {
         let (stream, peer) = tokio::select! {
             accepted = accept(&listener, &slots) => accepted,

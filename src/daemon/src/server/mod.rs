@@ -33,7 +33,11 @@ use crate::server::connections::serve_connections;
 
 /// Serves requests until `shutdown` completes. Then closes event streams, and waits up to 3 seconds for other
 /// requests. The event loop should have ended, because it closes the connections to nodes.
-pub async fn serve(listener: TcpListener, service: Service, shutdown: impl Future<Output = ()>) {
+pub async fn serve(
+    listener: TcpListener,
+    service: Service,
+    shutdown: impl Future<Output = ()> + Send,
+) {
     let (stop, signal) = ShutdownSignal::new();
     let tls = service.access.tls.clone();
     let app = App::new(service, signal);
@@ -42,7 +46,7 @@ pub async fn serve(listener: TcpListener, service: Service, shutdown: impl Futur
         shutdown.await;
         let _ = stop.send(true);
     };
-    serve_connections(listener, tls, routes::router(app), shutdown).await;
+    serve_connections(listener, tls, routes::router(app), Box::pin(shutdown)).await;
     // Node connections still send their last packets.
     let all_closed = node_permits.acquire_many(MAX_NODE_CONNECTIONS as u32);
     let _ = timeout(CLOSE_TIMEOUT * 2, all_closed).await;

@@ -12,6 +12,7 @@ use axum::http::{StatusCode, Uri};
 use axum::middleware::from_fn_with_state;
 use axum::response::Response;
 use axum::routing::post;
+use leasehold_embed::BoxFuture;
 use leasehold_embed::embedded::{EmbeddedNode, Route};
 use leasehold_embed::handle::NodeHandle;
 use leasehold_embed::statistics::{KEY_STATISTICS, LEASES, REQUESTS, ServedLeases, Windows};
@@ -71,7 +72,7 @@ impl FromRef<NodeService> for Option<EmbeddedNode> {
 }
 
 /// Serves requests until the future is dropped.
-pub async fn serve(listener: TcpListener, service: NodeService) {
+pub fn serve(listener: TcpListener, service: NodeService) -> BoxFuture<'static, ()> {
     let access = Arc::new(service.access.clone());
     let memory = MemoryBudget::default();
     let routes = route_methods(&memory)
@@ -84,7 +85,7 @@ pub async fn serve(listener: TcpListener, service: NodeService) {
         .with_state(service);
     let tls = access.tls.clone();
     let router = with_layers(routes, access, memory, RequestMetrics::default());
-    serve_connections(listener, tls, router, pending()).await;
+    serve_connections(listener, tls, router, Box::pin(pending()))
 }
 
 /// All routes, with their descriptions for `/openapi.json`.

@@ -95,7 +95,7 @@ pub async fn serve_until_initialized(
             let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
         }
     };
-    serve_connections(listener, tls, router, initialized).await;
+    serve_connections(listener, tls, router, Box::pin(initialized)).await;
 }
 
 /// `POST /v1/init`

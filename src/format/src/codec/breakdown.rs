@@ -10,6 +10,7 @@ use crate::codec::reader::Reader;
 use crate::codec::{decode, decode_as};
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
+use crate::model::ids::{GroupId, GroupKind};
 use crate::model::row::Row;
 
 /// A decoded batch with the sizes of its parts.
@@ -48,6 +49,49 @@ pub fn analyze_sizes(format: Option<Format>, bytes: &[u8]) -> Result<SizeBreakdo
         holes: count_holes(&decoded.batch),
         decoded,
     })
+}
+
+/// The properties of a batch's leases on which its size depends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct BatchProfile {
+    /// Number of tables with a lease.
+    pub tables: usize,
+    /// Number of zones with a lease.
+    pub zones: usize,
+    /// Number of leases with a proposed candidate.
+    pub candidates: usize,
+    /// Number of leases that are not accepted.
+    pub unaccepted: usize,
+    /// Number of leases with an expiration of their own.
+    pub own_expirations: usize,
+    /// Time between the start of the oldest lease and that of the newest, in milliseconds.
+    pub granted_within_ms: u64,
+}
+
+impl BatchProfile {
+    /// Reads all rows of a batch.
+    pub fn of(batch: &LeaseBatch) -> Self {
+        let mut profile = Self::default();
+        let mut previous: Option<GroupId> = None;
+        for row in batch.rows().iter() {
+            let group = row.group();
+            if previous.is_none_or(|previous| !previous.same_object(group)) {
+                match group.kind() {
+                    GroupKind::Table => profile.tables += 1,
+                    GroupKind::Zone => profile.zones += 1,
+                }
+            }
+            previous = Some(group);
+            profile.candidates += usize::from(row.candidate().is_some());
+            profile.unaccepted += usize::from(!row.is_accepted());
+            profile.own_expirations += usize::from(row.own_expiration().is_some());
+        }
+        let starts = || batch.rows().iter().map(|row| row.start().physical());
+        if let (Some(first), Some(last)) = (starts().min(), starts().max()) {
+            profile.granted_within_ms = last - first;
+        }
+        profile
+    }
 }
 
 /// Number of partitions without a lease, up to the highest partition with one in their table or zone.

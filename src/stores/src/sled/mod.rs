@@ -24,7 +24,6 @@ mod rows;
 mod space;
 
 use std::fmt;
-use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -105,14 +104,14 @@ impl SledStore {
     /// # Errors
     /// Those of [`open`](Self::open), and if the backup is invalid or the directory contains a store
     /// with data. After a later error the directory contains an empty store.
-    pub fn restore<R: Read>(
+    pub fn restore(
         path: impl AsRef<Path>,
         options: SledOptions,
-        mut backup: BackupReader<R>,
-        on_entry: impl FnMut(&Entry, BackupSummary),
+        mut backup: BackupReader<'_>,
+        mut on_entry: impl FnMut(&Entry, BackupSummary),
     ) -> Result<(Self, BackupSummary), RestoreError> {
         let store = Self::open(path, options)?;
-        restore::import(&store.database, &mut backup, on_entry)?;
+        restore::import(&store.database, &mut backup, &mut on_entry)?;
         Ok((store, backup.summary()))
     }
 

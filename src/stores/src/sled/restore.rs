@@ -1,7 +1,5 @@
 //! [`import`], which writes a backup into a new store.
 
-use std::io::Read;
-
 use leasehold_metastorage::mvcc::{Position, Version};
 use leasehold_metastorage::store::{Entry, StoreError};
 use thiserror::Error;
@@ -27,10 +25,10 @@ pub enum RestoreError {
 /// They are written as versions above revision 0, where no read finds them. The compacted revision,
 /// written last, makes them readable. Until then the store's marker is suspect, so that the next
 /// start removes an unfinished import.
-pub(crate) fn import<R: Read>(
+pub(crate) fn import(
     database: &Database,
-    backup: &mut BackupReader<R>,
-    mut on_entry: impl FnMut(&Entry, BackupSummary),
+    backup: &mut BackupReader<'_>,
+    on_entry: &mut dyn FnMut(&Entry, BackupSummary),
 ) -> Result<(), RestoreError> {
     let revision = database.position()?.revision;
     if revision > 0 {

@@ -1,80 +1,19 @@
 //! [`Comparison`]: the size of one batch in several formats, and the times to write and to read it.
 
-use std::hint::black_box;
-use std::time::Duration;
-
-use leasehold_format::codec::{self, Format, breakdown, naive_size};
-use leasehold_format::model::batch::LeaseBatch;
+use leasehold_compare::formats::{Entry, FormatTimes, FormatVariant, VariantError};
+use leasehold_compare::timing::Timing;
+use leasehold_format::codec::{Format, breakdown, naive_size};
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_scenario::Scenario;
 use serde_json::{Value, json};
 
-use crate::formats::compare::holes::check_measurable;
 use crate::formats::compare::subject::Subject;
-use crate::formats::compare::times::{measure, micros, micros_json, widest_that_fits};
+use crate::formats::compare::times::{micros, micros_json, widest_that_fits, with_progress};
 use crate::output::{Table, bytes, count, decimal, fraction_of_naive, wrapped_text};
-use crate::timing::{Task, Timing, task};
-
-const ZSTD_LEVEL: i32 = 1;
-
-/// For the rounds of one variant. A comparison has this time for each of its variants.
-const MEASURING_TIME: Duration = Duration::from_millis(350);
 
 /// For reports on a batch that needs `compact-v2`.
 pub(super) const COMPACT_V2_NOTE: &str = "compact is compact-v2 here, a proposed fix that no release of Ignite has. The batch has \
      more than 8 node ids under at most 8 names, which Ignite 3.1.0 misreads.";
-
-/// A format, with or without zstd compression.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct FormatVariant {
-    format: Format,
-    zstd: bool,
-}
-
-impl FormatVariant {
-    pub(crate) fn all() -> Vec<Self> {
-        let both = |format| [false, true].map(|zstd| Self { format, zstd });
-        Format::ALL.into_iter().flat_map(both).collect()
-    }
-
-    /// `naive`, the variant of `compact` for this batch, and `columnar`.
-    pub(crate) fn compared(batch: &LeaseBatch) -> Vec<Self> {
-        let formats = Format::COMPARED.map(|format| Self::plain(format.variant_for(batch)));
-        formats.into()
-    }
-
-    const fn plain(format: Format) -> Self {
-        Self {
-            format,
-            zstd: false,
-        }
-    }
-
-    fn name(self) -> String {
-        format!("{}{}", self.format, if self.zstd { "+zstd" } else { "" })
-    }
-
-    fn serialize(self, batch: &LeaseBatch) -> Result<Vec<u8>, String> {
-        let bytes = codec::encode(self.format, batch).map_err(|error| error.to_string())?;
-        if self.zstd {
-            zstd::bulk::compress(&bytes, ZSTD_LEVEL).map_err(|error| error.to_string())
-        } else {
-            Ok(bytes)
-        }
-    }
-
-    /// `size` is that of the uncompressed payload.
-    fn deserialize(self, bytes: &[u8], size: usize) -> Option<LeaseBatch> {
-        let payload;
-        let bytes = if self.zstd {
-            payload = zstd::bulk::decompress(bytes, size).ok()?;
-            &payload
-        } else {
-            bytes
-        };
-        Some(codec::decode_as(self.format, bytes).ok()?.batch)
-    }
-}
 
 /// The measurements of one batch.
 pub(super) struct Comparison {
@@ -91,15 +30,7 @@ pub(super) struct Comparison {
     /// For the ticket's batch: `compact` from a list of `Lease` values and back to one, as in Java.
     pub with_objects: Option<Entry>,
     /// Each variant with its result, or why it can't store the batch.
-    pub entries: Vec<(FormatVariant, Result<Entry, String>)>,
-}
-
-/// The result of one variant.
-#[derive(Clone, Copy)]
-pub(super) struct Entry {
-    pub bytes: usize,
-    pub serialize: Timing,
-    pub deserialize: Timing,
+    pub entries: Vec<(FormatVariant, Result<Entry, VariantError>)>,
 }
 
 impl Comparison {
@@ -111,46 +42,14 @@ impl Comparison {
     ) -> Self {
         let batch = &subject.batch;
         let compact = Format::Compact.variant_for(batch);
-        let serialize = |variant: FormatVariant| {
-            if variant.format.is_compact() {
-                check_measurable(batch)?;
-            }
-            variant.serialize(batch)
-        };
-        let serialized: Vec<_> = variants
-            .into_iter()
-            .map(|variant| (variant, serialize(variant)))
-            .collect();
-        let mut tasks = vec![task(|| black_box(batch.rows()).contiguous().into_owned())];
-        let mut size = 0;
-        for (variant, bytes) in &serialized {
-            let Ok(bytes) = bytes else { continue };
-            if !variant.zstd {
-                size = bytes.len();
-            }
-            tasks.push(task(move || variant.serialize(black_box(batch))));
-            tasks.push(task(move || variant.deserialize(black_box(bytes), size)));
-        }
-        let mut object_bytes = None;
-        if subject.is_ticket
-            && let Ok(bytes) = codec::encode(compact, batch)
-        {
-            object_bytes = Some(bytes.len());
-            tasks.extend(tasks_with_objects(compact, batch, bytes));
-        }
-
-        // The times are in the order of the tasks.
-        let mut next_time = measure(tasks, MEASURING_TIME * serialized.len() as u32);
-        let copy = next_time();
-        let mut next_entry = |bytes| Entry {
-            bytes,
-            serialize: next_time(),
-            deserialize: next_time(),
-        };
-        let entries = serialized
-            .into_iter()
-            .map(|(variant, bytes)| (variant, bytes.map(|bytes| next_entry(bytes.len()))))
-            .collect();
+        let objects_format = subject.is_ticket.then_some(compact);
+        let FormatTimes {
+            copy,
+            with_objects,
+            entries,
+        } = with_progress(|on_progress| {
+            FormatTimes::measure(batch, variants, objects_format, on_progress)
+        });
         Self {
             leases: batch.len(),
             naive_bytes: naive_size(batch),
@@ -159,13 +58,13 @@ impl Comparison {
             rules: scenario.model.rules(),
             compact,
             copy,
-            with_objects: object_bytes.map(next_entry),
+            with_objects,
             entries,
         }
     }
 
     /// The result of a format without zstd. `None` if it was not measured.
-    pub(crate) fn result_of(&self, format: Format) -> Option<&Result<Entry, String>> {
+    pub(crate) fn result_of(&self, format: Format) -> Option<&Result<Entry, VariantError>> {
         let format = if format == Format::Compact {
             self.compact
         } else {
@@ -216,7 +115,7 @@ impl Comparison {
         })
     }
 
-    fn result_json(&self, name: &str, result: &Result<Entry, String>) -> Value {
+    fn result_json(&self, name: &str, result: &Result<Entry, VariantError>) -> Value {
         match result {
             Ok(entry) => json!({
                 "format": name,
@@ -228,7 +127,7 @@ impl Comparison {
                 "bytes_per_day": self.stored_per_day(entry).round() as u64,
                 "sent_bytes_per_day": self.sent_per_day(entry).round() as u64,
             }),
-            Err(error) => json!({"format": name, "error": error}),
+            Err(error) => json!({"format": name, "error": error.to_string()}),
         }
     }
 
@@ -293,20 +192,6 @@ impl Comparison {
 /// Number of renewals in a day.
 pub(super) fn writes_per_day(scenario: &Scenario) -> f64 {
     86_400_000.0 / scenario.timings.renewal_interval_ms() as f64
-}
-
-/// Writes the batch from a list of `Lease` values, and reads its `bytes` into such a list.
-fn tasks_with_objects(format: Format, batch: &LeaseBatch, bytes: Vec<u8>) -> [Task<'static>; 2] {
-    let leases: Vec<_> = batch.leases().collect();
-    let write = move || {
-        let batch = LeaseBatch::from_leases(black_box(&leases)).ok()?;
-        codec::encode(format, &batch).ok()
-    };
-    let read = move || {
-        let batch = codec::decode_as(format, black_box(&bytes)).ok()?.batch;
-        Some(batch.leases().collect::<Vec<_>>())
-    };
-    [task(write), task(read)]
 }
 
 #[cfg(test)]

@@ -1,110 +1,25 @@
-//! [`Holes`]: what the partitions without a lease add to a batch.
-//!
-//! The compact formats number the partitions of a table by position. Ids that count through a whole cluster, such as
-//! range ids, leave many holes, and would make these formats look much larger than they are.
+//! The note of `compare` on the partitions without a lease.
 
-use std::collections::BTreeMap;
-
-use leasehold_format::codec::breakdown::count_holes;
-use leasehold_format::codec::{self, Format};
-use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::lease::LeaseId;
-use serde::Serialize;
+use leasehold_compare::holes::{FORMATS, Holes};
 
 use crate::output::{count, counted, table, wrapped_text};
 
-/// The sizes of a batch with holes, and without them.
-#[derive(Serialize)]
-pub(super) struct Holes {
-    /// Number of partitions without a lease, below the highest one of their table or zone.
-    partitions: usize,
-    /// By the name of the format. `naive` does not depend on the numbers of the partitions.
-    formats: BTreeMap<&'static str, Sizes>,
-}
-
-/// Each size is `None` if the format can't store that batch.
-#[derive(Serialize)]
-struct Sizes {
-    bytes: Option<usize>,
-    /// With the partitions of each table and zone numbered from 0, without holes.
-    consecutive_bytes: Option<usize>,
-}
-
-const FORMATS: [Format; 2] = [Format::Compact, Format::Columnar];
-
-/// With more holes, the rounds of a measurement would take minutes and gigabytes.
-const MAX_MEASURED_HOLES: usize = 10_000_000;
-
-/// Checks that a batch has few enough holes to be written and read many times in a compact format.
-pub(super) fn check_measurable(batch: &LeaseBatch) -> Result<(), String> {
-    match count_holes(batch) {
-        ..=MAX_MEASURED_HOLES => Ok(()),
-        holes => Err(format!(
-            "{} partitions without a lease are too many to measure (the limit is {}): number the \
-             partitions of each table from 0",
-            count(holes as u64),
-            count(MAX_MEASURED_HOLES as u64),
-        )),
-    }
-}
-
-impl Holes {
-    /// `None` if the batch has no holes.
-    pub(crate) fn of(batch: &LeaseBatch) -> Option<Self> {
-        let partitions = count_holes(batch);
-        if partitions == 0 {
-            return None;
-        }
-        let consecutive = with_consecutive_partitions(batch);
-        let formats = FORMATS.map(|format| {
-            let size = |batch| Some(codec::encode(format, batch).ok()?.len());
-            let sizes = Sizes {
-                bytes: size(batch),
-                consecutive_bytes: size(&consecutive),
-            };
-            (format.name(), sizes)
-        });
-        Some(Self {
-            partitions,
-            formats: formats.into(),
-        })
-    }
-
-    /// A paragraph and a table, after an empty line.
-    pub(crate) fn text(&self) -> String {
-        let paragraph = format!(
-            "The numbers of the partitions have gaps: {} without a lease, each a byte in compact. \
+/// A paragraph and a table, after an empty line.
+pub(super) fn describe_holes(holes: &Holes) -> String {
+    let paragraph = format!(
+        "The numbers of the partitions have gaps: {} without a lease, each a byte in compact. \
              If these numbers count through the whole cluster, as range ids do, use the last column. \
              It numbers the partitions of each table from 0.",
-            counted(self.partitions as u64, "partition"),
-        );
-        let size = |bytes: Option<usize>| bytes.map_or("-".to_owned(), |bytes| count(bytes as u64));
-        let rows = FORMATS.iter().filter_map(|format| {
-            let sizes = self.formats.get(format.name())?;
-            let both = sizes.bytes.zip(sizes.consecutive_bytes);
-            let cost = both.map(|(bytes, consecutive)| bytes.saturating_sub(consecutive));
-            let cells = [sizes.bytes, cost, sizes.consecutive_bytes].map(size);
-            Some([&[format.to_string()], &cells[..]].concat())
-        });
-        let header = ["format", "bytes", "for gaps", "with consecutive numbers"];
-        format!("\n{}\n\n{}", wrapped_text(&paragraph), table(&header, rows))
-    }
-}
-
-/// A copy of a batch in which the partitions of each table and zone are numbered from 0.
-fn with_consecutive_partitions(batch: &LeaseBatch) -> LeaseBatch {
-    let rows = batch.rows().contiguous();
-    let mut renumbered = Vec::with_capacity(rows.len());
-    for object in rows.chunk_by(|a, b| a.group().same_object(b.group())) {
-        for (row, partition) in object.iter().zip(0..) {
-            let group = row.group().with_partition(partition);
-            let start = row.start();
-            renumbered.push(row.with_id(LeaseId { group, start }));
-        }
-    }
-    LeaseBatch::from_checked(
-        batch.common_expiration(),
-        batch.dictionary().clone(),
-        renumbered,
-    )
+        counted(holes.partitions as u64, "partition"),
+    );
+    let size = |bytes: Option<usize>| bytes.map_or("-".to_owned(), |bytes| count(bytes as u64));
+    let rows = FORMATS.iter().filter_map(|format| {
+        let sizes = holes.formats.get(format.name())?;
+        let both = sizes.bytes.zip(sizes.consecutive_bytes);
+        let cost = both.map(|(bytes, consecutive)| bytes.saturating_sub(consecutive));
+        let cells = [sizes.bytes, cost, sizes.consecutive_bytes].map(size);
+        Some([&[format.to_string()], &cells[..]].concat())
+    });
+    let header = ["format", "bytes", "for gaps", "with consecutive numbers"];
+    format!("\n{}\n\n{}", wrapped_text(&paragraph), table(&header, rows))
 }

@@ -11,12 +11,14 @@ mod subject;
 mod times;
 
 use clap::Args;
+use leasehold_compare::formats::FormatVariant;
+use leasehold_compare::holes::Holes;
 use serde_json::json;
 
 use crate::args::given::Given;
 use crate::basis::Basis;
-use crate::formats::compare::formats::{Comparison, FormatVariant};
-use crate::formats::compare::holes::Holes;
+use crate::formats::compare::formats::Comparison;
+use crate::formats::compare::holes::describe_holes;
 use crate::formats::compare::overview::{Overview, TICKET};
 use crate::formats::compare::renewals::RenewalComparison;
 use crate::formats::compare::steps::StepSizes;
@@ -110,7 +112,7 @@ impl Compare {
             overview.text()
                 + "--steps shows what each step saves, --all variants, medians and bytes per day.\n"
         };
-        text.extend(holes.map(|holes| holes.text()));
+        text.extend(holes.as_ref().map(describe_holes));
         print(&text)
     }
 
@@ -122,7 +124,7 @@ impl Compare {
             json["holes"] = json!(holes);
             return print_json(&json);
         }
-        let holes = holes.map(Holes::text).unwrap_or_default();
+        let holes = holes.map(describe_holes).unwrap_or_default();
         print(&format!("{}\n{}{holes}", subject.title(), sizes.text()))
     }
 

@@ -1,9 +1,10 @@
 //! [`Overview`]: the first table of `compare`. It has three formats, a delta, and the figures of the ticket.
 
+use leasehold_compare::formats::Entry;
 use leasehold_format::codec::Format;
 use serde::Serialize;
 
-use crate::formats::compare::formats::{COMPACT_V2_NOTE, Comparison, Entry};
+use crate::formats::compare::formats::{COMPACT_V2_NOTE, Comparison};
 use crate::formats::compare::renewals::RenewalComparison;
 use crate::formats::compare::subject::Subject;
 use crate::formats::compare::times::micros;

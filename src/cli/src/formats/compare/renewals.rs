@@ -1,27 +1,19 @@
 //! [`RenewalComparison`]: sizes and times of renewals that are stored as deltas.
 
-use std::time::Duration;
-
-use leasehold_format::codec::delta::DeltaLog;
-use leasehold_format::codec::{self, Format};
+use leasehold_compare::formats::Entry;
+use leasehold_compare::renewals::DeltaSeries;
+use leasehold_compare::timing::Timing;
+use leasehold_format::codec::Format;
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::workload::{GeneratedRenewal, RenewalGenerator};
 use leasehold_metadata::records::SizeRow;
 use leasehold_scenario::Scenario;
 use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::renewal_delta_bytes;
 use serde_json::{Value, json};
 
-use crate::formats::compare::formats::{Entry, writes_per_day};
-use crate::formats::compare::times::{measure, micros_json};
+use crate::formats::compare::formats::writes_per_day;
+use crate::formats::compare::times::{micros_json, with_progress};
 use crate::output::{Table, bytes, count, decimal, wrapped_text};
-use crate::timing::{Timing, task};
-
-/// For one series of renewals.
-const MAX_SERIES_TIME: Duration = Duration::from_millis(500);
-
-/// Selects the leases that change in each renewal.
-const RENEWAL_SEED: u64 = 64;
 
 /// Sizes and times of the renewals between two snapshots.
 struct RenewalSeries {
@@ -36,53 +28,26 @@ struct RenewalSeries {
 }
 
 impl RenewalSeries {
-    /// Generates the deltas after a `columnar` snapshot, and measures the times of the last one.
     fn measure(batch: &LeaseBatch, changed: usize, snapshot_every: u32) -> Result<Self, String> {
-        let snapshot = codec::encode(Format::Columnar, batch).map_err(|error| error.to_string())?;
-        // Deltas apply to the decoded snapshot, whose dictionary can have another order.
-        let batch = codec::decode(&snapshot)
-            .map_err(|error| error.to_string())?
-            .batch;
-        let mut delta_log = DeltaLog::new(1, batch.clone());
         let deltas = snapshot_every - 1;
-        let mut delta_bytes = 0;
-        let renewals = RenewalGenerator::new(RENEWAL_SEED, batch, changed);
-        let mut last = None;
-        for renewal in renewals.take(deltas as usize) {
-            let GeneratedRenewal { batch, changed } = &renewal;
-            let (next, frame) = delta_log
-                .make_delta(batch.clone(), changed)
-                .map_err(|error| error.to_string())?;
-            delta_bytes += frame.len();
-            last = Some((delta_log, renewal, frame));
-            delta_log = next;
-        }
-        let [make, apply] = match &last {
-            Some((delta_log, GeneratedRenewal { batch, changed }, frame)) => {
-                let tasks = vec![
-                    task(|| delta_log.make_delta(batch.clone(), changed)),
-                    task(|| delta_log.apply(frame)),
-                ];
-                let mut next = measure(tasks, MAX_SERIES_TIME);
-                [next(), next()]
-            }
-            None => Default::default(),
-        };
-        let (mean_delta_bytes, mean_renewal_bytes) = match renewal_delta_bytes(delta_log.batch()) {
+        let series =
+            with_progress(|on_progress| DeltaSeries::measure(batch, changed, deltas, on_progress));
+        let series = series.map_err(|error| error.to_string())?;
+        let (mean_delta_bytes, mean_renewal_bytes) = match renewal_delta_bytes(&series.last_batch) {
             // These deltas replace each other, and no snapshot follows.
             Some(bytes) if changed == 0 => (bytes as f64, bytes as f64),
             _ => (
-                delta_bytes as f64 / f64::from(deltas),
-                (snapshot.len() + delta_bytes) as f64 / f64::from(snapshot_every),
+                series.delta_bytes as f64 / f64::from(deltas),
+                (series.snapshot_bytes + series.delta_bytes) as f64 / f64::from(snapshot_every),
             ),
         };
         Ok(Self {
-            changed: last.map_or(0, |(_, renewal, _)| renewal.changed.len()),
-            snapshot_bytes: snapshot.len(),
+            changed: series.changed,
+            snapshot_bytes: series.snapshot_bytes,
             mean_delta_bytes,
             mean_renewal_bytes,
-            make,
-            apply,
+            make: series.make,
+            apply: series.apply,
         })
     }
 }

@@ -1,32 +1,18 @@
 //! `leasehold compare --sketches`: key statistics as octets against JSON.
 
-use std::time::Duration;
-
-use leasehold_sketch::benchmark::{SketchSample, SketchTransfer};
-use leasehold_sketch::encoding::Encoding;
+use leasehold_compare::sketches::{Entry, compare};
+use leasehold_sketch::benchmark::SketchSample;
 use serde_json::json;
 
-use crate::formats::compare::times::{measure, micros_json, print_results};
-use crate::output::{CommandError, Context, Table, count, counted, decimal, print};
-use crate::timing::{Timing, task};
-
-/// For both encodings of one sample.
-const MAX_SAMPLE_TIME: Duration = Duration::from_millis(700);
-
-struct Entry {
-    sample: SketchSample,
-    encoding: &'static str,
-    bytes: usize,
-    ratio_to_json: f64,
-    serialize: Timing,
-    deserialize: Timing,
-}
+use crate::formats::compare::times::{micros_json, print_results, with_progress};
+use crate::output::{CommandError, Table, count, counted, decimal, print};
 
 /// Measures the first sample, or with `all` or `json` each one.
 pub(super) fn run(all: bool, json: bool) -> Result<(), CommandError> {
     let mut entries = Vec::new();
     for sample in SketchSample::all() {
-        let pair = compare(sample)?;
+        let pair = with_progress(|on_progress| compare(sample, on_progress));
+        let pair = pair.map_err(|error| CommandError::Failed(error.to_string()))?;
         let keys = counted(sample.keys as u64, "key");
         if !all && !json {
             return print(&text(&pair, &keys));
@@ -58,30 +44,6 @@ pub(super) fn run(all: bool, json: bool) -> Result<(), CommandError> {
         return print_results(json!({"sketches": entries.collect::<Vec<_>>()}));
     }
     Ok(())
-}
-
-fn compare(sample: SketchSample) -> Result<[Entry; 2], CommandError> {
-    let snapshot = sample.collect();
-    let transfers =
-        [Encoding::Json, Encoding::Binary].map(|encoding| SketchTransfer::new(&snapshot, encoding));
-    let mut tasks = Vec::new();
-    for transfer in &transfers {
-        transfer.read().context(transfer.name())?;
-        tasks.extend([task(|| transfer.write()), task(|| transfer.read())]);
-    }
-    let mut next = measure(tasks, MAX_SAMPLE_TIME);
-    let json_bytes = transfers[0].write();
-    Ok(transfers.map(|transfer| {
-        let bytes = transfer.write();
-        Entry {
-            sample,
-            encoding: transfer.name(),
-            bytes,
-            ratio_to_json: bytes as f64 / json_bytes as f64,
-            serialize: next(),
-            deserialize: next(),
-        }
-    }))
 }
 
 fn text(entries: &[Entry], title: &str) -> String {

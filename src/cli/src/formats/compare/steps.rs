@@ -1,13 +1,14 @@
 //! `leasehold compare --steps`: what each step from `naive` to `compact` saves.
 
 use indicatif::ProgressBar;
-use leasehold_format::codec::steps::{self, LayoutStep, LayoutSteps};
+use leasehold_compare::holes::check_measurable;
+use leasehold_compare::steps::verified_size;
+use leasehold_format::codec::steps::{LayoutStep, LayoutSteps};
 use leasehold_format::codec::{self, Format};
 use leasehold_sim::plan::storage::renewal_delta_bytes;
 use serde_json::{Value, json};
 
 use crate::formats::compare::formats::COMPACT_V2_NOTE;
-use crate::formats::compare::holes::check_measurable;
 use crate::formats::compare::subject::Subject;
 use crate::formats::compare::times::widest_that_fits;
 use crate::output::{CommandError, Context, Table, count, decimal, wrapped_text};
@@ -60,16 +61,9 @@ impl StepSizes {
         check_measurable(batch).context(&subject.name)?;
         let progress = ProgressBar::new(2 * LayoutStep::ALL.len() as u64 + 1);
         let size = |layout: LayoutSteps| {
-            let bytes = steps::encode(layout, batch).context(format_args!(
-                "{}: the steps lead to compact, which can't store this batch",
-                subject.name
-            ))?;
-            if steps::decode(layout, &bytes).as_ref() != Ok(batch) {
-                let why = "a layout does not read back its leases: report this as a bug";
-                return Err(CommandError::with_context(&subject.name, why));
-            }
+            let bytes = verified_size(layout, batch).context(&subject.name)?;
             progress.inc(1);
-            Ok(bytes.len())
+            Ok::<_, CommandError>(bytes)
         };
         let naive = size(LayoutSteps::NONE)?;
         let mut sizes: Vec<StepSize> = Vec::new();

@@ -6,10 +6,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use leasehold_compare::zones::with_zones;
+use leasehold_format::codec::breakdown::BatchProfile;
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::workload::{Workload, WorkloadConfig};
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_scenario::settings::{Origin, Settings};
@@ -190,13 +191,7 @@ impl SubjectArgs {
         if cluster.zones == 0 {
             return Ok(tables);
         }
-        let mut leases: Vec<_> = zones.generate().leases().collect();
-        for lease in &mut leases {
-            lease.group = GroupId::first_of(GroupKind::Zone, lease.group.object())
-                .with_partition(lease.group.partition());
-        }
-        leases.extend(tables.leases());
-        LeaseBatch::from_leases(&leases).context("--zones")
+        with_zones(&tables, &zones.generate()).context("--zones")
     }
 }
 
@@ -256,11 +251,9 @@ impl Subject {
 
     /// The lines with which a report begins: the name, and the size of the cluster.
     pub(crate) fn title(&self) -> String {
-        let groups = self.batch.rows().iter().map(|row| row.group());
-        let objects: BTreeSet<_> = groups.map(|group| (group.kind(), group.object())).collect();
+        let profile = BatchProfile::of(&self.batch);
         let mut parts = vec![counted(self.batch.len() as u64, "lease")];
-        for (kind, noun) in [(GroupKind::Table, "table"), (GroupKind::Zone, "zone")] {
-            let number = objects.iter().filter(|(found, _)| *found == kind).count();
+        for (number, noun) in [(profile.tables, "table"), (profile.zones, "zone")] {
             if number > 0 {
                 parts.push(counted(number as u64, noun));
             }
@@ -271,7 +264,7 @@ impl Subject {
             .map(|(node, _)| node.name)
             .collect();
         parts.push(counted(names.len() as u64, "node"));
-        parts.push(match self.granted_within_ms() {
+        parts.push(match profile.granted_within_ms {
             0 => "granted at once".to_owned(),
             time => format!(
                 "granted within {}",
@@ -284,10 +277,6 @@ impl Subject {
     /// Time between the start of the oldest lease and that of the newest. The more starts differ, the
     /// larger is the batch.
     pub(crate) fn granted_within_ms(&self) -> u64 {
-        let starts = || self.batch.rows().iter().map(|row| row.start().physical());
-        match (starts().min(), starts().max()) {
-            (Some(first), Some(last)) => last - first,
-            _ => 0,
-        }
+        BatchProfile::of(&self.batch).granted_within_ms
     }
 }

@@ -1,21 +1,20 @@
-//! Measures and shows the times of all comparisons.
+//! Shows the progress and the times of all comparisons.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use indicatif::ProgressBar;
+use leasehold_compare::timing::{OnProgress, Timing};
 use serde_json::{Value, json};
 
 use crate::build_info;
 use crate::output::{CommandError, Table, decimal, print_json};
-use crate::timing::{self, Task, Timing};
 
-/// Measures with a progress bar. Each call of the result returns the time of the next task.
-pub(super) fn measure(tasks: Vec<Task<'_>>, budget: Duration) -> impl FnMut() -> Timing + use<> {
+/// Shows a progress bar while `measure` runs.
+pub(super) fn with_progress<T>(measure: impl FnOnce(OnProgress<'_>) -> T) -> T {
     let bar = ProgressBar::new(100);
-    let on_progress = |done| bar.set_position((done * 100.0) as u64);
-    let mut timings = timing::measure(tasks, budget, on_progress).into_iter();
+    let result = measure(&mut |done| bar.set_position((done * 100.0) as u64));
     bar.finish_and_clear();
-    move || timings.next().unwrap_or_default()
+    result
 }
 
 impl<'a, T> Table<'a, T> {

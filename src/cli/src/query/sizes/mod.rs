@@ -15,6 +15,7 @@ use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::sizes::{
     BucketWidth, MIN_BUCKET_MS, MergedRange, ReportError, SizeBucket, SizeReport, SizeSummary,
 };
+use leasehold_text::size_rows;
 
 use crate::output::{CommandError, counted, print, print_with, utc, warn, write_json_array};
 use crate::query::range::TimeRangeArgs;
@@ -300,33 +301,21 @@ impl RowExport {
         print(if is_json {
             "{\"rows\":["
         } else {
-            "revision,time,cause,leases,changed,format,stored_bytes,naive_bytes\n"
+            size_rows::CSV_HEADER
         })?;
         Ok(Self { is_json, rows: 0 })
     }
 
     fn write(&mut self, rows: &[SizeRow]) -> Result<(), CommandError> {
-        print_with(|out| rows.iter().try_for_each(|row| self.write_row(out, row)))
-    }
-
-    fn write_row(&mut self, out: &mut impl Write, row: &SizeRow) -> io::Result<()> {
-        self.rows += 1;
-        if self.is_json {
-            out.write_all(if self.rows == 1 { b"\n" } else { b",\n" })?;
-            return Ok(serde_json::to_writer(out, row)?);
-        }
-        writeln!(
-            out,
-            "{},{},{},{},{},{},{},{}",
-            row.revision,
-            row.time,
-            row.cause,
-            row.leases,
-            row.changed,
-            row.format,
-            row.stored_bytes,
-            row.naive_bytes
-        )
+        let is_first_page = self.rows == 0;
+        self.rows += rows.len() as u64;
+        print_with(|out| {
+            if self.is_json {
+                size_rows::write_json_elements(out, rows, is_first_page)
+            } else {
+                size_rows::write_csv(out, rows)
+            }
+        })
     }
 
     fn finish(

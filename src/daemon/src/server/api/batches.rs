@@ -57,6 +57,10 @@ impl StoreQuery for BatchesQuery {
         "/v1/batches".to_owned()
     }
 
+    fn parse_answer(body: &[u8]) -> serde_json::Result<Batches> {
+        serde_json::from_slice(body)
+    }
+
     fn answer(&self, store: &dyn Metastorage) -> Result<Batches, ApiError> {
         let Self { last, since, until } = *self;
         check_time_range(since, until)?;

@@ -4,6 +4,7 @@
 
 pub(super) mod backup;
 pub mod batches;
+pub mod client_json;
 pub(super) mod connect;
 pub mod leases;
 pub(super) mod load;

@@ -17,6 +17,12 @@ pub trait StoreQuery: Serialize {
 
     /// Reads the answer. May block.
     fn answer(&self, store: &dyn Metastorage) -> Result<Self::Answer, ApiError>;
+
+    /// Parses the body of the response. This default is compiled in the crate of the commands, without optimisation, so a query
+    /// with many rows has its own.
+    fn parse_answer(body: &[u8]) -> serde_json::Result<Self::Answer> {
+        serde_json::from_slice(body)
+    }
 }
 
 pub(super) fn check_time_range(since: Option<u64>, until: Option<u64>) -> Result<(), ApiError> {

@@ -13,15 +13,18 @@ use leasehold_exchange::stats::PacketStats;
 use leasehold_format::model::ids::NodeName;
 use tokio::time::timeout;
 
-use crate::output::{CommandError, warn};
+use crate::error::{ReplayError, Warning};
 
 /// Time after which a chunk has no reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) struct Destination {
+/// A node, and the totals of the chunks that were sent to it.
+pub struct Destination {
+    /// The name of the node.
     pub name: NodeName,
     /// `None` if the node has no HTTP server that the driver knows.
-    pub url: Option<ServerUrl>,
+    pub(crate) url: Option<ServerUrl>,
+    /// The encoding of the next chunk.
     pub encoding: PacketEncoding,
     /// Rows that the node has counted.
     pub counted: u64,
@@ -86,7 +89,8 @@ impl Destination {
     pub(crate) fn on_result(
         &mut self,
         result: Result<ChunkReply, HttpError>,
-    ) -> (Delivery, Option<CommandError>) {
+        mut warn: impl FnMut(Warning),
+    ) -> (Delivery, Option<ReplayError>) {
         let was_failing = std::mem::replace(&mut self.is_failing, result.is_err());
         let name = &self.name;
         let delivery = match result {
@@ -97,20 +101,18 @@ impl Destination {
                 | HttpError::Refused(StatusCode::UNSUPPORTED_MEDIA_TYPE, _)),
             ) => {
                 if !was_failing {
-                    warn(format_args!("can't send rows to {name}: {error}"));
+                    warn(Warning::NotSent(name.clone(), error));
                 }
                 return (Delivery::Failed, None);
             }
             Err(error) if error.is_temporary() => {
-                warn(format_args!(
-                    "the rows of a chunk to {name} are unknown: {error}"
-                ));
+                warn(Warning::NoReply(name.clone(), error));
                 Delivery::Unknown
             }
             Err(error) => {
                 return (
                     Delivery::Failed,
-                    Some(CommandError::with_context(name, error.with_token_hint())),
+                    Some(ReplayError::Refused(name.clone(), error)),
                 );
             }
         };

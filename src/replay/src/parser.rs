@@ -4,6 +4,8 @@ use csv_core::ReadRecordResult;
 use leasehold_exchange::partition_writer::{MAX_KEY_BYTES, RowError};
 use leasehold_format::model::ids::ObjectId;
 
+use crate::error::InputError;
+
 const HEADER: [&str; 3] = ["table", "key", "cost"];
 
 /// Bounds the memory for a file without line breaks, or with a quote that is not closed.
@@ -12,7 +14,7 @@ const MAX_ROW_BYTES: usize = 2 * MAX_KEY_BYTES;
 /// Characters of a field that an error shows.
 const MAX_SHOWN_CHARS: usize = 40;
 
-pub(super) struct RowParser {
+pub(crate) struct RowParser {
     csv: csv_core::Reader,
     /// The fields of the current row, without quotes and separators.
     text: Vec<u8>,
@@ -38,12 +40,12 @@ impl RowParser {
         }
     }
 
-    /// Calls `push` for each row that ends in `input`. An empty input is the end of the file. An error names its line.
+    /// Calls `push` for each row that ends in `input`. An empty input is the end of the file.
     pub(crate) fn parse(
         &mut self,
         mut input: &[u8],
         mut push: impl FnMut(ObjectId, &str, u64) -> Result<(), RowError>,
-    ) -> Result<(), String> {
+    ) -> Result<(), InputError> {
         let is_end = input.is_empty();
         loop {
             // Skipping empty lines here gives the line on which the row begins.
@@ -71,7 +73,7 @@ impl RowParser {
                     "the row has more than {MAX_ROW_BYTES} bytes: is a closing quote missing?"
                 )),
             };
-            result.map_err(|error| format!("line {line}: {error}"))?;
+            result.map_err(|reason| InputError::InvalidRow { line, reason })?;
             self.text_len = 0;
             self.fields = 0;
             self.line = None;
@@ -136,7 +138,7 @@ mod tests {
                     Ok(())
                 })
             });
-            rows.extend(result.err());
+            rows.extend(result.err().map(|error| error.to_string()));
             rows
         });
         for other in others.iter() {

@@ -10,8 +10,8 @@ use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId, shor
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::workload::SplitMix64;
 use leasehold_metadata::catalog::timings::Timings;
-
-use crate::query::range::parse_date;
+use leasehold_text::time::parse_date;
+use thiserror::Error;
 
 const COLUMNS: [&str; 5] = ["table", "partition", "holder", "start", "expiration"];
 
@@ -21,21 +21,26 @@ const MIN_UNIX_MILLIS: f64 = 1e11;
 /// How databases export a missing value.
 const NULLS: [&[u8]; 3] = [b"", b"NULL", b"\\N"];
 
-/// Reads accepted, prolongable leases. An error names the line and the column.
+/// Why a CSV is not a batch of leases. The message names the line and the column.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[error("{0}")]
+pub struct CsvError(String);
+
+/// Reads accepted, prolongable leases from the columns `table,partition,holder,start,expiration`.
 ///
-/// A header can have the [`COLUMNS`] in any order, and others. Each holder gets an id. Unless all tables are
+/// A header can have these columns in any order, and others. Each holder gets an id. Unless all tables are
 /// numbers, they are numbered in the order of their first lines. A lease without an expiration gets the common one.
-pub(super) fn parse(bytes: &[u8]) -> Result<LeaseBatch, String> {
+pub fn parse(bytes: &[u8]) -> Result<LeaseBatch, CsvError> {
     let mut builder = ReaderBuilder::new();
     builder.has_headers(false).flexible(true).trim(Trim::All);
     let mut parser = Parser::default();
     let mut header = None;
     for record in builder.from_reader(bytes).byte_records() {
-        let record = record.map_err(|error| error.to_string())?;
+        let record = record.map_err(|error| CsvError(error.to_string()))?;
         let offset = record
             .position()
             .map_or(0, |position| position.byte() as usize);
-        let at = |why| format!("line {}, {why}", line_at(bytes, offset));
+        let at = |why| CsvError(format!("line {}, {why}", line_at(bytes, offset)));
         if record.as_slice().is_empty() {
             continue;
         }
@@ -64,7 +69,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<LeaseBatch, String> {
             )));
         }
     }
-    parser.finish()
+    parser.finish().map_err(CsvError)
 }
 
 /// The positions of the [`COLUMNS`], or `None` if the record has a number and is thus no header.
@@ -307,7 +312,7 @@ mod tests {
                 "line 3, partition: it has a lease on line 2",
             ),
         ] {
-            let error = parse(text).unwrap_err();
+            let error = parse(text).unwrap_err().to_string();
             assert!(error.starts_with(expected), "{error}");
         }
     }

@@ -79,6 +79,19 @@ pub fn measure(
     samples.into_iter().map(Timing::of).collect()
 }
 
+/// Gets the finished share of a measurement, 0 to 1, after each round.
+pub type OnProgress<'a> = &'a mut dyn FnMut(f64);
+
+/// Measures the tasks. Each call of the result returns the time of the next task.
+pub(crate) fn measure_in_order(
+    tasks: Vec<Task<'_>>,
+    budget: Duration,
+    on_progress: OnProgress<'_>,
+) -> impl FnMut() -> Timing + use<> {
+    let mut timings = measure(tasks, budget, on_progress).into_iter();
+    move || timings.next().unwrap_or_default()
+}
+
 /// Returns how often the task must run for one sample.
 fn warm_up(task: &mut Task<'_>) -> u32 {
     let once = run(task, 1).min(run(task, 1));

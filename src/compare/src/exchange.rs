@@ -1,0 +1,223 @@
+//! Bytes and times of the exchange by protocol version, compression and locality.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use leasehold_exchange::chunk::{Chunk, ChunkReply};
+use leasehold_exchange::compression::{CompressionLevel, Locality};
+use leasehold_exchange::config::DEFAULT_PACKET_ROWS;
+use leasehold_exchange::message::{
+    Body, DriverMessage, Encoded, LeasesMessage, MAX_ROWS_PER_PACKET, PacketEncoding,
+};
+use leasehold_exchange::packet::{
+    MAX_BODY, PacketError, PacketKind, PacketReader, SUPPORTED_VERSIONS, Version,
+};
+use leasehold_exchange::partition_writer::{Delivery, PartitionWriter, RowError};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::ids::{Incarnation, ObjectId};
+use rand::rngs::ChaCha8Rng;
+use rand::{RngExt, SeedableRng};
+use rand_distr::{Zipf, ZipfError};
+use thiserror::Error;
+
+use crate::timing::{OnProgress, Timing, measure_in_order, task};
+
+/// For the leases, and again for the requests.
+const MAX_MEASURING_TIME: Duration = Duration::from_millis(1_500);
+
+/// Number of generated requests.
+pub const REQUESTS: usize = 100_000;
+
+/// Number of tables that get the requests.
+pub const TABLES: i32 = 40;
+
+/// Number of partitions of each table.
+const PARTITIONS: usize = 25;
+
+/// Number of nodes that hold these partitions.
+pub const NODES: usize = 3;
+
+/// Number of keys that the requests are drawn from.
+pub const KEYS: f64 = 1e6;
+
+/// The skew of the keys.
+pub const ZIPF_EXPONENT: f64 = 0.8;
+
+/// The result of one encoding.
+pub struct Entry {
+    /// The version, the compression and the locality.
+    pub encoding: PacketEncoding,
+    /// The size of all messages before compression.
+    pub raw_bytes: u64,
+    /// The size of all messages as they are sent.
+    pub wire_bytes: u64,
+    /// The time to write all messages.
+    pub write: Timing,
+    /// The time to read all messages.
+    pub read: Timing,
+}
+
+/// Why the exchange can't be measured.
+#[derive(Debug, Error)]
+pub enum ExchangeError {
+    /// The leases don't fit into packets.
+    #[error("leases: {0}")]
+    Packet(#[source] PacketError),
+    /// The distribution of the keys is invalid.
+    #[error("requests: {0}")]
+    Distribution(#[from] ZipfError),
+    /// A generated request is refused.
+    #[error("requests: {0}")]
+    Request(#[from] RowError),
+    /// The messages of this version are not read back with all their rows.
+    #[error("version {0} of the exchange can't carry these rows: report this as a bug")]
+    LostRows(Version),
+}
+
+/// Measures the packets in which a driver sends each node all its leases.
+pub fn compare_leases(
+    batch: &LeaseBatch,
+    on_progress: OnProgress<'_>,
+) -> Result<Vec<Entry>, ExchangeError> {
+    let mut by_holder = BTreeMap::<_, Vec<_>>::new();
+    for lease in batch.leases() {
+        let holder = Incarnation {
+            name: lease.holder_name.clone(),
+            id: lease.holder_id,
+        };
+        by_holder
+            .entry(holder)
+            .or_default()
+            .push((lease.group, Some(lease)));
+    }
+    let mut messages = Vec::new();
+    for (holder, leases) in by_holder {
+        let mut parts = leases.chunks(MAX_ROWS_PER_PACKET);
+        while let Some(part) = parts.next() {
+            let message = LeasesMessage {
+                term: 1,
+                revision: 1,
+                previous: None,
+                more: parts.len() > 0,
+                time: batch.common_expiration(),
+                common_expiration: batch.common_expiration(),
+                changes: part.to_vec(),
+            };
+            messages.push((holder.clone(), message));
+        }
+    }
+    let write = |encoding: PacketEncoding| {
+        let packets = messages.iter().map(|(_, message)| {
+            let mut body = Vec::new();
+            message.write(encoding.version, &mut body);
+            encoding
+                .packet(PacketKind::Leases, body)
+                .map_err(ExchangeError::Packet)
+        });
+        packets.collect()
+    };
+    let read = |index: usize, bytes: &[u8]| {
+        let mut reader = PacketReader::default();
+        reader.feed(bytes);
+        let packet = reader.next_packet().ok()??;
+        let body = Body::decode(&packet, MAX_BODY).ok()?;
+        match DriverMessage::read(&body, &messages.get(index)?.0) {
+            Ok(DriverMessage::Leases(message)) => Some(message.changes.len()),
+            _ => None,
+        }
+    };
+    compare(batch.len(), &write, &read, on_progress)
+}
+
+/// Measures the chunks in which `replay` sends generated requests.
+pub fn compare_requests(on_progress: OnProgress<'_>) -> Result<Vec<Entry>, ExchangeError> {
+    let mut random = ChaCha8Rng::seed_from_u64(1);
+    let ranks = Zipf::new(KEYS, ZIPF_EXPONENT)?;
+    let request = |_| {
+        let table = ObjectId::table(random.random_range(1..=TABLES));
+        (
+            table,
+            format!("user{}", random.sample(ranks)),
+            random.random_range(1..=4),
+        )
+    };
+    let requests: Vec<_> = (0..REQUESTS).map(request).collect();
+    let write = |encoding: PacketEncoding| {
+        let mut writer = PartitionWriter::new(DEFAULT_PACKET_ROWS as usize, 0);
+        let holders = (1..=TABLES).map(|table| {
+            let nodes = (table as usize..)
+                .take(PARTITIONS)
+                .map(|index| Some(index % NODES));
+            (ObjectId::table(table), nodes.collect())
+        });
+        writer.set_routes(0, [encoding; NODES], holders);
+        for (table, key, cost) in &requests {
+            writer.push(0, *table, key, *cost)?;
+        }
+        let mut chunks = Vec::new();
+        while !writer.is_empty() {
+            for chunk in writer.poll_chunks(0, true) {
+                writer.on_delivery(
+                    0,
+                    chunk.node,
+                    Delivery::Replied(ChunkReply::new(chunk.rows, Vec::new())),
+                );
+                chunks.push(chunk.encoded);
+            }
+        }
+        Ok(chunks)
+    };
+    let read = |_, bytes: &[u8]| Some(Chunk::decode(bytes, SUPPORTED_VERSIONS).ok()?.0.len());
+    compare(REQUESTS, &write, &read, on_progress)
+}
+
+/// Measures each encoding. `read` gets the index and the bytes of a message, and returns its number of rows.
+fn compare(
+    rows: usize,
+    write: &dyn Fn(PacketEncoding) -> Result<Vec<Encoded>, ExchangeError>,
+    read: &dyn Fn(usize, &[u8]) -> Option<usize>,
+    on_progress: OnProgress<'_>,
+) -> Result<Vec<Entry>, ExchangeError> {
+    let newest = SUPPORTED_VERSIONS.max;
+    let (mut tasks, mut sizes) = (Vec::new(), Vec::new());
+    for (version, level, locality) in [
+        (0, CompressionLevel::None, Locality::Remote),
+        (newest, CompressionLevel::None, Locality::Remote),
+        (newest, CompressionLevel::Fast, Locality::Remote),
+        (newest, CompressionLevel::High, Locality::Remote),
+        (newest, CompressionLevel::High, Locality::Local),
+    ] {
+        let encoding = PacketEncoding {
+            version,
+            level,
+            locality,
+        };
+        let messages = write(encoding)?;
+        let stats = || messages.iter().map(|message| message.stats);
+        sizes.push((
+            encoding,
+            stats().map(|packet| packet.raw_bytes).sum(),
+            stats().map(|packet| packet.wire_bytes).sum(),
+        ));
+        let read_all = move || -> Option<usize> {
+            messages
+                .iter()
+                .enumerate()
+                .map(|(index, message)| read(index, &message.bytes))
+                .sum()
+        };
+        if read_all() != Some(rows) {
+            return Err(ExchangeError::LostRows(version));
+        }
+        tasks.extend([task(move || write(encoding)), task(read_all)]);
+    }
+    let mut next = measure_in_order(tasks, MAX_MEASURING_TIME, on_progress);
+    let entry = |(encoding, raw_bytes, wire_bytes)| Entry {
+        encoding,
+        raw_bytes,
+        wire_bytes,
+        write: next(),
+        read: next(),
+    };
+    Ok(sizes.into_iter().map(entry).collect())
+}

@@ -1,0 +1,181 @@
+//! [`FormatTimes`]: the size of one batch in several formats, and the times to write and to read it.
+
+use std::hint::black_box;
+use std::io;
+use std::time::Duration;
+
+use leasehold_format::codec::{self, EncodeError, Format};
+use leasehold_format::model::batch::LeaseBatch;
+use thiserror::Error;
+
+use crate::holes::{TooManyHoles, check_measurable};
+use crate::timing::{OnProgress, Task, Timing, measure_in_order, task};
+
+const ZSTD_LEVEL: i32 = 1;
+
+/// For the rounds of one variant. A comparison has this time for each of its variants.
+const MEASURING_TIME: Duration = Duration::from_millis(350);
+
+/// A format, with or without zstd compression.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct FormatVariant {
+    /// The format of the payload.
+    pub format: Format,
+    /// Whether the payload is compressed with zstd.
+    pub zstd: bool,
+}
+
+impl FormatVariant {
+    /// Each format, first without zstd and then with it.
+    pub fn all() -> Vec<Self> {
+        let both = |format| [false, true].map(|zstd| Self { format, zstd });
+        Format::ALL.into_iter().flat_map(both).collect()
+    }
+
+    /// `naive`, the variant of `compact` for this batch, and `columnar`.
+    pub fn compared(batch: &LeaseBatch) -> Vec<Self> {
+        let formats = Format::COMPARED.map(|format| Self::plain(format.variant_for(batch)));
+        formats.into()
+    }
+
+    /// A format without zstd.
+    pub const fn plain(format: Format) -> Self {
+        Self {
+            format,
+            zstd: false,
+        }
+    }
+
+    /// Its name in reports, such as `columnar+zstd`.
+    pub fn name(self) -> String {
+        format!("{}{}", self.format, if self.zstd { "+zstd" } else { "" })
+    }
+
+    fn serialize(self, batch: &LeaseBatch) -> Result<Vec<u8>, VariantError> {
+        let bytes = codec::encode(self.format, batch)?;
+        if self.zstd {
+            Ok(zstd::bulk::compress(&bytes, ZSTD_LEVEL)?)
+        } else {
+            Ok(bytes)
+        }
+    }
+
+    /// `size` is that of the uncompressed payload.
+    fn deserialize(self, bytes: &[u8], size: usize) -> Option<LeaseBatch> {
+        let payload;
+        let bytes = if self.zstd {
+            payload = zstd::bulk::decompress(bytes, size).ok()?;
+            &payload
+        } else {
+            bytes
+        };
+        Some(codec::decode_as(self.format, bytes).ok()?.batch)
+    }
+}
+
+/// Why a variant is not measured.
+#[derive(Debug, Error)]
+pub enum VariantError {
+    /// The format can't store the batch.
+    #[error(transparent)]
+    Encode(#[from] EncodeError),
+    /// The measurement would take too long.
+    #[error(transparent)]
+    Holes(#[from] TooManyHoles),
+    /// zstd has failed.
+    #[error(transparent)]
+    Compression(#[from] io::Error),
+}
+
+/// The result of one variant.
+#[derive(Clone, Copy)]
+pub struct Entry {
+    /// The size of the payload.
+    pub bytes: usize,
+    /// The time to write it.
+    pub serialize: Timing,
+    /// The time to read it.
+    pub deserialize: Timing,
+}
+
+/// The results of all variants, from the same rounds.
+pub struct FormatTimes {
+    /// One copy of the rows.
+    pub copy: Timing,
+    /// A format from a list of `Lease` values and back to one, as in Java.
+    pub with_objects: Option<Entry>,
+    /// Each variant with its result, or why it can't store the batch.
+    pub entries: Vec<(FormatVariant, Result<Entry, VariantError>)>,
+}
+
+impl FormatTimes {
+    /// Measures the variants. A variant with zstd must follow the same format without it. `objects_format` is the format of
+    /// [`with_objects`](Self::with_objects), if that is to be measured.
+    pub fn measure(
+        batch: &LeaseBatch,
+        variants: Vec<FormatVariant>,
+        objects_format: Option<Format>,
+        on_progress: OnProgress<'_>,
+    ) -> Self {
+        let serialize = |variant: FormatVariant| {
+            if variant.format.is_compact() {
+                check_measurable(batch)?;
+            }
+            variant.serialize(batch)
+        };
+        let serialized: Vec<_> = variants
+            .into_iter()
+            .map(|variant| (variant, serialize(variant)))
+            .collect();
+        let mut tasks = vec![task(|| black_box(batch.rows()).contiguous().into_owned())];
+        let mut size = 0;
+        for (variant, bytes) in &serialized {
+            let Ok(bytes) = bytes else { continue };
+            if !variant.zstd {
+                size = bytes.len();
+            }
+            tasks.push(task(move || variant.serialize(black_box(batch))));
+            tasks.push(task(move || variant.deserialize(black_box(bytes), size)));
+        }
+        let mut object_bytes = None;
+        if let Some(format) = objects_format
+            && let Ok(bytes) = codec::encode(format, batch)
+        {
+            object_bytes = Some(bytes.len());
+            tasks.extend(tasks_with_objects(format, batch, bytes));
+        }
+
+        // The times are in the order of the tasks.
+        let mut next_time =
+            measure_in_order(tasks, MEASURING_TIME * serialized.len() as u32, on_progress);
+        let copy = next_time();
+        let mut next_entry = |bytes| Entry {
+            bytes,
+            serialize: next_time(),
+            deserialize: next_time(),
+        };
+        let entries = serialized
+            .into_iter()
+            .map(|(variant, bytes)| (variant, bytes.map(|bytes| next_entry(bytes.len()))))
+            .collect();
+        Self {
+            copy,
+            with_objects: object_bytes.map(next_entry),
+            entries,
+        }
+    }
+}
+
+/// Writes the batch from a list of `Lease` values, and reads its `bytes` into such a list.
+fn tasks_with_objects(format: Format, batch: &LeaseBatch, bytes: Vec<u8>) -> [Task<'static>; 2] {
+    let leases: Vec<_> = batch.leases().collect();
+    let write = move || {
+        let batch = LeaseBatch::from_leases(black_box(&leases)).ok()?;
+        codec::encode(format, &batch).ok()
+    };
+    let read = move || {
+        let batch = codec::decode_as(format, black_box(&bytes)).ok()?.batch;
+        Some(batch.leases().collect::<Vec<_>>())
+    };
+    [task(write), task(read)]
+}

@@ -1,0 +1,97 @@
+//! [`Holes`]: what the partitions without a lease add to a batch.
+//!
+//! The compact formats number the partitions of a table by position. Ids that count through a whole cluster, such as
+//! range ids, leave many holes, and would make these formats look much larger than they are.
+
+use std::collections::BTreeMap;
+
+use leasehold_format::codec::breakdown::count_holes;
+use leasehold_format::codec::{self, Format};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::lease::LeaseId;
+use leasehold_metadata::text::count;
+use serde::Serialize;
+use thiserror::Error;
+
+/// The sizes of a batch with holes, and without them.
+#[derive(Serialize)]
+pub struct Holes {
+    /// Number of partitions without a lease, below the highest one of their table or zone.
+    pub partitions: usize,
+    /// By the name of the format. `naive` does not depend on the numbers of the partitions.
+    pub formats: BTreeMap<&'static str, Sizes>,
+}
+
+/// The sizes in one format. Each size is `None` if the format can't store that batch.
+#[derive(Serialize)]
+pub struct Sizes {
+    /// The batch as it is.
+    pub bytes: Option<usize>,
+    /// With the partitions of each table and zone numbered from 0, without holes.
+    pub consecutive_bytes: Option<usize>,
+}
+
+/// The formats whose size depends on the holes.
+pub const FORMATS: [Format; 2] = [Format::Compact, Format::Columnar];
+
+/// With more holes, the rounds of a measurement would take minutes and gigabytes.
+const MAX_MEASURED_HOLES: usize = 10_000_000;
+
+/// A batch has this number of holes, which is too many to measure it in a compact format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[error(
+    "{} partitions without a lease are too many to measure (the limit is {}): number the \
+     partitions of each table from 0",
+    count(*.0 as u64),
+    count(MAX_MEASURED_HOLES as u64)
+)]
+pub struct TooManyHoles(usize);
+
+/// Checks that a batch has few enough holes to be written and read many times in a compact format.
+pub fn check_measurable(batch: &LeaseBatch) -> Result<(), TooManyHoles> {
+    match count_holes(batch) {
+        ..=MAX_MEASURED_HOLES => Ok(()),
+        holes => Err(TooManyHoles(holes)),
+    }
+}
+
+impl Holes {
+    /// `None` if the batch has no holes.
+    pub fn of(batch: &LeaseBatch) -> Option<Self> {
+        let partitions = count_holes(batch);
+        if partitions == 0 {
+            return None;
+        }
+        let consecutive = with_consecutive_partitions(batch);
+        let formats = FORMATS.map(|format| {
+            let size = |batch| Some(codec::encode(format, batch).ok()?.len());
+            let sizes = Sizes {
+                bytes: size(batch),
+                consecutive_bytes: size(&consecutive),
+            };
+            (format.name(), sizes)
+        });
+        Some(Self {
+            partitions,
+            formats: formats.into(),
+        })
+    }
+}
+
+/// A copy of a batch in which the partitions of each table and zone are numbered from 0.
+fn with_consecutive_partitions(batch: &LeaseBatch) -> LeaseBatch {
+    let rows = batch.rows().contiguous();
+    let mut renumbered = Vec::with_capacity(rows.len());
+    for object in rows.chunk_by(|a, b| a.group().same_object(b.group())) {
+        for (row, partition) in object.iter().zip(0..) {
+            let group = row.group().with_partition(partition);
+            let start = row.start();
+            renumbered.push(row.with_id(LeaseId { group, start }));
+        }
+    }
+    LeaseBatch::from_checked(
+        batch.common_expiration(),
+        batch.dictionary().clone(),
+        renumbered,
+    )
+}

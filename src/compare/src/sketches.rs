@@ -1,0 +1,67 @@
+//! Bytes and times of key statistics, as octets against JSON.
+
+use std::time::Duration;
+
+use leasehold_sketch::benchmark::{SketchSample, SketchTransfer};
+use leasehold_sketch::encoding::{Encoding, SketchError};
+use thiserror::Error;
+
+use crate::timing::{OnProgress, Timing, measure_in_order, task};
+
+/// For both encodings of one sample.
+const MAX_SAMPLE_TIME: Duration = Duration::from_millis(700);
+
+/// The result of one sample in one encoding.
+pub struct Entry {
+    /// The statistics that are encoded.
+    pub sample: SketchSample,
+    /// The name of the encoding.
+    pub encoding: &'static str,
+    /// The size of all chunks.
+    pub bytes: usize,
+    /// That size divided by the size as JSON.
+    pub ratio_to_json: f64,
+    /// The time to write the chunks.
+    pub serialize: Timing,
+    /// The time to read the chunks.
+    pub deserialize: Timing,
+}
+
+/// The decoder of an encoding refuses what its encoder has written.
+#[derive(Debug, Error)]
+#[error("{encoding}: {source}")]
+pub struct UnreadableSample {
+    encoding: &'static str,
+    source: SketchError,
+}
+
+/// Measures a sample as JSON, and as octets.
+pub fn compare(
+    sample: SketchSample,
+    on_progress: OnProgress<'_>,
+) -> Result<[Entry; 2], UnreadableSample> {
+    let snapshot = sample.collect();
+    let transfers =
+        [Encoding::Json, Encoding::Binary].map(|encoding| SketchTransfer::new(&snapshot, encoding));
+    let mut tasks = Vec::new();
+    for transfer in &transfers {
+        transfer.read().map_err(|source| UnreadableSample {
+            encoding: transfer.name(),
+            source,
+        })?;
+        tasks.extend([task(|| transfer.write()), task(|| transfer.read())]);
+    }
+    let mut next = measure_in_order(tasks, MAX_SAMPLE_TIME, on_progress);
+    let json_bytes = transfers[0].write();
+    Ok(transfers.map(|transfer| {
+        let bytes = transfer.write();
+        Entry {
+            sample,
+            encoding: transfer.name(),
+            bytes,
+            ratio_to_json: bytes as f64 / json_bytes as f64,
+            serialize: next(),
+            deserialize: next(),
+        }
+    }))
+}

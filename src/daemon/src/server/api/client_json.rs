@@ -1,0 +1,54 @@
+//! Reads and writes the JSON that has an element for each lease, for the commands. They are compiled without optimisation, and
+//! so would be serde's generic code if they called it themselves.
+
+use std::io::{self, Write};
+
+use serde::Deserialize;
+
+use crate::server::api::{Leases, Tables};
+use crate::view::LeaseInfo;
+
+/// The events of `/v1/events` that `leases --watch` prints.
+#[derive(Debug, Deserialize)]
+#[serde(tag = "event", rename_all = "kebab-case")]
+pub enum WatchEvent {
+    /// A lease was accepted.
+    Elected(LeaseInfo),
+    /// An accepted lease has ended.
+    Expired(LeaseInfo),
+    /// The client has read the stream too slowly.
+    Lagged {
+        /// Number of skipped events.
+        lost: u64,
+    },
+    /// Any other event.
+    #[serde(other)]
+    Other,
+}
+
+/// Parses the data of an event of `GET /v1/events`.
+pub fn parse_event(data: &str) -> serde_json::Result<WatchEvent> {
+    serde_json::from_slice(data.as_bytes())
+}
+
+/// Parses the response of `GET /v1/tables`.
+pub fn parse_tables(body: &[u8]) -> serde_json::Result<Tables> {
+    serde_json::from_slice(body)
+}
+
+/// Writes the response of `GET /v1/leases` without `next`, and with one lease per line.
+pub fn write_leases(out: &mut dyn Write, listing: &Leases) -> io::Result<()> {
+    let Leases { revision, time, .. } = listing;
+    write!(
+        out,
+        "{{\"revision\":{revision},\"time\":{time},\"leases\":["
+    )?;
+    let mut line = Vec::new();
+    for (index, entry) in listing.leases.iter().enumerate() {
+        line.clear();
+        line.extend_from_slice(if index == 0 { b"\n" } else { b",\n" });
+        serde_json::to_writer(&mut line, entry)?;
+        out.write_all(&line)?;
+    }
+    out.write_all(b"\n]}\n")
+}

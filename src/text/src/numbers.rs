@@ -1,0 +1,75 @@
+//! Decimal numbers, ratios and sizes.
+
+use leasehold_metadata::text::count;
+
+/// A number with `digits` decimal places and thousands separators.
+pub fn decimal(number: f64, digits: usize) -> String {
+    let text = format!("{number:.digits$}");
+    match text.split_once('.') {
+        Some((whole, fraction)) => match whole.parse() {
+            Ok(whole) => format!("{}.{fraction}", count(whole)),
+            Err(_) => text,
+        },
+        None => text.parse().map_or(text, count),
+    }
+}
+
+/// The size of a batch as a fraction of its size in the naive format: `1/37.3`.
+pub fn fraction_of_naive(bytes: u64, naive_bytes: u64) -> String {
+    let ratio = naive_bytes as f64 / bytes as f64;
+    match bytes {
+        0 => "-".to_owned(),
+        _ if bytes == naive_bytes => "1".to_owned(),
+        _ if bytes > naive_bytes => decimal(1.0 / ratio, 1),
+        _ => format!("1/{}", decimal(ratio, if ratio < 1000.0 { 1 } else { 0 })),
+    }
+}
+
+/// A number of bytes with a unit: `4.71 MB`.
+pub fn bytes(mut number: f64) -> String {
+    for unit in ["bytes", "kB", "MB", "GB", "TB"] {
+        if number < 1000.0 {
+            let digits = if unit == "bytes" { 0 } else { 2 };
+            return format!("{number:.digits$} {unit}");
+        }
+        number /= 1000.0;
+    }
+    format!("{number:.2} PB")
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_metadata::text::counted;
+
+    use super::*;
+
+    #[test]
+    fn numbers_have_thousands_separators_and_plurals() {
+        assert_eq!(count(4_712_658), "4,712,658");
+        assert_eq!(counted(0, "lease"), "0 leases");
+        assert_eq!(counted(1, "batch"), "1 batch");
+        assert_eq!(counted(1_441, "batch"), "1,441 batches");
+        assert_eq!(decimal(1234.567, 1), "1,234.6");
+        assert_eq!(decimal(0.5, 2), "0.50");
+    }
+
+    #[test]
+    fn bytes_have_a_unit() {
+        assert_eq!(bytes(999.0), "999 bytes");
+        assert_eq!(bytes(4_712_658.0), "4.71 MB");
+        assert_eq!(bytes(2e18), "2000.00 PB");
+    }
+
+    #[test]
+    fn fraction_of_naive_has_a_decimal_place_below_1000() {
+        for (bytes, text) in [
+            (0, "-"),
+            (22, "1/60,341"),
+            (35_000, "1/37.9"),
+            (1_327_504, "1"),
+            (2_000_000, "1.5"),
+        ] {
+            assert_eq!(fraction_of_naive(bytes, 1_327_504), text);
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The layout of a table: the widths and the alignment of its columns.
+
+use std::io::{self, Write};
+
+/// A column of a table.
+pub struct Column<'a> {
+    /// The header. It can have several lines.
+    pub name: &'a str,
+    /// Whether the cells are aligned right, as numbers are.
+    pub is_aligned_right: bool,
+    /// The text for the row with this index.
+    pub cell: Box<dyn Fn(usize) -> String + 'a>,
+}
+
+/// Writes the header and this number of rows, with columns two spaces apart.
+pub fn write_columns(out: &mut dyn Write, columns: &[Column<'_>], rows: usize) -> io::Result<()> {
+    let names = columns.iter().map(|column| column.name);
+    let header_lines = names.clone().map(|name| name.lines().count()).max();
+    let header = (0..header_lines.unwrap_or(0)).map(|line| {
+        let names = names.clone().map(|name| name.lines().nth(line));
+        names
+            .map(|name| name.unwrap_or_default().to_owned())
+            .collect()
+    });
+    let cells = |row| columns.iter().map(|column| (column.cell)(row)).collect();
+    let lines: Vec<Vec<String>> = header.chain((0..rows).map(cells)).collect();
+    let mut widths = vec![0; columns.len()];
+    for line in &lines {
+        for (width, cell) in widths.iter_mut().zip(line) {
+            *width = cell.chars().count().max(*width);
+        }
+    }
+    let mut text = String::new();
+    for line in &lines {
+        text.clear();
+        for ((cell, width), column) in line.iter().zip(&widths).zip(columns) {
+            let padding = " ".repeat(width - cell.chars().count());
+            if column.is_aligned_right {
+                text.extend([&padding, cell, "  "]);
+            } else {
+                text.extend([cell, &padding, "  "]);
+            }
+        }
+        writeln!(out, "{}", text.trim_end())?;
+    }
+    Ok(())
+}

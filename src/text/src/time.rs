@@ -1,0 +1,116 @@
+//! Durations and points in time.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use leasehold_format::model::hlc::MAX_PHYSICAL;
+
+/// A duration in its two largest units: `7d 1h`, `4h 35m`, `32s`, `850ms`.
+pub fn short_duration(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let units = [
+        ("d", seconds / 86_400),
+        ("h", seconds / 3_600 % 24),
+        ("m", seconds / 60 % 60),
+        ("s", seconds % 60),
+        ("ms", duration.subsec_millis().into()),
+    ];
+    let first = units.iter().position(|(_, value)| *value > 0);
+    let first = first.unwrap_or(units.len() - 1);
+    let parts = units.iter().enumerate().skip(first).take(2);
+    let parts = parts.filter(|(index, (_, value))| *index == first || *value > 0);
+    let parts: Vec<_> = parts
+        .map(|(_, (unit, value))| format!("{value}{unit}"))
+        .collect();
+    parts.join(" ")
+}
+
+/// A time in milliseconds since the Unix epoch, as UTC: `2026-03-20 09:46:40.123`.
+pub fn utc(time: u64) -> String {
+    if time > MAX_PHYSICAL {
+        return format!("{time} ms");
+    }
+    let time = UNIX_EPOCH + Duration::from_millis(time);
+    let text = humantime::format_rfc3339_millis(time).to_string();
+    text.trim_end_matches('Z').replace('T', " ")
+}
+
+/// A time in milliseconds since the Unix epoch, as UTC without fractions of a second: `2026-03-20 09:46:40`.
+pub fn utc_seconds(time: u64) -> String {
+    let text = utc(time);
+    text.split('.').next().unwrap_or(&text).to_owned()
+}
+
+/// A time relative to `now`, both in milliseconds since the Unix epoch: `in 3s`, `12m 5s ago`.
+pub fn relative_time(time: u64, now: u64) -> String {
+    let mut distance = Duration::from_millis(time.abs_diff(now));
+    if distance.as_secs() > 0 {
+        distance = Duration::from_secs(distance.as_secs());
+    }
+    let distance = short_duration(distance);
+    if time > now {
+        format!("in {distance}")
+    } else {
+        format!("{distance} ago")
+    }
+}
+
+/// Parses a date with an optional time of day and offset. Returns the time since the Unix epoch.
+pub fn parse_date(text: &str) -> Option<Duration> {
+    let text = text.trim_end_matches(" UTC").trim_end_matches('Z');
+    let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
+    let (time, offset) = time.split_at(time.find(['+', '-']).unwrap_or(time.len()));
+    let parse = |date: &str, time: &str| {
+        let seconds = if time.len() == 5 { ":00" } else { "" };
+        let time = humantime::parse_rfc3339_weak(&format!("{date}T{time}{seconds}")).ok()?;
+        time.duration_since(UNIX_EPOCH).ok()
+    };
+    let time = parse(date, time)?;
+    // PostgreSQL writes only the hours of an offset.
+    let offset = format!("{offset}{}", if offset.len() == 3 { ":00" } else { "" });
+    match offset.split_at_checked(1) {
+        None => Some(time),
+        Some(("+", offset)) => time.checked_sub(parse("1970-01-01", offset)?),
+        Some((_, offset)) => time.checked_add(parse("1970-01-01", offset)?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_duration_has_at_most_two_units() {
+        for (milliseconds, text) in [
+            (0, "0ms"),
+            (850, "850ms"),
+            (32_000, "32s"),
+            (32_100, "32s 100ms"),
+            (3_600_000, "1h"),
+            (16_557_000, "4h 35m"),
+            (86_400_000, "1d"),
+            (17_377_200_000, "201d 3h"),
+        ] {
+            assert_eq!(short_duration(Duration::from_millis(milliseconds)), text);
+        }
+    }
+
+    #[test]
+    fn utc_formats_extreme_values() {
+        assert_eq!(utc(1_774_000_000_123), "2026-03-20 09:46:40.123");
+        assert_eq!(utc(MAX_PHYSICAL).len(), "6429-10-17 02:45:55.327".len());
+        assert_eq!(utc(u64::MAX), "18446744073709551615 ms");
+        assert_eq!(utc_seconds(1_774_000_000_123), "2026-03-20 09:46:40");
+    }
+
+    #[test]
+    fn times_are_relative_to_the_given_clock() {
+        for (time, text) in [
+            (1_000_000, "0ms ago"),
+            (1_000_850, "in 850ms"),
+            (1_003_850, "in 3s"),
+            (274_100, "12m 5s ago"),
+        ] {
+            assert_eq!(relative_time(time, 1_000_000), text);
+        }
+    }
+}
