@@ -37,6 +37,5 @@ mod scenarios;
 mod service;
 mod signals;
 mod store_bench;
-pub mod timing;
 
 pub use crate::program::main;

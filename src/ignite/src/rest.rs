@@ -15,7 +15,7 @@ use leasehold_format::model::ids::{GroupId, GroupKind, NodeId, NodeName};
 use leasehold_format::model::topology::{Assignment, Assignments};
 use leasehold_metadata::catalog::ignite::{IgniteCluster, IgniteTimers};
 use leasehold_metadata::catalog::members::MAX_NODES;
-use leasehold_metadata::text::counted;
+use leasehold_metadata::counted::counted;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -14,7 +14,7 @@
 
 pub mod catalog;
 pub mod config;
+pub mod counted;
 pub mod outages;
 pub mod records;
 pub mod start;
-pub mod text;

@@ -8,7 +8,7 @@ use thiserror::Error;
 use crate::catalog::record::ClusterRecord;
 use crate::catalog::tables::Objects;
 use crate::config::{ClusterConfig, Settings};
-use crate::text::counted;
+use crate::counted::counted;
 
 /// Changes a record to the size that the user has `given`. `before` has its stored settings, `after` all settings of this
 /// start. Returns the changes, such as `drops 980 tables with 24,500 partitions`.
