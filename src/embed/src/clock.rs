@@ -28,7 +28,7 @@ pub fn uptime() -> u64 {
 /// Microseconds since the first call, which returns 1. Whether it advances while the machine is suspended depends
 /// on the system.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn uptime() -> u64 {
+pub fn uptime() -> u64 {
     static FIRST_CALL: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
     1 + FIRST_CALL.get_or_init(monotonic).elapsed().as_micros() as u64
 }

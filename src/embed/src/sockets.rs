@@ -155,6 +155,6 @@ pub fn host_name() -> String {
 
 /// Name of this machine.
 #[cfg(not(unix))]
-pub(crate) fn host_name() -> String {
+pub fn host_name() -> String {
     std::env::var("COMPUTERNAME").unwrap_or_else(|_| "localhost".to_owned())
 }

@@ -447,7 +447,7 @@ impl<'a> Incident<'a> {
         }
         let node = self.nodes[0].clone();
         let sign = self.one_of(&[1, -1]);
-        let target = Some(self.one_of(&[&node, ACTIVE, STANDBY]).to_owned());
+        let target = Some(self.one_of(&[node.as_str(), ACTIVE, STANDBY]).to_owned());
         let clock = self.add(WrongClock, BEGIN, length);
         clock.target = target.clone();
         clock.step_ms = Some(sign * step_ms);
