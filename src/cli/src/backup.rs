@@ -491,7 +491,7 @@ impl NewDataDirectory {
     /// Gives the store its final name and syncs the directory.
     pub(crate) fn finish(mut self) -> Result<(), CommandError> {
         let name = &self.data.display();
-        fs::rename(self.store(), store_path(&self.data)).context(name)?;
+        rename_closed_store(&self.store(), &store_path(&self.data)).context(name)?;
         self.created = false;
         if cfg!(unix) {
             let synced = File::open(&self.data).and_then(|data| data.sync_all());
@@ -499,6 +499,24 @@ impl NewDataDirectory {
         }
         Ok(())
     }
+}
+
+/// Renames the directory of a store that was just closed. sled's threads can keep its file open a little longer, and
+/// until then Windows refuses to rename the directory.
+#[allow(clippy::disallowed_methods, reason = "sled has no event to wait for")]
+fn rename_closed_store(from: &Path, to: &Path) -> io::Result<()> {
+    const MAX_RETRIES: u32 = 250;
+    const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+    for _ in 0..MAX_RETRIES {
+        match fs::rename(from, to) {
+            Err(error) if cfg!(windows) && error.kind() == io::ErrorKind::PermissionDenied => {
+                std::thread::sleep(RETRY_INTERVAL);
+            }
+            result => return result,
+        }
+    }
+    fs::rename(from, to)
 }
 
 impl Drop for NewDataDirectory {

@@ -274,6 +274,8 @@ pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut file = std::fs::File::create_new(&temporary)?;
         file.write_all(bytes)?;
         file.sync_all()?;
+        // Not every file system of Windows can rename an open file.
+        drop(file);
         std::fs::rename(&temporary, path)
     };
     write().inspect_err(|error| {

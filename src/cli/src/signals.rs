@@ -9,6 +9,8 @@ use tokio::signal::unix::Signal;
 use tokio::signal::unix::SignalKind;
 #[cfg(unix)]
 use tokio::signal::unix::signal;
+#[cfg(windows)]
+use tokio::signal::windows::{CtrlC, ctrl_c};
 
 /// A signal that ends a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,7 +51,7 @@ impl Display for EndSignal {
     }
 }
 
-/// SIGINT, SIGTERM and SIGHUP, caught from the moment this is created. Elsewhere Ctrl-C only.
+/// SIGINT, SIGTERM and SIGHUP, caught from the moment this is created. On Windows only Ctrl-C is caught.
 #[derive(Debug)]
 pub(crate) struct Signals {
     #[cfg(unix)]
@@ -58,6 +60,8 @@ pub(crate) struct Signals {
     terminate: Signal,
     #[cfg(unix)]
     hang_up: Signal,
+    #[cfg(windows)]
+    interrupt: CtrlC,
 }
 
 impl Signals {
@@ -73,6 +77,8 @@ impl Signals {
             terminate: signal(SignalKind::terminate())?,
             #[cfg(unix)]
             hang_up: signal(SignalKind::hangup())?,
+            #[cfg(windows)]
+            interrupt: ctrl_c()?,
         })
     }
 
@@ -87,9 +93,9 @@ impl Signals {
     }
 
     /// Waits for a signal.
-    #[cfg(not(unix))]
+    #[cfg(windows)]
     pub(crate) async fn wait(&mut self) -> EndSignal {
-        let _ = tokio::signal::ctrl_c().await;
+        self.interrupt.recv().await;
         EndSignal::Interrupt
     }
 }

@@ -19,15 +19,22 @@ pub fn monotonic() -> Instant {
 
 /// Microseconds since this machine started, including the time in which it was suspended: leases expire during
 /// that time.
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 pub fn uptime() -> u64 {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    use rustix::time::{ClockId, clock_gettime};
+
+    #[cfg(target_os = "linux")]
+    let clock = ClockId::Boottime;
+    // On macOS this clock continues while the machine sleeps, but the clock of `Instant` stops.
+    #[cfg(not(target_os = "linux"))]
+    let clock = ClockId::Monotonic;
+    let time = clock_gettime(clock);
     time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000
 }
 
-/// Microseconds since the first call, which returns 1. Whether it advances while the machine is suspended depends
-/// on the system.
-#[cfg(not(target_os = "linux"))]
+/// Microseconds since the first call, which returns 1. On Windows they include the time in which the machine was
+/// suspended, because `Instant` reads the performance counter.
+#[cfg(not(unix))]
 pub fn uptime() -> u64 {
     static FIRST_CALL: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
     1 + FIRST_CALL.get_or_init(monotonic).elapsed().as_micros() as u64

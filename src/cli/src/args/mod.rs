@@ -196,7 +196,13 @@ pub(crate) async fn listen(
 fn raise_open_file_limit() {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
+    if cfg!(target_os = "macos") && limit.maximum.is_none() {
+        // macOS has no hard limit by default, but it can refuse a soft limit above `OPEN_MAX`.
+        const OPEN_MAX: u64 = 10_240;
+        limit.current = limit.current.map(|current| current.max(OPEN_MAX));
+    } else {
+        limit.current = limit.maximum;
+    }
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
         tracing::debug!(%error, "can't raise the limit of open files");
     }

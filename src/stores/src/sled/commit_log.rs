@@ -4,7 +4,7 @@
 //! within minutes, so with this file they never reach sled.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 use leasehold_metastorage::mvcc::Position;
@@ -53,7 +53,9 @@ impl CommitLog {
         }
         let mut open = || {
             let mut options = OpenOptions::new();
-            let mut file = options.read(true).append(true).create(true).open(&path)?;
+            // Windows can't truncate a file that is open for appending.
+            let options = options.read(true).write(true).create(true).truncate(false);
+            let mut file = options.open(&path)?;
             let mut content = Vec::new();
             file.read_to_end(&mut content)?;
             let mut overlay = Overlay::default();
@@ -105,6 +107,8 @@ impl CommitLog {
         let content = [&revision[..], &compacted, &rows.encode()].concat();
         let record = rows::append_checksum(LOG_FILE.as_bytes(), content);
         let commit = [&(record.len() as u32).to_le_bytes()[..], &record].concat();
+        // Truncating the file does not move the cursor.
+        self.file.seek(SeekFrom::End(0))?;
         self.file.write_all(&commit)?;
         self.bytes += commit.len() as u64;
         self.file.sync_data()

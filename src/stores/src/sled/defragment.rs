@@ -88,7 +88,9 @@ fn copy_rows(db: &::sled::Db, directory: &Path) -> io::Result<()> {
     }
     copy.flush()?;
     drop(copy);
-    fs::File::open(directory.join("db"))?.sync_all()
+    // Windows syncs only a file that is open for writing.
+    let file = fs::File::options().write(true).open(directory.join("db"))?;
+    file.sync_all()
 }
 
 /// Moves the file of the copy into the store. If this fails, the store still has its old file.

@@ -282,7 +282,7 @@ fn create_temporary_copy(
     let database = path.join("db");
     let mut waited = Duration::ZERO;
     // The file is opened for each attempt, because a defragmentation replaces it.
-    let _lock = loop {
+    let locked = loop {
         let file = File::open(&database).map_err(|error| file_error("open", &database, &error))?;
         if file.try_lock_exclusive().is_ok() {
             break file;
@@ -292,7 +292,10 @@ fn create_temporary_copy(
     let needed = disk_size(path)? + MIN_FREE_BYTES_TO_OPEN;
     let parent = path.parent().unwrap_or(path).to_owned();
     let candidates = [std::env::temp_dir(), PathBuf::from("/dev/shm"), parent];
-    let has_space = |directory: &&PathBuf| free_space(directory).is_ok_and(|free| free >= needed);
+    // Windows also reports free space for a directory that does not exist.
+    let has_space = |directory: &&PathBuf| {
+        directory.is_dir() && free_space(directory).is_ok_and(|free| free >= needed)
+    };
     let Some(parent) = candidates.iter().find(has_space) else {
         return Err(StoreError::Full(format!(
             "reading {} needs a temporary copy: set TMPDIR to a directory on a disk with {} MB free",
@@ -305,19 +308,24 @@ fn create_temporary_copy(
             .prefix("leasehold-copy-")
             .tempdir_in(parent)?;
         on_create(copy.path());
-        copy_files(path, copy.path())?;
+        // On Windows, a locked file can be read only through the handle that has the lock.
+        io::copy(&mut &locked, &mut File::create(copy.path().join("db"))?)?;
+        copy_files_except(&database, path, copy.path())?;
         Ok(copy)
     };
     create().map_err(|error| file_error("copy the store to", parent, &error))
 }
 
-fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+fn copy_files_except(skipped: &Path, from: &Path, to: &Path) -> io::Result<()> {
     for file in fs::read_dir(from)? {
         let file = file?;
+        if file.path() == skipped {
+            continue;
+        }
         let target = to.join(file.file_name());
         if file.file_type()?.is_dir() {
             fs::create_dir(&target)?;
-            copy_files(&file.path(), &target)?;
+            copy_files_except(skipped, &file.path(), &target)?;
         } else {
             // `fs::copy` would also copy the permissions. The originals may be read-only.
             io::copy(&mut File::open(file.path())?, &mut File::create(target)?)?;
