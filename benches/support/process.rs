@@ -1,5 +1,7 @@
 //! What a child process costs. Only for Linux.
 
+#![allow(clippy::expect_used, reason = "a benchmark may panic")]
+
 use std::fs;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -47,7 +49,7 @@ pub fn measure(command: &mut Command) -> Cost {
 
 /// CPU time of all child processes that have ended: `cutime` and `cstime` of proc(5), in ticks of 10 ms.
 fn children_seconds() -> f64 {
-    let stat = fs::read_to_string("/proc/self/stat").unwrap();
+    let stat = fs::read_to_string("/proc/self/stat").expect("this benchmark needs Linux");
     let fields = stat.rsplit(')').next().unwrap().split_whitespace();
     fields
         .skip(13)
@@ -58,7 +60,7 @@ fn children_seconds() -> f64 {
 
 /// The bytes that this process, and its children that have ended, have passed to the kernel.
 pub fn written_bytes() -> f64 {
-    counter("/proc/self/io", "wchar:").unwrap()
+    counter("/proc/self/io", "wchar:").expect("this benchmark needs Linux")
 }
 
 /// The peak of the resident memory of a running process.

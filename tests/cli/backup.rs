@@ -98,6 +98,7 @@ fn backup_with_leases_of_another_release_is_not_restored() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
 fn running_cluster_is_backed_up_and_restored() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
@@ -198,7 +199,7 @@ fn existing_files_are_kept_and_partial_files_removed() {
     let text = failure_of(path, &["backup", "leasehold-data"], 1);
     assert!(text.contains("is a directory"), "{text}");
     failure_of(path, &["backup", "-", "--json"], 2);
-    if Path::new("/dev/full").exists() {
+    if cfg!(target_os = "linux") {
         let text = failure_of(path, &["backup", "/dev/full"], 1);
         assert!(text.contains("/dev/full"), "{text}");
         let full = fs::OpenOptions::new()
@@ -250,6 +251,7 @@ fn existing_files_are_kept_and_partial_files_removed() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
 fn interrupted_restore_leaves_no_data() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();

@@ -1,19 +1,13 @@
 //! `leasehold check` and `leasehold scenarios`.
 
-use std::io::BufRead;
-#[cfg(unix)]
-use std::io::BufReader;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::Output;
-#[cfg(unix)]
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 
-#[cfg(unix)]
 use leasehold_test_util::send_signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-#[cfg(unix)]
 use crate::support::program;
 
 /// A small swarm: faults for 35 seconds, two tables.
@@ -149,6 +143,7 @@ fn sled_and_memory_stores_have_the_same_trace() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
 fn missing_temporary_directory_is_not_a_violation() {
     let folder = folder();
     let mut command = program();
@@ -284,8 +279,8 @@ fn flags_for_the_cluster_apply_to_all_seeds() {
     assert_eq!(steady["cluster_us"], 30_000_000);
 }
 
-#[cfg(unix)]
 #[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
 fn interrupted_check_exits_like_a_killed_process() {
     let folder = folder();
     for (signal, code) in [("INT", 130), ("TERM", 143)] {

@@ -271,8 +271,8 @@ fn dump_gives_the_leases_and_the_ids_of_zones() {
     );
 }
 
-#[cfg(target_os = "linux")]
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn unread_standard_input_is_a_warning() {
     let folder = tempdir().unwrap();
     let mut import = command(

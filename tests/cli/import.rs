@@ -369,8 +369,8 @@ fn single_batches_are_just_renewed() {
     assert_eq!(json_of(path, "verify")["batches"], 3);
 }
 
-#[cfg(unix)]
 #[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
 fn interrupted_import_leaves_no_store() {
     for signal in ["INT", "KILL"] {
         let folder = tempdir().unwrap();

@@ -87,6 +87,7 @@ fn help_of_every_command_has_examples_that_fit_80_columns() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
 fn completions_of_each_shell_contain_every_command() {
     let commands = commands();
     assert!(commands.len() > 10, "{commands:?}");
@@ -107,6 +108,7 @@ fn completions_of_each_shell_contain_every_command() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
 fn bash_completes_a_flag() {
     let script = String::from_utf8(leasehold(&["completions", "bash"]).stdout).unwrap();
     let ask = "COMP_WORDS=(leasehold run --snap); COMP_CWORD=2

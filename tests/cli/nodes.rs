@@ -205,7 +205,7 @@ fn partitions_of_a_stopped_node_are_unknown_until_its_leases_expire() {
 
 /// The driver sends the token to the address of a peer. The nodes connect from 127.0.0.1.
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn address_with_another_ip_than_the_connection_is_not_used() {
     let instance = Instance::start(&["--nodes", "2"]);
     let nodes = [("a", "127.0.0.1:0"), ("b", "127.0.0.2:0")]

@@ -68,6 +68,7 @@ fn verify_unit(unit: &str) {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
 fn restore_rehearsal_succeeds_and_removes_its_files() {
     let folder = tempfile::tempdir().unwrap();
     let mut run = Command::new(PROGRAM);

@@ -402,8 +402,8 @@ fn watch_requires_a_running_instance() {
     assert!(printed.contains("no instance runs on"), "{printed}");
 }
 
-#[cfg(unix)]
 #[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
 fn interrupt_ends_watch() {
     let server = serve_simulation(120);
     let mut child = command(&["leases", "--watch", "--url", &server.url])

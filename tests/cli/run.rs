@@ -128,6 +128,7 @@ fn stored_cluster_changes_only_with_a_flag() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
 fn signals_end_the_process_cleanly() {
     for name in ["INT", "TERM", "HUP"] {
         let folder = tempfile::tempdir().unwrap();
@@ -151,7 +152,7 @@ fn signals_end_the_process_cleanly() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn cluster_continues_when_its_log_cannot_be_written() {
     let folder = tempfile::tempdir().unwrap();
     let mut command = run(folder.path(), &["--speed", "max", "--for", "1m"]);
@@ -170,6 +171,7 @@ fn unfinished_restore_is_not_a_new_cluster() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
 fn second_process_on_a_directory_names_the_first() {
     let folder = tempfile::tempdir().unwrap();
     let mut first = run(folder.path(), &[])
@@ -314,8 +316,8 @@ fn invalid_arguments_exit_with_code_2() {
 }
 
 /// A limit for the size of files makes a write fail.
-#[cfg(unix)]
 #[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
 fn store_opens_again_after_a_failed_write() {
     // The copy of deferred writes exceeds the limit, or only the file of sled does.
     fail_write_and_open_again("2000");

@@ -29,8 +29,8 @@ fn batches_are_measured_and_leave_no_files() {
     failure_of(folder.path(), &["store-bench", "--store=memory"], 2);
 }
 
-#[cfg(unix)]
 #[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
 fn interrupted_benchmark_leaves_no_files() {
     let folder = tempfile::tempdir().unwrap();
     let arguments = ["store-bench", "--store=sled", "--renewals=100000"];

@@ -97,6 +97,10 @@ fn dashboards_and_alerts_use_existing_metrics() {
     assert!(used.len() > 25, "{used:?}");
     // Only a build with TLS has it: tests/cli/tls.rs checks its name.
     assert!(used.remove("leasehold_certificate_expiry_timestamp_seconds"));
+    if !cfg!(target_os = "linux") {
+        // Only Linux has the metrics of the process.
+        used.retain(|name| !name.starts_with("process_"));
+    }
     let missing: Vec<_> = used.difference(&existing).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }

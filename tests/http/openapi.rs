@@ -196,6 +196,7 @@ fn integer_parameters_have_exactly_the_described_limits() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
 fn a_node_describes_its_routes_and_gives_tokens_routes_and_events() {
     let driver = Instance::start(&["--tables", "1", "--partitions", "1", "--nodes", "1"]);
     let node = Node::start(&driver, "a", &["--advertise", "a:80"]);

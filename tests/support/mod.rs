@@ -7,7 +7,6 @@ pub mod cluster;
 pub mod exchange;
 pub mod live;
 pub mod load;
-#[cfg(unix)]
 pub mod processes;
 pub mod server;
 pub mod slow_clients;
