@@ -86,7 +86,7 @@ impl TestServer {
                 let shutdown = async {
                     let _ = is_shutdown.await;
                 };
-                serve(listener, service, shutdown).await;
+                serve(listener, service, Box::pin(shutdown)).await;
             });
         });
         let url = format!("http://{}", address.recv().unwrap());

@@ -269,7 +269,7 @@ impl ServiceContext {
             let shutdown = async {
                 let _ = server_stops.await;
             };
-            let server = tokio::spawn(serve(listener, service, shutdown));
+            let server = tokio::spawn(serve(listener, service, Box::pin(shutdown)));
             let shown = view.clone();
             let status_line = tokio::spawn(live::show(live, "{wide_msg}\n{prefix}", move |bar| {
                 let status = shown.status();

@@ -8,6 +8,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::topology::AssignedReplica;
 use leasehold_metastorage::store::Revision;
+use leasehold_text::hexadecimal::decode_hex;
 
 /// Ignite's key of the lease batch.
 pub(crate) const LEASES_KEY: &[u8] = b"placementdriver.leases";
@@ -98,23 +99,6 @@ fn decode_revision(bytes: &[u8; 8]) -> Option<Revision> {
     i64::from_be_bytes(*bytes).try_into().ok()
 }
 
-/// Has no branch per digit, because it handles each byte of a dump.
-fn decode_hex(digits: &[u8]) -> Result<Vec<u8>, &'static str> {
-    if !digits
-        .iter()
-        .fold(true, |all, digit| all & digit.is_ascii_hexdigit())
-    {
-        return Err("has a character that is not a hexadecimal digit");
-    }
-    let (pairs, []) = digits.as_chunks() else {
-        return Err("has an odd number of digits");
-    };
-    // Letters have bit 6 set, and `A` and `a` end with 1.
-    let value = |digit: u8| (digit & 0xF) + 9 * (digit >> 6);
-    let byte = |&[high, low]: &[u8; 2]| value(high) << 4 | value(low);
-    Ok(pairs.iter().map(byte).collect())
-}
-
 /// The group, if this is the key of its stable assignment.
 pub(crate) fn assigned_group(key: &[u8]) -> Option<GroupId> {
     let (kind, key) = match key.strip_prefix(b"zone.") {
@@ -151,14 +135,6 @@ pub(crate) fn decode_replicas(value: &[u8]) -> Result<Vec<AssignedReplica>, Deco
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn hex_has_both_cases() {
-        let bytes: Vec<u8> = (0..=255).collect();
-        for digits in [hex::encode(&bytes), hex::encode_upper(&bytes)] {
-            assert_eq!(decode_hex(digits.as_bytes()).as_ref(), Ok(&bytes));
-        }
-    }
 
     #[test]
     fn naive_batch_is_no_dump() {

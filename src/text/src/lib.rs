@@ -1,15 +1,18 @@
 //! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
 //!
-//! The text that commands print or read once for each lease or row: [`numbers`], [`time`], the layout of a [`table`],
-//! leases as [`json_lines`], and [`size_rows`] as CSV and JSON.
+//! The text that commands and the HTTP API print or read once for each lease or row: [`numbers`], [`time`], the layout of a
+//! [`table`], leases as [`json_lines`] and as [`lease_entries`], [`size_rows`] as CSV and JSON, and the [`hexadecimal`]
+//! digits of a dump.
 //!
-//! The commands are compiled without optimisation, which is too slow for a million rows. So no public function of this
-//! crate is generic: generic code is compiled in the crate that calls it.
+//! The commands and the HTTP server are compiled with little optimisation, which is too slow for a million rows. So the
+//! functions that do the work here are not generic: generic code is compiled in the crate that calls it.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
+pub mod hexadecimal;
 pub mod json_lines;
+pub mod lease_entries;
 pub mod numbers;
 pub mod size_rows;
 pub mod table;

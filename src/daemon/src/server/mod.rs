@@ -20,9 +20,9 @@ mod routes;
 mod sidecar;
 pub mod waiting;
 
-use std::future::Future;
 use std::sync::Arc;
 
+use leasehold_embed::BoxFuture;
 use leasehold_embed::sockets::CLOSE_TIMEOUT;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -33,11 +33,15 @@ use crate::server::connections::serve_connections;
 
 /// Serves requests until `shutdown` completes. Then closes event streams, and waits up to 3 seconds for other
 /// requests. The event loop should have ended, because it closes the connections to nodes.
-pub async fn serve(
+pub fn serve(
     listener: TcpListener,
     service: Service,
-    shutdown: impl Future<Output = ()> + Send,
-) {
+    shutdown: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(serve_until(listener, service, shutdown))
+}
+
+async fn serve_until(listener: TcpListener, service: Service, shutdown: BoxFuture<'static, ()>) {
     let (stop, signal) = ShutdownSignal::new();
     let tls = service.access.tls.clone();
     let app = App::new(service, signal);

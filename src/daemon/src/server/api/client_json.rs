@@ -3,6 +3,7 @@
 
 use std::io::{self, Write};
 
+use leasehold_text::lease_entries;
 use serde::Deserialize;
 
 use crate::server::api::{Leases, Tables};
@@ -43,12 +44,6 @@ pub fn write_leases(out: &mut dyn Write, listing: &Leases) -> io::Result<()> {
         out,
         "{{\"revision\":{revision},\"time\":{time},\"leases\":["
     )?;
-    let mut line = Vec::new();
-    for (index, entry) in listing.leases.iter().enumerate() {
-        line.clear();
-        line.extend_from_slice(if index == 0 { b"\n" } else { b",\n" });
-        serde_json::to_writer(&mut line, entry)?;
-        out.write_all(&line)?;
-    }
+    lease_entries::write_elements(out, &listing.leases)?;
     out.write_all(b"\n]}\n")
 }

@@ -31,6 +31,8 @@ use leasehold_metadata::records::SizeRow;
 use leasehold_metadata::records::sizes::SizeSummary;
 use leasehold_sketch::key::{MAX_KEY_LEN, RequestKey};
 use leasehold_sketch::split::{KeyShare, WeightDistribution, hot_keys, split};
+use leasehold_text::lease_entries;
+pub use leasehold_text::lease_entries::LeaseEntry;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -142,20 +144,6 @@ impl From<Vec<SizeRow>> for Batches {
     }
 }
 
-/// A lease and its state.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct LeaseEntry {
-    /// State at the time of the response.
-    pub state: LeaseState,
-    /// Revision of the last change other than a prolongation. For a lease that has not changed since the server
-    /// started, the first revision that the server read. Absent if the request names a revision, or if the lease was
-    /// read from a store without a server.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub changed: Option<u64>,
-    /// The lease.
-    pub lease: Lease,
-}
-
 /// `GET /v1/leases`
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Leases {
@@ -164,6 +152,7 @@ pub struct Leases {
     /// Cluster time to which the states refer.
     pub time: u64,
     /// Leases, ordered by group.
+    #[serde(serialize_with = "lease_entries::serialize")]
     pub leases: Vec<LeaseEntry>,
     /// The value of `after` for the next page. Null on the last page.
     #[serde(with = "optional_text")]
