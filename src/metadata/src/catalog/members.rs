@@ -146,16 +146,19 @@ impl MemberStates {
     }
 
     /// The state of a node; `None` if the cluster has never had it.
+    #[inline]
     pub fn get(&self, name: &str) -> Option<MemberState> {
         Some(self.nodes.get(name)?.effective_state())
     }
 
     /// The state of a node. An unknown node becomes a member as soon as it connects, so it counts as one.
+    #[inline]
     pub fn of(&self, name: &str) -> MemberState {
         self.get(name).unwrap_or_default()
     }
 
     /// The state that a node has while it is up.
+    #[inline]
     pub fn state_when_up(&self, name: &str) -> Option<MemberState> {
         Some(self.nodes.get(name)?.state)
     }
@@ -191,6 +194,7 @@ impl MemberStates {
     }
 
     /// The availability zone of a node, if it has one.
+    #[inline]
     pub fn availability_zone(&self, name: &str) -> Option<&AvailabilityZone> {
         self.nodes.get(name)?.availability_zone.as_ref()
     }
@@ -226,6 +230,7 @@ impl MemberStates {
     }
 
     /// The stored time for which a node has been down, milliseconds.
+    #[inline]
     pub fn down_ms(&self, name: &str) -> u64 {
         self.nodes
             .get(name)

@@ -166,6 +166,7 @@ impl Tables {
     }
 
     /// Number of partitions of a table or zone; 0 if it does not exist.
+    #[inline]
     pub fn partitions(&self, object: (GroupKind, i32)) -> u32 {
         let range = self.ranges.get(
             self.ranges
@@ -177,6 +178,7 @@ impl Tables {
     }
 
     /// Whether a group exists.
+    #[inline]
     pub fn contains(&self, group: GroupId) -> bool {
         group.partition() < self.partitions((group.kind(), group.object()))
     }

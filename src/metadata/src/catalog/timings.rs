@@ -50,6 +50,7 @@ impl Timings {
     }
 
     /// Longest time between two heartbeats of the active driver. Without other drivers, those in its renewals suffice.
+    #[inline]
     pub fn heartbeat_interval_ms(&self, has_other_drivers: bool) -> u64 {
         if has_other_drivers {
             self.heartbeat_ms
@@ -105,6 +106,7 @@ impl Timings {
     }
 
     /// A node is unreachable if none of its reports has arrived for this long. Nodes send one at least every second.
+    #[inline]
     pub fn unreachable_after_ms(&self) -> u64 {
         self.lease_interval_ms.max(self.scaled(5_000))
     }
