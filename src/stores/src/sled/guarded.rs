@@ -63,7 +63,7 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
     text.unwrap_or("no reason given").trim()
 }
 
-/// An open database of sled. The methods are those of [`sled::Db`](::sled::Db).
+/// An open database of sled. The methods are those of [`Db`].
 #[derive(Debug)]
 pub(crate) struct GuardedDb(Db);
 
