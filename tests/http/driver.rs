@@ -1,12 +1,16 @@
 //! The servers of `leasehold driver` and `leasehold node`.
 
+use std::sync::Arc;
+
+use leasehold_daemon::view::{Status, View};
 use leasehold_embed::sockets::CONNECT_PATH;
+use leasehold_metastorage::memory::MemoryStore;
 use leasehold_test_util::wait_until;
 use serde_json::json;
 
 use crate::client::{assert_errors, call, get};
 use crate::support::processes::{Instance, Node};
-use crate::support::server::serve_simulation;
+use crate::support::server::{TestServer, serve_simulation};
 use crate::support::slow_clients::{connect, repeated_request};
 
 #[test]
@@ -24,6 +28,20 @@ fn simulated_cluster_refuses_nodes_and_driver_refuses_faults() {
         let response = call(&driver.url, "POST", "/v1/operations", &fault.to_string());
         assert_eq!(response.status, 409, "{response:?}");
         assert!(response.body.contains("real processes"), "{response:?}");
+    }
+}
+
+#[test]
+fn starting_driver_is_not_taken_for_a_simulation() {
+    for (command, reason) in [("driver", "is starting"), ("run", "simulated cluster")] {
+        let status = Status {
+            command: command.to_owned(),
+            ..Status::default()
+        };
+        let server = TestServer::start(View::new(Arc::new(MemoryStore::new()), status));
+        let response = call(&server.url, "POST", "/v1/init", "{}");
+        assert_eq!(response.status, 409, "{response:?}");
+        assert!(response.body.contains(reason), "{response:?}");
     }
 }
 

@@ -79,9 +79,7 @@ impl InitRequest {
         let mut given = Settings::default();
         for (name, value) in &self.settings {
             let Some(key) = ClusterConfig::key_named(name) else {
-                return Err(SettingError(format!(
-                    "there is no setting `{name}` for a cluster of real processes"
-                )));
+                return Err(SettingError(format!("a cluster has no setting `{name}`")));
             };
             key.check(value)
                 .map_err(|error| SettingError(format!("{name}: {error}")))?;

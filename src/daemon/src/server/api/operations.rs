@@ -171,11 +171,16 @@ pub(crate) async fn update_store_settings(
 
 /// `POST /v1/init` in a cluster that runs.
 pub(crate) async fn refuse_init(State(app): State<App>) -> ApiError {
-    ApiError::conflict(match app.view.status().cluster {
+    let status = app.view.status();
+    ApiError::conflict(match status.cluster {
         Some(identity) => format!(
             "the driver runs cluster {} already; nothing was changed. To change its size, give --change-cluster and its --store, or stop the driver and give its --data",
             identity.id
         ),
+        // The status has the id only after the first step of the driver.
+        None if status.command == "driver" => {
+            "the driver is starting on its cluster already; nothing was changed".to_owned()
+        }
         None => {
             "this is a simulated cluster of `leasehold run`: stop it, or choose another".to_owned()
         }
