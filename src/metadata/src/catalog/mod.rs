@@ -48,9 +48,15 @@ pub struct Catalog {
 impl Catalog {
     /// The catalog of a record that was decoded, or made of a configuration.
     pub fn new(record: ClusterRecord) -> Self {
+        let settings = record.settings.parse().unwrap_or_default();
+        Self::with_settings(record, settings)
+    }
+
+    /// `settings` are the parsed settings of the record.
+    fn with_settings(record: ClusterRecord, settings: ClusterSettings) -> Self {
         Self {
             encoded: record.encode().into(),
-            settings: record.settings.parse().unwrap_or_default(),
+            settings,
             placement: Arc::new(record.placement()),
             record,
         }
@@ -79,7 +85,12 @@ impl Catalog {
     /// The catalog of another version. It shares the computed replicas, if these are the same.
     #[must_use]
     pub fn with_record(&self, record: ClusterRecord) -> Self {
-        let mut next = Self::new(record);
+        // Most versions differ only in their members or tables, and parsing the settings takes longer than comparing them.
+        let mut next = if record.settings == self.record.settings {
+            Self::with_settings(record, self.settings)
+        } else {
+            Self::new(record)
+        };
         if next.placement == self.placement {
             next.placement = self.placement.clone();
         }
