@@ -271,22 +271,24 @@ impl Harness {
 
     /// Sends the driver a report of a node with valid leases.
     pub(crate) fn report(&mut self, node: NodeId, done_until: Option<HybridTimestamp>) {
-        let mut report = NodeReport {
-            node,
-            sent: at(self.time),
-            last_driver_time: None,
-            last_offer_time: None,
-            is_leaving: false,
-            pause: None,
-            done_until,
-            leases: Default::default(),
+        let leases = AppliedLeases {
+            expiration: Some(at(self.time + 2_500)),
+            ..AppliedLeases::default()
         };
-        report.leases.expiration = Some(at(self.time + 2_500));
-        self.input(Input::NodeReport(report));
+        self.send_report(node, done_until, leases);
     }
 
     /// Sends the driver a report of the leases that a node has applied.
     pub(crate) fn report_leases(&mut self, node: NodeId, leases: AppliedLeases) {
+        self.send_report(node, None, leases);
+    }
+
+    fn send_report(
+        &mut self,
+        node: NodeId,
+        done_until: Option<HybridTimestamp>,
+        leases: AppliedLeases,
+    ) {
         self.input(Input::NodeReport(NodeReport {
             node,
             sent: at(self.time),
@@ -294,7 +296,7 @@ impl Harness {
             last_offer_time: None,
             is_leaving: false,
             pause: None,
-            done_until: None,
+            done_until,
             leases,
         }));
     }
