@@ -25,6 +25,36 @@ pub fn fraction_of_naive(bytes: u64, naive_bytes: u64) -> String {
     }
 }
 
+/// A ratio with two or three significant digits: `0.85×`, `4.5×`, `29×`, `42,500×`. A dash if it is not a positive number.
+pub fn factor(ratio: f64) -> String {
+    if !ratio.is_finite() || ratio <= 0.0 {
+        return "-".to_owned();
+    }
+    let number = if ratio < 0.0995 {
+        decimal(ratio, 3)
+    } else if ratio < 0.995 {
+        decimal(ratio, 2)
+    } else if ratio < 9.95 {
+        decimal(ratio, 1)
+    } else {
+        let unit = 10_f64.powf((ratio.log10().floor() - 2.0).max(0.0));
+        decimal((ratio / unit).round() * unit, 0)
+    };
+    format!("{number}×")
+}
+
+/// Compares a size with the size in the naive format: `29× smaller than naive`.
+pub fn against_naive(bytes: u64, naive_bytes: u64) -> String {
+    let ratio = naive_bytes.max(1) as f64 / bytes.max(1) as f64;
+    if ratio >= 1.05 {
+        format!("{} smaller than naive", factor(ratio))
+    } else if 1.0 / ratio >= 1.05 {
+        format!("{} larger than naive", factor(1.0 / ratio))
+    } else {
+        "about as large as naive".to_owned()
+    }
+}
+
 /// A number of bytes with a unit: `4.71 MB`.
 pub fn bytes(mut number: f64) -> String {
     for unit in ["bytes", "kB", "MB", "GB", "TB"] {
@@ -51,6 +81,19 @@ mod tests {
         assert_eq!(counted(1_441, "batch"), "1,441 batches");
         assert_eq!(decimal(1234.567, 1), "1,234.6");
         assert_eq!(decimal(0.5, 2), "0.50");
+    }
+
+    #[test]
+    fn factor_has_two_or_three_digits() {
+        let texts = [0.034, 0.85, 4.52, 9.96, 29.1, 842.4, 42_548.0, f64::NAN].map(factor);
+        assert_eq!(texts.join(" "), "0.034× 0.85× 4.5× 10× 29× 842× 42,500× -");
+    }
+
+    #[test]
+    fn comparison_with_naive_has_a_direction() {
+        assert_eq!(against_naive(100, 2_910), "29× smaller than naive");
+        assert_eq!(against_naive(1_001, 1_000), "about as large as naive");
+        assert_eq!(against_naive(300, 100), "3.0× larger than naive");
     }
 
     #[test]
