@@ -48,7 +48,7 @@ for run in 1 2 3 4 5 6; do
     done
     wait $pid 2>/dev/null || [ "$end" != exit ]
     if [ "$end" = exit ]; then
-        batches=$(sed -n 's/ batches, the last.*//p' "$place/summary" | tr -d ,)
+        batches=$(sed -n 's/.* the \(.*\) batches would.*/\1/p' "$place/summary" | tr -d ,)
         outages=$(sed -n 's/ outages: .*//p' "$place/summary")
     fi
     began=$(millis)

@@ -24,12 +24,13 @@ use support::{Options, median, number};
 const PROGRAM: &str = env!("CARGO_BIN_EXE_leasehold");
 
 /// The commands, and how often each is run. A `run` gets `--speed max`.
-const COMMANDS: [(&str, usize); 6] = [
-    ("run --for 1d", 3),
-    ("run --for 1h --format compact-v2 --layout full", 3),
-    ("run --for 30m --format naive --layout full", 1),
+const COMMANDS: [(&str, usize); 7] = [
+    ("run --for 1d --format columnar", 3),
+    ("run --for 3d --format columnar", 3),
+    ("run --for 1h --format compact", 3),
+    ("run --for 30m --format naive", 1),
     (
-        "run --for 10m --store memory --tables 400000 --nodes 1000",
+        "run --for 10m --format columnar --store memory --tables 400000 --nodes 1000",
         1,
     ),
     ("check day --jobs 1", 1),

@@ -8,7 +8,7 @@ folder=${2:-$(mktemp -d)}
 cargo build --release --quiet
 program=$PWD/target/release/leasehold
 cd "$folder"
-"$program" run --data data --listen 127.0.0.1:0 --speed 60 --log warn 2>run.log &
+"$program" run --format columnar --data data --listen 127.0.0.1:0 --speed 60 --log warn 2>run.log &
 instance=$!
 trap 'kill $instance 2>/dev/null || true' EXIT
 until url=$(grep -o 'http://[0-9.:]*' run.log); do sleep 0.1; done

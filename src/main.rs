@@ -17,6 +17,7 @@ built_in! {
     "failover"
     "hot-spot"
     "day"
+    "month"
     "swarm"
     "one-fault"
     "incidents"

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::measurement::Outputs;
+use crate::measurement::{Outputs, PICTURE};
 use crate::table::Table;
 
 const END: &str = "<!-- end -->";
@@ -82,7 +82,8 @@ fn transcript(language: &str, command: &str, lines: &[String]) -> String {
 /// A sentence for each commit and machine. It names their measurements if there are several.
 fn origins(outputs: &Outputs) -> String {
     let mut names = BTreeMap::<_, Vec<&str>>::new();
-    for (name, output) in outputs {
+    // The picture is not part of this document.
+    for (name, output) in outputs.iter().filter(|(name, _)| *name != PICTURE) {
         let origin = &output.origin;
         let (day, _) = origin.date.split_once('T').unwrap();
         let sentence = format!(

@@ -1,5 +1,5 @@
 //! Measures all tables and charts of docs/BENCHMARKS.md, stores the results in docs/benchmarks.json, and writes them into
-//! the document. Only for Linux.
+//! the document. Also takes the README's picture of the dashboard. Only for Linux.
 //!
 //! ```sh
 //! cargo bench --features etcd --bench publish                     # about half an hour on a quiet machine
@@ -8,7 +8,7 @@
 //! cargo test --features etcd --bench publish                      # checks that the document has the stored results
 //! ```
 //!
-//! It needs etcd, curl, jq and GNU time, and for Ignite's times a JDK and Maven.
+//! It needs etcd, curl, jq, GNU time, chromium and chromedriver, and for Ignite's times a JDK and Maven.
 
 #![allow(
     missing_docs,
@@ -24,7 +24,7 @@ use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 
-use measurement::{ALL, Origin, Outputs};
+use measurement::{ALL, Origin, Outputs, PICTURE};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/BENCHMARKS.md");
@@ -84,7 +84,10 @@ fn measure(names: &[String], outputs: &mut Outputs) -> Vec<&'static str> {
         };
         outputs.insert((*name).to_owned(), output);
         if CHARTS.contains(name) {
-            charts.push(format!("{name}.svg"));
+            let temporary = Path::new(env!("CARGO_TARGET_TMPDIR"));
+            charts.push(temporary.with_file_name(format!("{name}.svg")));
+        } else if *name == PICTURE {
+            charts.push(Path::new(ROOT).join("target/dashboard-light.png"));
         }
     }
     // Only now, because a changed file would change the commit that the later benchmarks are built with.
@@ -94,8 +97,10 @@ fn measure(names: &[String], outputs: &mut Outputs) -> Vec<&'static str> {
     )
     .unwrap();
     for chart in charts {
-        let drawn = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(&chart);
-        fs::copy(drawn, Path::new(ROOT).join("docs").join(chart)).unwrap();
+        let published = Path::new(ROOT)
+            .join("docs")
+            .join(chart.file_name().unwrap());
+        fs::copy(chart, published).unwrap();
     }
     failed
 }

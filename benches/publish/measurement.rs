@@ -20,8 +20,11 @@ pub enum Measurement {
     Script(&'static str),
 }
 
+/// The name of the measurement that takes the README's picture of the dashboard.
+pub const PICTURE: &str = "picture";
+
 /// All measurements, each with its name.
-pub const ALL: [(&str, Measurement); 16] = [
+pub const ALL: [(&str, Measurement); 17] = [
     ("formats", Measurement::Bench("formats")),
     ("sweep", Measurement::Bench("sweep")),
     ("ignite", Measurement::Bench("ignite")),
@@ -53,6 +56,10 @@ pub const ALL: [(&str, Measurement); 16] = [
         Measurement::Script("DAYS=2 benches/long-run.sh"),
     ),
     ("import", Measurement::Bench("import -- 1000")),
+    (
+        PICTURE,
+        Measurement::Script("benches/picture.sh target/dashboard-light.png"),
+    ),
 ];
 
 /// The outputs by the names of their measurements.

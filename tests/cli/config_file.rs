@@ -119,7 +119,7 @@ fn json_log_has_one_object_per_line() {
         assert!(line["timestamp"].is_string() && line["level"].is_string());
     }
     let stored = lines.iter().find(|line| line["message"] == "batch stored");
-    assert!(stored.unwrap()["stored_bytes"].is_u64());
+    assert!(stored.unwrap()["record_bytes"].is_u64());
     let last = lines.last().unwrap()["message"].as_str().unwrap();
     assert!(last.contains("20 of 20 partitions served"), "{last}");
     // The final error is also a JSON object.

@@ -367,7 +367,7 @@ fn compare_and_run_agree_about_a_new_cluster() {
     let data = data.to_str().unwrap();
     let new_cluster = ["--speed", "max", "--for", "10m", "--listen", "127.0.0.1:0"];
     stdout_of(run(
-        &[&["run", "--data", data][..], &new_cluster].concat(),
+        &[&["run", "--format", "columnar", "--data", data][..], &new_cluster].concat(),
         b"",
     ));
     // Three snapshots with their deltas, after the first grants.
@@ -381,7 +381,11 @@ fn compare_and_run_agree_about_a_new_cluster() {
         assert!((0.95..1.05).contains(&ratio), "{compared} and {stored}");
     };
     let delta = &compared["delta"]["renewals"][0];
-    is_close(&delta["bytes_per_day"], &stored["stored_bytes_per_day"]);
+    let per_day = |field: &str| {
+        let [bytes, batches, batches_per_day] = [field, "rows", "batches_per_day"].map(|name| stored[name].as_f64().unwrap());
+        Value::from(bytes / batches * batches_per_day)
+    };
+    is_close(&delta["bytes_per_day"], &per_day("record_bytes"));
     let naive = entry(&compared, "naive");
     is_close(&naive["bytes_per_day"], &stored["naive_bytes_per_day"]);
 }

@@ -18,7 +18,7 @@ use crate::support::server::serve_simulation;
 use crate::support::{cluster, exchange, load, program};
 
 /// A data directory with a cluster after two minutes.
-fn stored_cluster() -> TempDir {
+pub fn stored_cluster() -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     let (_, store) = cluster::run(120, &mut ());
     cluster::save(directory.path(), &store);
@@ -79,9 +79,11 @@ fn sizes_are_read_from_a_directory() {
         "changed",
         "changed_for_tables",
         "format",
+        "formats",
         "is_snapshot",
         "leases",
         "naive_bytes",
+        "record_bytes",
         "revision",
         "stored_bytes",
         "time",
@@ -99,11 +101,15 @@ fn sizes_are_read_from_a_directory() {
     let lines: Vec<_> = csv.lines().collect();
     assert_eq!(lines.len(), rows.len() + 1);
     assert!(lines[0].starts_with("revision,time,cause,leases"));
-    assert!(lines[1].contains(",grant,"), "{}", lines[1]);
+    assert!(
+        lines[1].contains(",2026-03-20T09:46:4") && lines[1].contains("Z,grant,"),
+        "{}",
+        lines[1]
+    );
 
     let table = text(&run_on(data, &["sizes", "--last", "3"]));
     assert!(table.contains("2026-03-20 09:48:3"), "{table}");
-    assert!(table.contains("times as much") && table.contains("per day"));
+    assert!(table.starts_with("3 batches stored as deltas: "), "{table}");
     assert!(!table.contains("cause"), "{table}");
     let wide = text(&run_on(data, &["sizes", "--last", "3", "--wide"]));
     assert!(wide.contains("cause") && wide.contains("renewal"), "{wide}");

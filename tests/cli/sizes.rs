@@ -1,4 +1,4 @@
-//! `leasehold sizes` on a history of which the older part is merged.
+//! `leasehold sizes` on a history of which the older part is merged, and by table.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +10,9 @@ use leasehold_scenario::Scenario;
 use leasehold_sim::Simulation;
 use serde_json::Value;
 
-use crate::queries::{failure, json, run, run_on, text};
+use crate::queries::{failure, json, run, run_on, stored_cluster, text};
 use crate::support::cluster;
-use crate::support::server::TestServer;
+use crate::support::server::{TestServer, serve_simulation};
 
 /// 45 minutes from 2026-03-20 09:46:40. The rows before 10:20 are merged. The layout is full, because
 /// deltas refer to revisions, which the copy in the directory does not keep.
@@ -65,7 +65,7 @@ fn buckets_and_rows_cover_merged_history() {
         assert_eq!(summary[field], sum(&report["buckets"], field));
     }
     let csv = text(&sizes("--by 10m --csv"));
-    assert!(csv.starts_with("from_ms,to_ms,batches,") && csv.lines().count() == 7);
+    assert!(csv.starts_with("from,to,batches,") && csv.lines().count() == 7);
 
     let single = json(&sizes("--json"));
     let rows = single["rows"].as_array().unwrap().len();
@@ -80,14 +80,19 @@ fn buckets_and_rows_cover_merged_history() {
     );
 
     let table = text(&sizes(""));
-    for expected in [
-        "2026-03-20 09:50  ",
-        "█",
-        "buckets of 10m",
-        "new and dropped tables",
-    ] {
+    for expected in ["2026-03-20 09:50  ", "█", "stored as columnar: "] {
         assert!(table.contains(expected), "{table}");
     }
+    assert!(table.lines().count() <= 24, "{table}");
+    assert!(text(&sizes("--all")).contains("new and dropped tables"));
+    let mut recent = json(&sizes("--since 8m --until 2m --by 2m --json"));
+    recent.as_object_mut().unwrap().remove("formats");
+    let response = ureq::get(format!("{}/v1/sizes?since=8m&until=2m&by=2m", server.url)).call();
+    assert_eq!(
+        response.unwrap().body_mut().read_json::<Value>().unwrap(),
+        recent
+    );
+
     let table = text(&sizes("--by 5m"));
     assert!(
         table.contains("Until 2026-03-20 10:19:58 the rows are merged"),
@@ -109,6 +114,9 @@ fn buckets_and_rows_cover_merged_history() {
         "No batch is stored in this range.\n"
     );
     for (flags, expected) in [
+        ("--revision 5", "add --by table"),
+        ("--by table --since 1h", "those of one batch"),
+        ("table/1/0", "like table/7"),
         ("--by 0", "at least 1s"),
         ("--by 1ms", "at least 1s"),
         ("--by 1month", "such as 30d"),
@@ -119,4 +127,61 @@ fn buckets_and_rows_cover_merged_history() {
     }
     let deleted = failure(&run_on(data.path(), &["leases", "--at", "30m"]), 1);
     assert!(deleted.contains("is deleted"), "{deleted}");
+}
+
+#[test]
+fn tables_add_up_to_the_batch() {
+    let data = stored_cluster();
+    let sizes = |arguments: &str| run_on(data.path(), &arguments.split(' ').collect::<Vec<_>>());
+    let all = json(&sizes("sizes --by table --json"));
+    let server = serve_simulation(120);
+    assert_eq!(
+        json(&run(&[
+            "sizes",
+            "--by",
+            "table",
+            "--json",
+            "--url",
+            &server.url
+        ])),
+        all
+    );
+
+    let encoded = &json(&sizes("sizes --json"))["formats"]["bytes"];
+    let zone = json(&sizes("sizes zone/1 --json"));
+    for answer in [&all, &zone] {
+        for format in ["naive", "compact"] {
+            let field = format!("{format}_bytes");
+            let rest = ["header", "dictionary", "others"]
+                .map(|part| answer[part][&field].as_u64().unwrap());
+            assert_eq!(
+                encoded[format],
+                sum(&answer["tables"], &field) + rest.iter().sum::<u64>()
+            );
+        }
+    }
+    // The header is what the other parts leave, so its size shows that they are right.
+    assert_eq!(all["header"]["naive_bytes"], 4);
+    assert_eq!(all["header"]["compact_bytes"], 14);
+    assert_eq!(sum(&all["tables"], "leases"), cluster::GROUPS as u64);
+    assert_eq!(zone["tables"][0]["table"], "zone/1");
+    assert_eq!(zone["tables"][0]["naive_bytes"], 4 * 177);
+    let tables = all["tables"].as_array().unwrap();
+    assert!(
+        tables.is_sorted_by(
+            |one, next| one["compact_bytes"].as_u64() >= next["compact_bytes"].as_u64()
+        )
+    );
+
+    assert_eq!(
+        json(&sizes("sizes --by table --revision 8 --json"))["revision"],
+        8
+    );
+    assert!(text(&sizes("sizes --by table")).contains("\n3 others "));
+    assert!(!text(&sizes("sizes --by table --all")).contains("others"));
+    assert_eq!(
+        text(&sizes("sizes --by table --csv")).lines().count(),
+        1 + 13 + 2
+    );
+    assert!(failure(&sizes("sizes table/99"), 1).contains("table/99 has no lease"));
 }

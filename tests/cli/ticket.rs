@@ -128,6 +128,8 @@ fn gaps_between_partitions_are_reported_with_their_cost() {
 #[test]
 fn formats_of_ignite_store_whole_batches_unless_deltas_are_chosen() {
     for (flags, format, has_deltas) in [
+        ("", "compact-v1-tables-only", false),
+        ("steady", "columnar", true),
         ("--format compact", "compact-v1-tables-only", false),
         ("--format compact --zones 1", "compact-v1", false),
         ("--format naive", "naive", false),
@@ -144,14 +146,10 @@ fn formats_of_ignite_store_whole_batches_unless_deltas_are_chosen() {
         ("--format columnar", "columnar", true),
     ] {
         let folder = folder();
-        let output = leasehold(folder.path(), &format!("{RUN} {flags}"));
+        let output = leasehold(folder.path(), format!("{RUN} {flags}").trim_end());
         let messages = text(&output.stderr);
-        let forecast = "naive writes 17.71 kB a renewal, 612.20 MB a day";
-        assert_eq!(
-            messages.starts_with(forecast),
-            format == "naive",
-            "{messages}"
-        );
+        let forecast = "This run stores about 424.80 kB in 1m";
+        assert_eq!(messages.contains(forecast), format == "naive", "{messages}");
         // The stored cluster continues in the same way, and needs no new snapshot.
         stdout_of(folder.path(), 0, RUN);
         let sizes = json(folder.path(), 0, "sizes --json");
@@ -170,55 +168,98 @@ fn formats_of_ignite_store_whole_batches_unless_deltas_are_chosen() {
 #[test]
 fn layout_of_a_stored_cluster_follows_a_new_format() {
     let folder = folder();
-    for (format, layout) in [
-        ("columnar", "delta"),
-        ("compact", "full"),
-        ("columnar", "delta"),
+    for (flag, stored) in [
+        ("", "one compact batch"),
+        (" --format columnar", "columnar with a delta"),
+        ("", "columnar with a delta"),
+        (" --format compact", "one compact batch"),
     ] {
-        let output = leasehold(folder.path(), &format!("{RUN} --format {format}"));
-        let messages = text(&output.stderr);
+        let messages = text(&leasehold(folder.path(), &format!("{RUN}{flag}")).stderr);
         assert!(
-            messages.contains(&format!("{format}, layout {layout}\n")),
+            messages.contains(&format!("{stored} every 2.5s")),
             "{messages}"
         );
     }
 }
 
 #[test]
-fn summary_and_sizes_show_three_formats_whatever_is_stored() {
+fn long_run_at_full_speed_says_how_much_it_will_store() {
+    let folder = folder();
+    let mut command = program();
+    command.args("run --tables 10 --speed max --for 300d --listen 127.0.0.1:0".split(' '));
+    let log = folder.path().join("log");
+    command
+        .current_dir(folder.path())
+        .stderr(fs::File::create(&log).unwrap());
+    let mut child = command.spawn().unwrap();
+    let messages = eventually("the run has started", || {
+        let messages = fs::read_to_string(&log).unwrap();
+        messages
+            .contains("driver is active")
+            .then_some(messages)
+            .ok_or("not yet")
+    });
+    child.kill().unwrap();
+    child.wait().unwrap();
+    let messages = messages.replace('\n', " ");
+    assert!(
+        messages.contains("stores about 18.14 GB in 300d")
+            && messages.contains("--format columnar"),
+        "{messages}"
+    );
+}
+
+#[test]
+fn repeated_warning_is_printed_once_unless_a_log_filter_is_given() {
+    let folder = folder();
+    let scenario = "operation = [{ at = '20s', every = '1m', do = 'stall-store', for = '20s' }]";
+    fs::write(folder.path().join("my.toml"), scenario).unwrap();
+    let run = "run my.toml --tables 1 --store memory --speed max --for 3m --listen 127.0.0.1:0";
+    let messages = text(&leasehold(folder.path(), run).stderr);
+    assert!(
+        messages.contains("outage 1 began") && !messages.contains("outage 2 began"),
+        "{messages}"
+    );
+    assert!(
+        messages.contains("warning, 3 times: outage … began"),
+        "{messages}"
+    );
+    let messages = text(&leasehold(folder.path(), &format!("{run} --log warn")).stderr);
+    assert_eq!(messages.matches(" began").count(), 3, "{messages}");
+}
+
+#[test]
+fn summary_and_sizes_begin_with_the_same_result() {
     let folder = folder();
     let summary = stdout_of(folder.path(), 0, RUN);
-    assert_fits_80_columns(&summary);
-    let sizes = json(folder.path(), 0, "sizes --json");
-    for format in ["naive", "compact", "columnar"] {
-        let cells = cells(&summary, &format!("{format} "));
-        assert_eq!(cells.len(), 4, "{summary}");
-        assert_eq!(
-            cells[0].replace(',', ""),
-            sizes["formats"]["bytes"][format].to_string()
-        );
-    }
     let table = stdout_of(folder.path(), 0, "sizes");
-    assert!(table.contains("\nnaive 17.70 kB · compact "), "{table}");
-    let [naive, stored, bookkeeping, ratio] =
-        ["naive_bytes", "stored_bytes", "bookkeeping_bytes", "ratio"]
-            .map(|name| sizes["summary"][name].as_f64().unwrap());
-    assert!((ratio - naive / (stored + bookkeeping)).abs() < 1e-6);
-
-    // The next renewal, 2.5 s after the first leases, must not count as the start.
-    let seconds: f64 = cells(&summary, "all partitions served after")[0]
-        .parse()
-        .unwrap();
-    let rows = sizes["rows"].as_array().unwrap();
-    let time_of = |cause| {
-        rows.iter().find(|row| row["cause"] == cause).unwrap()["time"]
-            .as_f64()
-            .unwrap()
-    };
-    let granted_for = (time_of("publish") - time_of("grant")) / 1e3;
+    let sizes = json(folder.path(), 0, "sizes --json");
+    let [naive, stored] =
+        ["naive_bytes", "stored_bytes"].map(|name| sizes["summary"][name].as_f64().unwrap());
+    let result = format!("as compact: {:.0}× smaller than naive", naive / stored);
+    for output in [&summary, &table] {
+        assert_fits_80_columns(output);
+        assert!(output.lines().count() <= 24, "{output}");
+        assert!(output.lines().next().unwrap().contains(&result), "{output}");
+        assert!(
+            output.contains(&format!("{:.2} kB", stored / 1e3)),
+            "{output}"
+        );
+        assert!(
+            !output.contains("snapshot") && !output.contains("delta"),
+            "{output}"
+        );
+        assert_eq!(cells(output, "naive ")[..2], ["17.70", "kB"]);
+        for format in ["compact", "columnar"] {
+            assert_eq!(
+                cells(output, format)[0],
+                sizes["formats"]["bytes"][format].to_string()
+            );
+        }
+    }
     assert!(
-        (granted_for..granted_for + 1.1).contains(&seconds),
-        "{summary}"
+        cells(&table, "columnar").contains(&"≈") && !cells(&table, "compact").contains(&"≈"),
+        "{table}"
     );
 }
 
@@ -233,10 +274,14 @@ fn running_cluster_is_compared_and_has_samples_and_metrics() {
         response.body_mut().read_to_string().unwrap()
     };
     let sample = eventually("a batch is sampled", || {
-        let samples: Value = get("/v1/formats/samples").parse().unwrap();
-        samples["samples"].get(0).cloned().ok_or("none yet")
+        let batches: Value = get("/v1/batches?last=1").parse().unwrap();
+        let formats = batches["rows"][0]["formats"].clone();
+        formats["naive"]["write_us"]
+            .is_f64()
+            .then_some(formats)
+            .ok_or("none yet")
     });
-    assert_eq!(sample["formats"][0]["bytes"], 17_704);
+    assert_eq!(sample["naive"]["bytes"], 17_704);
     let metrics = get("/metrics");
     for name in ["bytes", "serialize_seconds", "deserialize_seconds"] {
         for format in ["naive", "compact", "columnar"] {

@@ -279,7 +279,11 @@ fn assert_expectations_are_met(is_selected: impl Fn(&str) -> bool) {
             continue;
         }
         fs::write(folder.path().join("my.toml"), file).unwrap();
-        let shortened = if name == "day" { " --for 2h" } else { "" };
+        let shortened = if ["day", "month"].contains(&name) {
+            " --for 2h"
+        } else {
+            ""
+        };
         let report = json(
             folder.path(),
             0,

@@ -20,7 +20,8 @@ use leasehold_format::model::row::Row;
 use leasehold_format::model::workload::Workload;
 use leasehold_metadata::records::checksum::with_checksum;
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
-use leasehold_metadata::records::sizes::{SizeSummary, SizeSums};
+use leasehold_metadata::records::sizes::pack::{self, PackedRow};
+use leasehold_metadata::records::sizes::{FormatFigures, SizeSummary, SizeSums};
 use leasehold_metadata::records::{SizeRow, size_key};
 use leasehold_metastorage::store::Entry;
 use leasehold_sketch::encoding::Encoding;
@@ -61,6 +62,13 @@ pub fn decoders() -> Vec<Decoder> {
             name: "size bucket",
             samples: vec![SizeSums::of(&size_rows()).encode()],
             reencode: reencode_size_bucket,
+            correct_checksum: None,
+            min_accepted: 100,
+        },
+        Decoder {
+            name: "packed size rows",
+            samples: vec![size_pack()],
+            reencode: |bytes| Some(pack::encode(&pack::decode(bytes).ok()?)),
             correct_checksum: None,
             min_accepted: 100,
         },
@@ -394,15 +402,34 @@ fn size_rows() -> [SizeRow; 3] {
     };
     let time = HybridTimestamp::new(1_774_000_000_000, 0).unwrap();
     [RecordKind::Full, RecordKind::Snapshot, RecordKind::Delta].map(|kind| {
-        SizeRow::new(
+        let mut row = SizeRow::new(
             time,
             cause,
             (kind, Format::Columnar),
             25_000,
             5_250,
             4_425_004,
-        )
+        );
+        let time = (kind == RecordKind::Delta).then_some(123.4);
+        let figures = FormatFigures {
+            bytes: Some(152_085),
+            is_estimate: true,
+            write_us: time,
+            read_us: time,
+        };
+        row.set_formats([figures; 3].into());
+        row
     })
+}
+
+fn size_pack() -> Vec<u8> {
+    let [full, _, delta] = size_rows();
+    let rows = [(1, &full), (2, &delta), (3, &delta)].map(|(revision, row)| PackedRow {
+        time: HybridTimestamp::new(row.time + 2_500 * revision, 0).unwrap(),
+        revision,
+        value: row.encode().into(),
+    });
+    pack::encode(&rows)
 }
 
 fn reencode_size_row(bytes: &[u8]) -> Option<Vec<u8>> {

@@ -8,8 +8,10 @@ use crate::support::browser::{Browser, ENTER, TAB};
 use crate::support::server::serve_simulation;
 use crate::support::{exchange, load, program, wait_for_instance};
 
-/// The button that crashes or starts the second node.
-const KILL: &str = "document.querySelectorAll('.kill')[1]";
+/// The button that crashes or starts the selected node.
+const KILL: &str = "document.querySelector('.kill')";
+
+const SELECT_NODE2: &str = "document.querySelector('.node[data-node=node2]').click()";
 
 /// A `leasehold run` process.
 struct Cluster {
@@ -86,7 +88,74 @@ fn assert_history_can_be_explored(browser: &Browser) {
     browser.wait(&format!("parseFloat({}) > 0", text("purposes-total")));
     browser.wait(&format!("{}.includes('node2 lost')", text("outages")));
     click("#reset-zoom");
-    browser.wait(&is_visible("sizes"));
+    browser.wait(&is_visible("shares"));
+    assert_eq!(browser.errors(), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs chromedriver"]
+fn first_screen_says_what_is_stored_and_how_much_it_saves() {
+    let browser = Browser::open();
+    let cluster = Cluster::start(&["--nodes", "5"]);
+    browser.visit(&cluster.url);
+    let wait_for_text =
+        |id: &str, pattern: &str| browser.wait(&format!("/{pattern}/.test({})", text(id)));
+    let wait_for_lines = |id: &str, count: usize| {
+        browser.wait(&format!(
+            "document.querySelectorAll('#{id} .labels li').length === {count}"
+        ));
+    };
+    wait_for_text("health", "^All 1,000 partitions served$");
+    wait_for_text("saving", r"^\d\d× smaller than naive$");
+    wait_for_text("saving-details", "stored as compact: .*B instead of .*B$");
+    wait_for_text("format-naive", "^naive 177 kB");
+    wait_for_text(
+        "format-compact",
+        r"^compact stored\d.*× smaller.* [µm]s.* [µm]s",
+    );
+    wait_for_text("format-columnar", "^columnar ≈ .*× smaller.* [µm]s.* [µm]s");
+    for id in ["sizes", "writes", "reads"] {
+        wait_for_lines(id, 3);
+    }
+    let count_on_screen = |selector: &str| {
+        browser.value(&format!(
+            "[...document.querySelectorAll('{selector}')].filter((part) =>
+                part.checkVisibility() && part.getBoundingClientRect().top < innerHeight).length"
+        ))
+    };
+    assert_eq!(count_on_screen(".chart"), 4);
+    assert_eq!(count_on_screen(".overview button"), 7);
+    let misleading = "document.body.innerText.match(/snapshot|delta|not served/i)";
+    assert!(browser.value(misleading).is_null());
+    let asks_for_peers = "performance.getEntries().some(({ name }) => name.endsWith('v1/peers'))";
+    assert_eq!(browser.value(asks_for_peers), false);
+
+    // The range applies to the headline, the table and the charts.
+    browser.value("import('./page/range.js').then((module) => module.zoom(1e9, 2e9))");
+    wait_for_text("saving", "^No batches in this range$");
+    wait_for_text("format-naive", "^naive – – –");
+    for id in ["sizes", "writes", "reads"] {
+        wait_for_lines(id, 0);
+    }
+    browser.value("document.getElementById('reset-zoom').click()");
+
+    // With deltas, no format has the stored size, so it gets its own row and line.
+    browser.value("(layout.value = 'delta', layout.onchange())");
+    wait_for_text("saving-details", "stored as compact with deltas");
+    browser.wait(&is_visible("format-stored"));
+    browser.wait(&is_visible("snapshot"));
+    wait_for_lines("sizes", 4);
+
+    let highest = "import('./page/chart.js').then((module) =>
+        module.highestWithoutOutlier([[9000, 40, null, 50], [70], []]))";
+    assert_eq!(browser.value(highest), 100);
+    let texts = "import('./page/format.js').then(({ comparison, duration }) => [
+        ...[4.52, 29.1, 42548, 0.5].map((naive) => comparison(1, naive)),
+        ...[850, 32100, 3600000, 16557000].map(duration)].join('; '))";
+    assert_eq!(
+        browser.value(texts),
+        "4.5× smaller; 29× smaller; 42,500× smaller; 2.0× larger; 850ms; 32.1s; 1h; 4h 35m"
+    );
     assert_eq!(browser.errors(), [""; 0]);
 }
 
@@ -101,45 +170,32 @@ const COUNT_BLANK_FRAMES: &str = "(window.blankFrames = 0, (function check() {
 #[ignore = "needs chromedriver"]
 fn page_follows_the_cluster_and_injects_faults() {
     let browser = Browser::open();
-    let cluster = Cluster::start(&["--allow-faults"]);
+    let cluster = Cluster::start(&[]);
     browser.visit(&cluster.url);
-    let is_healthy = format!("{} === 'All 1,000 partitions served'", text("headline"));
+    let is_healthy = format!("{} === 'All 1,000 partitions served'", text("health"));
     browser.wait(&is_healthy);
-    // The figures are updated.
-    let revision = browser.value(&text("revision"));
-    browser.wait(&format!("{} !== {revision}", text("revision")));
-    // The first panel has size, ratio and times of each format, and their charts.
-    assert_eq!(
-        browser.value("document.querySelector('main > section').className"),
-        "formats"
-    );
-    browser.wait(&format!(
-        "{}.startsWith('naive177 kB1')",
-        text("format-naive")
-    ));
-    for id in ["format-compact", "format-columnar"] {
-        browser.wait(&format!("/B1\\/.* [µm]s.* [µm]s$/.test({})", text(id)));
-    }
-    for id in ["format-sizes", "format-writes", "format-reads"] {
-        browser.wait(&format!(
-            "document.querySelectorAll('#{id} .labels li').length === 3"
-        ));
-    }
-    // The map contains the colours of several holders.
+    // The revision is updated.
+    let revision = format!("{}.match(/Revision \\d+/)?.[0]", text("clock"));
+    browser.wait(&revision);
+    browser.wait(&format!("{revision} !== {}", browser.value(&revision)));
+    // The map is folded away. It contains the colours of several holders.
+    assert_eq!(browser.value("partitions.open"), false);
+    browser.value("document.querySelector('summary').click()");
     browser.wait(
         "new Set(new Uint32Array(document.getElementById('map').getContext('2d')
             .getImageData(0, 0, 200, 60).data.buffer)).size > 2",
     );
 
     browser.value(COUNT_BLANK_FRAMES);
+    browser.value(SELECT_NODE2);
     browser.value(&format!("{KILL}.click()"));
-    let headline = text("headline");
-    browser.wait(&format!("{headline}.endsWith(' partitions not served')"));
+    let health = text("health");
+    browser.wait(&format!("{health}.endsWith(' partitions not served')"));
     browser.wait(&format!("{}.startsWith('for ')", text("outage-time")));
     let level = browser.value("document.documentElement.dataset.level");
     assert_eq!(level, "bad");
     // The other nodes take over.
-    browser.wait(&format!("{} === 'node2 is down'", text("headline")));
+    browser.wait(&format!("{} === 'node2 is down'", text("health")));
     // The outage is listed, and has ended.
     let outages = text("outages");
     let is_listed = format!("{outages}.includes('node2 lost') && !{outages}.includes('so far')");
@@ -152,6 +208,7 @@ fn page_follows_the_cluster_and_injects_faults() {
     browser.wait(&is_listed);
 
     // The same button starts the node again. The keyboard can reach it.
+    browser.value(SELECT_NODE2);
     browser.value("document.activeElement.blur()");
     let has_focus = format!("document.activeElement === {KILL}");
     let is_reachable = (0..40).any(|_| {
@@ -182,7 +239,9 @@ fn page_follows_the_cluster_and_injects_faults() {
     );
 
     // Terms in the charts have an explanation.
-    browser.value("document.querySelector('.labels [data-term=entropy]').focus()");
+    browser.value(
+        "document.querySelector('.labels [data-term=margin]').focus({ preventScroll: true })",
+    );
     browser.wait(&is_visible("explanation"));
     browser.value("document.activeElement.blur()");
     browser.wait(&format!("!{}", is_visible("explanation")));
@@ -192,12 +251,13 @@ fn page_follows_the_cluster_and_injects_faults() {
     assert_history_can_be_explored(&browser);
 
     // Simulated nodes have connections too. Without requests, the load is hidden.
-    assert_eq!(browser.value(&is_visible("exchange")), true);
+    browser.value("exchange.scrollIntoView()");
+    browser.wait(&format!("{}.includes('node3')", text("peers")));
     assert_eq!(browser.value(&is_visible("load")), false);
     assert_fits_on_a_phone(&browser);
 
     drop(cluster);
-    browser.wait(&format!("{}.startsWith('No connection')", text("headline")));
+    browser.wait(&format!("{}.startsWith('No connection')", text("health")));
 }
 
 /// Collects the stack traces of the page's uncaught errors in `uncaught`, and lets a test disturb the page's requests. With
@@ -221,12 +281,12 @@ const DISTURB_REQUESTS: &str = "{
 #[ignore = "needs chromedriver"]
 fn page_hides_failed_requests_but_not_its_own_errors() {
     let browser = Browser::open();
-    let cluster = Cluster::start(&["--allow-faults"]);
+    let cluster = Cluster::start(&[]);
     browser.run_before_each_page(DISTURB_REQUESTS);
     browser.visit(&cluster.url);
     browser.wait(&format!(
         "{} === 'All 1,000 partitions served'",
-        text("headline")
+        text("health")
     ));
 
     browser.value("isOffline = true");
@@ -260,6 +320,8 @@ fn page_hides_failed_requests_but_not_its_own_errors() {
     browser.value("snapshot.click()");
     wait_for_errors(1, "sendCommand");
     respond("v1/leases/", "{}");
+    browser.value("document.querySelector('summary').click()");
+    browser.wait("map.style.width");
     browser.value("map.dispatchEvent(new KeyboardEvent('keydown', { key: 'ArrowRight' }))");
     wait_for_errors(1, "showLease");
     respond("v1/outages?", "null");
@@ -288,11 +350,7 @@ fn page_asks_for_the_token_and_hides_forbidden_controls() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token");
     std::fs::write(&file, "correct-horse-battery-staple\n").unwrap();
-    let cluster = Cluster::start(&[
-        "--allow-faults",
-        "--reader-token-file",
-        file.to_str().unwrap(),
-    ]);
+    let cluster = Cluster::start(&["--reader-token-file", file.to_str().unwrap()]);
     browser.visit(&cluster.url);
     browser.wait("document.getElementById('token').open");
     browser.press("wrong");
@@ -300,7 +358,7 @@ fn page_asks_for_the_token_and_hides_forbidden_controls() {
     browser.wait("!document.getElementById('token-wrong').hidden");
     browser.press("correct-horse-battery-staple");
     browser.press(ENTER);
-    let is_healthy = format!("{} === 'All 1,000 partitions served'", text("headline"));
+    let is_healthy = format!("{} === 'All 1,000 partitions served'", text("health"));
     browser.wait(&is_healthy);
     let is_open = browser.value("document.getElementById('token').open");
     assert_eq!(is_open, false);
@@ -321,19 +379,27 @@ fn page_shows_the_traffic_with_node_processes() {
     let server = serve_simulation(120);
     exchange::show(&server.view, 10);
     browser.visit(&server.url);
-    browser.wait(&is_visible("exchange"));
+    browser.value("exchange.scrollIntoView()");
+    browser.wait(&text("ratio"));
     let ratio = browser.value(&text("ratio"));
     assert_eq!(
         ratio,
-        "compression 3.50 : 1, all packets with headers 2.72 : 1"
+        "with headers, sent packets are 2.7× smaller than their data"
     );
     assert_eq!(browser.value(&text("peers-now")), "1 of 2 connected");
     let first = browser.value("document.querySelector('.peer').textContent");
     assert!(first.as_str().unwrap().contains("node8"), "{first}");
 
-    // A rate needs two measurements.
+    // The totals are there at once. A rate needs two measurements.
+    let traffic = text("traffic");
+    assert_eq!(
+        browser.value(&format!("/remote lz4[1-9]/.test({traffic})")),
+        true
+    );
     exchange::show(&server.view, 20);
-    browser.wait(&format!("{}.includes('remote lz4 ')", text("rates-now")));
+    browser.wait(&format!(
+        "/remote lz4[^B]+B[1-9][^B]+B.s now/.test({traffic})"
+    ));
     assert_fits_on_a_phone(&browser);
     browser.wait("document.getElementById('peers').clientHeight > 20");
     assert_eq!(browser.errors(), [""; 0]);
@@ -367,14 +433,17 @@ fn page_of_a_driver_shows_what_is_unknown_and_offers_no_faults() {
     let browser = Browser::open();
     let driver = Instance::start(&["--lease-interval", "30s"]);
     browser.visit(&driver.url);
-    browser.wait(&format!("{} === 'Waiting for nodes'", text("headline")));
+    browser.wait(&format!("{} === 'Waiting for nodes'", text("health")));
     let names = ["storage-7.eu-west-1.internal.example.org", "b", "a"];
     let nodes = names.map(|name| Node::start(&driver, name, &[]));
     browser.wait(&format!(
         "{} === 'All 40 partitions served'",
-        text("headline")
+        text("health")
     ));
-    assert_eq!(browser.value(&text("role")), "active");
+    browser.wait(&format!(
+        "{}.endsWith('this driver is active')",
+        text("nodes-now")
+    ));
     assert_eq!(browser.value(&format!("{KILL}.checkVisibility()")), false);
     assert_eq!(browser.value(&is_visible("create")), true);
 
@@ -409,10 +478,11 @@ fn page_of_a_driver_shows_what_is_unknown_and_offers_no_faults() {
     .signal("STOP");
     browser.wait(&format!(
         "{} === '{} partitions unknown'",
-        text("headline"),
+        text("health"),
         holder.leases
     ));
     browser.wait("document.querySelector('.node[data-state=unknown]')");
+    browser.wait("partitions.open");
     assert_fits_on_a_phone(&browser);
     assert_eq!(browser.errors(), [""; 0]);
 }

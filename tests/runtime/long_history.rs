@@ -9,7 +9,7 @@ use leasehold_daemon::clock::Speed;
 use leasehold_metadata::records::outages::MAX_OUTAGES;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::verify::verify;
-use leasehold_metadata::records::{EPOCH_KEY, execute_request, size_range};
+use leasehold_metadata::records::{EPOCH_KEY, execute_request, sizes};
 use leasehold_metastorage::store::{Metastorage, Op, Range, Transaction};
 use leasehold_stores::backup::{BackupReader, export};
 use leasehold_stores::sled::{SledOptions, SledStore};
@@ -85,9 +85,16 @@ fn all_work_on_a_long_history_is_done_in_slices() {
 
     assert_bounded("merging of size rows", path, |store| {
         let epoch = store.get(EPOCH_KEY, None).unwrap().unwrap().mod_revision;
-        while !store.range(&size_range(None)).unwrap().is_empty() {
+        while !sizes::read(&**store, 0, None, Some(1)).unwrap().is_empty() {
             let before = u64::MAX;
-            execute(store, StoreRequest::MergeSizes { epoch, before });
+            execute(
+                store,
+                StoreRequest::MergeSizes {
+                    epoch,
+                    pack_before: before,
+                    merge_before: before,
+                },
+            );
         }
     });
     let outages = 2 * MAX_OUTAGES;

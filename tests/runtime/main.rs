@@ -21,6 +21,7 @@ mod recovery;
 #[cfg(feature = "etcd")]
 mod shared_etcd;
 mod sidecar;
+mod size_history;
 mod slow_store;
 #[path = "../support/mod.rs"]
 mod support;

@@ -19,6 +19,7 @@ use crate::args::ProtocolArgs;
 use crate::args::given::Given;
 use crate::generation::GenerationArgs;
 use crate::output::{CommandError, counted, print_message, warn};
+use crate::repeated_warnings::RepeatedWarnings;
 use crate::service::{ServiceArgs, check_new_cluster, check_real_settings};
 
 const REAL_TIME: Speed = Speed::Times(1.0);
@@ -166,7 +167,8 @@ impl DriverArgs {
         context
             .runtime
             .spawn(StatisticsPoller::new(nodes, context.command_queue.clone(), polling).run());
-        context.run(event_loop, view)
+        // A real driver logs each warning, so these counts stay empty.
+        context.run(event_loop, view, &RepeatedWarnings::default())
     }
 }
 

@@ -31,11 +31,13 @@ mod output_queue;
 mod plan;
 mod program;
 mod query;
+mod repeated_warnings;
 mod replay;
 mod run;
 mod scenarios;
 mod service;
 mod signals;
+mod status_text;
 mod store_bench;
 
 pub use crate::program::main;

@@ -10,7 +10,9 @@ use clap::ValueEnum;
 use indicatif::ProgressBar;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
 pub(crate) use leasehold_metadata::counted::{count, counted};
-pub(crate) use leasehold_text::numbers::{bytes, decimal, fraction_of_naive};
+pub(crate) use leasehold_text::numbers::{
+    against_naive, bytes, decimal, factor, fraction_of_naive,
+};
 use leasehold_text::table::{Column, write_columns};
 pub(crate) use leasehold_text::time::{relative_time, short_duration, utc, utc_seconds};
 use serde::Serialize;
@@ -421,21 +423,21 @@ pub(crate) fn precise_duration(micros: u64) -> String {
     }
 }
 
+/// Formats a measured time in microseconds like [`precise_duration`], but with a decimal place below 10 µs.
+pub(crate) fn micros(time: f64) -> String {
+    if time < 9.95 {
+        format!("{time:.1} µs")
+    } else {
+        precise_duration(time.round() as u64)
+    }
+}
+
 /// Describes the number of renewals among batches: `1 of them a renewal`.
 pub(crate) fn renewals_among_them(number: u64) -> String {
     match number {
         1 => "1 of them a renewal".to_owned(),
         number => format!("{} of them renewals", count(number)),
     }
-}
-
-/// Names of formats, each with a size if it has one: `naive 4.43 MB · compact 152.00 kB`.
-pub(crate) fn sizes_by_format<'a>(sizes: impl Iterator<Item = (&'a str, Option<u64>)>) -> String {
-    let sizes = sizes.map(|(format, size)| match size {
-        Some(size) => format!("{format} {}", bytes(size as f64)),
-        None => format!("{format} -"),
-    });
-    sizes.collect::<Vec<_>>().join(" · ")
 }
 
 /// Fails if a line is longer than 80 characters. Tests call it with the largest realistic numbers

@@ -24,7 +24,7 @@ use crate::input::Input;
 use crate::live::progress_bar;
 use crate::output::{
     CommandError, Context, StatusLineGuard, Table, bytes, clear_status_line, count, counted,
-    decimal, print, print_json, print_message, warn,
+    decimal, print, print_json, print_message, short_duration, warn,
 };
 use crate::query::Client;
 use crate::signals::Signals;
@@ -297,7 +297,7 @@ fn check_all_counted(transfer: &Transfer, wait: Duration) -> Result<(), CommandE
                 "no node served {} within {}, the last one of {group}: unless its table was dropped, see \
                  `leasehold outages` or raise --wait",
                 counted(rows.refused, "row"),
-                humantime::format_duration(wait)
+                short_duration(wait)
             ));
     }
     if rows.unknown > 0 {

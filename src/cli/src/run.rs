@@ -5,32 +5,41 @@ use std::time::Duration;
 use clap::Args;
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::environment::SystemEnvironment;
-use leasehold_format::codec::record::header_size;
 use leasehold_format::codec::{Format, naive_row_size};
 use leasehold_metadata::catalog::settings::{BalancePolicy, Layout};
 use leasehold_metadata::config::Origin;
+use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_scenario::{Scenario, SimulationStart, describe_operations};
 use leasehold_sim_runtime::SimulatedCluster;
 
 use crate::args::given::Given;
-use crate::output::{CommandError, bytes, counted, print_message, short_duration};
+use crate::output::{CommandError, bytes, counted, print_message, short_duration, wrapped_text};
+use crate::repeated_warnings::RepeatedWarnings;
 use crate::scenarios;
 use crate::service::{ServiceArgs, check_new_cluster};
 
+/// A run at full speed that stores more bytes than this says so first. sled writes about three times as much to the disk.
+const LARGE_RUN_BYTES: f64 = 1e9;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
 /// Run a simulated cluster that grants and renews leases
 ///
-/// The leases of all partitions are renewed every 2.5 s of cluster time. Each renewal stores one
-/// batch in sled: by default as a delta, with --format compact or naive whole. The status line, the summary
-/// and the dashboard show the leases in the formats naive, compact and columnar side by side. The state can be
-/// queried over HTTP. The cluster runs until it is stopped. When started
+/// The leases of all partitions are renewed every 2.5 s of cluster time, and each renewal stores one
+/// batch in sled. The status, the summary and the dashboard show how much that saves against the
+/// naive format. Without a scenario, a new cluster stores each batch whole in the format compact, as
+/// Apache Ignite does. With a scenario or --format columnar it stores mostly deltas, which are far smaller.
+///
+/// The cluster runs until it is stopped. When started
 /// again with the same data directory, it continues with the stored state, settings and repeating
 /// operations. Given settings replace the stored ones. Another size or seed is refused, unless
 /// --change-cluster is given. For real processes see `leasehold driver`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold run                                  25,000 leases in real time
-  leasehold run --format compact                 whole batches, as in Ignite
+  leasehold run --format columnar                store only the changes
   leasehold run --speed max --for 1h             an hour, as fast as possible
+  leasehold run month --speed max --data month   30 days with growth and faults
   leasehold run failover --speed 10              a scenario, 10 times as fast
   leasehold run --tables 2000 --change-cluster   adds tables to a stored cluster
   leasehold run --requests 2000 --balance load   with clients, balanced by load
@@ -46,7 +55,7 @@ A settings file has the keys of a scenario, the flags' names, and `scenario`:
   log-format = \"json\"
 
 Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables
-colours in log lines.")]
+colours in log lines. Without a log filter, a repeated warning is printed once.")]
 pub(crate) struct Run {
     /// Scenario: a built-in name (see `leasehold scenarios`) or a file
     scenario: Option<String>,
@@ -72,7 +81,8 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) fn run(self, mut given: Given) -> Result<(), CommandError> {
-        let live = self.service.log.start()?;
+        let repeated = RepeatedWarnings::default();
+        let live = self.service.log.start_with(Some(repeated.clone()))?;
         let is_built_in = given
             .scenario
             .as_deref()
@@ -89,6 +99,9 @@ impl Run {
             .service
             .prepare(self.speed, live, || check_new_simulation(&given))?;
         let store = &*context.store.store;
+        if matches!(read_catalog(store), Ok(None)) {
+            set_default_format(&mut given)?;
+        }
         let plan = SimulationStart::plan(
             store,
             &given.settings,
@@ -126,42 +139,104 @@ impl Run {
             print_message(&format!("repeating until --end-operations: {operations}"));
         }
         let leases = recovered.machine.cluster().catalog().tables().group_count();
-        if settings.store.format == Format::Naive && settings.store.layout == Layout::Full {
-            print_message(&describe_naive_writes(settings, leases));
-        }
+        let place = self
+            .service
+            .directory()
+            .map_or("memory".to_owned(), |data| data.display().to_string());
         print_message(&format!(
-            "{} on {}, {}, layout {}\nlistening on {}",
+            "{} on {}: {} into {place}\nlistening on {}",
             counted(leases, "lease"),
             counted(settings.cluster.nodes.into(), "node"),
-            settings.store.format,
-            settings.store.layout.name(),
+            describe_renewals(settings),
             context.url
         ));
+        if let Some(text) = describe_large_writes(settings, leases, self.speed, run_for) {
+            print_message(&wrapped_text(&text));
+        }
         let (event_loop, view) = self
             .service
             .event_loop(&context, recovered, "run", self.speed, run_for)?;
-        context.run(event_loop, view)
+        context.run(event_loop, view, &repeated)
     }
 }
 
-/// How much a cluster writes that stores each batch whole in the naive format.
-fn describe_naive_writes(scenario: &Scenario, leases: u64) -> String {
-    let names = scenario.process_names();
-    let row_sizes = names
-        .nodes()
+/// Lets a new cluster without a scenario store whole compact batches, unless the user or the model has chosen how to store them.
+fn set_default_format(given: &mut Given) -> Result<(), CommandError> {
+    let is_chosen = ["format", "layout", "snapshot-every"]
         .iter()
-        .map(|name| naive_row_size(name.len(), None));
-    let row_bytes = row_sizes.sum::<usize>() as f64 / names.nodes().len().max(1) as f64;
-    let batch_bytes = header_size(Format::Naive) as f64 + leases as f64 * row_bytes;
-    let interval = Duration::from_millis(scenario.timings.renewal_interval_ms());
-    let written_in = |time: Duration| bytes(batch_bytes * time.div_duration_f64(interval));
-    format!(
-        "naive writes {} a renewal, {} a day, and keeps {} for {}",
-        bytes(batch_bytes),
-        written_in(Duration::from_secs(86_400)),
-        written_in(scenario.store.retain),
-        short_duration(scenario.store.retain),
-    )
+        .any(|name| given.settings.is_given(name));
+    let has_usual_default = given.settings.to_config()?.store.format == Format::Columnar;
+    if given.scenario.is_none() && !is_chosen && has_usual_default {
+        given
+            .settings
+            .set("format", Format::Compact.name(), Origin::BuiltIn);
+    }
+    Ok(())
+}
+
+fn renewal_interval(scenario: &Scenario) -> Duration {
+    Duration::from_millis(scenario.timings.renewal_interval_ms())
+}
+
+fn describe_renewals(scenario: &Scenario) -> String {
+    let format = scenario.store.format;
+    let interval = short_duration(renewal_interval(scenario));
+    match scenario.store.layout {
+        Layout::Full => format!("one {format} batch every {interval}"),
+        Layout::Delta => format!("{format} with a delta every {interval}"),
+    }
+}
+
+/// How much a run will store in whole batches, if that is a lot: always for `naive`, and otherwise for a long run at full speed.
+fn describe_large_writes(
+    scenario: &Scenario,
+    leases: u64,
+    speed: Speed,
+    run_for: Option<Duration>,
+) -> Option<String> {
+    let store = &scenario.store;
+    let batch_bytes = leases as f64 * bytes_per_lease(scenario);
+    let stored_in =
+        |time: Duration| batch_bytes * time.div_duration_f64(renewal_interval(scenario));
+    let is_large =
+        speed == Speed::Max && run_for.is_none_or(|time| stored_in(time) > LARGE_RUN_BYTES);
+    if store.layout == Layout::Delta || !(is_large || store.format == Format::Naive) {
+        return None;
+    }
+    let amount = match run_for {
+        Some(time) => format!("{} in {}", bytes(stored_in(time)), short_duration(time)),
+        None => format!("{} in each simulated day", bytes(stored_in(DAY))),
+    };
+    let flag = if store.format == Format::Columnar {
+        "--layout delta"
+    } else {
+        "--format columnar"
+    };
+    Some(format!(
+        "This run stores about {amount}, and a disk gets up to four times as much. It keeps only the last {}, about {}. \
+         With {flag} it stores deltas, which are far smaller.",
+        short_duration(store.retain),
+        bytes(stored_in(store.retain)),
+    ))
+}
+
+/// The approximate size of a lease in a whole batch of a long run, bytes.
+fn bytes_per_lease(scenario: &Scenario) -> f64 {
+    let names = scenario.process_names();
+    let nodes = names.nodes().len().max(1) as f64;
+    match scenario.store.format {
+        Format::Naive => {
+            let sizes = names
+                .nodes()
+                .iter()
+                .map(|name| naive_row_size(name.len(), None));
+            sizes.sum::<usize>() as f64 / nodes
+        }
+        // Leases that were granted together differ only in their holders.
+        Format::Columnar => nodes.log2() / 8.0,
+        // The flags, the holder, four bytes for the age and one for the logical time.
+        _ => 7.0,
+    }
 }
 
 /// Validates the settings of a simulated cluster that is not stored yet.

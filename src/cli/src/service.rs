@@ -1,6 +1,6 @@
 //! What `run` and `driver` share: flags, the store, the server and the thread of the event loop.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
@@ -32,7 +32,9 @@ use crate::args::store::StoreArgs;
 use crate::live::{self, LogArgs};
 use crate::output::{CommandError, Context, print_message};
 use crate::query::ensure_restored;
+use crate::repeated_warnings::RepeatedWarnings;
 use crate::signals::Signals;
+use crate::status_text;
 
 /// Flags of `run` and `driver`.
 #[derive(Debug, Args)]
@@ -61,6 +63,11 @@ pub(crate) struct ServiceArgs {
 }
 
 impl ServiceArgs {
+    /// The data directory, if the store has one.
+    pub(crate) fn directory(&self) -> Option<&Path> {
+        self.store.directory(&self.data)
+    }
+
     /// Catches signals, starts to listen and opens the store. Before it creates a new store, it calls `check_new` to validate
     /// the settings.
     pub(crate) fn prepare(
@@ -81,7 +88,7 @@ impl ServiceArgs {
         // First, so that a signal during the start also ends the process cleanly.
         let (runtime, signals) = live::start_runtime(2)?;
         let (listener, url) = runtime.block_on(self.access.listen(&access.tls))?;
-        if let Some(data) = self.store.directory(&self.data) {
+        if let Some(data) = self.directory() {
             ensure_restored(data)?;
         }
         let store = recovery::open(&kind, speed)?;
@@ -116,10 +123,7 @@ impl ServiceArgs {
             pid: std::process::id(),
             url: context.url.clone(),
             store: self.store.name().to_owned(),
-            data: self
-                .store
-                .directory(&self.data)
-                .map(|data| data.display().to_string()),
+            data: self.directory().map(|data| data.display().to_string()),
             speed: speed.to_string(),
             seed: settings.seed,
             faults_allowed: context.access.allow_faults && !context.access.allow_nodes,
@@ -143,7 +147,7 @@ impl ServiceArgs {
         &self,
         url: &str,
     ) -> Result<Option<InstanceFile>, CommandError> {
-        let Some(data) = self.store.directory(&self.data) else {
+        let Some(data) = self.directory() else {
             return Ok(None);
         };
         let instance = Instance {
@@ -223,11 +227,12 @@ impl ServiceContext {
     }
 
     /// Runs the event loop on its own thread, and the server on the runtime, until a signal or the
-    /// end of the event loop. Then prints a summary.
+    /// end of the event loop. Then prints a summary, with the counts of the `repeated` warnings.
     pub(crate) fn run(
         self,
         mut event_loop: EventLoop,
         view: Arc<View>,
+        repeated: &RepeatedWarnings,
     ) -> Result<(), CommandError> {
         let Self {
             runtime,
@@ -239,6 +244,7 @@ impl ServiceContext {
             live,
             ..
         } = self;
+        let run_for = event_loop.run_for();
         event_loop.start_store_threads(&command_queue)?;
         let sampler = FormatSampler::start(view.clone()).context("can't start a thread")?;
         let service = Service {
@@ -271,11 +277,16 @@ impl ServiceContext {
             };
             let server = tokio::spawn(serve(listener, service, Box::pin(shutdown)));
             let shown = view.clone();
+            let repeated = repeated.clone();
             let status_line = tokio::spawn(live::show(live, "{wide_msg}\n{prefix}", move |bar| {
                 let status = shown.status();
                 if shown.sync_store().is_ok() {
-                    bar.set_message(live::lease_line(&status));
-                    bar.set_prefix(live::size_lines(&status));
+                    bar.set_message(status_text::lease_line(&status));
+                    bar.set_prefix(status_text::detail_lines(
+                        &status,
+                        run_for,
+                        repeated.omitted(),
+                    ));
                 }
             }));
             tokio::select! {
@@ -295,9 +306,12 @@ impl ServiceContext {
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         runtime.shutdown_timeout(Duration::from_secs(1));
+        for description in repeated.descriptions() {
+            print_message(&description);
+        }
         result?;
         sampler.finish();
-        live::print_summary(&view.status())
+        live::print_summary_text(&status_text::summary(&view.status()))
     }
 }
 

@@ -22,6 +22,9 @@ use crate::store_client::StoreEvent;
 /// Time-out for the result of an admin command.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a request waits for the event loop to show the present traffic.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// A request of an administrator.
 #[derive(Debug)]
 pub enum AdminRequest {
@@ -77,6 +80,8 @@ pub enum Command {
     Driver(DriverCommand),
     /// The result of a store call, or an event of the watch.
     Store(StoreEvent),
+    /// Bring the exchange in the view up to date, and reply then.
+    ShowExchange(oneshot::Sender<()>),
 }
 
 /// An input of a driver's process that a simulated cluster does not have.
@@ -123,6 +128,14 @@ impl CommandQueue {
     /// The number of a new connection.
     pub(crate) fn next_connection_id(&self) -> ConnectionId {
         1 + self.last_id.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Waits until the view has the present traffic of the exchange. If the event loop is busy or has ended, the view keeps
+    /// the earlier traffic, so that `/metrics` still answers.
+    pub(crate) async fn refresh_exchange(&self) {
+        let (sender, shown) = oneshot::channel();
+        self.send(Command::ShowExchange(sender));
+        let _ = timeout(EXCHANGE_TIMEOUT, shown).await;
     }
 
     /// Executes an admin command and waits for its result.

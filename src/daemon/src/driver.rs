@@ -14,6 +14,7 @@ use leasehold_embed::random_seed;
 use leasehold_embed::sockets::{Socket, SocketEvent};
 use leasehold_exchange::connection::CloseReason;
 use leasehold_exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
+use leasehold_exchange::stats::Peer;
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
@@ -251,6 +252,30 @@ impl DriverRuntime {
             None
         }
     }
+
+    fn peers(&self) -> Vec<Peer> {
+        let endpoint = self.driver.endpoint();
+        let mut peers = endpoint.peers(|id| {
+            self.connections
+                .get(&id)
+                .map_or(0, |connection| connection.socket.queued_bytes())
+        });
+        let connected = self
+            .connections
+            .iter()
+            .filter_map(|(id, connection)| Some((&endpoint.peer(*id)?.node.name, connection.peer)));
+        let addresses: BTreeMap<_, _> = connected.collect();
+        for peer in &mut peers {
+            // Requests to a node's server contain the token. They go only to the machine from which the node has sent it.
+            let ip = |address: &str| Some(address.parse::<SocketAddr>().ok()?.ip().to_canonical());
+            peer.address.take_if(|address| {
+                addresses
+                    .get(&peer.name)
+                    .is_none_or(|own| ip(address) != Some(*own))
+            });
+        }
+        peers
+    }
 }
 
 impl StateMachine for DriverRuntime {
@@ -472,28 +497,12 @@ impl StateMachine for DriverRuntime {
         self.served.missing_since
     }
 
+    fn write_peers(&self, view: &View) {
+        view.set_peers(self.peers());
+    }
+
     fn write_exchange(&self, view: &View) {
-        let endpoint = self.driver.endpoint();
-        let mut peers = endpoint.peers(|id| {
-            self.connections
-                .get(&id)
-                .map_or(0, |connection| connection.socket.queued_bytes())
-        });
-        let connected = self
-            .connections
-            .iter()
-            .filter_map(|(id, connection)| Some((&endpoint.peer(*id)?.node.name, connection.peer)));
-        let addresses: BTreeMap<_, _> = connected.collect();
-        for peer in &mut peers {
-            // Requests to a node's server contain the token. They go only to the machine from which the node has sent it.
-            let ip = |address: &str| Some(address.parse::<SocketAddr>().ok()?.ip().to_canonical());
-            peer.address.take_if(|address| {
-                addresses
-                    .get(&peer.name)
-                    .is_none_or(|own| ip(address) != Some(*own))
-            });
-        }
-        view.set_exchange(peers, endpoint.counts());
+        view.set_exchange(self.peers(), self.driver.endpoint().counts());
     }
 }
 

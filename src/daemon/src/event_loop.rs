@@ -16,12 +16,14 @@ use leasehold_metadata::catalog::command::{AdminCommand, Answer, CommandId, Reco
 use leasehold_metadata::catalog::settings::{ClusterSettings, StoreSettings};
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::watch::WatchedRevision;
+use leasehold_text::time::short_duration;
 use tracing::warn;
 
 use crate::DaemonError;
 use crate::clock::{ScaledClock, Speed};
 use crate::commands::{AdminReply, AdminRequest, Command, CommandQueue};
 use crate::event::{DaemonEvent, DaemonOutput};
+use crate::sample_recorder::SampleRecorder;
 use crate::state_machine::{Recovered, StateMachine};
 use crate::store_client::{CompletedCall, OpenStore, StoreClient, StoreEvent};
 use crate::view::View;
@@ -56,6 +58,7 @@ pub struct EventLoop {
     speed: Speed,
     /// Cluster time at which the event loop ends.
     end: Micros,
+    run_for: Option<Duration>,
     /// A store call that was refused at full speed. Cluster time waits until it succeeds.
     refused_call: Option<StoreCall>,
     /// The settings of the last batch that was sent to the store.
@@ -96,6 +99,7 @@ impl EventLoop {
                 recovered.revision,
                 leases,
                 view.history_pins().clone(),
+                SampleRecorder::new(view.clone(), speed),
             )?,
             view: ViewUpdater::new(view, &mut recovered.machine, leases, speed),
             clock,
@@ -104,11 +108,17 @@ impl EventLoop {
             machine: Box::new(recovered.machine),
             speed,
             end,
+            run_for,
             refused_call: None,
             working_settings: None,
             replies: BTreeMap::new(),
             tasks_run_at: None,
         })
+    }
+
+    /// The cluster time after which the event loop ends, if it has an end.
+    pub const fn run_for(&self) -> Option<Duration> {
+        self.run_for
     }
 
     /// Moves store calls to threads, unless cluster time waits for the store. Results arrive through `commands`,
@@ -164,11 +174,11 @@ impl EventLoop {
             if !self.handle_queued_commands(commands, has_stalled)? {
                 return Ok(());
             }
-            if has_command && !timeout.is_zero() {
+            if let Some(call) = self.refused_call.take() {
+                self.send_store_call(call)?;
+            } else if has_command && !timeout.is_zero() {
                 // The command has arrived before the next event was due.
                 self.run_periodic_tasks(0);
-            } else if let Some(call) = self.refused_call.take() {
-                self.send_store_call(call)?;
             } else if due == self.end {
                 self.machine.advance_to(due);
                 return Ok(());
@@ -205,7 +215,7 @@ impl EventLoop {
         {
             return false;
         }
-        let stall = humantime::format_duration(Duration::from_millis(lag.as_millis() as u64));
+        let stall = short_duration(lag);
         if is_time_shared {
             warn!("the event loop stalled for {stall}: this process was suspended or overloaded");
         } else {
@@ -244,6 +254,11 @@ impl EventLoop {
             Command::Stop => {}
             Command::Admin(command, reply) => return self.execute(command, Some(reply)),
             Command::Store(event) => return self.on_store_event(event),
+            Command::ShowExchange(shown) => {
+                self.view.show_exchange(&*self.machine);
+                // The request may have stopped waiting.
+                let _ = shown.send(());
+            }
             Command::Driver(command) => self.machine.on_command(self.cluster_time(), command),
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! [`FormatSampler`]: writes and reads the present leases in three formats, from time to time.
 //!
 //! The sampler has its own thread, and reads only the [`View`]. So it can't delay a driver or change a trace.
+//! `SampleRecorder` puts samples into the size rows, where they outlast the process.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ const MAX_FINAL_SAMPLE_TIME: Duration = Duration::from_millis(500);
 /// A larger `naive` batch is not written, because that would multiply the memory of the process.
 const MAX_NAIVE_BYTES: usize = 64 << 20;
 
-/// The thread that adds a [`FormatSample`] to a view from time to time. It ends when the sampler is dropped.
+/// The thread that puts a new [`FormatSample`] into a view from time to time. It ends when the sampler is dropped.
 pub struct FormatSampler {
     finish: Sender<()>,
     thread: JoinHandle<()>,
@@ -76,7 +77,7 @@ fn run(view: &View, finished: &Receiver<()>) {
         let newest = view.leases();
         if let Some(update) = newest.filter(|update| Some(update.revision) != sampled_revision) {
             let start = now();
-            view.add_format_sample(sample(&update));
+            view.set_format_sample(sample(&update));
             sampled_revision = Some(update.revision);
             sample_time = start.elapsed();
             pause = pause_after(sample_time);
@@ -97,11 +98,12 @@ fn sample(update: &LeaseUpdate) -> FormatSample {
         time: update.time.physical(),
         revision: update.revision,
         leases: update.batch.len() as u64,
-        formats: measurements.into(),
+        formats: measurements,
     }
 }
 
-fn measure(format: Format, batch: &LeaseBatch) -> FormatMeasurement {
+/// Writes and reads a batch in a format. Takes some milliseconds for 25,000 leases.
+pub(crate) fn measure(format: Format, batch: &LeaseBatch) -> FormatMeasurement {
     let mut measurement = FormatMeasurement {
         format: format.name().to_owned(),
         bytes: None,

@@ -28,6 +28,7 @@ mod metrics;
 pub mod node_client;
 mod outage_log;
 pub mod recovery;
+mod sample_recorder;
 pub mod server;
 pub mod settings;
 pub mod state_machine;

@@ -50,10 +50,8 @@ pub struct Metrics {
     pub negotiations: Family<Label, Counter>,
     /// Batch writes by result: `committed`, `conflict`, `unknown`, `failed`.
     pub writes: Family<Label, Counter>,
-    /// Bytes of stored records, by form: `snapshot`, `delta`.
+    /// Bytes of all stored keys and values, by form: `snapshot`, `delta` or `bookkeeping`.
     pub stored_bytes: Family<Label, Counter>,
-    /// Bytes of the keys, size rows and heartbeats that were stored with them.
-    pub bookkeeping_bytes: Counter,
     /// Bytes of the same batches in the naive format.
     pub naive_bytes: Counter,
     /// Bytes of the latest stored record.
@@ -92,7 +90,6 @@ impl Default for Metrics {
             negotiations: Family::default(),
             writes: Family::default(),
             stored_bytes: Family::default(),
-            bookkeeping_bytes: Counter::default(),
             naive_bytes: Counter::default(),
             last_bytes: Gauge::default(),
             encode_time: duration(),
@@ -141,18 +138,11 @@ impl Metrics {
         let help = "Seconds of cluster time in a second of real time; 0 at full speed";
         registry.register("speed", help, self.speed.clone());
 
-        for form in ["snapshot", "delta"] {
+        for form in ["snapshot", "delta", "bookkeeping"] {
             drop(self.stored_bytes.get_or_create(&[("form", form)]));
         }
-        let help = "Stored records of batches";
+        let help = "All stored keys and values: whole batches, deltas, and the rest";
         registry.register_with_unit("stored", help, Unit::Bytes, self.stored_bytes.clone());
-        let help = "Keys, size rows and heartbeats that were stored with them";
-        registry.register_with_unit(
-            "bookkeeping",
-            help,
-            Unit::Bytes,
-            self.bookkeeping_bytes.clone(),
-        );
         let help = "The same batches in the naive format";
         registry.register_with_unit("naive", help, Unit::Bytes, self.naive_bytes.clone());
         let help = "The latest stored record";

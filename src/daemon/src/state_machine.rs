@@ -101,7 +101,11 @@ pub trait StateMachine: Send {
     /// Returns since when a group has been without a server, if one is.
     fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<Micros>;
 
-    /// Shows the connections between drivers and nodes, if there are any.
+    /// Shows the addresses and states of node processes, which the server needs to reach them. A simulation has none.
+    fn write_peers(&self, _view: &View) {}
+
+    /// Shows the connections between drivers and nodes with their traffic. That is slow with many nodes, so it is done only for
+    /// a request.
     fn write_exchange(&self, view: &View);
 }
 

@@ -3,8 +3,8 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,19 +12,20 @@ use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_embed::clock::monotonic as now;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_metadata::outages::{OutageProgress, OutageRecord};
+use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::sizes::{ComparedFormats, UnrecordedBytes};
 use leasehold_metadata::records::watch::{WatchDecoder, WatchedRevision};
-use leasehold_metadata::records::{
-    self, LEASE_PREFIX, ReadError, SizeRow, StoredState, outages, size_key,
-};
+use leasehold_metadata::records::{self, ReadError, SizeRow, StoredState, outages, size_key};
 use leasehold_metastorage::faulty::{FaultyStore, StoreFaults};
-use leasehold_metastorage::store::{Metastorage, Revision, StoreError, Watch};
+use leasehold_metastorage::store::{Metastorage, Revision, StoreError, Watch, WatchEvent};
 use leasehold_stores::retry::Backoff;
 use leasehold_stores::sled::SledStore;
 use tokio::runtime::{Builder, Runtime};
 use tracing::warn;
 
 use crate::DaemonError;
+use crate::sample_recorder::SampleRecorder;
 use crate::view::HistoryPins;
 
 /// An open store.
@@ -73,6 +74,10 @@ const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time without a revision after which the watch checks whether the store was restored.
 const MAX_WATCH_SILENCE: Duration = Duration::from_secs(3);
 
+/// Maximum number of revisions from before the start whose bytes are counted. The watch delivers no leases until it has
+/// passed them.
+const MAX_EARLIER_REVISIONS: u64 = 10_000;
+
 /// Delays between attempts to read the leases again after the watch has missed revisions.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
@@ -91,6 +96,9 @@ pub(crate) struct StoreClient {
     watcher: Option<LeaseWatcher>,
     threads: Option<Threads>,
     history_pins: HistoryPins,
+    samples: SampleRecorder,
+    /// Shared with the watch, which counts them.
+    unrecorded: Arc<Mutex<UnrecordedBytes>>,
     /// Drivers' requests that are running on threads.
     pending_calls: Vec<PendingCall>,
     /// The latest batch from the watch.
@@ -206,17 +214,13 @@ impl StoreClient {
         revision: Revision,
         leases: Option<(&StoredState, &Arc<LeaseUpdate>)>,
         history_pins: HistoryPins,
+        samples: SampleRecorder,
     ) -> Result<Self, StoreError> {
-        let decoder = leases.map(|(state, _)| WatchDecoder::from_state(state));
-        let watch = store.store.watch(LEASE_PREFIX, revision + 1)?;
-        let watcher = LeaseWatcher {
-            watch,
-            decoder: decoder.unwrap_or_default(),
-            is_behind: false,
-            revision,
-        };
+        let watcher = LeaseWatcher::new(&*store.store, revision, leases.map(|(state, _)| state))?;
         Ok(Self {
             store,
+            samples,
+            unrecorded: Arc::clone(&watcher.unrecorded),
             watcher: Some(watcher),
             threads: None,
             history_pins,
@@ -282,7 +286,16 @@ impl StoreClient {
                 is_optional,
             });
         }
-        self.run(StoreEvent::CallCompleted, |store| execute_call(store, call))
+        let additions = match &call.request {
+            StoreRequest::Write(write) => RowAdditions {
+                formats: self.samples.figures_for(write),
+                unrecorded_bytes: lock(&self.unrecorded).for_write(write),
+            },
+            _ => RowAdditions::default(),
+        };
+        self.run(StoreEvent::CallCompleted, |store| {
+            execute_call(store, call, additions)
+        })
     }
 
     /// Why a request is not sent to the store. The driver repeats it later.
@@ -347,6 +360,7 @@ impl StoreClient {
         let revision = write.row.revision;
         let mut stored = Vec::new();
         if write.is_stored() {
+            self.samples.on_stored(&write.row.formats);
             write.stored_at = Some(ReplyTime {
                 real: now(),
                 cluster_ms: time,
@@ -472,7 +486,22 @@ fn is_optional(request: &StoreRequest) -> bool {
     )
 }
 
-fn execute_call(store: &dyn Metastorage, call: StoreCall) -> Box<CompletedCall> {
+/// What this process adds to the size row of a batch.
+#[derive(Default)]
+struct RowAdditions {
+    formats: ComparedFormats,
+    unrecorded_bytes: u64,
+}
+
+fn lock(unrecorded: &Mutex<UnrecordedBytes>) -> MutexGuard<'_, UnrecordedBytes> {
+    unrecorded.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn execute_call(
+    store: &dyn Metastorage,
+    call: StoreCall,
+    additions: RowAdditions,
+) -> Box<CompletedCall> {
     let id = call.call_id();
     let is_optional = is_optional(&call.request);
     let (mut write, mut encoded) = (None, None);
@@ -480,11 +509,16 @@ fn execute_call(store: &dyn Metastorage, call: StoreCall) -> Box<CompletedCall> 
         let began = now();
         encoded = records::encode(batch).ok();
         let encode_time = began.elapsed();
-        let (format, stored_bytes) = encoded.as_ref().map_or((batch.format, 0), |encoded| {
-            (encoded.format(), encoded.bytes())
-        });
+        let row = match &mut encoded {
+            Some(encoded) => {
+                encoded.size_row.set_formats(additions.formats);
+                encoded.size_row.add_bookkeeping(additions.unrecorded_bytes);
+                encoded.size_row.clone()
+            }
+            None => SizeRow::of(batch, batch.format, 0),
+        };
         write = Some(WriteStats {
-            row: SizeRow::of(batch, format, stored_bytes),
+            row,
             is_renewal: batch.cause.renewal,
             encode_time,
             store_time: Duration::ZERO,
@@ -564,7 +598,7 @@ impl Drop for Threads {
     }
 }
 
-/// Watches and decodes the leases. Reads them again after the watch has missed revisions.
+/// Watches all keys, counts their bytes and decodes the leases. Reads the leases again after the watch has missed revisions.
 struct LeaseWatcher {
     watch: Box<dyn Watch>,
     decoder: WatchDecoder,
@@ -572,9 +606,41 @@ struct LeaseWatcher {
     is_behind: bool,
     /// The last revision that was delivered.
     revision: Revision,
+    /// Until the watch has passed it: the revision at the start. Events up to it are only counted.
+    start_revision: Option<Revision>,
+    unrecorded: Arc<Mutex<UnrecordedBytes>>,
 }
 
 impl LeaseWatcher {
+    /// Delivers the revisions after `revision`, at which the store had this `state`. The watch begins earlier, after the last
+    /// batch or at the creation of the cluster, because no size row has the bytes of the writes since then. May block.
+    fn new(
+        store: &dyn Metastorage,
+        revision: Revision,
+        state: Option<&StoredState>,
+    ) -> Result<Self, StoreError> {
+        let recorded = match state {
+            Some(state) => state.revision,
+            None => match store.get(RECORD_KEY, None) {
+                Ok(Some(record)) => record.create_revision.saturating_sub(1),
+                _ => revision,
+            },
+        };
+        let recorded = recorded.clamp(revision.saturating_sub(MAX_EARLIER_REVISIONS), revision);
+        let watch = match store.watch(b"", recorded + 1) {
+            Err(StoreError::Compacted { .. }) => store.watch(b"", revision + 1)?,
+            watch => watch?,
+        };
+        Ok(Self {
+            watch,
+            decoder: state.map(WatchDecoder::from_state).unwrap_or_default(),
+            is_behind: false,
+            revision,
+            start_revision: (recorded < revision).then_some(revision),
+            unrecorded: Arc::new(Mutex::new(UnrecordedBytes::after(recorded))),
+        })
+    }
+
     /// Posts all revisions until the process ends.
     #[allow(clippy::disallowed_methods, reason = "runs on a thread of its own")]
     fn run(
@@ -623,7 +689,7 @@ impl LeaseWatcher {
         timeout: Duration,
     ) -> Result<Option<(WatchedRevision, Duration)>, DaemonError> {
         if !self.is_behind {
-            let event = self.watch.next(timeout);
+            let event = self.next_lease_event(store, timeout);
             let began = now();
             let decoded = match event {
                 Ok(None) => return Ok(None),
@@ -647,9 +713,37 @@ impl LeaseWatcher {
         }
     }
 
+    /// The next event after the start that changes keys of the leases.
+    fn next_lease_event(
+        &mut self,
+        store: &dyn Metastorage,
+        timeout: Duration,
+    ) -> Result<Option<WatchEvent>, StoreError> {
+        loop {
+            let event = match (self.watch.next(timeout), self.start_revision) {
+                (Ok(Some(event)), _) => event,
+                // No lease depends on the history from before the start.
+                (Err(_), Some(start)) => {
+                    self.start_revision = None;
+                    self.watch = store.watch(b"", start + 1)?;
+                    continue;
+                }
+                (result, _) => return result,
+            };
+            self.start_revision.take_if(|start| event.revision > *start);
+            let event = lock(&self.unrecorded).count(event);
+            if event.is_some() && self.start_revision.is_none() {
+                return Ok(event);
+            }
+        }
+    }
+
     fn catch_up(&mut self, store: &dyn Metastorage) -> Result<WatchedRevision, ReadError> {
         // The watch starts before the read: a revision between the two is delivered twice instead of never.
-        self.watch = store.watch(LEASE_PREFIX, store.revision()? + 1)?;
+        let revision = store.revision()?;
+        self.watch = store.watch(b"", revision + 1)?;
+        self.start_revision = None;
+        *lock(&self.unrecorded) = UnrecordedBytes::after(revision);
         let event = self.decoder.catch_up(store)?;
         self.is_behind = false;
         Ok(event)

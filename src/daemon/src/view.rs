@@ -42,9 +42,6 @@ const MAX_QUEUED_EVENTS: usize = 65_536;
 /// Maximum number of renewals that are kept: one hour, at one renewal every 2.5 s.
 const MAX_RENEWALS: usize = 1_440;
 
-/// Maximum number of format samples that are kept. Then every second one is dropped, so that they cover the whole run.
-const MAX_FORMAT_SAMPLES: usize = 720;
-
 /// Period of the [`Timeline`], milliseconds of cluster time.
 const TIMELINE_MS: u64 = 3_600_000;
 
@@ -68,7 +65,6 @@ pub struct View {
     tables: watch::Sender<Tables>,
     settings: watch::Sender<Arc<ProcessSettings>>,
     renewals: watch::Sender<VecDeque<Renewal>>,
-    format_samples: watch::Sender<Vec<FormatSample>>,
     timeline: watch::Sender<Timeline>,
     open_outages: watch::Sender<Vec<Arc<OutageRecord>>>,
     exchange: watch::Sender<Arc<Exchange>>,
@@ -142,7 +138,6 @@ impl View {
             tables: watch::Sender::default(),
             settings: watch::Sender::default(),
             renewals: watch::Sender::default(),
-            format_samples: watch::Sender::default(),
             timeline: watch::Sender::default(),
             open_outages: watch::Sender::default(),
             exchange: watch::Sender::default(),
@@ -265,19 +260,13 @@ impl View {
         });
     }
 
-    /// The format samples since the start, oldest first. Old ones are further apart.
-    pub(crate) fn format_samples(&self) -> Vec<FormatSample> {
-        self.format_samples.borrow().clone()
+    /// The latest sample of the formats.
+    pub(crate) fn format_sample(&self) -> Option<FormatSample> {
+        self.status.borrow().format_sample.clone()
     }
 
-    /// Adds a format sample, and shows it in the status.
-    pub(crate) fn add_format_sample(&self, sample: FormatSample) {
-        self.format_samples.send_modify(|samples| {
-            if samples.len() == MAX_FORMAT_SAMPLES {
-                *samples = samples.drain(..).step_by(2).collect();
-            }
-            samples.push(sample.clone());
-        });
+    /// Shows a sample of the formats in the status.
+    pub(crate) fn set_format_sample(&self, sample: FormatSample) {
         self.update_status(|status| status.format_sample = Some(sample));
     }
 
@@ -304,13 +293,22 @@ impl View {
         self.open_outages.send_replace(outages);
     }
 
-    /// The exchange with nodes.
+    /// The exchange with nodes. Its traffic, and the peers of a simulation, are those of the last request for them.
     pub(crate) fn exchange(&self) -> Arc<Exchange> {
         self.exchange.borrow().clone()
     }
 
     /// Sets the peers and the traffic of the exchange.
-    pub fn set_exchange(&self, mut peers: Vec<Peer>, counts: TrafficCounts) {
+    pub fn set_exchange(&self, peers: Vec<Peer>, counts: TrafficCounts) {
+        self.replace_exchange(peers, Arc::new(counts));
+    }
+
+    /// Sets the peers of the exchange, and keeps its traffic.
+    pub(crate) fn set_peers(&self, peers: Vec<Peer>) {
+        self.replace_exchange(peers, Arc::clone(&self.exchange().counts));
+    }
+
+    fn replace_exchange(&self, mut peers: Vec<Peer>, counts: Arc<TrafficCounts>) {
         peers.sort_by(|a, b| a.name.cmp(&b.name));
         self.exchange
             .send_replace(Arc::new(Exchange { peers, counts }));
@@ -475,18 +473,18 @@ pub struct Status {
     pub snapshot_bytes: u64,
     /// Bytes of the records of deltas.
     pub delta_bytes: u64,
-    /// Real time spent on snapshots, microseconds: encoding, storing, decoding, comparing.
-    pub snapshot_us: u64,
+    /// Bytes of all keys and values that were stored, up to the latest batch.
+    pub total_stored_bytes: u64,
+    /// Bytes of the same batches in the naive format.
+    pub total_naive_bytes: u64,
     /// Real time since the event loop started, microseconds.
     pub real_us: u64,
     /// When all groups were served for the first time.
     pub first_all_served: Option<FirstAllServed>,
     /// Batch writes that had a conflict, failed, or have an unknown outcome.
     pub writes_unconfirmed: u64,
-    /// Bytes of the record of the latest batch.
-    pub stored_bytes: u64,
-    /// Bytes that were stored with that record: keys, size row and heartbeat.
-    pub bookkeeping_bytes: u64,
+    /// Bytes of the record of the latest batch: the whole batch or a delta.
+    pub record_bytes: u64,
     /// Bytes of the same batch in the naive format.
     pub naive_bytes: u64,
     /// The latest sample of the leases in the formats `naive`, `compact` and `columnar`.
@@ -537,7 +535,7 @@ pub struct FormatSample {
     /// Number of its leases.
     pub leases: u64,
     /// `naive`, `compact` and `columnar`, in this order.
-    pub formats: Vec<FormatMeasurement>,
+    pub formats: [FormatMeasurement; 3],
 }
 
 /// Size and times of a batch in one format. A time is the minimum of up to five rounds.
@@ -562,8 +560,6 @@ pub struct FirstAllServed {
     pub elapsed_ms: u64,
     /// Real time since the start, microseconds.
     pub real_us: u64,
-    /// Part of it that was spent on snapshots, microseconds.
-    pub snapshot_us: u64,
 }
 
 /// A period in which groups that had been served before were served by no node. Times are cluster time in
@@ -937,7 +933,7 @@ pub(crate) struct Exchange {
     /// The nodes, by name.
     pub peers: Vec<Peer>,
     /// Traffic since this process started.
-    pub counts: TrafficCounts,
+    pub counts: Arc<TrafficCounts>,
 }
 
 /// The latest known load of each node.

@@ -20,9 +20,9 @@ use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
 use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
 use leasehold_metadata::catalog::setting::to_text;
+use leasehold_metadata::records::StoredState;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::watch::WatchedRevision;
-use leasehold_metadata::records::{SizeRow, StoredState};
 use leasehold_sketch::statistics::KeySnapshot;
 use tracing::{Level, debug, enabled, info, warn};
 
@@ -49,6 +49,9 @@ const GRANT_LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Real time between two syncs of a store that defers them, if nothing is shown in between. Each sync writes history that is
 /// compacted soon after.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Requests for the traffic of the exchange share one result for this time, so that many of them don't slow the event loop.
+const MAX_EXCHANGE_AGE: Duration = Duration::from_millis(50);
 
 /// Cluster time by which events must be late to count as lag, microseconds.
 const LAG_THRESHOLD: Micros = 2_000_000;
@@ -81,6 +84,7 @@ pub(crate) struct ViewUpdater {
     clock_steps: ClockStepDetector,
     lag_logged_at: Option<Instant>,
     synced_at: Instant,
+    exchange_shown_at: Option<Instant>,
     /// Cluster time of the latest log line about the status.
     status_logged_at: Micros,
     /// Real time of that line; `None` before the first one.
@@ -123,6 +127,7 @@ impl ViewUpdater {
             clock_steps: ClockStepDetector::start(),
             lag_logged_at: None,
             synced_at: now(),
+            exchange_shown_at: None,
             status_logged_at: cluster.now(),
             status_logged_at_real: None,
             grant_progress: None,
@@ -132,8 +137,7 @@ impl ViewUpdater {
             updater.count_changes(cluster, update);
             view.set_leases(update.clone());
             view.update_status(|status| {
-                status.stored_bytes = state.record_bytes;
-                status.bookkeeping_bytes = SizeRow::bookkeeping_of_renewal(&update.batch);
+                status.record_bytes = state.record_bytes;
                 status.naive_bytes = naive_size(&update.batch) as u64;
             });
         }
@@ -152,6 +156,17 @@ impl ViewUpdater {
         self.view.set_settings(settings);
         self.view
             .update_status(|status| status.set_store_settings(&store));
+    }
+
+    /// Shows the present traffic between drivers and nodes.
+    pub(crate) fn show_exchange(&mut self, cluster: &dyn StateMachine) {
+        if self
+            .exchange_shown_at
+            .is_none_or(|at| at.elapsed() >= MAX_EXCHANGE_AGE)
+        {
+            cluster.write_exchange(&self.view);
+            self.exchange_shown_at = Some(now());
+        }
     }
 
     /// Shows the load of a simulated node.
@@ -376,9 +391,6 @@ impl ViewUpdater {
             self.view.update_status(|status| {
                 status.batches += 1;
                 status.decode_us = decode_time.as_micros() as u64;
-                if event.is_snapshot {
-                    status.snapshot_us += status.decode_us;
-                }
             });
         }
         // After the leases: readers wait for the safe time.
@@ -490,10 +502,13 @@ impl ViewUpdater {
             metrics
                 .stored_bytes
                 .get_or_create(&[("form", form)])
-                .inc_by(row.stored_bytes);
-            metrics.bookkeeping_bytes.inc_by(row.bookkeeping_bytes);
+                .inc_by(row.record_bytes);
+            metrics
+                .stored_bytes
+                .get_or_create(&[("form", "bookkeeping")])
+                .inc_by(row.bookkeeping_bytes);
             metrics.naive_bytes.inc_by(row.naive_bytes);
-            metrics.last_bytes.set(row.stored_bytes as i64);
+            metrics.last_bytes.set(row.record_bytes as i64);
             if enabled!(Level::DEBUG) && !self.sync_store() {
                 return;
             }
@@ -502,21 +517,22 @@ impl ViewUpdater {
                 cause = row.cause,
                 format = row.format,
                 changed = row.changed,
-                stored_bytes = row.stored_bytes,
+                record_bytes = row.record_bytes,
                 encode_us = encode_time.as_micros(),
                 store_us = store_time.as_micros(),
                 margin_ms = renewal.map(|renewal| renewal.margin_ms),
                 "batch stored"
             );
             self.view.update_status(|status| {
-                status.stored_bytes = row.stored_bytes;
-                status.bookkeeping_bytes = row.bookkeeping_bytes;
+                status.record_bytes = row.record_bytes;
                 status.naive_bytes = row.naive_bytes;
+                status.total_stored_bytes =
+                    status.total_stored_bytes.saturating_add(row.stored_bytes);
+                status.total_naive_bytes = status.total_naive_bytes.saturating_add(row.naive_bytes);
                 status.encode_us = encode_time.as_micros() as u64;
                 status.store_us = store_time.as_micros() as u64;
                 if !row.is_delta() {
                     status.snapshots += 1;
-                    status.snapshot_us += status.encode_us + status.store_us;
                 }
                 status.margin_ms =
                     renewal.map_or(status.margin_ms, |renewal| Some(renewal.margin_ms));
@@ -618,7 +634,7 @@ impl ViewUpdater {
         let view = Arc::clone(&self.view);
         let leases = view.leases();
         view.update_status(|status| self.write_status(status, cluster, leases.as_deref()));
-        cluster.write_exchange(&view);
+        cluster.write_peers(&view);
         // Another driver may have changed the settings.
         let settings = cluster.process_settings();
         if !Arc::ptr_eq(&settings, &view.settings()) {
@@ -664,7 +680,6 @@ impl ViewUpdater {
             status.first_all_served = Some(FirstAllServed {
                 elapsed_ms: served_at.saturating_sub(cluster.started_at()) / MICROS_PER_MILLI,
                 real_us: status.real_us,
-                snapshot_us: status.snapshot_us,
             });
         }
         for node in &mut status.nodes {
@@ -737,7 +752,7 @@ impl ViewUpdater {
             renewals = status.renewals,
             granted = status.granted,
             expired = status.expired,
-            stored_bytes = status.stored_bytes,
+            record_bytes = status.record_bytes,
             naive_bytes = status.naive_bytes,
             encode_us = status.encode_us,
             decode_us = status.decode_us,

@@ -72,9 +72,11 @@ impl Recorder {
         };
         let epoch = epoch.revision;
         let find = StoreRequest::FindExpired(expired.batches);
-        let merge = expired
-            .sizes
-            .map(|before| StoreRequest::MergeSizes { epoch, before });
+        let merge = expired.sizes.map(|merge_before| StoreRequest::MergeSizes {
+            epoch,
+            pack_before: expired.size_keys,
+            merge_before,
+        });
         [find].into_iter().chain(merge).collect()
     }
 }

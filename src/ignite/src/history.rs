@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use leasehold_format::codec::record::encode_record;
-use leasehold_format::codec::{Decoded, naive_size};
+use leasehold_format::codec::{self, Decoded, Format, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
-use leasehold_metadata::records::{BATCH_KEY, HEARTBEAT_KEY, SizeRow, encode_time, size_key};
+use leasehold_metadata::records::sizes::{ComparedFormats, SampleSchedule};
+use leasehold_metadata::records::{
+    BATCH_KEY, HEARTBEAT_BYTES, HEARTBEAT_KEY, SizeRow, encode_time, size_key,
+};
 use leasehold_metastorage::store::{Bytes, Entry, Reason, ReasonKind, Revision, StoreError};
 use leasehold_stores::sled::{HistoryWriter, SledStore};
 
@@ -25,6 +28,10 @@ pub(crate) struct History {
     batches: Option<ImportedBatches>,
     /// Groups whose first lease is not accepted yet.
     new_groups: GroupSet,
+    sample_schedule: SampleSchedule,
+    /// The sizes of the last sampled batch. An import measures no times.
+    sample: ComparedFormats,
+    sampled_leases: u64,
 }
 
 /// What is known of at least one stored batch.
@@ -48,6 +55,9 @@ impl History {
             time: HybridTimestamp::MIN,
             batches: None,
             new_groups: GroupSet::default(),
+            sample_schedule: SampleSchedule::each_minute(),
+            sample: ComparedFormats::default(),
+            sampled_leases: 0,
         })
     }
 
@@ -109,9 +119,14 @@ impl History {
         let naive_bytes = naive_size(&batch) as u64;
         let kind = (RecordKind::Full, format);
         let bytes = record.len() as u64;
-        let row = SizeRow::new(self.time, cause, kind, batch.len(), bytes, naive_bytes);
+        let mut row = SizeRow::new(self.time, cause, kind, batch.len(), bytes, naive_bytes);
+        row.revision = revision;
+        row.set_formats(self.estimate_sizes(&batch, cause));
+        if let Some(batches) = &self.batches {
+            let heartbeats = revision.saturating_sub(batches.last.revision + 1);
+            row.add_bookkeeping(heartbeats * HEARTBEAT_BYTES as u64);
+        }
         let row_value = row.encode();
-        let row = SizeRow { revision, ..row };
         let batches = self.batches.get_or_insert_with(|| ImportedBatches {
             count: 0,
             bytes: 0,
@@ -137,6 +152,20 @@ impl History {
         let size_row = new_entry(revision, size_key(self.time), row_value.into());
         self.writer
             .append(revision, vec![snapshot, size_row, self.heartbeat()])
+    }
+
+    /// Estimates the sizes of the next batch in `compact` and `columnar`. Encoding each batch would slow the import.
+    fn estimate_sizes(&mut self, batch: &LeaseBatch, cause: WriteCause) -> ComparedFormats {
+        if self
+            .sample_schedule
+            .on_batch(self.time.physical(), cause, batch.len())
+        {
+            let size = |format| Some(codec::encode(format, batch).ok()?.len() as u64);
+            self.sample.compact.bytes = size(Format::Compact);
+            self.sample.columnar.bytes = size(Format::Columnar);
+            self.sampled_leases = batch.len() as u64;
+        }
+        self.sample.scaled(self.sampled_leases, batch.len() as u64)
     }
 
     fn heartbeat(&self) -> Entry {

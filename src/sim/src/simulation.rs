@@ -14,9 +14,10 @@ use leasehold_metadata::records::cluster::swap_record;
 use leasehold_metadata::records::request::{
     BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, WriteCause,
 };
+use leasehold_metadata::records::sizes::UnrecordedBytes;
 use leasehold_metadata::records::watch::WatchDecoder;
 use leasehold_metadata::records::{
-    self, EPOCH_KEY, LEASE_PREFIX, ReadError, StoredState, decode_time, is_batch_key,
+    self, EPOCH_KEY, ReadError, StoredState, decode_time, is_batch_key,
 };
 use leasehold_metastorage::faulty::{FaultyStore, StoreFaults, corrupt_value};
 use leasehold_metastorage::store::{
@@ -45,6 +46,7 @@ pub struct Simulation {
     store: Arc<dyn CrashableStore>,
     watch: Box<dyn Watch>,
     decoder: WatchDecoder,
+    unrecorded: UnrecordedBytes,
     /// Generator for the latency of the store, so that it changes no other draws.
     latency_rng: ChaCha8Rng,
     /// Time of the last stored batch.
@@ -54,7 +56,7 @@ pub struct Simulation {
 impl Simulation {
     /// Creates the cluster of a valid scenario on an empty store.
     pub fn new(scenario: Scenario, store: Arc<dyn CrashableStore>) -> Result<Self, StoreError> {
-        let watch = store.watch(LEASE_PREFIX, 1)?;
+        let watch = store.watch(b"", 1)?;
         let initial_state = scenario.initial_state.clone();
         let mut simulation = Self {
             latency_rng: ChaCha8Rng::seed_from_u64(scenario.seed),
@@ -62,6 +64,7 @@ impl Simulation {
             store,
             watch,
             decoder: WatchDecoder::default(),
+            unrecorded: UnrecordedBytes::default(),
             last_batch_time: None,
         };
         swap_record(&*simulation.store, None, simulation.cluster.catalog())?;
@@ -94,7 +97,7 @@ impl Simulation {
         {
             return Err(failed(reason));
         }
-        while let Some(event) = self.watch.next(Duration::ZERO)? {
+        while let Some(event) = self.next_lease_event()? {
             let event = self.decoder.decode(&*self.store, &event);
             self.cluster
                 .on_initial_leases(&event.map_err(|error| failed(error.to_string()))?);
@@ -219,6 +222,15 @@ impl Simulation {
         let corruption_seed = call.corruption_seed;
         let reply = match (corruption_seed, &call.request) {
             (Some(seed), StoreRequest::Read) => self.read_corrupted(seed),
+            (_, StoreRequest::Write(write)) => {
+                let mut encoded = records::encode(write).ok();
+                if let Some(encoded) = &mut encoded {
+                    encoded
+                        .size_row
+                        .add_bookkeeping(self.unrecorded.for_write(write));
+                }
+                records::execute_request(&*self.store, call.request, encoded)
+            }
             _ => records::execute_request(&*self.store, call.request, None),
         };
         for observer in observers.iter_mut() {
@@ -238,6 +250,16 @@ impl Simulation {
         records::execute_request(&faulty, StoreRequest::Read, None)
     }
 
+    /// The next event of the watch that changes keys of the leases.
+    fn next_lease_event(&mut self) -> Result<Option<WatchEvent>, StoreError> {
+        while let Some(event) = self.watch.next(Duration::ZERO)? {
+            if let Some(event) = self.unrecorded.count(event) {
+                return Ok(Some(event));
+            }
+        }
+        Ok(None)
+    }
+
     /// Passes new events of the store's watch to the cluster, which receives them from time `at`
     /// on.
     fn deliver_watch_events(
@@ -246,7 +268,7 @@ impl Simulation {
         corruption_seed: Option<u64>,
         observers: &mut [&mut dyn Observer],
     ) -> Result<(), SimulationError> {
-        while let Some(mut event) = self.watch.next(Duration::ZERO)? {
+        while let Some(mut event) = self.next_lease_event()? {
             if let Some(seed) = corruption_seed {
                 corrupt_event(&mut event, seed);
             }
@@ -285,7 +307,8 @@ impl Simulation {
         // A compaction may have been executed whose reply was never sent.
         let kept = kept.max(self.store.compacted_revision()?);
         self.store.truncate_to(kept)?;
-        self.watch = self.store.watch(LEASE_PREFIX, kept + 1)?;
+        self.watch = self.store.watch(b"", kept + 1)?;
+        self.unrecorded = UnrecordedBytes::after(kept);
         self.decoder = self
             .read_leases()?
             .as_ref()

@@ -1,30 +1,85 @@
-//! Size rows as CSV and as JSON, for `sizes`. The rows arrive in pages, so a function writes only a part of the output.
+//! Size rows and buckets as CSV, and rows as JSON, for `sizes`. The rows arrive in pages, so a function writes only a part of the output.
 
 use std::io::{self, Write};
 
 use leasehold_metadata::records::SizeRow;
+use leasehold_metadata::records::sizes::{ComparedFormats, SizeBucket};
+
+use crate::time::rfc3339;
+
+/// The last columns of both kinds of CSV.
+const FORMAT_COLUMNS: &str = "compact_bytes,compact_is_estimate,columnar_bytes,columnar_is_estimate,\
+    naive_write_us,naive_read_us,compact_write_us,compact_read_us,columnar_write_us,columnar_read_us";
 
 /// The line that names the columns of [`write_csv`].
-pub const CSV_HEADER: &str = "revision,time,cause,leases,changed,format,stored_bytes,naive_bytes\n";
+pub fn csv_header() -> String {
+    format!(
+        "revision,time,cause,leases,changed,format,stored_bytes,naive_bytes,record_bytes,{FORMAT_COLUMNS}\n"
+    )
+}
 
 /// Writes one line of CSV for each row.
 pub fn write_csv(out: &mut dyn Write, rows: &[SizeRow]) -> io::Result<()> {
     let mut text = Vec::new();
     for row in rows {
-        writeln!(
+        write!(
             text,
-            "{},{},{},{},{},{},{},{}",
+            "{},{},{},{},{},{},{},{},{}",
             row.revision,
-            row.time,
+            rfc3339(row.time),
             row.cause,
             row.leases,
             row.changed,
             row.format,
             row.stored_bytes,
-            row.naive_bytes
+            row.naive_bytes,
+            row.record_bytes
         )?;
+        write_format_columns(&mut text, row.formats)?;
     }
     out.write_all(&text)
+}
+
+/// Writes the names of the columns, and one line of CSV for each bucket.
+pub fn write_bucket_csv(out: &mut dyn Write, buckets: &[SizeBucket]) -> io::Result<()> {
+    let mut text = Vec::new();
+    writeln!(
+        text,
+        "from,to,batches,leases,stored_bytes,naive_bytes,largest_bytes,bookkeeping_bytes,{FORMAT_COLUMNS}"
+    )?;
+    for bucket in buckets {
+        write!(
+            text,
+            "{},{},{},{},{},{},{},{}",
+            rfc3339(bucket.from_ms),
+            rfc3339(bucket.to_ms),
+            bucket.batches,
+            bucket.leases,
+            bucket.stored_bytes,
+            bucket.naive_bytes,
+            bucket.largest_bytes,
+            bucket.bookkeeping_bytes
+        )?;
+        write_format_columns(&mut text, bucket.formats)?;
+    }
+    out.write_all(&text)
+}
+
+/// Writes the [`FORMAT_COLUMNS`], and ends the line. Unknown values are empty.
+fn write_format_columns(text: &mut Vec<u8>, formats: ComparedFormats) -> io::Result<()> {
+    for figures in [formats.compact, formats.columnar] {
+        match figures.bytes {
+            Some(bytes) => write!(text, ",{bytes},{}", figures.is_estimate)?,
+            None => write!(text, ",,")?,
+        }
+    }
+    for figures in formats.to_array() {
+        match figures.write_us.zip(figures.read_us) {
+            Some((write_us, read_us)) => write!(text, ",{write_us},{read_us}")?,
+            None => write!(text, ",,")?,
+        }
+    }
+    writeln!(text)
 }
 
 /// Writes the rows as elements of a JSON array, each on a new line. `is_first_page` says that the array has no element yet.

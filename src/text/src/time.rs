@@ -1,12 +1,17 @@
 //! Durations and points in time.
 
+use std::fmt;
+use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use leasehold_format::model::hlc::MAX_PHYSICAL;
 
-/// A duration in its two largest units: `7d 1h`, `4h 35m`, `32s`, `850ms`.
+/// A duration in its two largest units: `7d 1h`, `4h 35m`, `2m 5s`. Below a minute it has one unit: `32.1s`, `850ms`.
 pub fn short_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
+    if (1..60).contains(&seconds) {
+        return format!("{}s", duration.as_millis() as f64 / 1e3);
+    }
     let units = [
         ("d", seconds / 86_400),
         ("h", seconds / 3_600 % 24),
@@ -38,6 +43,12 @@ pub fn utc(time: u64) -> String {
 pub fn utc_seconds(time: u64) -> String {
     let text = utc(time);
     text.split('.').next().unwrap_or(&text).to_owned()
+}
+
+/// A time in milliseconds since the Unix epoch, as RFC 3339: `2026-03-20T09:46:40.123Z`. A later time than a cluster can have
+/// is shown as the latest one.
+pub fn rfc3339(time: u64) -> impl fmt::Display {
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time.min(MAX_PHYSICAL)))
 }
 
 /// A time relative to `now`, both in milliseconds since the Unix epoch: `in 3s`, `12m 5s ago`.
@@ -74,6 +85,68 @@ pub fn parse_date(text: &str) -> Option<Duration> {
     }
 }
 
+/// A cluster time, as commands and the HTTP API take it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PastTime {
+    /// Time before the newest stored time, milliseconds.
+    Ago(u64),
+    /// Milliseconds since the Unix epoch.
+    At(u64),
+}
+
+impl PastTime {
+    /// Milliseconds since the Unix epoch.
+    pub const fn resolve(self, newest_ms: u64) -> u64 {
+        match self {
+            Self::Ago(duration) => newest_ms.saturating_sub(duration),
+            Self::At(time) => time,
+        }
+    }
+}
+
+/// A text that is no [`PastTime`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct InvalidTime;
+
+impl fmt::Display for InvalidTime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(
+            "expected a duration like 10m, a time in UTC like 2026-03-20 or \"2026-03-20 09:46\", or \
+             Unix milliseconds",
+        )
+    }
+}
+
+impl std::error::Error for InvalidTime {}
+
+impl FromStr for PastTime {
+    type Err = InvalidTime;
+
+    /// Parses milliseconds since the Unix epoch, a duration, or a date with an optional time of day.
+    fn from_str(text: &str) -> Result<Self, InvalidTime> {
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        if let Ok(time) = text.parse() {
+            Ok(Self::At(time))
+        } else if let Ok(ago) = humantime::parse_duration(text) {
+            Ok(Self::Ago(millis(ago)))
+        } else {
+            parse_date(text)
+                .map(millis)
+                .map(Self::At)
+                .ok_or(InvalidTime)
+        }
+    }
+}
+
+impl fmt::Display for PastTime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Ago(millis) => write!(f, "{millis}ms"),
+            Self::At(time) => write!(f, "{time}"),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -84,7 +157,7 @@ mod tests {
             (0, "0ms"),
             (850, "850ms"),
             (32_000, "32s"),
-            (32_100, "32s 100ms"),
+            (32_100, "32.1s"),
             (3_600_000, "1h"),
             (16_557_000, "4h 35m"),
             (86_400_000, "1d"),

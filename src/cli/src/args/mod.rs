@@ -61,8 +61,9 @@ pub(crate) struct AccessArgs {
     listen: Option<SocketAddr>,
     #[command(flatten)]
     tokens: TokenArgs,
-    /// Allow simulated faults over HTTP. Only `run` has them
-    #[arg(long)]
+    /// Allow simulated faults over HTTP, although other machines can reach the address of --listen. On a loopback address
+    /// they are always allowed. Only `run` has them
+    #[arg(long, hide_short_help = true)]
     allow_faults: bool,
     #[command(flatten)]
     tls: TlsArgs,
@@ -72,7 +73,7 @@ impl AccessArgs {
     pub(crate) fn access(&self) -> Result<Access, CommandError> {
         let access = access_for_address(self.address(), &self.tokens, &self.tls)?;
         Ok(Access {
-            allow_faults: self.allow_faults,
+            allow_faults: self.allow_faults || access.local_only,
             ..access
         })
     }

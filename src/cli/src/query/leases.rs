@@ -12,6 +12,7 @@ use leasehold_format::model::ids::{GroupId, GroupSelection, NodeName};
 use leasehold_format::model::lease::LeaseState;
 use leasehold_metadata::catalog::node_names::check_node;
 use leasehold_metadata::records::sizes::BucketWidth;
+use leasehold_text::time::PastTime;
 
 use crate::args::parse_revision;
 use crate::live::exit_on_signal;
@@ -19,7 +20,7 @@ use crate::output::{
     CommandError, Table, count, counted, print_message, print_with, relative_time,
     stdout_is_terminal, utc, utc_seconds, warn, write_json,
 };
-use crate::query::range::{PastTime, parse_past_time};
+use crate::query::range::parse_past_time;
 use crate::query::{Client, Source, SourceArgs};
 
 /// More leases are omitted on a terminal.

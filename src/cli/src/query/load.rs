@@ -327,7 +327,7 @@ fn print_nodes(out: &mut impl Write, nodes: &[NodeCost]) -> io::Result<()> {
         })
         .right("reported", |node| {
             let age = node.age_ms.map(|age| Duration::from_secs(age / 1_000));
-            or_dash(age.map(|age| format!("{} ago", humantime::format_duration(age))))
+            or_dash(age.map(|age| format!("{} ago", short_duration(age))))
         })
         .write(out)?;
     for node in nodes {

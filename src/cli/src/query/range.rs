@@ -1,56 +1,26 @@
 //! Cluster times on the command line, and the range of `--since` and `--until`.
 
-use std::time::Duration;
-
 use clap::Args;
-use leasehold_text::time::parse_date;
+use leasehold_text::time::{InvalidTime, PastTime};
 
 use crate::output::{CommandError, utc};
 
 /// Shorter numbers are probably seconds, years, or durations without a unit.
 const MIN_UNIX_MS_DIGITS: usize = 12;
 
-/// A cluster time.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum PastTime {
-    /// Time before the newest stored time, milliseconds.
-    Ago(u64),
-    /// Milliseconds since the Unix epoch.
-    At(u64),
-}
-
-impl PastTime {
-    /// Milliseconds since the Unix epoch.
-    pub(crate) const fn resolve(self, newest_ms: u64) -> u64 {
-        match self {
-            Self::Ago(duration) => newest_ms.saturating_sub(duration),
-            Self::At(time) => time,
-        }
-    }
-}
-
 /// Parses a duration, a date with an optional time of day, or milliseconds since the Unix epoch.
-pub(crate) fn parse_past_time(text: &str) -> Result<PastTime, String> {
-    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    if let Ok(ago) = humantime::parse_duration(text) {
-        return Ok(PastTime::Ago(millis(ago)));
+pub(crate) fn parse_past_time(text: &str) -> Result<PastTime, InvalidTime> {
+    match text.parse::<u64>() {
+        Ok(0) => Ok(PastTime::Ago(0)),
+        Ok(_) if text.len() < MIN_UNIX_MS_DIGITS => Err(InvalidTime),
+        _ => text.parse(),
     }
-    let unix_ms = text
-        .parse()
-        .ok()
-        .filter(|_| text.len() >= MIN_UNIX_MS_DIGITS);
-    let time = unix_ms.or_else(|| parse_date(text).map(millis));
-    time.map(PastTime::At).ok_or_else(|| {
-        "expected a duration like 10m, a time in UTC like 2026-03-20 or \"2026-03-20 09:46\", or \
-         Unix milliseconds"
-            .to_owned()
-    })
 }
 
 /// Selects a range of cluster time.
 #[derive(Debug, Args)]
 pub(crate) struct TimeRangeArgs {
-    /// Begin of the range: a duration before the newest stored time (90s, 1h, 2d), a time in UTC
+    /// Start of the range: a duration before the newest stored time (90s, 1h, 2d), a time in UTC
     /// (2026-03-20, "2026-03-20 09:46", RFC 3339), or Unix milliseconds
     #[arg(long, value_name = "TIME", value_parser = parse_past_time)]
     since: Option<PastTime>,

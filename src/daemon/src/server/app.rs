@@ -85,6 +85,13 @@ impl App {
         }
     }
 
+    /// Brings the exchange in the view up to date.
+    pub(crate) async fn refresh_exchange(&self) {
+        if let Some(commands) = &self.commands {
+            commands.refresh_exchange().await;
+        }
+    }
+
     /// Creates a large JSON response on a blocking thread.
     pub(crate) async fn respond_json<T: Serialize>(
         &self,

@@ -22,7 +22,6 @@ macro_rules! include_files {
 const FILES: &[(&str, &str)] = include_files![
     "" [
         "api.js"
-        "batch-charts.js"
         "bucket-charts.js"
         "chart-pointer.js"
         "chart.js"
@@ -43,6 +42,7 @@ const FILES: &[(&str, &str)] = include_files![
         "main.js"
         "map-layout.js"
         "map.js"
+        "margin-chart.js"
         "nodes.js"
         "outages.js"
         "panels.css"

@@ -45,6 +45,7 @@ pub static DROPPED_LOG_LINES: OnceLock<ErrorCounter> = OnceLock::new();
 
 /// `GET /metrics`
 pub(crate) async fn metrics(State(app): State<App>) -> Result<Response, ApiError> {
+    app.refresh_exchange().await;
     let format_sizes = app.format_sizes.clone();
     let requests = app.request_metrics.clone();
     let access = app.access.clone();
@@ -292,8 +293,10 @@ fn register_leases(view: &View, formats: &Formats, registry: &mut Registry) {
 
 /// The times of the latest format sample. Before the first one there are no series.
 fn register_format_times(view: &View, registry: &mut Registry) {
-    let sample = view.status().format_sample;
-    let formats = sample.map(|sample| sample.formats).unwrap_or_default();
+    let sample = view.format_sample();
+    let formats = sample
+        .map(|sample| Vec::from(sample.formats))
+        .unwrap_or_default();
     let seconds = |micros: fn(&FormatMeasurement) -> Option<f64>| {
         let times = formats
             .iter()

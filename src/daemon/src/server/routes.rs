@@ -21,10 +21,10 @@ use tokio::time::timeout;
 use tower_http::timeout::RequestBodyTimeoutLayer;
 
 use crate::server::api::{
-    Accepted, Batches, CreatedTables, ExchangeStatus, FormatSamples, Formats, Health,
-    HotTableDetails, HotTables, LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails,
-    PrimaryLease, RenewalList, Tables, TimelineResponse, backup, batches, connect, leases, load,
-    operations, outages, sizes, status, tables,
+    Accepted, Batches, CreatedTables, ExchangeStatus, Formats, Health, HotTableDetails, HotTables,
+    LeaseDetails, Leases, NodeWindows, Nodes, OutageDetails, PrimaryLease, RenewalList, Tables,
+    TimelineResponse, backup, batches, connect, leases, load, operations, outages, sizes, status,
+    table_sizes, tables,
 };
 use crate::server::app::{App, RequestMetrics};
 use crate::server::auth::{self, Access};
@@ -163,10 +163,6 @@ fn reading() -> Vec<RouteMethod> {
         RouteMethod::get("/v1/formats", batches::formats)
             .summary("formats", "Size of the current leases in each format")
             .returns::<Formats>(),
-        RouteMethod::get("/v1/formats/samples", batches::format_samples)
-            .summary("formatSamples", "Sizes and times of three formats over time")
-            .details("The server writes and reads the present leases at most every 2.5 s, whatever format it stores.")
-            .returns::<FormatSamples>(),
         RouteMethod::get("/v1/events", status::events)
             .summary("events", "Event stream")
             .details(
@@ -190,6 +186,10 @@ fn reading() -> Vec<RouteMethod> {
             .summary("sizes", "Sizes of the stored batches over time, in buckets")
             .query::<sizes::SizesQuery>()
             .returns::<SizeReport>(),
+        RouteMethod::get("/v1/sizes/tables", table_sizes::list)
+            .summary("tableSizes", "Size of each table in one batch, in the formats naive and compact")
+            .query::<table_sizes::TableSizesQuery>()
+            .returns::<table_sizes::TableSizes>(),
         RouteMethod::get("/v1/batches", batches::list)
             .summary("batches", "Sizes of the stored batches")
             .details("Rows that are older than `retain-sizes` are merged. `/v1/sizes` has their sums.")

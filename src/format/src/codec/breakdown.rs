@@ -7,10 +7,10 @@ use crate::codec::compact::{self, HAS_CANDIDATE, HOLE, LOGICAL, OWN_EXPIRATION};
 pub use crate::codec::format::Purpose;
 use crate::codec::format::{DecodeError, Decoded, Format};
 use crate::codec::reader::Reader;
-use crate::codec::{decode, decode_as};
+use crate::codec::{decode, decode_as, naive_row_size};
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{GroupId, GroupKind};
+use crate::model::ids::{GroupId, GroupKind, ObjectId};
 use crate::model::row::Row;
 
 /// A decoded batch with the sizes of its parts.
@@ -22,6 +22,48 @@ pub struct SizeBreakdown {
     pub sizes: Vec<(Purpose, usize)>,
     /// Partitions without a lease, up to the highest partition with one in their table or zone.
     pub holes: usize,
+    /// For a compact batch: the bytes of each table and zone, with its id and its number of partitions. Otherwise empty.
+    compact_objects: BTreeMap<ObjectId, usize>,
+}
+
+/// The part of a batch that belongs to one table or zone.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ObjectSize {
+    /// Number of its leases.
+    pub leases: usize,
+    /// Their size in the naive format, bytes.
+    pub naive_bytes: usize,
+    /// Their size with the id, the number of partitions and the holes, bytes. 0 unless the batch is compact.
+    pub compact_bytes: usize,
+}
+
+impl SizeBreakdown {
+    /// The sizes of each table and zone.
+    pub fn objects(&self) -> BTreeMap<ObjectId, ObjectSize> {
+        let mut objects = BTreeMap::<ObjectId, ObjectSize>::new();
+        for (object, bytes) in &self.compact_objects {
+            objects.entry(*object).or_default().compact_bytes = *bytes;
+        }
+        let batch = &self.decoded.batch;
+        let dictionary = batch.dictionary();
+        for row in batch.rows().iter() {
+            let (_, holder) = dictionary.node(row.holder());
+            let candidate = row.candidate().map(|name| dictionary.name(name).len());
+            let size = objects.entry(row.group().into()).or_default();
+            size.leases += 1;
+            size.naive_bytes += naive_row_size(holder.len(), candidate);
+        }
+        objects
+    }
+
+    /// The size of the dictionary of nodes, bytes.
+    pub fn dictionary_bytes(&self) -> usize {
+        let parts = self.sizes.iter();
+        parts
+            .filter(|(purpose, _)| matches!(purpose, Purpose::Names | Purpose::NodeIds))
+            .map(|(_, bytes)| bytes)
+            .sum()
+    }
 }
 
 /// Decodes a batch and counts its bytes by purpose. Detects the format if none is given.
@@ -34,6 +76,7 @@ pub fn analyze_sizes(format: Option<Format>, bytes: &[u8]) -> Result<SizeBreakdo
         reader: Reader::new(bytes),
         counted: 0,
         sizes: BTreeMap::new(),
+        compact_objects: BTreeMap::new(),
     };
     match decoded.format {
         Format::Naive => counter.count_naive()?,
@@ -47,6 +90,7 @@ pub fn analyze_sizes(format: Option<Format>, bytes: &[u8]) -> Result<SizeBreakdo
     Ok(SizeBreakdown {
         sizes: sizes.filter(|(_, size)| *size > 0).collect(),
         holes: count_holes(&decoded.batch),
+        compact_objects: counter.compact_objects,
         decoded,
     })
 }
@@ -111,6 +155,7 @@ struct SizeCounter<'a> {
     /// Number of bytes counted so far.
     counted: usize,
     sizes: BTreeMap<Purpose, usize>,
+    compact_objects: BTreeMap<ObjectId, usize>,
 }
 
 impl SizeCounter<'_> {
@@ -169,12 +214,19 @@ impl SizeCounter<'_> {
             self.varint(Purpose::NodeIds)?;
         }
         let packed = compact::is_packed(version, names as usize, ids as usize);
-        while !self.reader.rest().is_empty() {
+        for kind in [GroupKind::Table, GroupKind::Zone] {
+            if self.reader.rest().is_empty() {
+                break;
+            }
+            let mut id = 0_i32;
             for _ in 0..self.varint(Purpose::Counts)? {
-                self.varint(Purpose::ObjectIds)?;
+                let start = self.counted;
+                id = id.wrapping_add(self.varint(Purpose::ObjectIds)? as i32);
                 for _ in 0..self.varint(Purpose::Counts)? {
                     self.count_compact_element(packed)?;
                 }
+                self.compact_objects
+                    .insert(ObjectId { kind, id }, self.counted - start);
             }
         }
         Ok(())

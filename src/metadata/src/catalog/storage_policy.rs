@@ -67,7 +67,9 @@ pub struct Retention {
 pub struct ExpiredHistory {
     /// The batches that were replaced before this time.
     pub batches: u64,
-    /// The size rows written before this time.
+    /// The size rows written before this time are packed.
+    pub size_keys: u64,
+    /// The size rows written before this time are merged.
     pub sizes: Option<u64>,
 }
 
@@ -90,6 +92,7 @@ impl Retention {
         let rows_ms = self.config.batches_ms.saturating_add(CHECK_INTERVAL_MS);
         Some(ExpiredHistory {
             batches: time.saturating_sub(self.config.batches_ms),
+            size_keys: time.saturating_sub(rows_ms),
             sizes: time.checked_sub(self.config.sizes_ms.max(rows_ms)),
         })
     }
@@ -108,6 +111,7 @@ mod tests {
             });
             let expired = retention.take_expired(1_000_000).unwrap();
             assert_eq!(expired.batches, 900_000);
+            assert_eq!(expired.size_keys, 840_000);
             assert_eq!(expired.sizes, Some(expected));
             assert_eq!(retention.take_expired(1_059_999), None);
             assert!(retention.take_expired(1_060_000).is_some());

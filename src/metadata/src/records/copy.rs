@@ -119,7 +119,7 @@ pub fn copy_cluster(
         )?;
     }
 
-    while let Some(merge) = merge_transaction(source, u64::MAX)? {
+    while let Some(merge) = merge_transaction(source, u64::MAX, u64::MAX)? {
         source.invoke(merge)?;
     }
     let (mut puts, mut bytes) = (Vec::new(), 0);

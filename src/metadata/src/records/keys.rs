@@ -14,7 +14,7 @@ use crate::catalog::error::InvalidRecord;
 use crate::catalog::timings::Waits;
 use crate::records::checksum::{CHECKSUM_BYTES, with_checksum, without_checksum};
 
-/// Prefix of all keys but those of size rows and their buckets.
+/// Prefix of the keys that drivers watch: the leases, the epoch and the heartbeat.
 pub const LEASE_PREFIX: &[u8] = b"lease/";
 /// Key of the snapshot.
 pub const BATCH_KEY: &[u8] = b"lease/batch";
@@ -34,6 +34,8 @@ pub(crate) const WAITS_KEY: &[u8] = b"lease/waits";
 pub(crate) const PROBE_KEY: &[u8] = b"lease/probe";
 /// Prefix of the keys of size rows.
 pub const SIZE_PREFIX: &[u8] = b"sizes/";
+/// Prefix of the keys of packed size rows.
+pub const SIZE_PACK_PREFIX: &[u8] = b"size-packs/";
 /// Prefix of the keys of the buckets that old size rows are merged into.
 pub const SIZE_BUCKET_PREFIX: &[u8] = b"size-buckets/";
 
@@ -58,6 +60,11 @@ pub fn delta_key(index: u64) -> Bytes {
 /// Returns the key of the size row of a batch written at this time.
 pub fn size_key(time: HybridTimestamp) -> Bytes {
     time_key(SIZE_PREFIX, time).into()
+}
+
+/// Returns the key of the pack whose last row has this time.
+pub(super) fn size_pack_key(time: HybridTimestamp) -> Bytes {
+    time_key(SIZE_PACK_PREFIX, time).into()
 }
 
 /// Returns the key of the bucket that begins at this time, milliseconds since the Unix epoch.

@@ -12,6 +12,7 @@
 //! | `lease/probe` | never exists. A standby deletes it to measure the time of a write |
 //! | `cluster/identity` | tables, members and settings; see [`cluster`] |
 //! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`]: the size of the batch written at that time |
+//! | `size-packs/` + the same | a [pack](sizes::pack) of the size rows of up to 10 minutes, until that time |
 //! | `size-buckets/` + the same | `SizeSums` of the old size rows of the 10 minutes from that time |
 //! | `outage/open/`, `outage/ended/` + number, 16 hexadecimal digits | an outage; see [`outages`] |
 //! | `outage/last` | the highest number of an outage, the latest end, and the time of this write |
@@ -49,8 +50,8 @@ mod write;
 
 pub use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_BYTES, HEARTBEAT_KEY, LEASE_PREFIX,
-    RecordError, SIZE_BUCKET_PREFIX, SIZE_PREFIX, decode_done, decode_time, delta_key, encode_time,
-    is_batch_key, size_key, size_range,
+    RecordError, SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, decode_done, decode_time,
+    delta_key, encode_time, is_batch_key, size_key, size_range,
 };
 pub use crate::records::read::{
     MAX_READ_ATTEMPTS, ReadError, StoredState, decode_batch, read, read_last_record, read_time,

@@ -74,12 +74,14 @@ pub enum StoreRequest {
     /// Find the history to compact: that before the last batch before this time, milliseconds since the Unix epoch. Newer
     /// history is included if the store has too little space.
     FindExpired(u64),
-    /// Merge old size rows into buckets.
+    /// Pack old size rows, and merge older ones into buckets.
     MergeSizes {
         /// The driver's epoch. It must be unchanged.
         epoch: Revision,
-        /// Rows of this time and later are kept, milliseconds since the Unix epoch.
-        before: u64,
+        /// Rows of this time and later are not packed, milliseconds since the Unix epoch.
+        pack_before: u64,
+        /// Rows of this time and later are not merged. It is not after `pack_before`.
+        merge_before: u64,
     },
 }
 

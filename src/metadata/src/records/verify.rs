@@ -17,11 +17,12 @@ use crate::records::cluster::RECORD_KEY;
 use crate::records::history::HistoryChecker;
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError,
-    SIZE_BUCKET_PREFIX, SIZE_PREFIX, WAITS_KEY, decode_done, find_damage, is_batch_key,
+    SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, WAITS_KEY, decode_done, find_damage,
+    is_batch_key,
 };
 use crate::records::outages::{self, OUTAGE_PREFIX};
 use crate::records::read::{ReadError, StoredState, read};
-use crate::records::sizes::{DELTA_FORMAT, SizeRow, decode_bucket, for_each_entry};
+use crate::records::sizes::{DELTA_FORMAT, SizeRow, decode_bucket, for_each_entry, pack};
 
 /// Maximum number of findings in a report. Further ones are only counted.
 const MAX_LISTED_FINDINGS: usize = 1_000;
@@ -321,8 +322,8 @@ impl Verifier<'_> {
         let fields = [
             ("leases", row.leases.to_string(), batch.len().to_string()),
             (
-                "stored_bytes",
-                row.stored_bytes.to_string(),
+                "record_bytes",
+                row.record_bytes.to_string(),
                 record.len().to_string(),
             ),
             (
@@ -366,7 +367,7 @@ impl Verifier<'_> {
         })?;
         let mut last_revision = 0;
         let mut first_revision = None;
-        self.check_each(SIZE_PREFIX, |verifier, entry| {
+        let mut check_row = |verifier: &mut Self, entry: &Entry| {
             verifier.report.size_rows += 1;
             verifier.check_size_row(entry, last_revision, merged_until);
             last_revision = entry.mod_revision;
@@ -376,7 +377,18 @@ impl Verifier<'_> {
                 let batch = batches.remove(position);
                 verifier.check_batch_size(&batch, entry);
             }
+        };
+        self.check_each(SIZE_PACK_PREFIX, |verifier, entry| {
+            match pack::unpack(entry) {
+                Ok(rows) => {
+                    for row in &rows {
+                        check_row(verifier, row);
+                    }
+                }
+                Err(error) => verifier.add_invalid(entry, error.to_string()),
+            }
         })?;
+        self.check_each(SIZE_PREFIX, check_row)?;
         if self.report.has_unread_size_rows {
             return Ok(());
         }
@@ -390,7 +402,7 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// Checks the size rows or the buckets, up to the first damaged page.
+    /// Checks the size rows, the packs or the buckets, up to the first damaged page.
     fn check_each(
         &mut self,
         prefix: &[u8],
@@ -479,6 +491,7 @@ mod tests {
 
     use super::*;
     use crate::records::keys::size_key;
+    use crate::records::request::{RecordKind, WriteCause};
 
     const FORMAT: Format = Format::CompactV2;
 
@@ -489,19 +502,17 @@ mod tests {
     }
 
     fn size_row(time: u64) -> SizeRow {
-        SizeRow {
-            revision: 0,
+        let time = HybridTimestamp::new(time, 0).unwrap();
+        let naive_bytes = naive_size(&LeaseBatch::default()) as u64;
+        let kind = (RecordKind::Full, FORMAT);
+        SizeRow::new(
             time,
-            cause: "renewal".to_owned(),
-            leases: 0,
-            changed: 0,
-            changed_for_tables: 0,
-            is_snapshot: false,
-            bookkeeping_bytes: 0,
-            format: FORMAT.to_string(),
-            stored_bytes: record().len() as u64,
-            naive_bytes: naive_size(&LeaseBatch::default()) as u64,
-        }
+            WriteCause::default(),
+            kind,
+            0,
+            record().len() as u64,
+            naive_bytes,
+        )
     }
 
     fn put_row(row: &SizeRow) -> Op {
@@ -571,10 +582,8 @@ mod tests {
     #[test]
     fn wrong_size_rows_are_found() {
         let store = ten_batches();
-        let wrong = SizeRow {
-            leases: 3,
-            ..size_row(11)
-        };
+        let mut wrong = size_row(11);
+        wrong.leases = 3;
         commit(&store, vec![put_batch(&record()), put_row(&wrong)]);
         commit(&store, vec![put_row(&size_row(20))]);
         let time = HybridTimestamp::new(13, 0).unwrap();

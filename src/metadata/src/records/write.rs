@@ -7,7 +7,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metastorage::store::{
-    Condition, Entry, Metastorage, Op, Range, Revision, StoreError, Transaction,
+    Bytes, Condition, Entry, Metastorage, Op, Range, Revision, StoreError, Transaction,
 };
 
 use crate::records::checksum::with_checksum;
@@ -27,7 +27,7 @@ use crate::records::request::{
 use crate::records::sizes::{self, SizeRow};
 
 /// Executes a driver's request. `encoded` is the
-/// record of a batch write, if the caller has encoded it already to measure the time. May block.
+/// record of a batch write, if the caller has encoded it already, to measure the time or to add to its size row. May block.
 pub fn execute_request(
     store: &dyn Metastorage,
     request: StoreRequest,
@@ -102,9 +102,16 @@ pub fn execute_request(
             .compact(revision)
             .map(|()| StoreReply::Committed(revision)),
         StoreRequest::FindExpired(before) => find_expired(store, before),
-        StoreRequest::MergeSizes { epoch, before } => {
-            merge_sizes(store, unchanged(EPOCH_KEY, epoch), before)
-        }
+        StoreRequest::MergeSizes {
+            epoch,
+            pack_before,
+            merge_before,
+        } => merge_sizes(
+            store,
+            unchanged(EPOCH_KEY, epoch),
+            pack_before,
+            merge_before,
+        ),
     };
     result.unwrap_or_else(|error| match error {
         StoreError::UnknownOutcome(reason) => StoreReply::Unknown(reason.to_string()),
@@ -263,7 +270,7 @@ fn write_batch(
 
 /// Returns the transaction that stores a batch, its size row and a heartbeat.
 fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction {
-    let size_row = SizeRow::of(write, encoded.format, encoded.bytes()).encode();
+    let size_row = encoded.size_row.encode();
     let record = encoded.record.as_slice().into();
     let last_delta = write.delta_log.delta_index();
     let mut operations = Vec::new();
@@ -276,14 +283,9 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
             operations.extend((1..=last_delta).map(|index| Op::Delete(delta_key(index))));
         }
     }
-    if !write.done_until.is_empty() && !bug_enabled(Bug::DoneNotStored) {
-        operations.push(Op::Put(DONE_KEY.into(), encode_done(&write.done_until)));
+    for (key, value) in done_and_waits(write) {
+        operations.push(Op::Put(key.into(), value));
     }
-    operations.extend(
-        write
-            .waits
-            .map(|waits| Op::Put(WAITS_KEY.into(), encode_waits(waits))),
-    );
     operations.push(Op::Put(size_key(write.time), size_row.into()));
     operations.push(Op::Put(HEARTBEAT_KEY.into(), encode_time(write.time)));
     Transaction {
@@ -291,6 +293,18 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
         success: operations,
         failure: [read_contents(), vec![Op::Get(size_key(write.time))]].concat(),
     }
+}
+
+/// The keys and values that are stored with only some batches.
+fn done_and_waits(write: &BatchWrite) -> Vec<(&'static [u8], Bytes)> {
+    let mut values = Vec::new();
+    if !write.done_until.is_empty() && !bug_enabled(Bug::DoneNotStored) {
+        values.push((DONE_KEY, encode_done(&write.done_until)));
+    }
+    if let Some(waits) = write.waits {
+        values.push((WAITS_KEY, encode_waits(waits)));
+    }
+    values
 }
 
 /// The time of the batch that was stored at a revision in place of `write`. `None` if it is older than the epoch, or its size
@@ -337,9 +351,10 @@ fn find_expired(store: &dyn Metastorage, before: u64) -> Result<StoreReply, Stor
 fn merge_sizes(
     store: &dyn Metastorage,
     is_own_epoch: Condition,
-    before: u64,
+    pack_before: u64,
+    merge_before: u64,
 ) -> Result<StoreReply, StoreError> {
-    let Some(mut transaction) = sizes::merge_transaction(store, before)? else {
+    let Some(mut transaction) = sizes::merge_transaction(store, pack_before, merge_before)? else {
         return store.revision().map(StoreReply::Committed);
     };
     transaction.conditions.push(is_own_epoch);
@@ -349,6 +364,8 @@ fn merge_sizes(
 /// The record of a batch write.
 #[derive(Clone, Debug)]
 pub struct EncodedBatch {
+    /// The size row that is stored with the record.
+    pub size_row: SizeRow,
     record: Vec<u8>,
     record_kind: RecordKind,
     format: Format,
@@ -366,12 +383,7 @@ pub fn encode(write: &BatchWrite) -> Result<EncodedBatch, RecordError> {
         let (delta_log, record) = write
             .delta_log
             .make_or_replace_delta(batch, &write.changed)?;
-        return Ok(EncodedBatch {
-            record,
-            record_kind: write.record_kind,
-            format: write.format,
-            delta_log,
-        });
+        return Ok(EncodedBatch::new(write, record, write.format, delta_log));
     }
     // Readers apply deltas to the normalized form.
     batch.normalize_expirations();
@@ -388,12 +400,7 @@ pub fn encode(write: &BatchWrite) -> Result<EncodedBatch, RecordError> {
     if write.record_kind == RecordKind::Snapshot {
         delta_log = delta_log.continue_with(written, &write.delta_log);
     }
-    Ok(EncodedBatch {
-        record,
-        record_kind: write.record_kind,
-        format,
-        delta_log,
-    })
+    Ok(EncodedBatch::new(write, record, format, delta_log))
 }
 
 fn encode_full(batch: &LeaseBatch, format: Format) -> Result<Vec<u8>, RecordError> {
@@ -402,6 +409,20 @@ fn encode_full(batch: &LeaseBatch, format: Format) -> Result<Vec<u8>, RecordErro
 }
 
 impl EncodedBatch {
+    fn new(write: &BatchWrite, record: Vec<u8>, format: Format, delta_log: DeltaLog) -> Self {
+        let mut size_row = SizeRow::of(write, format, record.len() as u64);
+        for (key, value) in done_and_waits(write) {
+            size_row.add_bookkeeping((key.len() + value.len()) as u64);
+        }
+        Self {
+            size_row,
+            record,
+            record_kind: write.record_kind,
+            format,
+            delta_log,
+        }
+    }
+
     /// Size of the record, bytes.
     pub fn bytes(&self) -> u64 {
         self.record.len() as u64
@@ -432,7 +453,7 @@ fn describe_too_large(
     let mut text = format!(
         "the {} batch of {} bytes, {} leases, is above the store's limit of {limit} bytes a \
          transaction{hint}",
-        row.format, row.stored_bytes, row.leases
+        row.format, row.record_bytes, row.leases
     );
     let is_delta = write.record_kind == RecordKind::Delta;
     let batch = write.batch.clone().normalized();

@@ -18,7 +18,7 @@ use crate::config::{ClusterConfig, ClusterShape, Origin, Settings, stored};
 use crate::records::cluster::{RECORD_KEY, swap_record};
 use crate::records::copy::{check_not_nested, confirm_not_nested};
 use crate::records::request::StoreReply;
-use crate::records::{self, ReadError, RecordError, StoredState, outages};
+use crate::records::{self, ReadError, RecordError, StoredState, outages, sizes};
 use crate::start::environment::Environment;
 use crate::start::error::StartError;
 use crate::start::resize::resize;
@@ -106,6 +106,10 @@ impl Start {
             Some(time) => time.max(outage_time).physical() + 1,
             None => environment.wall_clock_ms(),
         };
+        // A driver would drop the size rows of an earlier build when it merges them.
+        if let Err(error @ ReadError::Record(_)) = sizes::read_last(store, time_ms) {
+            return Err(error.into());
+        }
 
         let mut notes = Vec::new();
         let stored_settings;

@@ -7,11 +7,12 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_metadata::records::checksum::with_checksum;
 use leasehold_metadata::records::request::{RecordKind, StoreReply, StoreRequest, WriteCause};
 use leasehold_metadata::records::sizes::{
-    self, BucketWidth, MERGED_BUCKET_MS, ReportError, SizeReport, SizeSummary, SizeSums,
+    self, BucketWidth, FormatFigures, MERGED_BUCKET_MS, ReportError, SizeReport, SizeSummary,
+    SizeSums,
 };
 use leasehold_metadata::records::verify::verify;
 use leasehold_metadata::records::{
-    SIZE_BUCKET_PREFIX, SizeRow, execute_request, size_key, size_range,
+    SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SizeRow, execute_request, size_key, size_range,
 };
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
@@ -56,8 +57,18 @@ fn renewals(count: u64, interval_ms: u64) -> MemoryStore {
     store_of((0..count).map(|index| renewal(START + index * interval_ms)))
 }
 
+/// The first request packs the rows, and the second one merges these packs.
 fn merge(store: &MemoryStore, before: u64) {
-    let request = StoreRequest::MergeSizes { epoch: 0, before };
+    pack_and_merge(store, before, before);
+    pack_and_merge(store, before, before);
+}
+
+fn pack_and_merge(store: &MemoryStore, pack_before: u64, merge_before: u64) {
+    let request = StoreRequest::MergeSizes {
+        epoch: 0,
+        pack_before,
+        merge_before,
+    };
     let reply = execute_request(store, request, None);
     assert!(matches!(reply, StoreReply::Committed(_)), "{reply:?}");
 }
@@ -95,7 +106,17 @@ fn arbitrary_rows() -> impl Strategy<Value = Vec<SizeRow>> {
                 ..WriteCause::default()
             };
             time += gap;
-            row(time, cause, kind, leases, bytes)
+            let mut row = row(time, cause, kind, leases, bytes);
+            let time = (bytes % 3 == 0).then_some(bytes as f64 / 10.0);
+            let figures = FormatFigures {
+                bytes: (bytes % 4 != 0).then_some(bytes / 2),
+                is_estimate: true,
+                write_us: time,
+                read_us: time,
+            };
+            row.set_formats([figures; 3].into());
+            row.add_bookkeeping(gap % 200);
+            row
         });
         rows.collect()
     })
@@ -114,7 +135,7 @@ proptest! {
         let stored: u64 = rows.iter().map(|row| row.stored_bytes).sum();
         let parts = summary.bytes_by_purpose;
         prop_assert_eq!(summary.stored_bytes, stored);
-        prop_assert_eq!(parts.renewals + parts.snapshots + parts.holder_changes + parts.tables, stored);
+        prop_assert_eq!(parts.renewals + parts.snapshots + parts.holder_changes + parts.tables + parts.bookkeeping, stored);
         let renewals: Vec<_> = rows.iter().filter(|row| row.is_renewal()).collect();
         let gaps = renewals.windows(2).map(|pair| pair[1].time - pair[0].time);
         prop_assert_eq!(summary.longest_renewal_gap_ms, gaps.max());
@@ -143,9 +164,30 @@ proptest! {
             for bucket in buckets {
                 let inside = rows.iter().filter(|row| (bucket.from_ms..bucket.to_ms).contains(&row.time));
                 prop_assert_eq!(bucket.batches, inside.clone().count() as u64);
-                prop_assert_eq!(Some(bucket.largest_bytes), inside.map(|row| row.stored_bytes).max());
+                prop_assert_eq!(Some(bucket.largest_bytes), inside.map(|row| row.record_bytes).max());
             }
         }
+    }
+
+    #[test]
+    fn packing_changes_no_row_and_no_report(
+        rows in arbitrary_rows(),
+        pack_before in START..START + 4 * HOUR,
+        since in START - HOUR..START + 2 * HOUR,
+        length in 1..5 * HOUR,
+        limit in 1..70_usize,
+    ) {
+        let store = store_of(rows);
+        let until = Some(since + length);
+        let read = || (
+            single_rows(&store),
+            sizes::read(&store, since, until, Some(limit)).unwrap(),
+            sizes::read_page(&store, since, until, limit).unwrap(),
+            SizeReport::read(&store, since, until, BucketWidth::Millis(MINUTE)).unwrap(),
+        );
+        let before = read();
+        pack_and_merge(&store, pack_before, 0);
+        prop_assert_eq!(read(), before);
     }
 
     #[test]
@@ -166,22 +208,55 @@ fn stored_row_has_known_bytes() {
         for_tables: 2,
         ..WriteCause::default()
     };
-    let written = row(START, cause, RecordKind::Snapshot, 200, 300);
+    let mut written = row(START, cause, RecordKind::Snapshot, 200, 300);
+    let figures = FormatFigures {
+        bytes: Some(50),
+        is_estimate: true,
+        write_us: Some(1.5),
+        read_us: Some(25.6),
+    };
+    written.set_formats([figures; 3].into());
+    written.add_bookkeeping(88);
     assert_eq!(
         hex::encode(written.encode()),
-        "020384c9010403ad02c99402eb64140c"
+        "030384c9010403ad02c994025901330f000000000100000f000000000100000f00000000010000b27ec215"
     );
-    let revision = 1;
-    let read = single_rows(&store_of([written.clone()]));
-    assert_eq!(
-        read,
-        [SizeRow {
-            revision,
-            ..written
-        }]
-    );
-    // Three keys, the row and the heartbeat.
-    assert_eq!(read[0].bookkeeping_bytes, 11 + 22 + 10 + 16 + 12);
+    written.revision = 1;
+    assert_eq!(single_rows(&store_of([written.clone()])), [written.clone()]);
+    // Three keys, the row, the heartbeat, and the added bytes.
+    assert_eq!(written.bookkeeping_bytes, 11 + 22 + 10 + 43 + 12 + 88);
+    assert_eq!(written.stored_bytes, 300 + written.bookkeeping_bytes);
+    assert!(!written.formats.compact.is_estimate && written.formats.columnar.is_estimate);
+}
+
+#[test]
+fn rows_of_ten_minutes_become_one_key_but_the_newest_row_keeps_its_key() {
+    let store = renewals(25, MINUTE);
+    let keys = || {
+        [size_range(None), Range::prefix(SIZE_PACK_PREFIX)]
+            .map(|range| store.range(&range).unwrap().len())
+    };
+    pack_and_merge(&store, START + 22 * MINUTE, 0);
+    assert_eq!(keys(), [5, 2]);
+    pack_and_merge(&store, START + HOUR, 0);
+    assert_eq!(keys(), [5, 2]);
+}
+
+#[test]
+fn damaged_pack_is_reported_and_costs_only_its_rows() {
+    let store = renewals(25, MINUTE);
+    pack_and_merge(&store, START + 22 * MINUTE, 0);
+    let pack = store
+        .range(&Range::prefix(SIZE_PACK_PREFIX))
+        .unwrap()
+        .remove(0);
+    put(&store, &pack.key, pack.value[1..].to_vec());
+    store.compact(store.revision().unwrap()).unwrap();
+    let verified = verify(&store, 500).unwrap();
+    assert_eq!((verified.damaged, verified.size_rows), (1, 15));
+    assert_eq!(single_rows(&store).len(), 15);
+    merge(&store, START + HOUR);
+    assert_eq!(report(&store, HOUR).merged.unwrap().batches, 15);
 }
 
 #[test]
@@ -194,7 +269,7 @@ fn repeated_and_concurrent_merges_count_each_row_once() {
         std::thread::scope(|scope| {
             for _ in 0..3 {
                 scope.spawn(|| {
-                    for _ in 0..4 {
+                    for _ in 0..6 {
                         barrier.wait();
                         merge(&store, START + 100 * HOUR);
                     }
@@ -284,7 +359,7 @@ fn invalid_values_are_reported_and_do_not_stop_merging() {
     put(
         &store,
         &size_key(ts(START + 15 * MINUTE)),
-        with_checksum(&[2, 0, 9]),
+        with_checksum(&[3, 0, 9]),
     );
     store.compact(store.revision().unwrap()).unwrap();
 
@@ -298,7 +373,11 @@ fn invalid_values_are_reported_and_do_not_stop_merging() {
     }
     let read = || SizeReport::read(&store, 0, None, BucketWidth::ForCount(1));
     assert_eq!(read().unwrap().summary.rows, 30);
-    put(&store, &size_key(ts(START + 15 * MINUTE)), vec![1, 0, 0]);
+    put(
+        &store,
+        &size_key(ts(START + 15 * MINUTE)),
+        with_checksum(&[2, 0, 0]),
+    );
     assert!(read().unwrap_err().to_string().contains("an earlier build"));
     merge(&store, START + HOUR);
     assert_eq!(report(&store, HOUR).summary.rows, 30);

@@ -12,6 +12,7 @@ use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::row::Row;
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
+use leasehold_metadata::records::sizes::PACKED_AND_MERGED_BYTES;
 use leasehold_metadata::records::{HEARTBEAT_BYTES, SizeRow};
 use serde::Serialize;
 
@@ -124,15 +125,18 @@ impl StorageForecast {
         let heartbeats =
             f64::from(trial.scenario.cluster.drivers > 1) * HEARTBEAT_BYTES as f64 * DAY_MS
                 / trial.scenario.timings.heartbeat_ms as f64;
-        let (overhead, heartbeats) = if ForecastRules::of(trial.scenario.model).stores_size_rows {
-            (overhead, heartbeats)
-        } else {
-            (0.0, 0.0)
-        };
+        let (overhead, packed, heartbeats) =
+            if ForecastRules::of(trial.scenario.model).stores_size_rows {
+                (overhead, PACKED_AND_MERGED_BYTES as f64, heartbeats)
+            } else {
+                (0.0, 0.0, 0.0)
+            };
         let retain = days(store.retain);
         let retain_sizes = days(store.retain_sizes.max(store.retain));
-        let overhead_after =
-            |days: f64| overhead * per_day * days.min(retain_sizes) + heartbeats * days.min(retain);
+        let overhead_after = |days: f64| {
+            ((overhead - packed) * per_day + heartbeats) * days.min(retain)
+                + packed * per_day * days.min(retain_sizes)
+        };
         let tables = trial.state.catalog.tables().iter().count() as u64;
         let spacing_ms = capacity
             .tables_per_day

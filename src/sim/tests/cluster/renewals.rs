@@ -32,7 +32,7 @@ fn leases_are_renewed_every_2500_ms() {
         .collect();
     let last = rows.last().unwrap();
     assert_eq!((last.leases, last.changed), (500, 0));
-    assert!(last.stored_bytes * 20 < last.naive_bytes);
+    assert!(last.record_bytes * 20 < last.naive_bytes);
     let renewals = rows.iter().filter(|row| row.cause.contains("renewal"));
     let renewals: Vec<_> = renewals.collect();
     assert!((235..=240).contains(&renewals.len()), "{}", renewals.len());

@@ -1,64 +1,76 @@
-//! `leasehold sizes`: prints the sizes of the stored batches, one by one or in buckets of time.
+//! `leasehold sizes`: prints the sizes of the stored batches, one by one, in buckets of time, or by table.
 
 mod source;
+mod tables;
 mod text;
 
 use std::io::{self, Write};
+use std::num::NonZero;
 
 use clap::Args;
 use leasehold_daemon::server::api::Formats;
 use leasehold_daemon::server::api::outages::OutagesQuery;
-use leasehold_metadata::catalog::duration::{millis_text, parse_millis};
+use leasehold_daemon::server::api::sizes::parse_width;
+use leasehold_daemon::server::api::table_sizes::TableSizesQuery;
+use leasehold_format::model::ids::ObjectId;
+use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::catalog::record::ClusterKind;
 use leasehold_metadata::records::SizeRow;
 use leasehold_metadata::records::cluster::read_catalog;
-use leasehold_metadata::records::sizes::{
-    BucketWidth, MIN_BUCKET_MS, MergedRange, ReportError, SizeBucket, SizeReport, SizeSummary,
-};
+use leasehold_metadata::records::sizes::{BucketWidth, MergedRange, SizeReport, SizeSummary};
 use leasehold_text::size_rows;
 
-use crate::output::{CommandError, counted, print, print_with, utc, warn, write_json_array};
+use crate::args::parse_revision;
+use crate::output::{
+    CommandError, counted, print, print_with, utc, warn, write_json, write_json_array,
+};
 use crate::query::range::TimeRangeArgs;
 use crate::query::{Source, SourceArgs};
 
-/// A table of a range with more batches has buckets.
-const MAX_TABLE_ROWS: u64 = 100;
+/// Maximum number of batches, buckets or tables in the default output, so that it has at most 24 lines.
+const MAX_ROWS: u64 = 10;
 
-/// Maximum number of buckets in a table without `--by`.
-const MAX_TABLE_BUCKETS: u64 = 32;
+/// Maximum number of batches or buckets with `--all`.
+const MAX_ROWS_OF_ALL: u64 = 100;
 
-/// Show the sizes of the stored batches over time
+/// Show what is stored, and how much that saves
 ///
-/// Prints one row per batch, or with --by one per bucket of time, also for earlier runs. A table of
-/// more than 100 batches has buckets without --by too. Queries the instance that runs on the data
-/// directory. If there is none, reads the directory itself.
+/// The first line compares all that was stored with the naive format. The first table shows what
+/// whole batches take in the formats naive, compact and columnar, and how long one takes to write
+/// and to read. The second table shows the sizes over time, also for earlier runs. The command
+/// queries the instance that runs on the data directory. If there is none, it reads the directory.
 ///
-/// A snapshot has all leases, a delta the changes since the previous batch. "changed" counts the
-/// leases that changed other than by being prolonged. "of naive" compares the stored bytes with the
-/// naive format. A bucket shows its largest number of leases, and its bar the stored bytes. The
-/// sums and the rates per day are those of the selected batches. The last lines show the size of
-/// the latest batch in the formats naive, compact and columnar.
+/// "Stored" means all keys and values that were written: batches, heartbeats, outages, settings
+/// and this history of sizes. The disk gets more, because a store adds indexes and rewrites pages.
 ///
-/// All sizes are those of keys and values. The disk gets more, because a store adds indexes and
-/// rewrites pages: docs/BENCHMARKS.md has the measured bytes. For a data directory, the last line
-/// shows the space that it takes now.
+/// A size with ≈ is estimated from samples, because the batches were not stored whole in that
+/// format. A run stores a sample at least once a minute, or at full speed once a simulated hour.
+/// The times are the means of the samples in the range.
 ///
-/// The sizes of each batch are stored with it, as a "size row". Rows that are older than the setting
-/// retain-sizes, by default a day, exist only as sums of 10 minutes.
+/// The sizes of single batches are kept for the time of the setting retain-sizes, by default a
+/// day. After that only their sums of 10 minutes remain.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     leasehold sizes --by 1d\n  \
     leasehold sizes --since 2026-03-20 --until 2026-03-21 --by 1h\n  \
     leasehold sizes --last 100\n  \
+    leasehold sizes --by table\n  \
+    leasehold sizes table/7 --revision 1200\n  \
     leasehold sizes --since 1h --csv > sizes.csv\n  \
     leasehold sizes --url http://127.0.0.1:7117 --by 1h --json")]
 pub(crate) struct Sizes {
+    /// Show how much of the latest batch this table or zone takes, for example table/7 or zone/1
+    table: Option<ObjectId>,
     #[command(flatten)]
     source: SourceArgs,
     /// Sum up the batches in buckets of this width, for example 10m, 1h or 1d. Buckets begin at
-    /// multiples of it since 1970-01-01 UTC, so weeks begin on Thursday
-    #[arg(long, value_name = "DURATION", value_parser = parse_width)]
-    by: Option<u64>,
+    /// multiples of it since 1970-01-01 UTC, so weeks begin on Thursday. With `table`, show the
+    /// largest tables of the latest batch
+    #[arg(long, value_name = "DURATION|table", value_parser = parse_grouping)]
+    by: Option<Grouping>,
+    /// For sizes by table: use the batch at this revision. Its history must not be compacted
+    #[arg(long, value_name = "R", value_parser = parse_revision)]
+    revision: Option<u64>,
     #[command(flatten)]
     range: TimeRangeArgs,
     /// Show the newest N batches of the range, one row each
@@ -69,8 +81,10 @@ pub(crate) struct Sizes {
         value_parser = clap::value_parser!(u64).range(1..=1_000_000)
     )]
     last: Option<u64>,
-    /// Show more columns: revision, cause, format and size in the naive format; of buckets the bytes
-    /// for keys, size rows and heartbeats
+    /// Show more rows, what the bytes were written for, and the space on disk. With --by table, list all tables
+    #[arg(long)]
+    all: bool,
+    /// Show more columns, among them the sizes in compact and columnar over time
     #[arg(long, conflicts_with_all = ["json", "csv"])]
     wide: bool,
     /// Print JSON
@@ -81,21 +95,57 @@ pub(crate) struct Sizes {
     csv: bool,
 }
 
-fn parse_width(text: &str) -> Result<u64, String> {
-    // The average lengths, with which durations are parsed.
-    const MONTH_MS: u64 = 2_630_016_000;
-    const YEAR_MS: u64 = 31_557_600_000;
-    match parse_millis(text).map_err(|error| error.to_string())? {
-        ..MIN_BUCKET_MS => Err(ReportError::TooNarrow.to_string()),
-        width if width.is_multiple_of(MONTH_MS) || width.is_multiple_of(YEAR_MS) => {
-            Err("months and years differ in length: use days, such as 30d".to_owned())
-        }
-        width => Ok(width),
+/// The value of `--by`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Grouping {
+    /// Buckets of this many milliseconds.
+    Time(u64),
+    Table,
+}
+
+fn parse_grouping(text: &str) -> Result<Grouping, SettingError> {
+    match text {
+        "table" | "tables" => Ok(Grouping::Table),
+        width => parse_width(width).map(Grouping::Time),
     }
 }
 
 impl Sizes {
     pub(crate) fn run(self) -> Result<(), CommandError> {
+        if self.table.is_some() || self.by == Some(Grouping::Table) {
+            self.print_by_table()
+        } else if self.revision.is_some() {
+            let why = "--revision selects the batch for sizes by table: add --by table, or a table such as table/7";
+            Err(CommandError::Usage(why.to_owned()))
+        } else {
+            self.print_over_time()
+        }
+    }
+
+    fn print_by_table(&self) -> Result<(), CommandError> {
+        let has_width = matches!(self.by, Some(Grouping::Time(_)));
+        if has_width || !self.range.is_unlimited() || self.last.is_some() || self.wide {
+            let why = "sizes by table are those of one batch: choose it with --revision, and leave out --since, --until, \
+                       --last, --wide and --by DURATION";
+            return Err(CommandError::Usage(why.to_owned()));
+        }
+        let sizes = self.source.open()?.ask(&TableSizesQuery {
+            revision: self.revision,
+            table: self.table,
+            limit: NonZero::new(MAX_ROWS as usize).filter(|_| self.is_text() && !self.all),
+        })?;
+        print_with(|out| {
+            if self.json {
+                write_json(out, &sizes)
+            } else if self.csv {
+                tables::write_csv(out, &sizes)
+            } else {
+                tables::write_text(out, &sizes)
+            }
+        })
+    }
+
+    fn print_over_time(&self) -> Result<(), CommandError> {
         let source = self.source.open()?;
         let (since, until) = if self.range.is_unlimited() {
             (0, None)
@@ -112,29 +162,32 @@ impl Sizes {
                 warn_of_merged_rows(merged);
             }
             let summary = SizeSummary::of(&rows);
-            if self.is_table() {
+            if self.is_text() {
                 return self.print_row_table(&source, &rows, &summary);
             }
             let mut export = RowExport::begin(self.json)?;
             export.write(&rows)?;
             return export.finish(&source, &summary, None);
         }
-        let automatic = BucketWidth::ForCount(MAX_TABLE_BUCKETS);
-        let width = self.by.map_or(automatic, BucketWidth::Millis);
+        let max_rows = if self.all { MAX_ROWS_OF_ALL } else { MAX_ROWS };
+        let width = match self.by {
+            Some(Grouping::Time(millis)) => BucketWidth::Millis(millis),
+            _ => BucketWidth::ForCount(max_rows),
+        };
         let report = source.size_report(since, until, width)?;
         let has_sums = self.by.is_some() || !self.csv;
         if let Some(merged) = report.merged.filter(|_| has_sums) {
             warn_if_range_is_exceeded(merged, since, until);
         }
-        let is_long = report.summary.rows > MAX_TABLE_ROWS || report.merged.is_some();
-        if self.by.is_some() || (self.is_table() && is_long) {
+        let is_long = report.summary.rows > max_rows || report.merged.is_some();
+        if self.by.is_some() || (self.is_text() && is_long) {
             self.print_buckets(&source, &report)
         } else {
             self.print_rows(&source, since, &report)
         }
     }
 
-    const fn is_table(&self) -> bool {
+    const fn is_text(&self) -> bool {
         !self.json && !self.csv
     }
 
@@ -152,7 +205,7 @@ impl Sizes {
                 .last_time
                 .map_or(since, |last| last.saturating_add(1).max(since)),
         );
-        if self.is_table() {
+        if self.is_text() {
             let mut rows = Vec::new();
             source.for_each_size_page(since, until, |page| {
                 rows.extend(page);
@@ -185,8 +238,9 @@ impl Sizes {
         rows: &[SizeRow],
         summary: &SizeSummary,
     ) -> Result<(), CommandError> {
+        self.print_result(source, summary)?;
         print_with(|out| text::write_rows(out, rows, self.wide))?;
-        self.print_summary(source, summary)
+        self.print_notes(source, summary)
     }
 
     fn print_buckets(&self, source: &Source, report: &SizeReport) -> Result<(), CommandError> {
@@ -195,20 +249,15 @@ impl Sizes {
             return print_with(|out| write_bucket_json(out, report, formats.as_ref()));
         }
         if self.csv {
-            return print_with(|out| write_bucket_csv(out, &report.buckets));
+            return print_with(|out| size_rows::write_bucket_csv(out, &report.buckets));
         }
+        self.print_result(source, &report.summary)?;
         print_with(|out| text::write_buckets(out, report, self.wide))?;
-        self.print_summary(source, &report.summary)?;
-        if self.by.is_none() {
-            print(&format!(
-                "\nThe rows are buckets of {}. --by sets another width; --last N shows batches.\n",
-                millis_text(report.by_ms)
-            ))?;
-        }
-        Ok(())
+        self.print_notes(source, &report.summary)
     }
 
-    fn print_summary(&self, source: &Source, summary: &SizeSummary) -> Result<(), CommandError> {
+    /// Prints the headline and the table of formats.
+    fn print_result(&self, source: &Source, summary: &SizeSummary) -> Result<(), CommandError> {
         if summary.rows == 0 {
             return print(if self.range.is_unlimited() {
                 "No batch is stored.\n"
@@ -218,12 +267,18 @@ impl Sizes {
                 "No batch is stored in this range.\n"
             });
         }
-        print_with(|out| text::write_summary(out, summary))?;
-        if let Some(formats) = format_sizes(source) {
-            print_with(|out| text::write_formats(out, &formats))?;
+        let latest = format_sizes(source);
+        print_with(|out| text::write_result(out, summary, latest.as_ref()))
+    }
+
+    /// Prints the details of `--all`, and at most two other lines.
+    fn print_notes(&self, source: &Source, summary: &SizeSummary) -> Result<(), CommandError> {
+        if summary.rows == 0 {
+            return Ok(());
         }
-        let disk_bytes = self.source.disk_bytes();
-        print_with(|out| text::write_disk(out, disk_bytes))?;
+        if self.all {
+            print_with(|out| text::write_details(out, summary, self.source.disk_bytes()))?;
+        }
         // Renewals can be regular while some partitions have no lease.
         let query = OutagesQuery {
             since: summary.first_time,
@@ -233,12 +288,14 @@ impl Sizes {
         if let Ok(outages @ 1..) = source.ask(&query).map(|list| list.outages.len()) {
             let outages = counted(outages as u64, "outage");
             print(&format!(
-                "\n{outages} in this time: see `leasehold outages`.\n"
+                "{outages} in this time: see `leasehold outages`.\n"
             ))?;
         }
         match source {
             Source::Store(store) if matches!(read_catalog(&**store), Ok(Some(catalog)) if catalog.record().kind == ClusterKind::Imported) => {
-                print("Size rows and heartbeats are leasehold's: Ignite stores none.\n")
+                print(
+                    "\"Stored\" includes leasehold's heartbeats and size rows. Ignite stores none.\n",
+                )
             }
             _ => Ok(()),
         }
@@ -298,11 +355,11 @@ struct RowExport {
 
 impl RowExport {
     fn begin(is_json: bool) -> Result<Self, CommandError> {
-        print(if is_json {
-            "{\"rows\":["
+        if is_json {
+            print("{\"rows\":[")?;
         } else {
-            size_rows::CSV_HEADER
-        })?;
+            print(&size_rows::csv_header())?;
+        }
         Ok(Self { is_json, rows: 0 })
     }
 
@@ -358,26 +415,4 @@ fn write_json_end(
         write!(out, ",\"merged\":{}", serde_json::to_string(&merged)?)?;
     }
     writeln!(out, "}}")
-}
-
-fn write_bucket_csv(out: &mut impl Write, buckets: &[SizeBucket]) -> io::Result<()> {
-    writeln!(
-        out,
-        "from_ms,to_ms,batches,leases,stored_bytes,naive_bytes,largest_bytes,bookkeeping_bytes"
-    )?;
-    for bucket in buckets {
-        writeln!(
-            out,
-            "{},{},{},{},{},{},{},{}",
-            bucket.from_ms,
-            bucket.to_ms,
-            bucket.batches,
-            bucket.leases,
-            bucket.stored_bytes,
-            bucket.naive_bytes,
-            bucket.largest_bytes,
-            bucket.bookkeeping_bytes
-        )?;
-    }
-    Ok(())
 }

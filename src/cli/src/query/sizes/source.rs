@@ -9,6 +9,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_metadata::records;
 use leasehold_metadata::records::SizeRow;
 use leasehold_metadata::records::sizes::{BucketWidth, SizeReport};
+use leasehold_text::time::PastTime;
 
 use crate::output::CommandError;
 use crate::query::{Source, read_error};
@@ -22,12 +23,12 @@ impl Source {
         width: BucketWidth,
     ) -> Result<SizeReport, CommandError> {
         let (by, max_buckets) = match width {
-            BucketWidth::Millis(by) => (Some(by), None),
+            BucketWidth::Millis(by) => (Some(by.to_string()), None),
             BucketWidth::ForCount(count) => (None, NonZero::new(count)),
         };
         self.ask(&SizesQuery {
-            since: Some(since),
-            until,
+            since: Some(PastTime::At(since)),
+            until: until.map(PastTime::At),
             by,
             max_buckets,
         })

@@ -7,11 +7,13 @@ use leasehold_daemon::server::api::Formats;
 use leasehold_format::codec::Format;
 use leasehold_metadata::catalog::duration::millis_text;
 use leasehold_metadata::records::SizeRow;
-use leasehold_metadata::records::sizes::{RangeEnd, SizeBucket, SizeReport, SizeSummary};
+use leasehold_metadata::records::sizes::{
+    FormatFigures, RangeEnd, SizeBucket, SizeReport, SizeSummary,
+};
 
 use crate::output::{
-    Table, bytes, count, counted, decimal, fraction_of_naive, renewals_among_them, short_duration,
-    sizes_by_format, table, utc, utc_seconds,
+    Table, against_naive, bytes, count, counted, decimal, micros, renewals_among_them,
+    short_duration, table, utc, utc_seconds, wrapped_text,
 };
 
 const LINE_WIDTH: usize = 80;
@@ -19,11 +21,12 @@ const LINE_WIDTH: usize = 80;
 /// A line becomes longer than [`LINE_WIDTH`] rather than its bar shorter than this.
 const MIN_BAR_WIDTH: usize = 4;
 
-/// Writes a table of single rows and an empty line, or nothing.
+/// Writes an empty line and a table of single rows, or nothing.
 pub(super) fn write_rows(out: &mut impl Write, rows: &[SizeRow], wide: bool) -> io::Result<()> {
     if rows.is_empty() {
         return Ok(());
     }
+    writeln!(out)?;
     Table::of(rows)
         .right("revision", |row| row.revision.to_string())
         .only_if(wide)
@@ -39,25 +42,29 @@ pub(super) fn write_rows(out: &mut impl Write, rows: &[SizeRow], wide: bool) -> 
         .right("leases", |row| count(row.leases))
         .right("changed", |row| count(row.changed))
         .left("record", |row| {
-            if row.is_delta() {
-                "delta".to_owned()
+            let kind = if row.is_delta() {
+                "delta"
+            } else if row.is_snapshot {
+                "snapshot"
             } else {
-                "snapshot".to_owned()
-            }
+                "batch"
+            };
+            kind.to_owned()
         })
         .left("format", |row| row.format.clone())
         .only_if(wide)
-        .right("bytes", |row| count(row.stored_bytes))
-        .right("naive bytes", |row| count(row.naive_bytes))
+        .right("record bytes", |row| count(row.record_bytes))
         .only_if(wide)
-        .right("of naive", |row| {
-            fraction_of_naive(row.stored_bytes, row.naive_bytes)
-        })
-        .write(out)?;
-    writeln!(out)
+        .right("stored", |row| size(row.stored_bytes))
+        .right("naive", |row| size(row.naive_bytes))
+        .right("compact", |row| marked_size(row.formats.compact, 1.0))
+        .only_if(wide)
+        .right("columnar", |row| marked_size(row.formats.columnar, 1.0))
+        .only_if(wide)
+        .write(out)
 }
 
-/// Writes a table of buckets and an empty line, or nothing.
+/// Writes an empty line and a table of buckets, or nothing.
 pub(super) fn write_buckets(
     out: &mut impl Write,
     report: &SizeReport,
@@ -81,7 +88,14 @@ pub(super) fn write_buckets(
         .right("leases", |bucket| count(bucket.leases))
         .right("stored", |bucket| size(bucket.stored_bytes))
         .right("naive", |bucket| size(bucket.naive_bytes))
-        .right("largest", |bucket| size(bucket.largest_bytes))
+        .right("compact", |bucket| marked_size(bucket.formats.compact, 1.0))
+        .only_if(wide)
+        .right("columnar", |bucket| {
+            marked_size(bucket.formats.columnar, 1.0)
+        })
+        .only_if(wide)
+        .right("largest record", |bucket| size(bucket.largest_bytes))
+        .only_if(wide)
         .right("bookkeeping", |bucket| size(bucket.bookkeeping_bytes))
         .only_if(wide);
     let used = table.text().lines().map(str::len).max().unwrap_or(0);
@@ -92,6 +106,7 @@ pub(super) fn write_buckets(
         |bucket: &SizeBucket| bucket.stored_bytes as f64 / width(bucket).max(report.by_ms) as f64;
     let highest = buckets.iter().map(rate).fold(f64::MIN_POSITIVE, f64::max);
     let table = table.left("", |bucket| bar(rate(bucket) / highest, bar_width));
+    writeln!(out)?;
     table.write(out)?;
     if let Some(last) = buckets.iter().rfind(|bucket| width(bucket) > report.by_ms) {
         writeln!(
@@ -101,7 +116,7 @@ pub(super) fn write_buckets(
             millis_text(width(last))
         )?;
     }
-    writeln!(out)
+    Ok(())
 }
 
 /// A bar of `fraction` times `width` characters, in eighths of a character.
@@ -124,36 +139,119 @@ fn duration(millis: u64) -> String {
     short_duration(Duration::from_millis(millis))
 }
 
-/// Writes the summary of at least one batch.
-pub(super) fn write_summary(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
-    write_totals(out, summary)?;
-    write!(out, "\n{}", purposes(summary))?;
-    if summary.bytes_by_purpose.snapshots != summary.snapshot_bytes {
-        writeln!(
-            out,
-            "Without deltas each batch is a snapshot, and counts for what it has changed."
-        )?;
+/// The size in a format times a factor, with a mark if it is an estimate.
+fn marked_size(figures: FormatFigures, factor: f64) -> String {
+    let Some(number) = figures.bytes else {
+        return "-".to_owned();
+    };
+    let mark = if figures.is_estimate { "≈ " } else { "" };
+    format!("{mark}{}", bytes(number as f64 * factor))
+}
+
+/// A row of the table of formats.
+#[derive(Default)]
+struct FormatRow {
+    name: &'static str,
+    latest: String,
+    range: String,
+    per_day: String,
+    write: String,
+    read: String,
+}
+
+/// Writes the headline and the table of formats for at least one batch, in at most 9 lines.
+pub(super) fn write_result(
+    out: &mut impl Write,
+    summary: &SizeSummary,
+    latest: Option<&Formats>,
+) -> io::Result<()> {
+    let ranges_per_day =
+        summary.naive_bytes_per_day.unwrap_or(0.0) / summary.naive_bytes.max(1) as f64;
+    let dash = || "-".to_owned();
+    let mut rows = Vec::new();
+    for (format, figures) in Format::COMPARED.into_iter().zip(summary.formats.to_array()) {
+        let latest = latest.and_then(|latest| *latest.bytes.get(format.name())?);
+        rows.push(FormatRow {
+            name: format.name(),
+            latest: latest.map_or_else(dash, size),
+            range: marked_size(figures, 1.0),
+            per_day: marked_size(figures, ranges_per_day),
+            write: figures.write_us.map_or_else(dash, micros),
+            read: figures.read_us.map_or_else(dash, micros),
+        });
     }
+    rows.push(FormatRow {
+        name: "stored",
+        range: size(summary.stored_bytes),
+        per_day: summary.stored_bytes_per_day.map_or_else(dash, bytes),
+        ..FormatRow::default()
+    });
+    let has_times = summary.formats.has_times();
+    let range = format!("in {}", period(summary));
+    writeln!(out, "{}", headline(summary))?;
+    writeln!(
+        out,
+        "{} in all, of which {} are keys, records of sizes and heartbeats\n",
+        size(summary.stored_bytes),
+        size(summary.bookkeeping_bytes)
+    )?;
+    Table::of(&rows)
+        .left("", |row| row.name.to_owned())
+        .right("latest batch", |row| row.latest.clone())
+        .right(&range, |row| row.range.clone())
+        .right("per day", |row| row.per_day.clone())
+        .only_if(summary.rate_period_ms.is_some())
+        .right("write", |row| row.write.clone())
+        .only_if(has_times)
+        .right("read", |row| row.read.clone())
+        .only_if(has_times)
+        .write(out)?;
+    if summary
+        .formats
+        .to_array()
+        .iter()
+        .any(|figures| figures.is_estimate)
+    {
+        writeln!(out, "≈ marks a size that is estimated from samples.")?;
+    }
+    Ok(())
+}
+
+fn headline(summary: &SizeSummary) -> String {
+    let forms: Vec<_> = summary.stored_as.iter().map(String::as_str).collect();
+    let form = match forms[..] {
+        ["delta"] => "as deltas".to_owned(),
+        [format] => format!("as {format}"),
+        [format, "delta"] => format!("as {format} with deltas"),
+        _ => "in several formats".to_owned(),
+    };
+    let saving = against_naive(summary.stored_bytes, summary.naive_bytes);
+    format!("{} stored {form}: {saving}", counted(summary.rows, "batch"))
+}
+
+/// The time from the first batch to the last. It is rounded, so that the batches of an hour show `1h`.
+fn period(summary: &SizeSummary) -> String {
+    let times = summary.first_time.zip(summary.last_time);
+    let millis = times.map_or(0, |(first, last)| last.saturating_sub(first));
+    let unit = match millis {
+        ..1_000 => 1,
+        1_000..570_000 => 1_000,
+        _ => 60_000,
+    };
+    duration(millis.saturating_add(unit / 2) / unit * unit)
+}
+
+/// Writes what `--all` adds, after an empty line. `disk_bytes` is the size of the store's directory, if it is known.
+pub(super) fn write_details(
+    out: &mut impl Write,
+    summary: &SizeSummary,
+    disk_bytes: Option<u64>,
+) -> io::Result<()> {
+    writeln!(out, "\n{}", wrapped_text(&describe_batches(summary)))?;
+    write!(out, "\n{}", purposes(summary))?;
     if let (Some(first), Some(last)) = (summary.first, summary.last) {
         write!(out, "\n{}", ends(first, last))?;
     }
-    writeln!(out)?;
-    write_rates(out, summary)
-}
-
-/// Writes the size of the present leases in three formats, after an empty line.
-pub(super) fn write_formats(out: &mut impl Write, formats: &Formats) -> io::Result<()> {
-    let sizes = Format::COMPARED.into_iter().map(|format| {
-        let size = formats.bytes.get(format.name());
-        (format.name(), size.copied().flatten())
-    });
-    let leases = counted(formats.leases, "lease");
-    let sizes = sizes_by_format(sizes);
-    writeln!(out, "\nthe latest batch, whole, with {leases}:\n{sizes}")
-}
-
-/// Writes what the sizes include, after an empty line. `disk_bytes` is the size of the store's directory, if it is known.
-pub(super) fn write_disk(out: &mut impl Write, disk_bytes: Option<u64>) -> io::Result<()> {
     writeln!(
         out,
         "\nThese are bytes of keys and values; a store writes more than that to its disk."
@@ -161,71 +259,55 @@ pub(super) fn write_disk(out: &mut impl Write, disk_bytes: Option<u64>) -> io::R
     if let Some(disk_bytes) = disk_bytes {
         writeln!(
             out,
-            "sled writes a whole batch less than twice, and about 1 kB for a small delta.\n\
-             The directory takes {} now, with its history and space for reuse.",
+            "The directory takes {} now, with its history and space for reuse.",
             size(disk_bytes)
         )?;
     }
     Ok(())
 }
 
-fn write_totals(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
-    let times = summary.first_time.zip(summary.last_time);
-    let batches = format!(
-        "{} in {}, {}",
+fn describe_batches(summary: &SizeSummary) -> String {
+    let mut text = format!(
+        "{}, {}",
         counted(summary.rows, "batch"),
-        duration(times.map_or(0, |(first, last)| last.saturating_sub(first))),
-        renewals_among_them(summary.renewals),
+        renewals_among_them(summary.renewals)
     );
-    match summary
-        .longest_renewal_gap_ms
-        .map(|gap| format!("at most {} apart", duration(gap)))
-    {
-        None => writeln!(out, "{batches}")?,
-        Some(gap) if batches.len() + 2 + gap.len() > LINE_WIDTH => {
-            writeln!(out, "{batches},\n{gap}")?;
-        }
-        Some(gap) => writeln!(out, "{batches}, {gap}")?,
+    if let Some(gap) = summary.longest_renewal_gap_ms {
+        text += &format!(", at most {} apart", duration(gap));
     }
-    let records = [
-        (summary.snapshots, "snapshot", summary.snapshot_bytes),
-        (summary.deltas, "delta", summary.delta_bytes),
-    ];
-    let records = records.into_iter().filter(|(count, ..)| *count > 0);
-    let records =
-        records.map(|(count, name, bytes)| format!("{} in {}", size(bytes), counted(count, name)));
-    writeln!(out, "stored: {}", records.collect::<Vec<_>>().join(", "))?;
-    let bookkeeping = size(summary.bookkeeping_bytes);
-    writeln!(out, "  and {bookkeeping} in keys, size rows and heartbeats")?;
-    writeln!(
-        out,
-        "in the naive format: {}{}",
-        size(summary.naive_bytes),
-        match summary.ratio {
-            Some(ratio) => format!(
-                ", {} times as much as all that was stored",
-                decimal(ratio, 1)
-            ),
-            None => String::new(),
-        }
-    )
+    text.push('.');
+    if summary.deltas > 0 {
+        text += &format!(
+            " {} took {}, and {} took {}.",
+            counted(summary.snapshots, "snapshot"),
+            size(summary.snapshot_bytes),
+            counted(summary.deltas, "delta"),
+            size(summary.delta_bytes)
+        );
+    }
+    text
 }
 
 fn purposes(summary: &SizeSummary) -> String {
     let parts = summary.bytes_by_purpose;
-    let total = summary
-        .stored_bytes
-        .saturating_add(summary.bookkeeping_bytes);
+    let snapshots = if summary.deltas > 0 {
+        "snapshots"
+    } else {
+        "other batches"
+    };
     let rows = [
         ("renewals", parts.renewals),
-        ("snapshots", parts.snapshots),
         ("changes of holders", parts.holder_changes),
         ("new and dropped tables", parts.tables),
-        ("keys, size rows and heartbeats", parts.bookkeeping),
-        ("total", total),
+        (snapshots, parts.snapshots),
+        (
+            "keys, heartbeats, sizes, outages, settings",
+            parts.bookkeeping,
+        ),
+        ("all that was stored", summary.stored_bytes),
     ];
     let rows = rows.map(|(name, bytes)| {
-        let percent = 100.0 * bytes as f64 / total.max(1) as f64;
+        let percent = 100.0 * bytes as f64 / summary.stored_bytes.max(1) as f64;
         vec![name.to_owned(), size(bytes), format!("{percent:.1} %")]
     });
     table(&["written for", "bytes", "share"], rows)
@@ -242,57 +324,49 @@ fn ends(first: RangeEnd, last: RangeEnd) -> String {
     let naive = [first, last].map(|end| end.naive_bytes_per_lease);
     let rows = [
         Some(leases),
-        per_lease("bytes per lease in a snapshot", whole),
+        per_lease("bytes per lease in a whole batch", whole),
         per_lease("bytes per lease, naive", naive),
     ];
     table(&["", "first", "last"], rows.into_iter().flatten())
 }
 
-fn write_rates(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
-    let bookkeeping = summary.bookkeeping_bytes as f64 / summary.rows.max(1) as f64;
-    match (
-        summary.rate_period_ms,
-        summary.batches_per_day,
-        summary.stored_bytes_per_day,
-        summary.naive_bytes_per_day,
-    ) {
-        (Some(period), Some(batches), Some(stored), Some(naive)) => writeln!(
-            out,
-            "per day, at the rate of these {}:\n\
-             {} for records, and {} for keys, size rows and heartbeats\n\
-             {} in the naive format",
-            duration(period),
-            bytes(stored),
-            bytes(batches * bookkeeping),
-            bytes(naive)
-        ),
-        _ => writeln!(
-            out,
-            "per day: needs the batches of at least a minute, such as --since 1h"
-        ),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use leasehold_format::model::hlc::HybridTimestamp;
+    use leasehold_metadata::records::request::{RecordKind, WriteCause};
+
     use super::*;
     use crate::output::assert_fits_80_columns;
 
     #[test]
     fn default_tables_fit_80_columns() {
-        let rows = (0..3_u64).map(|index| SizeRow {
-            revision: 87_654_321 + index,
-            time: 1_774_000_000_123 + index * 2_500_000_000,
-            cause: "renewal+grant+publish+deny+remove".to_owned(),
-            leases: 1_000_000,
-            changed: 1_000_000,
-            changed_for_tables: 1_000,
-            format: "compact-v1-tables-only".to_owned(),
-            is_snapshot: false,
-            stored_bytes: 177_920_194 - 177_920_172 * (index % 2),
-            naive_bytes: 177_920_194,
-            bookkeeping_bytes: 72,
-        });
+        let figures = FormatFigures {
+            bytes: Some(177_920_194),
+            is_estimate: true,
+            write_us: Some(123_456.7),
+            read_us: Some(123_456.7),
+        };
+        let rows = [(0, RecordKind::Snapshot), (1, RecordKind::Delta)]
+            .into_iter()
+            .map(|(index, kind)| {
+                let time =
+                    HybridTimestamp::new(1_774_000_000_123 + index * 2_500_000_000, 0).unwrap();
+                let cause = WriteCause {
+                    renewal: true,
+                    granted: 1_000_000,
+                    ..WriteCause::default()
+                };
+                let mut row = SizeRow::new(
+                    time,
+                    cause,
+                    (kind, Format::Columnar),
+                    1_000_000,
+                    100,
+                    177_920_194,
+                );
+                row.set_formats([figures; 3].into());
+                row
+            });
         let rows: Vec<_> = rows.collect();
         let summary = SizeSummary {
             rows: 12_614_400,
@@ -308,11 +382,13 @@ mod tests {
             naive_bytes: 177_920_194_000,
             largest_bytes: 177_920_194,
             bookkeeping_bytes: 2_488_320,
+            record_bytes: 175_431_874,
+            formats: summary.formats,
         };
         let mut text = Vec::new();
         write_rows(&mut text, &rows, false).unwrap();
-        write_summary(&mut text, &summary).unwrap();
-        write_disk(&mut text, Some(177_920_194_000)).unwrap();
+        write_result(&mut text, &summary, None).unwrap();
+        write_details(&mut text, &summary, Some(177_920_194_000)).unwrap();
         for by_ms in [30_000, 3_600_000, 86_400_000] {
             let report = SizeReport {
                 by_ms,

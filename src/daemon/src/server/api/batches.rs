@@ -16,9 +16,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::server::api::query::{StoreQuery, check_time_range};
-use crate::server::api::{Batches, FormatSamples, Formats, optional_text};
+use crate::server::api::{Batches, Formats, optional_text};
 use crate::server::app::App;
-use crate::server::extract::{ApiError, Json, NoParameters, NumberOrLatest, Path, Query};
+use crate::server::extract::{ApiError, Json, NumberOrLatest, Path, Query};
 use crate::server::memory;
 use crate::view::View;
 
@@ -90,18 +90,6 @@ pub(crate) async fn formats(State(app): State<App>) -> Result<Json<Arc<Formats>>
     let format_sizes = Arc::clone(&app.format_sizes);
     let measure = move |view: &View| Ok(Json(format_sizes.measure_newest(view)));
     app.run_blocking(Box::new(measure)).await
-}
-
-/// `GET /v1/formats/samples`
-pub(crate) async fn format_samples(
-    State(app): State<App>,
-    Query(NoParameters {}): Query<NoParameters>,
-) -> Result<Response, ApiError> {
-    app.respond_json(|view| {
-        let samples = view.format_samples();
-        Ok(FormatSamples { samples })
-    })
-    .await
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -13,6 +13,7 @@ pub mod outages;
 pub mod query;
 pub mod sizes;
 pub(super) mod status;
+pub mod table_sizes;
 pub(super) mod tables;
 
 use std::collections::BTreeMap;
@@ -36,9 +37,7 @@ pub use leasehold_text::lease_entries::LeaseEntry;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::view::{
-    DriverState, Exchange, FormatSample, HolderCounts, LiveEvent, NodeStatus, Renewal,
-};
+use crate::view::{DriverState, Exchange, HolderCounts, LiveEvent, NodeStatus, Renewal};
 
 /// An error: problem details (RFC 9457).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -260,7 +259,7 @@ pub struct Formats {
     pub leases: u64,
     /// Size of the batch in each format, bytes. Null if the format cannot represent it.
     pub bytes: BTreeMap<String, Option<u64>>,
-    /// Estimated entropy of the batch, bytes: about the smallest possible size. Not a proven bound.
+    /// Estimated entropy of the batch, bytes: the limit of leasehold's model of leases. Another model can need less.
     pub entropy: u64,
 }
 
@@ -285,13 +284,6 @@ impl Formats {
             entropy: codec::breakdown::estimate_size(batch),
         }
     }
-}
-
-/// `GET /v1/formats/samples`
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct FormatSamples {
-    /// At most 720 samples since the server started, oldest first. Old ones are further apart.
-    pub samples: Vec<FormatSample>,
 }
 
 /// `GET /v1/renewals`

@@ -57,7 +57,7 @@ pub(crate) async fn run_operation(
     // A driver refuses all faults, and gives its own reason.
     if operation.is_fault && !app.access.allow_faults && !app.access.allow_nodes {
         let detail = format!(
-            "`{}` is a fault: start `leasehold run` with --allow-faults to inject it",
+            "`{}` is a fault, and other machines can reach this server: start `leasehold run` with --allow-faults to inject it",
             operation.action
         );
         return Err(ApiError::new(StatusCode::FORBIDDEN, detail));

@@ -4,11 +4,17 @@ use std::num::NonZeroU64;
 
 use axum::extract::State;
 use axum::response::Response;
-use leasehold_metadata::records::sizes::{BucketWidth, ReportError, SizeReport};
+use leasehold_metadata::catalog::duration::parse_millis;
+use leasehold_metadata::catalog::error::SettingError;
+use leasehold_metadata::records::sizes::{
+    self, BucketWidth, MIN_BUCKET_MS, ReportError, SizeReport,
+};
 use leasehold_metastorage::store::Metastorage;
+use leasehold_text::time::PastTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::server::api::optional_text;
 use crate::server::api::query::{StoreQuery, check_time_range};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, Query};
@@ -19,13 +25,17 @@ const DEFAULT_BUCKETS: u64 = 100;
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SizesQuery {
-    /// Only batches written at this time or later.
-    pub since: Option<u64>,
-    /// Only batches written before this time.
-    pub until: Option<u64>,
-    /// Width of a bucket, milliseconds. At most 60,000 buckets may have batches.
-    #[schemars(range(min = 1000))]
-    pub by: Option<u64>,
+    /// Only batches written at this time or later: a duration before the newest batch such as `1h`, a time in UTC such as
+    /// `2026-03-20T09:46`, or Unix milliseconds.
+    #[serde(default, with = "optional_text")]
+    #[schemars(with = "Option<String>")]
+    pub since: Option<PastTime>,
+    /// Only batches written before this time, which is given like `since`.
+    #[serde(default, with = "optional_text")]
+    #[schemars(with = "Option<String>")]
+    pub until: Option<PastTime>,
+    /// Width of a bucket, at least a second: a duration such as `10m`, or milliseconds. At most 60,000 buckets may have batches.
+    pub by: Option<String>,
     /// Without `by`: the server chooses a round width that gives at most this many buckets. Default: 100.
     pub max_buckets: Option<NonZeroU64>,
 }
@@ -38,17 +48,63 @@ impl StoreQuery for SizesQuery {
     }
 
     fn answer(&self, store: &dyn Metastorage) -> Result<SizeReport, ApiError> {
-        check_time_range(self.since, self.until)?;
-        let count = self.max_buckets.map_or(DEFAULT_BUCKETS, NonZeroU64::get);
-        let width = self
-            .by
-            .map_or(BucketWidth::ForCount(count), BucketWidth::Millis);
-        let report = SizeReport::read(store, self.since.unwrap_or(0), self.until, width);
-        report.map_err(|error| match error {
-            ReportError::Read(error) => error.into(),
-            error => ApiError::bad_request(error.to_string()),
-        })
+        let width = match &self.by {
+            Some(text) => {
+                let millis = text.parse().or_else(|_| parse_width(text));
+                BucketWidth::Millis(
+                    millis.map_err(|error| ApiError::bad_request(format!("by: {error}")))?,
+                )
+            }
+            None => {
+                BucketWidth::ForCount(self.max_buckets.map_or(DEFAULT_BUCKETS, NonZeroU64::get))
+            }
+        };
+        let is_relative = |time| matches!(time, Some(PastTime::Ago(_)));
+        let newest = if is_relative(self.since) || is_relative(self.until) {
+            newest_time(store)?
+        } else {
+            0
+        };
+        let since = self.since.map(|time| time.resolve(newest));
+        let until = self.until.map(|time| time.resolve(newest));
+        check_time_range(since, until)?;
+        Ok(SizeReport::read(store, since.unwrap_or(0), until, width)?)
     }
+}
+
+impl From<ReportError> for ApiError {
+    fn from(error: ReportError) -> Self {
+        match error {
+            ReportError::Read(error) => error.into(),
+            error => Self::bad_request(error.to_string()),
+        }
+    }
+}
+
+/// Parses the width of a bucket, such as `10m`, into milliseconds.
+///
+/// # Errors
+/// If the text is no duration, less than a second, or months or years.
+pub fn parse_width(text: &str) -> Result<u64, SettingError> {
+    // The average lengths, with which durations are parsed.
+    const MONTH_MS: u64 = 2_630_016_000;
+    const YEAR_MS: u64 = 31_557_600_000;
+    match parse_millis(text)? {
+        ..MIN_BUCKET_MS => Err(SettingError(ReportError::TooNarrow.to_string())),
+        width if width.is_multiple_of(MONTH_MS) || width.is_multiple_of(YEAR_MS) => Err(
+            SettingError("months and years differ in length: use days, such as 30d".to_owned()),
+        ),
+        width => Ok(width),
+    }
+}
+
+/// Time of the newest batch, milliseconds since the Unix epoch; 0 if there is none.
+fn newest_time(store: &dyn Metastorage) -> Result<u64, ReportError> {
+    if let Some(row) = sizes::read(store, 0, None, Some(1))?.pop() {
+        return Ok(row.time);
+    }
+    let merged = SizeReport::read(store, 0, None, BucketWidth::ForCount(1))?;
+    Ok(merged.summary.last_time.unwrap_or(0))
 }
 
 /// `GET /v1/sizes`

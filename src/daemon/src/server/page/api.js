@@ -76,17 +76,18 @@ export async function sendJson(method, path, body) {
  * Requests a path repeatedly. Slow responses increase the pause up to 10 times.
  * @param {string} path @param {(response: any) => void} update
  * @param {() => number} interval pause, milliseconds
+ * @param {() => boolean} [isNeeded] no request is sent while this returns false
  */
-export async function poll(path, update, interval) {
+export async function poll(path, update, interval, isNeeded = () => true) {
   const start = performance.now();
   try {
-    update(await getJson(path));
+    if (isNeeded()) update(await getJson(path));
   } catch (error) {
     rethrowOwnError(error);
     // The event stream reports lost connections.
   } finally {
     const duration = performance.now() - start;
     const pause = Math.min(Math.max(interval(), 50 * duration), 10 * interval());
-    setTimeout(() => poll(path, update, interval), pause);
+    setTimeout(() => poll(path, update, interval, isNeeded), pause);
   }
 }

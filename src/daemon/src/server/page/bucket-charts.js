@@ -1,22 +1,17 @@
 // @ts-check
 // The charts of ranges that begin before the last hour, and the bar that shows where the bytes of a range went.
 
-import { BYTES_AXIS, BYTES_SCALE } from './batch-charts.js';
-import { chart, drawLabels, ink, rem, uPlot } from './chart.js';
+import { chart, drawLabels, highestWithoutOutlier, ink, rem, uPlot } from './chart.js';
 import { cluster } from './cluster.js';
 import { colour } from './colours.js';
 import { element, setText } from './dom.js';
-import { bytes, compact, count, dayAndClock, duration, percent, ratio } from './format.js';
+import { bytes, compact, count, dayAndClock, duration, percent } from './format.js';
 import { loaded } from './history.js';
 import { lengthOf, outagesIn } from './outages.js';
 import { shown } from './range.js';
 import { onChange } from './redraw.js';
 
-/**
- * @typedef {import('./history.js').Bucket} Bucket
- * @typedef {{ title: string, ink: string, value: (bucket: Bucket) => number, width?: number, fill?: string,
- *   strong?: boolean, term?: string }} Line
- */
+/** @typedef {Omit<import('./history.js').Bucket, 'formats'>} Bucket */
 
 const DAY = 86_400_000;
 /** Ticks of the durations of outages, milliseconds. */
@@ -31,58 +26,44 @@ let total = null;
 /** The response that the rows were made of. @type {import('./history.js').Sizes | null} */
 let source = null;
 
-const perDay = (/** @type {number} */ size, /** @type {Bucket} */ it) => (size * DAY) / (it.to_ms - it.from_ms);
+const perDay = (/** @type {number} */ size, /** @type {Bucket} */ bucket) => (size * DAY) / (bucket.to_ms - bucket.from_ms);
 
 export function startBucketCharts() {
   onChange(['history'], updatePurposes);
-  bucketChart({ id: 'mean-sizes', y: BYTES_SCALE, axis: BYTES_AXIS, times: true, outages: 'all' }, bytes, describeSizes, [
-    { title: 'naive', ink: '--soft', value: (it) => it.naive_bytes / it.batches, term: 'naive' },
-    { title: 'largest', ink: '--accent-light', value: (it) => it.largest_bytes, width: 1 },
-    { title: 'mean', ink: '--accent', value: (it) => it.stored_bytes / it.batches, strong: true },
-  ]);
-  const fromZero = { range: (/** @type {any} */ _, /** @type {number} */ __, /** @type {number} */ high) => [0, 1.1 * (high || 100)] };
-  const axis = (/** @type {(n: number) => string} */ format) => ({
-    space: rem(2),
-    values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map(format),
-  });
-  const describeRate = (/** @type {Bucket} */ it) =>
-    `${it === total ? 'mean ' : ''}${bytes(perDay(it.stored_bytes, it))} of batches, naive ${bytes(perDay(it.naive_bytes, it))}`;
-  bucketChart({ id: 'daily', y: fromZero, axis: axis(bytes) }, bytes, describeRate, [
-    { title: 'all', ink: '--soft', value: (it) => perDay(it.stored_bytes + it.bookkeeping_bytes, it), width: 1, term: 'all' },
-    { title: 'batches', ink: '--accent', value: (it) => perDay(it.stored_bytes, it), fill: '--accent-pale', strong: true },
-  ]);
-  const describeLeases = (/** @type {Bucket} */ it) => `${it === total ? 'at most ' : ''}${count(it.leases)}`;
-  bucketChart({ id: 'leases', y: fromZero, axis: axis(compact) }, count, describeLeases, [
-    { title: 'leases', ink: '--accent', value: (it) => it.leases, fill: '--accent-pale' },
-  ]);
+  const storedPerDay = (/** @type {Bucket} */ bucket) => perDay(bucket.stored_bytes, bucket);
+  const describeRate = (/** @type {Bucket} */ bucket) =>
+    `${bucket === total ? 'mean ' : ''}${bytes(storedPerDay(bucket))}, naive ${bytes(perDay(bucket.naive_bytes, bucket))}`;
+  bucketChart('daily', storedPerDay, bytes, describeRate);
+  bucketChart('leases', (bucket) => bucket.leases, compact, (bucket) => `${bucket === total ? 'at most ' : ''}${count(bucket.leases)}`);
   startOutageChart();
 }
 
-/** @param {Bucket} it */
-const describeSizes = (it) =>
-  `mean ${bytes(it.stored_bytes / it.batches)}; with bookkeeping ${ratio(it.stored_bytes + it.bookkeeping_bytes, it.naive_bytes)} of naive`;
-
 /**
- * @param {Omit<Parameters<typeof chart>[0], 'data' | 'series'>} options
- * @param {(value: number) => string} format @param {(bucket: Bucket) => string} describe @param {Line[]} lines
+ * @param {string} id @param {(bucket: Bucket) => number} value
+ * @param {(value: number) => string} format @param {(bucket: Bucket) => string} describe
  */
-function bucketChart(options, format, describe, lines) {
+function bucketChart(id, value, format, describe) {
+  const highest = () => highestWithoutOutlier([[...new Set(rows)].map((bucket) => bucket && value(bucket))]);
   chart({
-    ...options,
+    id,
     range: () => shown,
     data: () => {
       if (source !== loaded.sizes) updateRows();
-      return [times, ...lines.map(({ value }) => rows.map((it) => it && value(it)))];
+      return [times, rows.map((bucket) => bucket && value(bucket))];
     },
-    series: () => lines.map((it) => ({ stroke: ink(it.ink), fill: it.fill && ink(it.fill), width: it.width ?? 1.5, points: { show: false } })),
+    series: () => [{ stroke: ink('--accent'), fill: ink('--accent-pale'), width: 1.5, points: { show: false } }],
+    y: { range: () => [0, 1.1 * (highest() || 100)] },
+    axis: { space: rem(2), values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map(format) },
+    times: true,
+    labelWidth: 6,
     draw: (u) => {
       const last = rows.at(-1);
-      drawLabels(u, last ? lines.map((it) => ({ ...it, value: it.value(last), text: `${it.title} ${format(it.value(last))}` })) : []);
+      drawLabels(u, last ? [{ value: value(last), text: format(value(last)), ink: '--accent' }] : []);
     },
     onCursor: (row) => {
-      const it = row === null ? total : rows[row];
-      const when = it && it !== total ? `${duration(it.to_ms - it.from_ms)} from ${dayAndClock(it.from_ms)}: ` : '';
-      setText(element(`${options.id}-now`), it ? when + describe(it) : loaded.sizes ? 'No batches' : '');
+      const bucket = row === null ? total : rows[row];
+      const when = bucket && bucket !== total ? `${duration(bucket.to_ms - bucket.from_ms)} from ${dayAndClock(bucket.from_ms)}: ` : '';
+      setText(element(`${id}-now`), bucket ? when + describe(bucket) : loaded.sizes ? 'No batches' : '');
     },
   });
 }
@@ -95,25 +76,32 @@ const sum = (a, b) => ({
   leases: Math.max(a.leases, b.leases),
   stored_bytes: a.stored_bytes + b.stored_bytes,
   naive_bytes: a.naive_bytes + b.naive_bytes,
-  largest_bytes: Math.max(a.largest_bytes, b.largest_bytes),
-  bookkeeping_bytes: a.bookkeeping_bytes + b.bookkeeping_bytes,
 });
 
 /** Copies of the buckets with the times that their batches cover, so that rates are right. @param {import('./history.js').Sizes} sizes */
-function coveredBuckets({ by_ms: width, buckets: aligned, summary }) {
-  const buckets = aligned.map((it) => ({ ...it }));
+export function coveredBuckets({ buckets: aligned, summary }) {
+  const buckets = aligned.map((bucket) => ({ ...bucket }));
   const [first, last] = [buckets[0], buckets.at(-1)];
   if (!last) return [];
   const interval = Number.isFinite(cluster.timings.lease_interval_ms) ? cluster.timings.lease_interval_ms : 0;
   first.from_ms = Math.max(first.from_ms, summary.first_time ?? 0);
   last.to_ms = Math.min(last.to_ms, (summary.last_time ?? Infinity) + Math.max(1, interval / 2));
   // The time between two renewals is no gap.
-  buckets.forEach((it, i) => {
-    if (buckets[i + 1]?.from_ms - it.to_ms < interval) it.to_ms = buckets[i + 1].from_ms;
+  buckets.forEach((bucket, i) => {
+    if (buckets[i + 1]?.from_ms - bucket.to_ms < interval) bucket.to_ms = buckets[i + 1].from_ms;
   });
-  // One snapshot would dominate a short first or last bucket.
-  const joinIfShort = (/** @type {number} */ i, /** @type {Bucket} */ it) => {
-    const isShort = it.to_ms - it.from_ms < width / 2;
+  return buckets;
+}
+
+/**
+ * Joins a short first or last bucket with its neighbour, because one large batch would dominate its rate.
+ * @param {Bucket[]} buckets @param {number} width of a complete bucket, milliseconds
+ */
+function joinShortEnds(buckets, width) {
+  const last = buckets.at(-1);
+  if (!last) return [];
+  const joinIfShort = (/** @type {number} */ i, /** @type {Bucket} */ bucket) => {
+    const isShort = bucket.to_ms - bucket.from_ms < width / 2;
     if (isShort && buckets.length > 1 && buckets[i].to_ms === buckets[i + 1].from_ms) buckets.splice(i, 2, sum(buckets[i], buckets[i + 1]));
   };
   joinIfShort(buckets.length - 2, last);
@@ -123,16 +111,16 @@ function coveredBuckets({ by_ms: width, buckets: aligned, summary }) {
 
 function updateRows() {
   source = loaded.sizes;
-  const buckets = source ? coveredBuckets(source) : [];
+  const buckets = source ? joinShortEnds(coveredBuckets(source), source.by_ms) : [];
   total = buckets.length > 0 ? { ...buckets.reduce(sum) } : null;
   [rows, times] = [[], []];
-  buckets.forEach((it, i) => {
+  buckets.forEach((bucket, i) => {
     // The cursor selects the nearest row, so two buckets must not share a time.
-    rows.push(it, it);
-    times.push(it.from_ms / 1e3, (it.to_ms - 1) / 1e3);
-    if (buckets[i + 1]?.from_ms > it.to_ms) {
+    rows.push(bucket, bucket);
+    times.push(bucket.from_ms / 1e3, (bucket.to_ms - 1) / 1e3);
+    if (buckets[i + 1]?.from_ms > bucket.to_ms) {
       rows.push(null);
-      times.push((it.to_ms + buckets[i + 1].from_ms) / 2e3);
+      times.push((bucket.to_ms + buckets[i + 1].from_ms) / 2e3);
     }
   });
 }
@@ -152,7 +140,7 @@ function updatePurposes() {
   }
 }
 
-/** A dot for each outage, at its begin and its duration. */
+/** A dot for each outage, at its start and its duration. */
 function startOutageChart() {
   chart({
     id: 'durations',
@@ -160,16 +148,17 @@ function startOutageChart() {
     // uPlot draws only the axes.
     data: () => [[shown.from / 1e3, shown.to / 1e3], [null, null]],
     series: () => [{ points: { show: false } }],
-    y: { distr: 3, range: () => [300, 2 * outagesIn(shown).reduce((most, it) => Math.max(most, lengthOf(it)), 40e3)] },
+    y: { distr: 3, range: () => [300, 2 * outagesIn(shown).reduce((most, outage) => Math.max(most, lengthOf(outage)), 40e3)] },
     axis: {
       splits: (/** @type {any} */ u) => {
-        const ticks = DURATIONS.filter((it) => it >= u.scales.y.min && it <= u.scales.y.max);
-        return ticks.length > 4 ? [1e3, 60e3, 3_600e3, DAY].filter((it) => ticks.includes(it)) : ticks;
+        const ticks = DURATIONS.filter((tick) => tick >= u.scales.y.min && tick <= u.scales.y.max);
+        return ticks.length > 4 ? [1e3, 60e3, 3_600e3, DAY].filter((tick) => ticks.includes(tick)) : ticks;
       },
       filter: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits,
-      values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map((it) => duration(it).replace('.00', '')),
+      values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map(duration),
     },
     times: true,
+    labelWidth: 6,
     outages: 'own',
     draw: drawDurations,
   });

@@ -31,7 +31,7 @@ const charts = [];
 
 /** Draws all charts and the list of outages after changes, for the same range. */
 export function startCharts() {
-  const topics = ['status', 'batches', 'events', 'formats', 'range', 'history', 'theme', 'selection'];
+  const topics = ['status', 'batches', 'events', 'range', 'history', 'theme', 'selection'];
   const draw = () => {
     updateRange();
     updateOutageList();
@@ -53,6 +53,18 @@ export const ink = (name) => () => colour(name);
 
 /** A row of a column, or its last one. @param {(number | null)[]} column @param {number | null} row */
 export const valueAt = (column, row) => column[row ?? column.length - 1] ?? null;
+
+/**
+ * The highest value that a chart has to show. A single value far above the rest of its line does not count, because it would
+ * flatten all lines. @param {(number | null)[][]} columns
+ */
+export function highestWithoutOutlier(columns) {
+  const limits = columns.map((column) => {
+    const [highest = 0, second = highest] = column.filter((value) => value !== null).sort((a, b) => b - a);
+    return Math.min(highest, 2 * second);
+  });
+  return Math.max(...limits);
+}
 
 /** The row at the right edge of a zoomed chart, or `null` for the last one. @param {(number | null)[]} times */
 export const edgeRow = (times) =>
@@ -77,6 +89,7 @@ export function showValues(id, times, row, text) {
  * @param {() => object[]} options.series of uPlot, without that of the time
  * @param {object} options.y vertical scale
  * @param {object} [options.axis] vertical axis
+ * @param {number} [options.labelWidth] space for the labels at the right, rem
  * @param {boolean} [options.times] whether the time axis has labels
  * @param {'few' | 'all' | 'own'} [options.outages] `few`: marks outages only as bands (default). `all`: marks many
  *   at the upper edge. `own`: `draw` draws them, and adds them to `u.marks`
@@ -125,10 +138,9 @@ function plotOptions(options, series, size) {
     space: rem(4.6),
     incrs: TIME_STEPS,
     values: (/** @type {any} */ _, /** @type {number[]} */ times) =>
-      times.map((time) => (options.times ? tick(time * 1e3, times.some((it) => it % 60 !== 0)) : '')),
+      times.map((time) => (options.times ? tick(time * 1e3, times.some((split) => split % 60 !== 0)) : '')),
   };
-  // Space for the labels at the right.
-  const labelWidth = rem(9);
+  const labelWidth = rem(options.labelWidth ?? 9);
   const range = () => {
     const { from, to } = (options.range ?? recentRange)();
     return [from / 1e3, to / 1e3];
@@ -137,7 +149,7 @@ function plotOptions(options, series, size) {
     u.marks = [];
     if (options.outages !== 'own') drawOutages(u, options.outages === 'all');
     // The page has only the faults of the last hour.
-    if (!options.range) drawFaults(u);
+    if (!options.range || shown.isRecent) drawFaults(u);
   };
   return {
     ...size,
@@ -225,12 +237,12 @@ export function drawLabels(u, labels) {
   const line = rem(1.02) * scale;
   const bottom = bbox.top + bbox.height;
   const placed = labels
-    .map((it) => ({ ...it, valueY: u.valToPos(it.value, 'y', true), y: 0 }))
+    .map((label) => ({ ...label, valueY: Math.max(bbox.top, u.valToPos(label.value, 'y', true)), y: 0 }))
     .sort((a, b) => a.valueY - b.valueY);
   let top = bbox.top + line / 2 - rem(0.4) * scale;
-  for (const it of placed) top = (it.y = Math.max(it.valueY, top)) + line;
+  for (const label of placed) top = (label.y = Math.max(label.valueY, top)) + line;
   let limit = bottom - line / 4;
-  for (const it of placed.reverse()) limit = (it.y = Math.min(it.y, limit)) - line;
+  for (const label of placed.reverse()) limit = (label.y = Math.min(label.y, limit)) - line;
   ctx.save();
   const edge = bbox.left + bbox.width;
   for (const { ink, valueY, y } of placed) {

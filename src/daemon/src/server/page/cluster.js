@@ -10,8 +10,8 @@ import { notify } from './redraw.js';
  * @typedef {{ error: string | null, pid: number, version: string, store: string, data: string | null,
  *   format: string, layout: string, snapshot_every: number, speed: string, time: number,
  *   elapsed_ms: number, revision: number, tables: number, groups: number, leases: number,
- *   served: number, unknown: number, outage: Outage | null, without_candidate: number, stored_bytes: number, naive_bytes: number,
- *   bookkeeping_bytes: number, format_sample: import('./formats.js').FormatSample | null,
+ *   served: number, unknown: number, outage: Outage | null, without_candidate: number,
+ *   format_sample: import('./formats.js').FormatSample | null,
  *   margin_ms: number | null, faults_allowed: boolean, nodes: NodeStatus[],
  *   drivers: string[], command: 'run' | 'driver' }} Status
  */

@@ -16,7 +16,7 @@ export const count = (n) => whole.format(n);
 export const compact = (n) => compactFormat.format(n);
 
 /** `1 node`, `3 nodes` @param {number} n @param {string} noun */
-export const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? '' : 's'}`;
+export const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? '' : noun.endsWith('ch') ? 'es' : 's'}`;
 
 /** 22 B, 8.26 kB @param {number} n */
 export function bytes(n) {
@@ -47,27 +47,25 @@ export function timeRange(from, to) {
   return `${dayOfYear.format(from)} ${time.format(from)} to ${lastDay}${time.format(to)}`;
 }
 
-/** 3 ms, 2.5 s, 4 min, 3.1 h, 12 days @param {number} ms */
+/** The two largest units, as the commands print them: 850ms, 2.5s, 4h 35m, 7d 1h @param {number} ms @returns {string} */
 export function duration(ms) {
-  const size = Math.abs(ms);
-  if (size < 1e3) return `${short.format(ms)} ms`;
-  if (size < 60e3) return `${(ms / 1e3).toFixed(size < 10e3 ? 2 : 0)} s`;
-  if (size < 3600e3) return `${short.format(ms / 60e3)} min`;
-  if (size < 48 * 3600e3) return `${short.format(ms / 3600e3)} h`;
-  return `${short.format(ms / 86400e3)} days`;
+  if (ms < 0) return `−${duration(-ms)}`;
+  if (ms < 999.5) return `${short.format(ms)}ms`;
+  if (ms < 59_950) return `${short.format(ms / 1e3)}s`;
+  const total = Math.round(ms / 1e3);
+  const values = [total / 86400, (total / 3600) % 24, (total / 60) % 60, total % 60].map(Math.floor);
+  const first = values.findIndex((value) => value > 0);
+  return [first, first + 1].filter((i) => values[i] > 0).map((i) => `${values[i]}${'dhms'[i]}`).join(' ');
 }
 
-/** 412 µs, 1.35 ms @param {number} us */
-export const micros = (us) => (us < 1e3 ? `${short.format(us)} µs` : duration(us / 1e3));
+/** A measured time: 412 µs, 1.35 ms @param {number} us */
+export const micros = (us) => (us < 999.5 ? `${short.format(us)} µs` : `${short.format(us / 1e3)} ms`);
 
-/** A duration with less detail: 7.9 s, 4 min @param {number} ms */
-export const seconds = (ms) => (ms < 60e3 ? `${(ms / 1e3).toFixed(1)} s` : duration(ms));
+/** A duration whose width stays the same while it counts up: 7.0s, 7.9s @param {number} ms */
+export const seconds = (ms) => (ms < 60e3 ? `${(ms / 1e3).toFixed(1)}s` : duration(ms));
 
-/** A time relative to another one: −1.20 s, +127.00 s, +3.1 h @param {number} ms */
-export function offset(ms) {
-  const size = Math.abs(ms);
-  return `${ms < 0 ? '−' : ms > 0 ? '+' : ''}${size < 1e6 ? `${(size / 1e3).toFixed(2)} s` : duration(size)}`;
-}
+/** A time relative to another one: −1.2s, +2m 7s @param {number} ms */
+export const offset = (ms) => `${ms > 0 ? '+' : ''}${duration(ms)}`;
 
 /** 61 %, <1 % @param {number} share 0 to 1 */
 export const percent = (share) => `${share < 0.01 ? '<1' : whole.format(100 * share)} %`;
@@ -75,12 +73,16 @@ export const percent = (share) => `${share < 0.01 ? '<1' : whole.format(100 * sh
 /** With a capital first letter. @param {string} text */
 export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
-/** 1, 1/29.1, 1/201,137 @param {number} small @param {number} large */
-export function ratio(small, large) {
-  if (small <= 0 || large <= 0) return '–';
-  const times = large / small;
-  if (times < 1.005) return short.format(1 / times);
-  return `1/${times < 100 ? short.format(times) : count(times)}`;
+/** A ratio of at least 1, with two or three digits: 4.5×, 29×, 42,500× @param {number} ratio */
+const factor = (ratio) => `${ratio < 9.95 ? ratio.toFixed(1) : short.format(Math.round(ratio))}×`;
+
+/**
+ * Compares a value with a reference: `29× smaller`. Empty if they differ by less than 5 %.
+ * @param {number} value @param {number} reference @param {string} [less] @param {string} [more]
+ */
+export function comparison(value, reference, less = 'smaller', more = 'larger') {
+  if (reference >= 1.05 * value) return `${factor(reference / value)} ${less}`;
+  return value >= 1.05 * reference ? `${factor(value / reference)} ${more}` : '';
 }
 
 /** A node's name that fits beside a chart. Names often differ at the start or at the end. @param {string} name */

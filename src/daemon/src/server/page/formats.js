@@ -1,115 +1,182 @@
 // @ts-check
-// The first panel: size, write time and read time of the present leases in three formats, now and since the start.
+// The first panel: size, write time and read time of a batch in three formats, as a table and as charts of the selected range.
 
-import { BYTES_AXIS } from './batch-charts.js';
-import { chart, drawLabels, edgeRow, ink, rem, showValues, valueAt } from './chart.js';
-import { cluster, clusterTime } from './cluster.js';
-import { element, setText } from './dom.js';
-import { bytes, clock, micros, plural, ratio } from './format.js';
-import { isZoomed, shown } from './range.js';
-import { notify, onChange } from './redraw.js';
-import { TimeSeries } from './time-series.js';
+import { coveredBuckets } from './bucket-charts.js';
+import { chart, drawLabels, highestWithoutOutlier, ink, rem } from './chart.js';
+import { cluster } from './cluster.js';
+import { create, element, setText } from './dom.js';
+import { bytes, clock, comparison, dayAndClock, micros, plural } from './format.js';
+import { loaded } from './history.js';
+import { shown } from './range.js';
+import { onChange } from './redraw.js';
 
 /**
- * @typedef {{ format: string, bytes: number | null, write_us: number | null, read_us: number | null, note: string | null }} Measurement
- * @typedef {{ time: number, revision: number, leases: number, formats: Measurement[] }} FormatSample
+ * @typedef {import('./history.js').Figures} Figures
+ * @typedef {{ time: number, formats: (Figures & { format: string, note: string | null })[] }} FormatSample
+ * @typedef {Record<string, Figures | undefined>} Batch the figures of one batch, by the names of `LINES`
+ * @typedef {{ time: number, batch: Batch }} Point
  * @typedef {'bytes' | 'write_us' | 'read_us'} Field
  */
 
-/** In the order of a sample. */
-const FORMATS = [
+/** The rows of the table, and the lines of the charts. */
+const LINES = [
   { name: 'naive', ink: '--soft' },
   { name: 'compact', ink: '--late' },
   { name: 'columnar', ink: '--accent' },
+  { name: 'stored', ink: '--good' },
 ];
 
-/** Shortest range of the charts, milliseconds. */
-const MIN_RANGE = 30_000;
-
-const SIZE_SCALE = {
-  distr: 3,
-  range: (/** @type {any} */ _, /** @type {number} */ low, /** @type {number} */ high) => [
-    10 ** Math.floor(Math.log10(low || 1e3)),
-    10 ** Math.ceil(Math.log10((high || 1e6) * 1.1)),
-  ],
-};
-
-const TIME_SCALE = {
-  range: (/** @type {any} */ _, /** @type {number} */ __, /** @type {number} */ high) => [0, 1.1 * (high || 1)],
-};
-
-/** The samples of each field: time, then one column for each format. @type {Record<Field, TimeSeries>} */
-const series = { bytes: new TimeSeries(4, 1_500), write_us: new TimeSeries(4, 1_500), read_us: new TimeSeries(4, 1_500) };
-
-/** Revision of the last sample that came with a status. */
-let latestRevision = -1;
+/** The columns of the table. @type {Field[]} */
+const FIELDS = ['bytes', 'write_us', 'read_us'];
 
 export function startFormats() {
-  const timeAxis = { space: rem(1.8), values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map(micros) };
-  startChart('format-sizes', 'bytes', bytes, { y: SIZE_SCALE, axis: BYTES_AXIS });
-  startChart('format-writes', 'write_us', micros, { y: TIME_SCALE, axis: timeAxis });
-  startChart('format-reads', 'read_us', micros, { y: TIME_SCALE, axis: timeAxis, times: true });
-  onChange(['status'], update);
+  for (const { name } of LINES) {
+    element(`format-${name}`).append(...FIELDS.map(() => create('td', '', create('b', '', '–'), ' ', create('small'))));
+  }
+  startChart('sizes', 'bytes', sizePoints);
+  startChart('writes', 'write_us', timePoints);
+  startChart('reads', 'read_us', timePoints);
+  onChange(['history'], updateTable);
 }
 
-/** Replaces the samples by those of the server. @param {FormatSample[]} samples */
-export function loadFormatSamples(samples) {
-  for (const field of fields()) series[field].load(samples.map((sample) => sampleRow(sample, field)));
-  notify('formats');
+/** The format in which all batches of the range were stored whole. Otherwise `stored`, which then has its own row and line. */
+function storedLine() {
+  const forms = loaded.sizes?.summary.stored_as ?? [];
+  return forms.length === 1 && forms[0] !== 'delta' ? forms[0] : 'stored';
 }
 
-const fields = () => /** @type {Field[]} */ (Object.keys(series));
-
-/** @param {FormatSample} sample @param {Field} field */
-const sampleRow = (sample, field) => [sample.time / 1e3, ...sample.formats.map((measurement) => measurement[field])];
-
-/** The zoomed range, or all samples. A fast cluster has too few of them for the period of the other charts. */
-function range() {
-  if (isZoomed()) return shown;
-  const now = clusterTime();
-  const first = (series.bytes.columns[0][0] ?? Infinity) * 1e3;
-  return { from: Math.min(first, now - MIN_RANGE), to: now };
+/** @param {{ formats: Record<string, Figures>, stored_bytes: number }} sums @param {number} batches @returns {Batch} */
+function meanBatch(sums, batches) {
+  const lines = Object.entries(sums.formats);
+  if (storedLine() === 'stored') lines.push(['stored', { bytes: sums.stored_bytes }]);
+  return Object.fromEntries(lines.map(([name, figures]) => [name, { ...figures, bytes: figures.bytes && figures.bytes / batches }]));
 }
 
-/**
- * @param {string} id @param {Field} field @param {(value: number) => string} text
- * @param {{ y: object, axis: object, times?: boolean }} axes
- */
-function startChart(id, field, text, axes) {
-  const [times, ...columns] = series[field].columns;
-  const labels = (/** @type {number | null} */ row) =>
-    FORMATS.flatMap((format, i) => {
-      const value = valueAt(columns[i], row);
-      return value === null ? [] : [{ value, text: `${format.name} ${text(value)}`, ink: format.ink }];
-    });
+/** The newest sample, if it is in the range. The history keeps only some of the samples. @returns {Point | null} */
+function liveSample() {
+  const sample = cluster.status?.format_sample;
+  if (!sample || sample.time < shown.from || sample.time > shown.to) return null;
+  return { time: sample.time, batch: Object.fromEntries(sample.formats.map((figures) => [figures.format, figures])) };
+}
+
+const buckets = () => (loaded.sizes ? coveredBuckets(loaded.sizes) : []);
+
+/** A point at both ends of each bucket, and an empty one in each gap. @returns {Point[]} */
+const sizePoints = () =>
+  buckets().flatMap((bucket, i, all) => {
+    const batch = meanBatch(bucket, bucket.batches);
+    const gap = all[i + 1]?.from_ms > bucket.to_ms ? [{ time: bucket.to_ms, batch: {} }] : [];
+    return [{ time: bucket.from_ms, batch }, { time: bucket.to_ms - 1, batch }, ...gap];
+  });
+
+/** A point for each bucket that has a sample, and for a newer sample. @returns {Point[]} */
+function timePoints() {
+  const sampled = buckets().filter((bucket) => Object.values(bucket.formats).some((figures) => figures.write_us));
+  const points = sampled.map((bucket) => ({ time: bucket.from_ms, batch: bucket.formats }));
+  const live = liveSample();
+  if (live && live.time >= (sampled.at(-1)?.to_ms ?? 0)) points.push(live);
+  // Two buckets can have the same sample. A slow one would then not count as an outlier.
+  const timesOf = (/** @type {Point} */ { batch }) => LINES.map(({ name }) => [batch[name]?.write_us, batch[name]?.read_us]).join();
+  return points.filter((point, i) => i === 0 || timesOf(point) !== timesOf(points[i - 1]));
+}
+
+/** @param {Figures | undefined} figures @param {Field} field */
+function describe(figures, field) {
+  const value = figures?.[field];
+  if (!value) return '–';
+  return field === 'bytes' ? `${figures.is_estimate ? '≈ ' : ''}${bytes(value)}` : micros(value);
+}
+
+/** Round values on a logarithmic axis, as many as fit. @param {any} u */
+function logarithmicTicks(u) {
+  const { min, max } = u.scales.y;
+  const ticks = (/** @type {number} */ base, /** @type {number[]} */ multiples) =>
+    Array.from({ length: 12 }, (_, i) => multiples.map((multiple) => multiple * base ** (i - 1)))
+      .flat()
+      .filter((tick) => tick >= min && tick <= max);
+  const choices = [ticks(10, [1, 2, 5]), ticks(10, [1, 3]), ticks(10, [1])];
+  return choices.find(({ length }) => length * rem(1.8) <= u.height) ?? ticks(100, [1]);
+}
+
+/** @param {string} id @param {Field} field @param {() => Point[]} currentPoints */
+function startChart(id, field, currentPoints) {
+  const isSize = field === 'bytes';
+  /** @type {Point[]} */
+  let points = [];
+  const columns = () => LINES.map(({ name }) => points.map(({ batch }) => batch[name]?.[field] || null));
+  const linesOf = (/** @type {Batch} */ batch) => LINES.filter(({ name }) => batch[name]?.[field]);
   chart({
-    ...axes,
     id,
-    range,
-    data: () => series[field].columns,
-    series: () => FORMATS.map((format) => ({ stroke: ink(format.ink), width: 2, points: { size: rem(0.3), fill: ink(format.ink) } })),
-    outages: 'own',
-    draw: (u) => drawLabels(u, labels(edgeRow(times))),
-    onCursor: (row) => showValues(`${id}-now`, times, row, labels(row).map((label) => label.text).join(', ')),
+    range: () => shown,
+    data: () => {
+      points = currentPoints();
+      return [points.map(({ time }) => time / 1e3), ...columns()];
+    },
+    series: () => LINES.map((line) => ({ stroke: ink(line.ink), width: 2, points: { show: !isSize, size: rem(0.3), fill: ink(line.ink) } })),
+    y: {
+      distr: 3,
+      range: (/** @type {any} */ _, /** @type {number} */ low) => {
+        const padding = isSize ? 2.5 : 1.5;
+        return low > 0 && low < Infinity ? [low / padding, highestWithoutOutlier(columns()) * padding] : [10, 1e3];
+      },
+    },
+    axis: {
+      splits: logarithmicTicks,
+      filter: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits,
+      values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map(isSize ? bytes : micros),
+    },
+    times: field === 'read_us',
+    labelWidth: 6,
+    outages: isSize ? 'all' : 'few',
+    draw: (u) => {
+      const batch = points.at(-1)?.batch ?? {};
+      const labels = linesOf(batch).map((line) => ({
+        value: batch[line.name]?.[field] ?? 0,
+        text: `${isSize && batch[line.name]?.is_estimate ? '≈ ' : ''}${line.name}`,
+        ink: line.ink,
+        strong: line.name === storedLine(),
+      }));
+      drawLabels(u, labels);
+    },
+    onCursor: (row) => {
+      const point = points.at(row ?? -1);
+      const caption = element(`${id}-now`);
+      caption.dataset.latest = String(row === null && point !== undefined);
+      if (!point) return setText(caption, loaded.sizes ? `No ${isSize ? 'batches' : 'samples'} in this range` : '');
+      const values = linesOf(point.batch).map(({ name }) => `${name} ${describe(point.batch[name], field)}`);
+      setText(caption, `${(shown.isRecent ? clock : dayAndClock)(point.time)}: ${values.join(', ') || 'no batches'}`);
+    },
   });
 }
 
-/** Shows the sample of the status in the table, and adds it to the charts. */
-function update() {
-  const sample = cluster.status?.format_sample;
-  if (!sample || sample.revision === latestRevision) return;
-  latestRevision = sample.revision;
-  if (sample.time / 1e3 > (series.bytes.columns[0].at(-1) ?? 0)) {
-    for (const field of fields()) series[field].push(sampleRow(sample, field));
-    notify('formats');
+/** Shows the mean batch of the range, so that the table describes the same batches as the headline. */
+function updateTable() {
+  const summary = loaded.sizes?.summary;
+  const mean = summary?.rows ? meanBatch(summary, summary.rows) : {};
+  const live = liveSample()?.batch;
+  const figuresOf = (/** @type {string} */ name) => ({ bytes: null, ...live?.[name], ...mean[name] });
+  for (const { name } of LINES) {
+    const row = element(`format-${name}`);
+    const [tag, ...ratios] = row.querySelectorAll('small');
+    row.hidden = name === 'stored' && !mean.stored;
+    row.dataset.stored = String(name === storedLine());
+    setText(tag, name === storedLine() && name !== 'stored' ? 'stored' : '');
+    FIELDS.forEach((field, i) => {
+      const value = figuresOf(name)[field];
+      const naive = figuresOf('naive')[field];
+      const [less, more] = field === 'bytes' ? ['smaller', 'larger'] : ['faster', 'slower'];
+      setText(row.querySelectorAll('b')[i], describe(figuresOf(name), field));
+      setText(ratios[i], value && naive ? comparison(value, naive, less, more) : '');
+    });
   }
-  setText(element('formats-now'), `${plural(sample.leases, 'lease')}, written whole and read again at ${clock(sample.time)}`);
-  const naive = sample.formats[0].bytes;
-  const orDash = (/** @type {number | null} */ value, /** @type {(value: number) => string} */ text) => (value === null ? '–' : text(value));
-  for (const { format, bytes: size, write_us: write, read_us: read } of sample.formats) {
-    const texts = [orDash(size, bytes), orDash(size, (value) => ratio(value, naive ?? 0)), orDash(write, micros), orDash(read, micros)];
-    element(`format-${format}`).querySelectorAll('td').forEach((cell, i) => setText(cell, texts[i]));
+  const leases = buckets().map((bucket) => bucket.leases);
+  const most = `${new Set(leases).size > 1 ? 'up to ' : ''}${plural(Math.max(...leases), 'lease')}`;
+  setText(element('formats-now'), leases.length > 0 ? `one batch of ${most}, mean of this range` : '');
+  const notes = cluster.status?.format_sample?.formats.flatMap(({ format, note }) => (note ? [`${format}: ${note}.`] : [])) ?? [];
+  if (Object.values(mean).some((figures) => figures?.is_estimate)) notes.unshift('≈ marks a size that is estimated from samples.');
+  const whole = summary?.formats[storedLine()]?.bytes;
+  if (whole && comparison(whole, summary.naive_bytes) !== comparison(summary.stored_bytes, summary.naive_bytes)) {
+    notes.push('The headline also counts keys and bookkeeping.');
   }
-  const notes = sample.formats.flatMap(({ format, note }) => (note ? [`${format}: ${note}.`] : []));
   setText(element('formats-notes'), notes.join(' '));
 }

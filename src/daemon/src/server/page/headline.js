@@ -1,9 +1,10 @@
 // @ts-check
-// The headline: the state of the cluster in a sentence, and the most important figures.
+// The headline: how much the stored batches save, and the health of the cluster.
 
 import { cluster, clusterTime, isDriver, isOutage } from './cluster.js';
 import { element, setText } from './dom.js';
-import { bytes, clock, count, date, duration, plural, ratio, seconds, sentence } from './format.js';
+import { bytes, clock, comparison, count, date, duration, plural, seconds, sentence } from './format.js';
+import { loaded } from './history.js';
 import { onChange } from './redraw.js';
 import { timeLeftNow } from './time-left.js';
 
@@ -16,11 +17,30 @@ const MAX_PLANNED = 2_000;
 /** @typedef {{ level: 'good' | 'busy' | 'warn' | 'bad', title: string, details: string }} Summary */
 
 export function startHeadline() {
-  onChange(['status', 'connection'], updateHeadline);
-  onChange(['status', 'clock'], updateFigures, 100);
+  onChange(['history'], updateSaving);
+  onChange(['status', 'connection'], updateHealth);
+  onChange(['status', 'clock'], updateClock, 100);
   // Counts down to the next attempt to connect.
-  setInterval(() => cluster.connection.state === 'lost' && updateHeadline(), 1_000);
+  setInterval(() => cluster.connection.state === 'lost' && updateHealth(), 1_000);
   setInterval(updateOutageTime, 100);
+}
+
+/** Compares everything that was stored in the selected range with the naive format. */
+function updateSaving() {
+  const summary = loaded.sizes?.summary;
+  if (!summary?.rows) {
+    setText(element('saving'), summary ? 'No batches in this range' : 'Sizes unknown');
+    setText(element('saving-details'), '');
+    return;
+  }
+  const { rows, stored_bytes: stored, naive_bytes: naive } = summary;
+  const saving = comparison(stored, naive);
+  const length = Math.round(((summary.last_time ?? 0) - (summary.first_time ?? 0)) / 1e3) * 1e3;
+  const batches = `${plural(rows, 'batch')} of leases${length > 0 ? ` in ${duration(length)}` : ''}`;
+  const formats = summary.stored_as.filter((form) => form !== 'delta').join(' and ');
+  const forms = [formats, summary.stored_as.includes('delta') && 'deltas'].filter(Boolean).join(' with ');
+  setText(element('saving'), saving ? `${saving} than naive` : 'About as large as naive');
+  setText(element('saving-details'), `${batches}, stored as ${forms}: ${bytes(stored)} instead of ${bytes(naive)}`);
 }
 
 /** Shows how long the present outage has lasted. Not in the headline itself, which screen readers repeat. */
@@ -30,12 +50,12 @@ function updateOutageTime() {
   setText(element('outage-time'), from === undefined ? '' : `for ${seconds(Math.max(0, clusterTime() - from))}`);
 }
 
-function updateHeadline() {
+function updateHealth() {
   const { level, title, details } = summarize();
   document.documentElement.dataset.level = level;
   document.documentElement.dataset.connection = cluster.connection.state;
-  setText(element('headline'), title);
-  setText(element('headline-details'), details);
+  setText(element('health'), title);
+  setText(element('health-details'), details);
   const pageTitle = `${level === 'good' ? '' : `${title} · `}leasehold`;
   if (document.title !== pageTitle) document.title = pageTitle;
 }
@@ -45,7 +65,7 @@ function summarize() {
   const { status, connection } = cluster;
   if (connection.state === 'lost') {
     const seconds = Math.max(0, Math.ceil((connection.retryAt - Date.now()) / 1e3));
-    const next = seconds > 0 ? `next attempt in ${seconds} s` : 'connecting';
+    const next = seconds > 0 ? `next attempt in ${seconds}s` : 'connecting';
     const title = `No connection since ${clock(connection.since)}`;
     return { level: 'bad', title, details: `${sentence(connection.reason)}; ${next}. The data below is outdated.` };
   }
@@ -120,23 +140,10 @@ function describeFailedNodes(nodes) {
   return parts.join('; ');
 }
 
-function updateFigures() {
+function updateClock() {
   const { status, speed } = cluster;
   if (!status) return;
-  const shownSpeed = status.speed === 'max' ? `max${speed ? `, ×${count(speed)}` : ''}` : `×${status.speed}`;
-  const written = status.stored_bytes + status.bookkeeping_bytes;
-  const figures = {
-    served: count(status.served),
-    'served-of': `of ${count(status.groups)}`,
-    role: status.drivers[0] ?? '–',
-    'role-details': status.drivers[0] === 'active' ? 'renews leases' : 'does not renew',
-    revision: count(status.revision),
-    'revision-format': `${status.format}, ${status.layout}`,
-    stored: bytes(written),
-    'stored-ratio': ratio(written, status.naive_bytes),
-    margin: status.margin_ms === null ? '–' : duration(status.margin_ms),
-    time: clock(clusterTime()),
-    speed: isDriver() ? date(clusterTime()) : `${date(clusterTime())}, ${shownSpeed}`,
-  };
-  for (const [id, text] of Object.entries(figures)) setText(element(id), text);
+  const shownSpeed = status.speed === 'max' ? `full speed${speed ? ` (${count(speed)}×)` : ''}` : `speed ${status.speed}`;
+  const time = `${date(clusterTime())}, ${clock(clusterTime())}`;
+  setText(element('clock'), `Revision ${count(status.revision)} · ${time}${isDriver() ? '' : ` · simulated at ${shownSpeed}`}`);
 }

@@ -9,10 +9,11 @@ import { isZoomed, selection, setStoredRange } from './range.js';
 import { notify, onChange } from './redraw.js';
 
 /**
+ * @typedef {{ bytes: number | null, is_estimate?: boolean, write_us?: number | null, read_us?: number | null }} Figures
  * @typedef {{ from_ms: number, to_ms: number, batches: number, leases: number, stored_bytes: number,
- *   naive_bytes: number, largest_bytes: number, bookkeeping_bytes: number }} Bucket
+ *   naive_bytes: number, formats: Record<string, Figures> }} Bucket
  * @typedef {{ rows: number, first_time: number | null, last_time: number | null, stored_bytes: number,
- *   naive_bytes: number, bytes_by_purpose: Record<string, number> }} Summary
+ *   naive_bytes: number, stored_as: string[], formats: Record<string, Figures>, bytes_by_purpose: Record<string, number> }} Summary
  * @typedef {{ by_ms: number, buckets: Bucket[], summary: Summary }} Sizes
  * @typedef {{ number: number, from_ms: number, to_ms: number | null, partitions: number, nodes: string[],
  *   unserved: number, cause: string, at_least: boolean }} Outage
@@ -63,7 +64,7 @@ function merge(outage) {
   const known = outages.findLastIndex(({ number }) => number === outage.number);
   if (known >= 0 && outages[known].to_ms !== null) return;
   if (known >= 0) outages.splice(known, 1);
-  outages.splice(outages.findLastIndex((it) => it.from_ms <= outage.from_ms) + 1, 0, outage);
+  outages.splice(outages.findLastIndex((other) => other.from_ms <= outage.from_ms) + 1, 0, outage);
   if (outages.length > MAX_OUTAGES) outages.shift();
 }
 

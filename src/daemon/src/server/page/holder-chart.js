@@ -8,6 +8,8 @@ import { holderColour } from './colours.js';
 import { element } from './dom.js';
 import { compact, count, shortName } from './format.js';
 import { map } from './map.js';
+import { outagesIn } from './outages.js';
+import { shown } from './range.js';
 import { addHolders, holders } from './time-series.js';
 
 const MAX_STACKED = 8;
@@ -40,8 +42,9 @@ export function startHolderChart() {
       space: rem(2.2),
       values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map(compact),
     },
+    times: true,
     draw: (u) => {
-      element('shares-legend').hidden = !isStacked();
+      element('shares-legend').hidden = !isStacked() || (outagesIn(shown).length === 0 && !isOutage() && !cluster.status?.unknown);
       drawLabels(u, isStacked() ? stackedLabels() : rangeLabels());
     },
     onCursor: (row) => {
@@ -89,7 +92,7 @@ function statusAtEdge() {
   const row = edgeRow(times);
   if (!status || row === null) return status;
   const nodes = status.nodes.map((node, i) => ({ ...node, state: /** @type {const} */ ('up'), leases: leases[i]?.[row] ?? 0 }));
-  return { ...status, nodes, groups: all[row] ?? 0, served: nodes.reduce((sum, it) => sum + it.leases, 0), unknown: 0 };
+  return { ...status, nodes, groups: all[row] ?? 0, served: nodes.reduce((sum, node) => sum + node.leases, 0), unknown: 0 };
 }
 
 function stackedLabels() {
@@ -112,7 +115,7 @@ function rangeLabels() {
   const all = statusAtEdge()?.nodes ?? [];
   const nodes = [...all].sort((a, b) => b.leases - a.leases);
   const pointed = all[pointedNode()];
-  const extremes = [nodes[0], nodes[nodes.length - 1]].filter((it) => it && it !== pointed);
+  const extremes = [nodes[0], nodes[nodes.length - 1]].filter((node) => node && node !== pointed);
   return [...extremes, ...(pointed ? [pointed] : [])].map((node) => ({
     value: node.leases,
     text: `${shortName(node.name)} ${count(node.leases)}`,

@@ -2,19 +2,19 @@
 // Entry point of the dashboard. Loads the current state, then follows the event stream. Loads the state again after
 // missed events.
 
-import { getJson, poll, rethrowOwnError } from './api.js';
-import { setFormats, startBatchCharts } from './batch-charts.js';
+import { getJson, rethrowOwnError } from './api.js';
 import { startBucketCharts } from './bucket-charts.js';
 import { startCharts } from './chart.js';
 import { cluster, isDriver, isOutage, servedBy, updateStatus, updateTime } from './cluster.js';
 import { addEarlierEvents, addEvent } from './events.js';
 import { startExchange } from './exchange.js';
-import { loadFormatSamples, startFormats } from './formats.js';
+import { startFormats } from './formats.js';
 import { startHeadline } from './headline.js';
 import { addOutage, expireHistory, startHistory } from './history.js';
 import { startHolderChart } from './holder-chart.js';
 import { startLoad } from './load.js';
 import { startMap } from './map.js';
+import { startMarginChart } from './margin-chart.js';
 import { startNodes } from './nodes.js';
 import { startOutages } from './outages.js';
 import { applyEvent, partitions, reload, removeHolder } from './partitions.js';
@@ -48,7 +48,7 @@ async function refreshStatus() {
   try {
     const status = await getJson('v1/status');
     const changes = Math.abs(status.served - (cluster.status?.served ?? 0));
-    const names = (/** @type {typeof cluster.status} */ it) => it?.nodes.map(({ name }) => name).join();
+    const names = (/** @type {typeof cluster.status} */ known) => known?.nodes.map(({ name }) => name).join();
     const hasNewNodes = cluster.status !== null && names(status) !== names(cluster.status);
     updateStatus(status);
     // The map and the charts know a node by its place in the list.
@@ -84,17 +84,15 @@ async function loadRecent() {
   reload();
   expireHistory();
   try {
-    const [{ rows }, last, timeline, scenario, { samples }] = await Promise.all([
+    const [{ rows }, last, timeline, scenario] = await Promise.all([
       getJson('v1/batches?last=3000'),
       getJson('v1/renewals?last=1440'),
       getJson('v1/timeline'),
       getJson('v1/scenario'),
-      getJson('v1/formats/samples'),
     ]);
     batches.load(rows.map(batchRow));
     renewals.load(last.renewals.map(renewalRow));
     holders.load(timeline.holders.map(holdersRow));
-    loadFormatSamples(samples);
     addEarlierEvents(timeline.events);
     addEarlierEvents(rows.map((/** @type {object} */ row) => ({ ...row, event: 'stored' })));
     cluster.timings = scenario.timings;
@@ -150,7 +148,7 @@ startHistory();
 startOutages();
 startCharts();
 startFormats();
-startBatchCharts();
+startMarginChart();
 startBucketCharts();
 startHolderChart();
 startTimeline();
@@ -161,14 +159,6 @@ startSettings();
 startLoad();
 startExchange();
 refreshStatus();
-poll(
-  'v1/formats',
-  (formats) => {
-    setFormats(formats);
-    notify('formats');
-  },
-  () => 5_000,
-);
 followEvents({
   onEvent,
   onOpen() {

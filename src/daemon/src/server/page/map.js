@@ -1,5 +1,5 @@
 // @ts-check
-// The map: a cell for each partition, in the colour of its holder.
+// The map: a cell for each partition, in the colour of its holder. It is folded away while all partitions are served.
 
 import { cluster, isOutage, servedBy } from './cluster.js';
 import { colour, holderRgb, rgb } from './colours.js';
@@ -10,6 +10,7 @@ import { notify, onChange } from './redraw.js';
 
 /** @typedef {import('./map-layout.js').Layout} Layout */
 
+const panel = /** @type {HTMLDetailsElement} */ (element('partitions'));
 const canvas = /** @type {HTMLCanvasElement} */ (element('map'));
 const context = /** @type {CanvasRenderingContext2D} */ (canvas.getContext('2d'));
 
@@ -24,8 +25,17 @@ export const map = {
 
 /** Whether the tables or the size of the map have changed since the last drawing. */
 let isLayoutStale = true;
+/** Whether the user has clicked or typed in the panel. From then on, it no longer opens and closes by itself. */
+let isUsed = false;
 
 export function startMap() {
+  for (const event of ['click', 'keydown']) panel.addEventListener(event, () => (isUsed = true));
+  panel.ontoggle = () => notify('tables');
+  onChange(['status'], () => {
+    const hasProblem = isOutage() || Boolean(cluster.status?.unknown);
+    element('map-legend').hidden = !hasProblem;
+    if (!isUsed) panel.open = hasProblem;
+  });
   new ResizeObserver(() => notify('tables')).observe(element('map-box'));
   onChange(['tables'], () => (isLayoutStale = true));
   onChange(['partitions', 'tables', 'status', 'theme', 'selection'], draw, 60);
@@ -46,6 +56,7 @@ function updateLayout() {
 }
 
 function draw() {
+  if (!panel.open) return;
   if (isLayoutStale) updateLayout();
   isLayoutStale = false;
   const { layout } = map;

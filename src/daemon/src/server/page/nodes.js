@@ -1,6 +1,6 @@
 // @ts-check
-// The nodes, with buttons that drain or remove them, and that inject faults. Up to 5 nodes have a row each. More nodes are tiles, and the selected
-// one has a row.
+// The nodes, and one set of buttons that drain or remove the selected node, or inject faults. Up to 8 nodes have a row each.
+// More nodes are tiles, and the selected one has a row.
 
 import { cluster, isDriver } from './cluster.js';
 import { holderColour } from './colours.js';
@@ -12,22 +12,31 @@ import { notify, onChange } from './redraw.js';
 
 /** @typedef {import('./cluster.js').NodeStatus} Node */
 
-const MAX_ROWS = 5;
+const MAX_ROWS = 8;
 /** The page calls the leases uneven if one node holds more than this multiple of the average. */
 const MAX_TIMES_AVERAGE = 1.5;
 
 /** Label and explanation of a button, the field for the node's name, and the operation. @type {[string, string, string, object][]} */
 const FAULTS = [
-  ['Restart', 'Crash the node, and start it after 5 s', 'node', { do: 'restart-node', down: '5s' }],
-  ['Pause 5 s', 'Stop the process for 5 s', 'node', { do: 'pause-node', for: '5s' }],
-  ['Cut off 10 s', 'Drop all messages from and to the node for 10 s', 'from', { do: 'partition', to: 'all', for: '10s' }],
-  ['Clock +200 ms', 'Set the clock of the node forward by 200 ms', 'target', { do: 'step-clock', step: '200ms' }],
+  ['Restart', 'Crash the node, and start it after 5s', 'node', { do: 'restart-node', down: '5s' }],
+  ['Pause 5s', 'Stop the process for 5s', 'node', { do: 'pause-node', for: '5s' }],
+  ['Cut off 10s', 'Drop all messages from and to the node for 10s', 'from', { do: 'partition', to: 'all', for: '10s' }],
+  ['Clock +200ms', 'Set the clock of the node forward by 200ms', 'target', { do: 'step-clock', step: '200ms' }],
 ];
 
-/** The node with a row, if the others are tiles. */
-let selected = 0;
+const selector = /** @type {HTMLSelectElement} */ (element('selected-node'));
+
+const selectedNode = () => cluster.status?.nodes.find((node) => node.name === selector.value);
+
+/** @param {string} name */
+function selectNode(name) {
+  selector.value = name;
+  notify('status');
+}
 
 export function startNodes() {
+  createActions();
+  selector.onchange = updateNodes;
   onChange(['status'], updateNodes);
   element('add-node').onsubmit = (event) => {
     event.preventDefault();
@@ -42,15 +51,15 @@ function updateNodes() {
   const { nodes, drivers } = status;
   const hasTiles = nodes.length > MAX_ROWS;
   const up = nodes.filter((node) => node.state === 'up').length;
-  const roles = isDriver() ? '' : `, driver${drivers.length > 1 ? 's' : ''} ${drivers.join(', ')}`;
+  const roles = isDriver() ? `, this driver is ${drivers[0] ?? 'starting'}` : `, driver${drivers.length > 1 ? 's' : ''} ${drivers.join(', ')}`;
   setText(element('nodes-now'), `${up} of ${nodes.length} up${roles}`);
   // Tiles show only the number if the names differ in nothing else.
   const isNumbered = new Set(nodes.map(({ name }) => name.replace(/\d+$/, '#'))).size === 1;
   const longest = Math.max(0, ...nodes.map(({ name }) => name.length));
   element('rows').style.setProperty('--name-width', `clamp(4.7rem, ${longest}ch + 1.5rem, 45%)`);
-  element('tiles').style.setProperty('--tile-width', isNumbered ? '4.5rem' : `min(${longest}ch + 5rem, 16rem)`);
-  selected = Math.min(selected, Math.max(0, nodes.length - 1));
-  const shown = hasTiles ? [selected] : nodes.map((_, i) => i);
+  element('tiles').style.setProperty('--tile-width', isNumbered ? '5.8rem' : `min(${longest}ch + 5rem, 16rem)`);
+  updateActions(nodes);
+  const shown = hasTiles ? [selector.selectedIndex] : nodes.map((_, i) => i);
   updateList(element('rows'), shown.length, createRow, (item, i) => {
     updateRow(item, nodes[shown[i]], shown[i], status.groups);
   });
@@ -86,32 +95,58 @@ function highlightOnHover(item, target) {
   for (const event of ['pointerleave', 'focusout']) target.addEventListener(event, () => highlight(null));
 }
 
-function createRow() {
-  const item = create('li', 'node');
-  const name = create('span', 'name', create('i', 'swatch'), create('b'));
-  const bar = create('span', 'bar', create('i'));
-  const actions = create('span', 'actions');
+function createActions() {
   const addButton = (/** @type {string} */ kind, /** @type {string} */ text, /** @type {string} */ title, /** @type {() => void} */ send) => {
     const button = create('button', kind, text);
     button.type = 'button';
     button.title = title;
     button.onclick = send;
-    actions.append(button);
+    element('actions').append(button);
   };
-  const path = () => `v1/nodes/${encodeURIComponent(nodeOf(item))}`;
+  const path = () => `v1/nodes/${encodeURIComponent(selector.value)}`;
   const operate = (/** @type {object} */ operation) => sendCommand('Inject a fault', 'POST', 'v1/operations', operation);
   addButton('drain', 'Drain', '', () => {
-    const verb = item.dataset.membership === 'member' ? 'Drain' : 'Resume';
-    sendCommand(`${verb} ${nodeOf(item)}`, 'POST', `${path()}/${verb.toLowerCase()}`);
+    const verb = selectedNode()?.membership === 'member' ? 'Drain' : 'Resume';
+    sendCommand(`${verb} ${selector.value}`, 'POST', `${path()}/${verb.toLowerCase()}`);
   });
   addButton('remove', 'Remove', 'Move the replicas and leases to other nodes, and remove the node', () => {
-    sendCommand(`Remove ${nodeOf(item)} from the cluster`, 'DELETE', path());
+    sendCommand(`Remove ${selector.value} from the cluster`, 'DELETE', path());
   });
-  addButton('kill simulated', 'Kill', '', () => operate({ do: item.dataset.state === 'down' ? 'start-node' : 'crash-node', node: nodeOf(item) }));
+  addButton('kill simulated', 'Kill', '', () => operate({ do: selectedNode()?.state === 'down' ? 'start-node' : 'crash-node', node: selector.value }));
   for (const [text, title, field, operation] of FAULTS) {
-    addButton('fault simulated', text, title, () => operate({ ...operation, [field]: nodeOf(item) }));
+    addButton('fault simulated', text, title, () => operate({ ...operation, [field]: selector.value }));
   }
-  item.append(name, create('span', 'state'), bar, create('span', 'leases'), create('span', 'details'), actions);
+}
+
+/** @param {Node[]} nodes */
+function updateActions(nodes) {
+  const actions = element('actions');
+  const node = selectedNode() ?? nodes[0];
+  actions.hidden = !node;
+  if (!node) return;
+  if (selector.length !== nodes.length || nodes.some(({ name }, i) => name !== selector.options[i].value)) {
+    selector.replaceChildren(...nodes.map(({ name }) => new Option(name, name)));
+    selector.value = node.name;
+  }
+  const part = (/** @type {string} */ kind) => /** @type {HTMLElement} */ (actions.querySelector(kind));
+  const isMember = node.membership === 'member';
+  setText(part('.drain'), isMember ? 'Drain' : 'Resume');
+  part('.drain').title = isMember ? 'Move the leases to other nodes' : 'Give the node leases again';
+  const isDown = node.state === 'down';
+  setText(part('.kill'), isDown ? 'Start' : 'Kill');
+  part('.kill').title = isDown ? 'Start the node with a new id' : 'Crash the node until it is started again';
+  for (const button of actions.querySelectorAll('button')) {
+    button.setAttribute('aria-label', `${button.textContent} ${node.name}`);
+    if (button.classList.contains('fault')) button.disabled = isDown;
+  }
+}
+
+function createRow() {
+  const item = create('li', 'node');
+  const name = create('span', 'name', create('i', 'swatch'), create('b'));
+  const bar = create('span', 'bar', create('i'));
+  item.append(name, create('span', 'state'), bar, create('span', 'leases'), create('span', 'details'));
+  item.onclick = () => selectNode(nodeOf(item));
   highlightOnHover(item, item);
   return item;
 }
@@ -132,33 +167,20 @@ function updateRow(item, node, i, groups) {
   setText(part('.leases'), node.state === 'unknown' ? '?' : node.leases < 1e5 ? count(node.leases) : compact(node.leases));
   const ahead = node.clock_ahead_ms;
   const clock = Math.abs(ahead) < 0.05 ? 'clock exact' : `clock ${ahead > 0 ? '+' : '−'}${duration(Math.abs(ahead))}`;
-  const id = node.id ? `id ${node.id.slice(0, 8)}` : 'no id';
+  const id = node.id ? `id ${node.id}` : 'no id';
   const details = isDriver() ? (['up', 'service-down'].includes(node.state) ? clock : 'does not report') : `${plural(node.starts, 'start')}, ${clock}`;
   const membership = isMember || part('.state').textContent === node.membership ? '' : `${node.membership}, `;
   const kept = node.kept ? `keeps ${plural(node.kept.count, 'lease')} without another replica, ` : '';
-  const trust = isMember && node.trusted_in_ms ? `gets its share in ${Math.ceil(node.trusted_in_ms / 1_000)} s, ` : '';
-  setText(part('.details'), `${membership}${kept}${trust}${id}, ${details}`);
-  setText(part('.drain'), isMember ? 'Drain' : 'Resume');
-  part('.drain').title = isMember ? 'Move the leases to other nodes' : 'Give the node leases again';
-  part('.details').title = node.id ?? '';
-  const isDown = node.state === 'down';
-  setText(part('.kill'), isDown ? 'Start' : 'Kill');
-  part('.kill').title = isDown ? 'Start the node with a new id' : 'Crash the node until it is started again';
-  for (const button of item.querySelectorAll('button')) {
-    button.setAttribute('aria-label', `${button.textContent} ${node.name}`);
-    if (button.classList.contains('fault')) button.disabled = isDown;
-  }
+  const trust = isMember && node.trusted_in_ms ? `gets its share in ${Math.ceil(node.trusted_in_ms / 1_000)}s, ` : '';
+  setText(part('.details'), `${membership}${kept}${trust}${details}`);
+  part('.details').title = `${membership}${kept}${trust}${details}, ${id}`;
 }
 
-/** @param {number} i */
-function createTile(i) {
+function createTile() {
   const button = create('button', 'tile', create('i', 'swatch'), create('span'), create('b'));
   button.type = 'button';
   const item = create('li', '', button);
-  button.onclick = () => {
-    selected = i;
-    notify('status');
-  };
+  button.onclick = () => selectNode(nodeOf(item));
   highlightOnHover(item, button);
   return item;
 }
@@ -169,7 +191,7 @@ function updateTile(item, node, i, maxLeases, isNumbered) {
   const [swatch, name, leases] = /** @type {HTMLElement[]} */ ([...button.children]);
   item.dataset.node = node.name;
   button.dataset.state = node.state;
-  button.setAttribute('aria-pressed', String(i === selected));
+  button.setAttribute('aria-pressed', String(node.name === selector.value));
   button.title = `${node.name}, ${node.state}, ${plural(node.leases, 'lease')}`;
   swatch.style.background = `var(${holderColour(i)})`;
   swatch.style.height = `${(100 * node.leases) / maxLeases}%`;

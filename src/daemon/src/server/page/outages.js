@@ -2,7 +2,7 @@
 // The list of outages, and the dialog with the timeline of one.
 
 import { getJson, rethrowOwnError } from './api.js';
-import { clusterTime } from './cluster.js';
+import { clusterTime, isOutage } from './cluster.js';
 import { create, element, setText, updateList } from './dom.js';
 import { clock, count, date, dayAndClock, offset, plural, seconds, sentence } from './format.js';
 import { loaded, MAX_OUTAGES } from './history.js';
@@ -108,10 +108,12 @@ export function updateOutageList() {
     const texts = [begin, describeLength(outage), plural(partitionsOf(outage), 'partition'), describeCause(outage)];
     texts.forEach((text, cell) => setText(/** @type {HTMLElement} */ (row.children[cell]), text));
   });
-  const longest = outages.reduce((most, it) => Math.max(most, lengthOf(it)), 0);
+  const longest = outages.reduce((most, outage) => Math.max(most, lengthOf(outage)), 0);
   const total = `${count(outages.length)}${outages.length >= MAX_OUTAGES ? ' or more' : ''}`;
   const summary = outages.length > 1 ? `${total}, the longest ${seconds(longest)}` : '1 in this range';
-  setText(element('outages-now'), outages.length > 0 ? summary : loaded.sizes ? 'None in this range' : '');
+  // The driver records an outage only when it has noticed it.
+  const none = isOutage() ? 'None recorded yet' : 'None in this range';
+  setText(element('outages-now'), outages.length > 0 ? summary : loaded.sizes ? none : '');
   setText(element('outages-more'), outages.length > MAX_LISTED ? `The newest ${MAX_LISTED} are listed. Zoom in for others.` : '');
 }
 

@@ -1,5 +1,6 @@
 // @ts-check
-// The range of time that the charts and the list of outages show: a period that ends now, or a zoomed range.
+// The range of time that the headline, the table of formats, the charts and the list of outages show: a period that
+// ends now, or a zoomed range.
 
 import { cluster, clusterTime } from './cluster.js';
 import { element, setText } from './dom.js';
@@ -9,12 +10,14 @@ import { batches } from './time-series.js';
 
 /** @typedef {{ from: number, to: number }} Range milliseconds of cluster time */
 
-/** The page has single batches, renewals, holders and events for this time. Before it, the charts show buckets. */
+/** The page has single renewals, holders and events for this time. Before it, the charts show buckets. */
 const RECENT = 3_600_000;
 /** Shortest range, milliseconds. */
 const MIN_LENGTH = 30_000;
 /** Shortest range of buckets, milliseconds. Old buckets are 10 minutes wide. */
 const MIN_BUCKETS_LENGTH = 1_800_000;
+/** A period that passes in less real time than this does not follow the clock, milliseconds. */
+const MIN_REAL_LENGTH = 20_000;
 
 /** The selected period, milliseconds. 0 if none is selected, `Infinity` for everything. */
 let period = 0;
@@ -25,7 +28,7 @@ let stored = null;
 /** Number of selections so far. */
 let selections = 0;
 
-/** What the charts show. `isRecent`: single batches instead of buckets. */
+/** What the charts show. `isRecent`: the page has single renewals, holders and events for this range. */
 export const shown = { from: 0, to: 0, isRecent: true };
 
 export const isZoomed = () => zoomed !== null;
@@ -64,8 +67,12 @@ function select(newPeriod, range) {
   notify('range');
 }
 
-/** By default 5 minutes, or an hour if cluster time passes fast. */
-const periodLength = () => period || (cluster.status?.speed === 'max' || (cluster.speed ?? 1) > 10 ? RECENT : 300_000);
+/** By default 5 minutes, an hour if cluster time passes fast, and everything at full speed. */
+function periodLength() {
+  if (period) return period;
+  if (cluster.status?.speed === 'max') return Infinity;
+  return (cluster.speed ?? 1) > 10 ? RECENT : 300_000;
+}
 
 const checkedOption = () => /** @type {HTMLInputElement} */ (element(`period-${periodLength() / 1e3}`));
 
@@ -90,9 +97,11 @@ function currentRange() {
   const now = clusterTime();
   // The data of a young cluster fills the width.
   const since = (/** @type {number} */ first) => now - Math.max(MIN_LENGTH, 1.05 * (now - first));
-  if (period > RECENT) {
+  // Buckets move only with a response. In a fast cluster they would leave the chart before the next one.
+  const isFast = (cluster.speed ?? 1) * MIN_REAL_LENGTH > periodLength();
+  if (stored && isFast && stored.from < stored.to) return stored;
+  if (periodLength() > RECENT) {
     if (!stored) return shown;
-    // Buckets move only with a response. In a fast cluster they would leave the chart before the next one.
     return isRecent(stored.from) ? { from: since(stored.from), to: now } : stored;
   }
   const first = period ? 0 : (batches.columns[0][0] ?? 0) * 1e3;
@@ -102,13 +111,13 @@ function currentRange() {
 /** Moves `shown` to the present time, and updates the controls. */
 export function updateRange() {
   const { from, to } = currentRange();
-  Object.assign(shown, { from, to, isRecent: isRecent(from) });
+  Object.assign(shown, { from, to, isRecent: isRecent(from) || (!zoomed && periodLength() <= RECENT) });
   element('history').dataset.recent = String(shown.isRecent);
   element('reset-zoom').hidden = !zoomed;
   checkedOption().checked = true;
-  const isAll = !zoomed && period === Infinity;
+  const isAll = !zoomed && periodLength() === Infinity;
   for (const [id, isDisabled] of Object.entries({ earlier: isAll, 'zoom-out': isAll, later: !zoomed })) {
     element(id).toggleAttribute('disabled', isDisabled);
   }
-  setText(element('range'), zoomed || period > RECENT ? timeRange(from, to) : 'Drag in a chart to zoom');
+  setText(element('range'), zoomed || (stored && periodLength() > RECENT) ? timeRange(from, to) : 'Drag in a chart to zoom');
 }

@@ -36,12 +36,12 @@ function update() {
   const { format, layout } = status;
   document.documentElement.dataset.faults = String(status.faults_allowed);
   element('other-token').hidden = !hasToken();
+  element('snapshot').hidden = layout !== 'delta';
   document.documentElement.dataset.command = status.command;
   for (const [id, value] of Object.entries({ format, layout })) {
     // Does not change a list that is in use.
     if (document.activeElement !== element(id)) field(id).value = value;
   }
   const snapshots = layout === 'delta' ? `, a snapshot after ${count(status.snapshot_every - 1)} deltas` : '';
-  setText(element('store-now'), `${format}, ${layout}${snapshots}`);
-  setText(element('tables-now'), `${plural(status.groups, 'partition')} of ${plural(status.tables, 'table')}`);
+  setText(element('store-now'), `Format ${format}, layout ${layout}${snapshots}`);
 }

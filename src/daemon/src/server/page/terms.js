@@ -9,12 +9,9 @@ const EXPLANATIONS = {
   naive: 'One complete record per lease, with all names and ids. The other sizes are compared with this one.',
   compact: 'The format of Apache Ignite 3: a dictionary of the nodes, and per table only differences.',
   columnar: 'The smallest format. Most leases take less than a byte each.',
-  entropy: 'Estimate of the smallest possible size of the present leases.',
-  delta: 'A batch that contains only what has changed since the one before.',
   snapshot: 'A batch that contains all leases.',
-  write: 'The last stored batch, with its keys, its size row and its heartbeat.',
+  stored: 'All keys and values that were committed, divided by the number of batches.',
   bookkeeping: 'Everything that is stored with the batches: keys, size rows and heartbeats.',
-  all: 'The batches, and what is stored with them: keys, size rows and heartbeats.',
   unknown: 'The lease is valid, but its holder does not report to this driver. The holder may still serve.',
   margin:
     'Time left on the leases when their renewal was stored, minus the maximum clock skew. Below zero, a node with a ' +

@@ -45,24 +45,17 @@ export class TimeSeries {
   }
 }
 
-/** Batches: time, bytes if a delta, bytes if a snapshot, bytes in the naive format. */
-export const batches = new TimeSeries(4, 4_000);
+/** The times of the batches. */
+export const batches = new TimeSeries(1, 4_000);
 /** Renewals: time, remaining time of the leases, delay. In seconds. */
 export const renewals = new TimeSeries(3, 1_500);
 /** Leases by holder: time, number of partitions, then one column per node. */
 export const holders = new TimeSeries(2, 4_000);
 
-/**
- * @typedef {{ revision: number, time: number, cause: string, changed: number, format: string,
- *   stored_bytes: number, naive_bytes: number }} SizeRow
- * @typedef {{ time: number, margin_ms: number, late_ms: number }} Renewal
- */
+/** @typedef {{ time: number, margin_ms: number, late_ms: number }} Renewal */
 
-/** @param {SizeRow} row */
-export function batchRow({ time, format, stored_bytes: stored, naive_bytes: naive }) {
-  const isDelta = format === 'delta';
-  return [time / 1e3, isDelta ? stored : null, isDelta ? null : stored, naive];
-}
+/** @param {{ time: number }} batch */
+export const batchRow = ({ time }) => [time / 1e3];
 
 /** @param {Renewal} renewal */
 export const renewalRow = ({ time, margin_ms, late_ms }) => [time / 1e3, margin_ms / 1e3, late_ms / 1e3];

@@ -1,4 +1,4 @@
-//! Merging of old size rows into stored buckets.
+//! Packing of old size rows, and merging of old packs into stored buckets.
 
 use std::collections::BTreeMap;
 
@@ -6,22 +6,21 @@ use leasehold_metastorage::store::{Condition, Entry, Metastorage, Op, StoreError
 
 use crate::records::checksum::with_checksum;
 use crate::records::keys::{
-    RecordError, SIZE_BUCKET_PREFIX, SIZE_PREFIX, checked, size_bucket_key, time_in_key, time_range,
+    RecordError, SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, checked, size_bucket_key,
+    size_pack_key, time_in_key, time_range,
 };
-use crate::records::sizes::row::SizeRow;
+use crate::records::sizes::pack::{self, MAX_PACKED_ROWS, PackedRow};
+use crate::records::sizes::row::{SizeRow, check_not_earlier};
 use crate::records::sizes::sums::SizeSums;
 
 /// Width of a stored bucket, milliseconds. Buckets begin at its multiples.
 pub const MERGED_BUCKET_MS: u64 = 10 * 60 * 1000;
 
-/// Maximum number of rows in one transaction. Stores allow 4,096 operations.
-const MAX_MERGED_ROWS: usize = 2_000;
+/// Maximum number of packs that one transaction writes, and that it merges. Each bucket needs a condition, and etcd allows 128.
+const MAX_PACKS: usize = 50;
 
-/// Maximum number of buckets in one transaction. Each needs a condition, and etcd allows 128.
-const MAX_WRITTEN_BUCKETS: usize = 100;
-
-/// A merge looks for the last bucket within this time before the rows that it keeps, milliseconds.
-const RECENT_BUCKETS_MS: u64 = 6 * MERGED_BUCKET_MS;
+/// How far back [`last_key_time`] searches, milliseconds.
+const RECENT_MS: u64 = 6 * MERGED_BUCKET_MS;
 
 /// Start of the stored bucket that contains a time.
 pub(super) const fn bucket_start(time: u64) -> u64 {
@@ -33,8 +32,9 @@ pub(crate) fn decode_bucket(entry: &Entry) -> Result<SizeSums, RecordError> {
     let invalid = |reason: &dyn ToString| {
         RecordError::invalid("merged size rows", entry.mod_revision, reason.to_string())
     };
-    let sums =
-        SizeSums::decode(checked("merged size rows", entry)?).map_err(|error| invalid(&error))?;
+    let value = checked("merged size rows", entry)?;
+    check_not_earlier("merged size rows", entry)?;
+    let sums = SizeSums::decode(value).map_err(|error| invalid(&error))?;
     let start = time_in_key(SIZE_BUCKET_PREFIX, &entry.key);
     let is_inside = |time| Some(bucket_start(time)) == start;
     if is_inside(sums.first.time) && is_inside(sums.last.time) {
@@ -44,36 +44,97 @@ pub(crate) fn decode_bucket(entry: &Entry) -> Result<SizeSums, RecordError> {
     }
 }
 
-/// Returns the transaction that replaces the oldest rows by their buckets, or `None` if no row is due. Rows are due
-/// when their bucket ends at `before` or earlier, so a bucket is usually written once. May block.
+/// Returns the transaction that packs the oldest rows and merges the oldest packs, or `None` if nothing is due. Rows are due
+/// when their 10 minutes end at `pack_before` or earlier, and packs at `merge_before`. So a bucket is usually written once.
+/// May block.
 ///
-/// Each merge begins with the oldest row, and fails if that row is gone. So repeated or concurrent merges count no row
-/// twice. Values that can't be decoded are dropped: they must not keep later rows from being merged.
+/// The transaction fails if the oldest row or pack is gone. So repeated or concurrent merges count no row twice. Values that
+/// can't be decoded are dropped: they must not keep later rows from being merged.
 pub(crate) fn merge_transaction(
     store: &dyn Metastorage,
-    before: u64,
+    pack_before: u64,
+    merge_before: u64,
 ) -> Result<Option<Transaction>, StoreError> {
-    let until = bucket_start(before);
-    let mut range = time_range(SIZE_PREFIX, merged_until(store, until)?, Some(until));
-    range.limit = Some(MAX_MERGED_ROWS);
+    let mut transaction = Transaction::default();
+    let merge_until = bucket_start(merge_before);
+    let mut pack_until = bucket_start(pack_before);
+    // The next write of a batch has the newest row as a condition, so that row keeps its key for as long as possible.
+    let mut later_rows = time_range(SIZE_PREFIX, pack_until, None);
+    later_rows.limit = Some(1);
+    if store.range(&later_rows)?.is_empty() {
+        pack_until = merge_until;
+    }
+    // A store keeps deleted keys until they are compacted. A range from 0 would pass over all of them.
+    let merged_until = last_key_time(store, SIZE_BUCKET_PREFIX, merge_until)?.unwrap_or(0);
+    let packed_until = last_key_time(store, SIZE_PACK_PREFIX, pack_until)?.unwrap_or(merged_until);
+    pack_rows(store, packed_until, pack_until, &mut transaction)?;
+    merge_packs(store, merged_until, merge_until, &mut transaction)?;
+    Ok((!transaction.success.is_empty()).then_some(transaction))
+}
+
+/// Adds the operations that replace the oldest rows of a range by one pack for each 10 minutes.
+fn pack_rows(
+    store: &dyn Metastorage,
+    since: u64,
+    until: u64,
+    transaction: &mut Transaction,
+) -> Result<(), StoreError> {
+    let mut range = time_range(SIZE_PREFIX, since, Some(until));
+    range.limit = Some(MAX_PACKED_ROWS);
     let entries = store.range(&range)?;
-    let Some(first) = entries.first() else {
-        return Ok(None);
-    };
-    let mut transaction = Transaction {
-        conditions: vec![Condition::Value(first.key.clone(), first.value.clone())],
-        ..Transaction::default()
-    };
-    let mut buckets = BTreeMap::<u64, SizeSums>::new();
-    for entry in &entries {
-        if let Ok(row) = SizeRow::from_entry(entry) {
-            let start = bucket_start(row.time);
-            if buckets.len() == MAX_WRITTEN_BUCKETS && !buckets.contains_key(&start) {
+    if let Some(first) = entries.first() {
+        transaction
+            .conditions
+            .push(Condition::Value(first.key.clone(), first.value.clone()));
+    }
+    let mut packs = BTreeMap::<u64, Vec<PackedRow>>::new();
+    for entry in entries {
+        if let Some(row) = PackedRow::from_entry(&entry) {
+            let start = bucket_start(row.time.physical());
+            if packs.len() == MAX_PACKS && !packs.contains_key(&start) {
                 break;
             }
-            buckets.entry(start).or_default().append(&(&row).into());
+            packs.entry(start).or_default().push(row);
         }
-        transaction.success.push(Op::Delete(entry.key.clone()));
+        transaction.success.push(Op::Delete(entry.key));
+    }
+    for rows in packs.values() {
+        if let Some(last) = rows.last() {
+            let value = with_checksum(&pack::encode(rows));
+            transaction
+                .success
+                .push(Op::Put(size_pack_key(last.time), value.into()));
+        }
+    }
+    Ok(())
+}
+
+/// Adds the operations that replace the oldest packs of a range by their sums.
+fn merge_packs(
+    store: &dyn Metastorage,
+    since: u64,
+    until: u64,
+    transaction: &mut Transaction,
+) -> Result<(), StoreError> {
+    let mut range = time_range(SIZE_PACK_PREFIX, since, Some(until));
+    range.limit = Some(MAX_PACKS);
+    let packs = store.range(&range)?;
+    if let Some(first) = packs.first() {
+        transaction
+            .conditions
+            .push(Condition::Value(first.key.clone(), first.value.clone()));
+    }
+    let mut buckets = BTreeMap::<u64, SizeSums>::new();
+    for pack in packs {
+        for entry in pack::unpack(&pack).unwrap_or_default() {
+            if let Ok(row) = SizeRow::from_entry(&entry) {
+                buckets
+                    .entry(bucket_start(row.time))
+                    .or_default()
+                    .append(&(&row).into());
+            }
+        }
+        transaction.success.push(Op::Delete(pack.key));
     }
     for (start, rows) in buckets {
         let key = size_bucket_key(start);
@@ -89,19 +150,19 @@ pub(crate) fn merge_transaction(
             .success
             .push(Op::Put(key, with_checksum(&sums.encode()).into()));
     }
-    Ok(Some(transaction))
+    Ok(())
 }
 
-/// A time before which all rows are merged: the start of the last bucket, if that is shortly before `until`, or else 0.
-///
-/// A store keeps deleted keys until they are compacted. A range from 0 would pass over all rows that were merged within the
-/// retention time.
-fn merged_until(store: &dyn Metastorage, until: u64) -> Result<u64, StoreError> {
-    let since = until.saturating_sub(RECENT_BUCKETS_MS);
-    let mut range = time_range(SIZE_BUCKET_PREFIX, since, Some(until));
+/// The time in the key of the last pack or valid bucket, if that is shortly before `until`.
+fn last_key_time(
+    store: &dyn Metastorage,
+    prefix: &[u8],
+    until: u64,
+) -> Result<Option<u64>, StoreError> {
+    let mut range = time_range(prefix, until.saturating_sub(RECENT_MS), Some(until));
     range.reverse = true;
     range.limit = Some(1);
     let last = store.range(&range)?.pop();
-    let sums = last.and_then(|entry| decode_bucket(&entry).ok());
-    Ok(sums.map_or(0, |sums| bucket_start(sums.first.time)))
+    let valid = last.filter(|entry| prefix != SIZE_BUCKET_PREFIX || decode_bucket(entry).is_ok());
+    Ok(valid.and_then(|entry| time_in_key(prefix, &entry.key)))
 }

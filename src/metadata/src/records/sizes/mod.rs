@@ -1,15 +1,24 @@
 //! Sizes of the stored batches over time.
 //!
-//! Each batch is stored with a [`SizeRow`]. Old rows are merged into buckets of 10 minutes, so each batch is in exactly
-//! one row or one bucket. [`SizeSums`] are the sums of both, and a [`SizeReport`] has them for a range of time.
+//! Each batch is stored with a [`SizeRow`]. When the batch is compacted, the rows of its 10 minutes are packed into one value
+//! without loss. Later that pack is merged into a bucket, which has only their [`SizeSums`]. A [`SizeReport`] sums up rows,
+//! packs and buckets for a range of time.
+//!
+//! A row also has two things that a driver does not know, and that the process which executes its write adds: the
+//! [`UnrecordedBytes`] of other writes, and the [`FormatFigures`] of the formats that are not stored.
 
+mod formats;
 mod merge;
+pub mod pack;
 mod read;
 mod report;
 mod row;
+mod schedule;
 mod summary;
 mod sums;
+mod unrecorded;
 
+pub use crate::records::sizes::formats::{ComparedFormats, FormatFigures};
 pub use crate::records::sizes::merge::MERGED_BUCKET_MS;
 pub(crate) use crate::records::sizes::merge::{decode_bucket, merge_transaction};
 pub(crate) use crate::records::sizes::read::{for_each_entry, read_last};
@@ -18,6 +27,8 @@ pub use crate::records::sizes::report::{
     BucketWidth, MAX_BUCKETS, MIN_BUCKET_MS, MergedRange, ReportError, SizeBucket, SizeReport,
 };
 pub(crate) use crate::records::sizes::row::DELTA_FORMAT;
-pub use crate::records::sizes::row::SizeRow;
+pub use crate::records::sizes::row::{PACKED_AND_MERGED_BYTES, SizeRow};
+pub use crate::records::sizes::schedule::SampleSchedule;
 pub use crate::records::sizes::summary::{RangeEnd, SizeSummary};
 pub use crate::records::sizes::sums::SizeSums;
+pub use crate::records::sizes::unrecorded::UnrecordedBytes;

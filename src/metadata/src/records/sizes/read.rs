@@ -1,13 +1,18 @@
-//! Reading single size rows. Times are milliseconds since the Unix epoch.
+//! Reading single size rows, packed or not. Times are milliseconds since the Unix epoch.
 
 use leasehold_metastorage::store::{Entry, Metastorage, Range, StoreError};
 
-use crate::records::keys::{RecordError, SIZE_PREFIX, time_in_key, time_range};
+use crate::records::keys::{RecordError, SIZE_PACK_PREFIX, SIZE_PREFIX, time_in_key, time_range};
 use crate::records::read::ReadError;
+use crate::records::sizes::merge::{MERGED_BUCKET_MS, bucket_start};
+use crate::records::sizes::pack::unpack;
 use crate::records::sizes::row::SizeRow;
 
-/// Number of rows or buckets that are read at once.
+/// Number of rows, packs or buckets that are read at once.
 const ENTRIES_PER_PAGE: usize = 2_000;
+
+/// Number of packs that are read at once, if only some of their rows may be needed.
+const PACKS_PER_PAGE: usize = 16;
 
 /// [`read_last`] searches this much time first, because etcd reads a whole range to reverse it.
 const RECENT_MS: u64 = 10 * 60 * 1000;
@@ -26,7 +31,13 @@ pub fn read(
     let mut range = time_range(SIZE_PREFIX, since, until);
     range.reverse = true;
     range.limit = last;
-    let entries = store.range(&range)?;
+    let mut entries = store.range(&range)?;
+    // Rows move from their keys into packs, so packs are read second, up to the oldest key.
+    if let Some(oldest) = entries.last() {
+        range.end = Some(oldest.key.to_vec());
+    }
+    range.limit = last.map(|last| last.saturating_sub(entries.len()));
+    entries.extend(read_packed(store, pack_range(since, until), &range)?);
     let rows = entries
         .iter()
         .rev()
@@ -60,7 +71,14 @@ pub fn read_page(
 ) -> Result<(Vec<SizeRow>, Option<u64>), ReadError> {
     let mut range = time_range(SIZE_PREFIX, since, until);
     range.limit = Some(limit + 1);
-    let entries = store.range(&range)?;
+    let unpacked = store.range(&range)?;
+    // Rows move from their keys into packs, so packs are read second, up to the oldest key.
+    if let Some(oldest) = unpacked.first() {
+        range.end = Some(oldest.key.to_vec());
+    }
+    let mut entries = read_packed(store, pack_range(since, until), &range)?;
+    entries.extend(unpacked);
+    entries.truncate(limit + 1);
     let rows = entries
         .iter()
         .map(SizeRow::from_entry)
@@ -79,6 +97,50 @@ pub fn read_page(
     } else {
         Ok((rows, Some(next)))
     }
+}
+
+/// The range of the packs that can have rows from `since` until before `until`. The key of a pack has the time of its last row.
+pub(super) fn pack_range(since: u64, until: Option<u64>) -> Range {
+    let end = until.map(|until| bucket_start(until).saturating_add(MERGED_BUCKET_MS));
+    time_range(SIZE_PACK_PREFIX, since, end)
+}
+
+/// The rows of a pack whose keys are in a range, oldest first. A damaged pack has none.
+pub(super) fn rows_in_pack(pack: &Entry, range: &Range) -> Vec<Entry> {
+    let mut rows = unpack(pack).unwrap_or_default();
+    rows.retain(|row| {
+        *row.key >= *range.start && range.end.as_ref().is_none_or(|end| *row.key < **end)
+    });
+    rows
+}
+
+/// Reads a range of rows from some packs, as a store would return it if the rows still had their keys.
+fn read_packed(
+    store: &dyn Metastorage,
+    mut packs: Range,
+    rows: &Range,
+) -> Result<Vec<Entry>, StoreError> {
+    let limit = rows.limit.unwrap_or(usize::MAX);
+    packs.reverse = rows.reverse;
+    packs.limit = Some(PACKS_PER_PAGE);
+    let mut entries = Vec::new();
+    while entries.len() < limit {
+        let page = store.range(&packs)?;
+        for pack in &page {
+            let mut found = rows_in_pack(pack, rows);
+            if rows.reverse {
+                found.reverse();
+            }
+            entries.extend(found);
+        }
+        match page.last().filter(|_| page.len() == PACKS_PER_PAGE) {
+            Some(last) if rows.reverse => packs.end = Some(last.key.to_vec()),
+            Some(last) => packs.start = [&*last.key, &[0]].concat(),
+            None => break,
+        }
+    }
+    entries.truncate(limit);
+    Ok(entries)
 }
 
 /// Visits all entries of a range in ascending order, with one page of them in memory. May block.

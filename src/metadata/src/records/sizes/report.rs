@@ -1,13 +1,14 @@
 //! [`SizeReport`]: the sizes of a range of time in buckets, from single and merged rows.
 
-use leasehold_metastorage::store::{Metastorage, Range, StoreError};
+use leasehold_metastorage::store::{Entry, Metastorage, Range, StoreError};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::records::keys::{RecordError, SIZE_BUCKET_PREFIX, SIZE_PREFIX, time_range};
 use crate::records::read::ReadError;
+use crate::records::sizes::formats::ComparedFormats;
 use crate::records::sizes::merge::{MERGED_BUCKET_MS, bucket_start, decode_bucket};
-use crate::records::sizes::read::for_each_entry;
+use crate::records::sizes::read::{for_each_entry, pack_range, rows_in_pack};
 use crate::records::sizes::row::SizeRow;
 use crate::records::sizes::summary::SizeSummary;
 use crate::records::sizes::sums::SizeSums;
@@ -49,7 +50,7 @@ pub struct SizeReport {
 }
 
 /// Sizes of the batches of a range that were written from `from_ms` until before `to_ms`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct SizeBucket {
     /// Begin, milliseconds since the Unix epoch.
@@ -60,14 +61,18 @@ pub struct SizeBucket {
     pub batches: u64,
     /// Largest number of leases.
     pub leases: u64,
-    /// Size of all records, bytes.
+    /// Size of all keys and values that were stored, bytes: the sum of `record_bytes` and `bookkeeping_bytes`.
     pub stored_bytes: u64,
+    /// Size of all records, bytes: whole batches and deltas.
+    pub record_bytes: u64,
     /// Size of all batches in the naive format, bytes.
     pub naive_bytes: u64,
     /// Size of the largest record, bytes.
     pub largest_bytes: u64,
-    /// Size of keys, size rows and heartbeats, bytes.
+    /// Size of everything but the records, bytes: keys, heartbeats, the history of sizes, outages and the cluster record.
     pub bookkeeping_bytes: u64,
+    /// The whole batches in three formats.
+    pub formats: ComparedFormats,
 }
 
 /// The batches of a report that have no single rows any more. Ten merged minutes can't be divided, so these times can
@@ -129,7 +134,7 @@ impl SizeReport {
         };
         let stored_buckets = range(SIZE_BUCKET_PREFIX, bucket_start(since));
         for_each_entry(store, stored_buckets, |entry| {
-            let Ok(sums) = decode_bucket(entry) else {
+            let Some(sums) = RecordError::skip_lost(decode_bucket(entry)).transpose()? else {
                 return Ok(());
             };
             let is_in_range =
@@ -145,14 +150,19 @@ impl SizeReport {
             last_time: buckets.total.last.time,
             batches: buckets.total.batches,
         });
-        for_each_entry(
-            store,
-            range(SIZE_PREFIX, since),
-            |entry| match RecordError::skip_lost(SizeRow::from_entry(entry)) {
-                Some(row) => buckets.add(&(&row?).into(), 1),
-                None => Ok(()),
-            },
-        )?;
+        let mut add_row = |entry: &Entry| match RecordError::skip_lost(SizeRow::from_entry(entry)) {
+            Some(row) => buckets.add(&(&row?).into(), 1),
+            None => Ok(()),
+        };
+        let rows = range(SIZE_PREFIX, since);
+        let packs = Range {
+            at,
+            ..pack_range(since, until)
+        };
+        for_each_entry(store, packs, |pack| {
+            rows_in_pack(pack, &rows).iter().try_for_each(&mut add_row)
+        })?;
+        for_each_entry(store, rows, add_row)?;
         Ok(Self {
             by_ms: buckets.by_ms,
             summary: SizeSummary::from(&buckets.total),
@@ -247,6 +257,8 @@ impl From<&Bucket> for SizeBucket {
             batches: sums.batches,
             leases: sums.max_leases,
             stored_bytes: sums.stored_bytes(),
+            record_bytes: sums.record_bytes(),
+            formats: sums.formats(),
             naive_bytes: sums.naive_bytes,
             largest_bytes: sums.largest_bytes,
             bookkeeping_bytes: sums.bookkeeping_bytes,

@@ -1,7 +1,7 @@
 //! [`SizeRow`]: how many bytes one stored batch took. docs/STORE.md describes its bytes.
 
 use leasehold_format::codec::reader::{self, Reader, invalid};
-use leasehold_format::codec::record::format_code;
+use leasehold_format::codec::record::{format_code, header_size};
 use leasehold_format::codec::{DecodeError, Format, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
@@ -14,15 +14,15 @@ use crate::records::keys::{
     time_in_key,
 };
 use crate::records::request::{BatchWrite, RecordKind, WriteCause};
+use crate::records::sizes::formats::{
+    ComparedFormats, FormatFigures, decode_micros, encode_micros,
+};
 
 /// The `format` of a delta's size row.
 pub(crate) const DELTA_FORMAT: &str = "delta";
 
-/// First byte of a stored row.
-const TAG: u8 = 2;
-
-/// First byte of a row that a build without checksums has stored.
-const EARLIER_TAG: u8 = 1;
+/// First byte of a stored row or bucket. Earlier builds have written lower ones.
+pub(super) const TAG: u8 = 3;
 
 /// Stands for a delta in place of the code of a format.
 const DELTA_CODE: u8 = 0;
@@ -30,8 +30,11 @@ const DELTA_CODE: u8 = 0;
 /// Added to the code of a format for a snapshot of the layout `delta`.
 const SNAPSHOT_FLAG: u8 = 0x80;
 
+/// The usual share of a renewal in the pack and the bucket of its 10 minutes, bytes.
+pub const PACKED_AND_MERGED_BYTES: u64 = 6;
+
 /// Size of one stored batch.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct SizeRow {
     /// Revision of the batch; 0 until it is stored.
@@ -52,12 +55,20 @@ pub struct SizeRow {
     pub format: String,
     /// Whether the batch was stored whole in the layout `delta`.
     pub is_snapshot: bool,
-    /// Size of the stored record, bytes.
+    /// Size of all keys and values that were stored with the batch and since the previous one, bytes: the sum of
+    /// `record_bytes` and `bookkeeping_bytes`.
     pub stored_bytes: u64,
+    /// Size of the record, bytes: the whole batch or the delta, with its header.
+    pub record_bytes: u64,
+    /// Size of everything else, bytes: keys, heartbeats, the history of sizes, outages and the cluster record.
+    pub bookkeeping_bytes: u64,
     /// Size of the whole batch in the naive format, bytes.
     pub naive_bytes: u64,
-    /// Size of what was stored besides the record, bytes: this row, the heartbeat, and all three keys.
-    pub bookkeeping_bytes: u64,
+    /// The whole batch in three formats. Only a row that was stored with a sample has times.
+    pub formats: ComparedFormats,
+    /// The part of `bookkeeping_bytes` that is not the record's key, this row, or the heartbeat of its transaction.
+    #[serde(skip)]
+    other_bytes: u64,
 }
 
 fn is_unknown(revision: &Revision) -> bool {
@@ -71,13 +82,10 @@ impl SizeRow {
         cause: WriteCause,
         (kind, format): (RecordKind, Format),
         leases: usize,
-        stored_bytes: u64,
+        record_bytes: u64,
         naive_bytes: u64,
     ) -> Self {
-        let format = match kind {
-            RecordKind::Full | RecordKind::Snapshot => format.name(),
-            RecordKind::Delta => DELTA_FORMAT,
-        };
+        let format = (kind != RecordKind::Delta).then_some(format);
         let mut row = Self {
             revision: 0,
             time: time.physical(),
@@ -85,29 +93,47 @@ impl SizeRow {
             leases: leases as u64,
             changed: cause.changed().into(),
             changed_for_tables: cause.for_tables.into(),
-            format: format.to_owned(),
+            format: format.map_or(DELTA_FORMAT, Format::name).to_owned(),
             is_snapshot: kind == RecordKind::Snapshot,
-            stored_bytes,
-            naive_bytes,
+            stored_bytes: 0,
+            record_bytes,
             bookkeeping_bytes: 0,
+            naive_bytes,
+            formats: ComparedFormats::default(),
+            other_bytes: 0,
         };
-        row.set_bookkeeping_bytes(&row.encode());
+        row.set_formats(ComparedFormats::default());
         row
     }
 
     /// Creates the row of a write. `format` is that of whole batches.
-    pub fn of(write: &BatchWrite, format: Format, stored_bytes: u64) -> Self {
+    pub fn of(write: &BatchWrite, format: Format, record_bytes: u64) -> Self {
         Self::new(
             write.time,
             write.cause,
             (write.record_kind, format),
             write.batch.len(),
-            stored_bytes,
+            record_bytes,
             write.naive_bytes,
         )
     }
 
-    /// Estimates the `bookkeeping_bytes` of a delta that only renews these leases.
+    /// Adds bytes of other keys and values, which no other row includes.
+    pub fn add_bookkeeping(&mut self, bytes: u64) {
+        if bytes > 0 {
+            self.other_bytes = self.other_bytes.saturating_add(bytes);
+            self.set_totals(&self.encode());
+        }
+    }
+
+    /// Sets the estimated sizes of the batch, and the times of a sample if there are any. Exact sizes are not replaced.
+    pub fn set_formats(&mut self, estimates: ComparedFormats) {
+        self.formats = estimates;
+        self.set_exact_sizes();
+        self.set_totals(&self.encode());
+    }
+
+    /// Estimates the mean `bookkeeping_bytes` of a delta that only renews these leases, with a single driver.
     pub fn bookkeeping_of_renewal(batch: &LeaseBatch) -> u64 {
         let cause = WriteCause {
             renewal: true,
@@ -116,7 +142,13 @@ impl SizeRow {
         let time = HybridTimestamp::MIN;
         let record = (RecordKind::Delta, Format::Naive);
         let naive_bytes = naive_size(batch) as u64;
-        Self::new(time, cause, record, batch.len(), 0, naive_bytes).bookkeeping_bytes
+        let mut row = Self::new(time, cause, record, batch.len(), 0, naive_bytes);
+        // Only the number of digits of these sizes matters.
+        let mut formats = ComparedFormats::default();
+        formats.compact.bytes = Some(naive_bytes / 25);
+        formats.columnar.bytes = Some(naive_bytes / 500);
+        row.set_formats(formats);
+        row.bookkeeping_bytes + PACKED_AND_MERGED_BYTES
     }
 
     /// Whether the batch was stored as a delta.
@@ -129,31 +161,80 @@ impl SizeRow {
         self.cause.starts_with("renewal")
     }
 
-    fn set_bookkeeping_bytes(&mut self, value: &[u8]) {
+    /// The format of a whole batch; `None` for a delta.
+    pub(super) fn whole_format(&self) -> Option<Format> {
+        Format::NAMED
+            .into_iter()
+            .find(|format| format.name() == self.format)
+    }
+
+    /// Sets the sizes that follow from the other fields, and marks the remaining ones as estimates.
+    fn set_exact_sizes(&mut self) {
+        let stored_format = self.whole_format();
+        let ComparedFormats {
+            naive,
+            compact,
+            columnar,
+        } = &mut self.formats;
+        naive.bytes = Some(self.naive_bytes);
+        naive.is_estimate = false;
+        for figures in [&mut *compact, &mut *columnar] {
+            figures.bytes = figures.bytes.filter(|bytes| *bytes > 0);
+            figures.is_estimate = figures.bytes.is_some();
+        }
+        let (figures, format) = match stored_format {
+            Some(format) if format.is_compact() => (compact, format),
+            Some(Format::Columnar) => (columnar, Format::Columnar),
+            _ => return,
+        };
+        figures.bytes = Some(self.record_bytes.saturating_sub(header_size(format) as u64));
+        figures.is_estimate = false;
+    }
+
+    /// Sets `bookkeeping_bytes` and `stored_bytes`, which include the stored `value` of this row.
+    fn set_totals(&mut self, value: &[u8]) {
         let record_key = if self.is_delta() {
             DELTA_KEY_BYTES
         } else {
             BATCH_KEY.len()
         };
-        self.bookkeeping_bytes =
-            (record_key + SIZE_KEY_BYTES + value.len() + HEARTBEAT_BYTES) as u64;
+        let with_batch = (record_key + SIZE_KEY_BYTES + value.len() + HEARTBEAT_BYTES) as u64;
+        self.bookkeeping_bytes = self.other_bytes.saturating_add(with_batch);
+        self.stored_bytes = self.record_bytes.saturating_add(self.bookkeeping_bytes);
     }
 
     /// Returns the value to store. The time is in the key.
     pub fn encode(&self) -> Vec<u8> {
-        let causes = WriteCause::NAMES.iter().enumerate();
-        let causes = causes.filter(|(_, name)| self.cause.split('+').any(|cause| cause == **name));
-        let code = self.format.parse().map_or(DELTA_CODE, format_code);
+        let mut causes = 0;
+        for cause in self.cause.split('+') {
+            if let Some(bit) = WriteCause::NAMES.iter().position(|name| *name == cause) {
+                causes |= 1 << bit;
+            }
+        }
+        let code = self.whole_format().map_or(DELTA_CODE, format_code);
         let flag = if self.is_snapshot { SNAPSHOT_FLAG } else { 0 };
-        let mut value = vec![TAG, causes.map(|(bit, _)| 1 << bit).sum(), code | flag];
+        let estimate =
+            |figures: FormatFigures| figures.bytes.filter(|_| figures.is_estimate).unwrap_or(0);
+        let mut value = Vec::with_capacity(64);
+        value.extend([TAG, causes, code | flag]);
         for number in [
             self.leases,
             self.changed,
             self.changed_for_tables,
-            self.stored_bytes,
+            self.record_bytes,
             self.naive_bytes,
+            self.other_bytes,
+            estimate(self.formats.compact),
+            estimate(self.formats.columnar),
         ] {
             reader::put(&mut value, number as i64);
+        }
+        // Times have a fixed length, so that a simulation stores as many bytes on a slow machine as on a fast one.
+        if self.formats.has_times() {
+            for figures in self.formats.to_array() {
+                value.extend(encode_micros(figures.write_us).to_le_bytes());
+                value.extend(encode_micros(figures.read_us).to_le_bytes());
+            }
         }
         with_checksum(&value)
     }
@@ -166,23 +247,17 @@ impl SizeRow {
         let invalid = |reason: String| RecordError::invalid("size row", entry.mod_revision, reason);
         let time = time_in_key(SIZE_PREFIX, &entry.key);
         let time = time.ok_or_else(|| invalid("the key has no time".to_owned()))?;
-        if entry.value.first() == Some(&EARLIER_TAG) {
-            let reason = "an earlier build wrote it: use that build, or import the dump again";
-            return Err(RecordError::unsupported(
-                "size row",
-                entry.mod_revision,
-                reason,
-            ));
-        }
-        let mut row = Self::decode(checked("size row", entry)?)
-            .map_err(|error| invalid(error.to_string()))?;
+        let value = checked("size row", entry)?;
+        check_not_earlier("size row", entry)?;
+        let mut row = Self::decode(value).map_err(|error| invalid(error.to_string()))?;
         if row.changed_for_tables > row.changed {
             let reason = "it has more changes for tables than changes";
             return Err(invalid(reason.to_owned()));
         }
         row.revision = entry.mod_revision;
         row.time = time;
-        row.set_bookkeeping_bytes(&entry.value);
+        row.set_exact_sizes();
+        row.set_totals(&entry.value);
         Ok(row)
     }
 
@@ -193,26 +268,56 @@ impl SizeRow {
             return Err(invalid(0, "tag", format!("{tag} instead of {TAG}")));
         }
         let has_code = |format: &Format| format_code(*format) == code & !SNAPSHOT_FLAG;
-        let format = match Format::ALL.into_iter().find(has_code) {
-            Some(format) => format.name(),
-            None if code == DELTA_CODE => DELTA_FORMAT,
-            None => return Err(invalid(2, "format", format!("unknown code {code}"))),
-        };
+        let format = Format::ALL.into_iter().find(has_code);
+        if format.is_none() && code != DELTA_CODE {
+            return Err(invalid(2, "format", format!("unknown code {code}")));
+        }
         let mut number = |field| reader.varint(field).map(|number| number as u64);
-        let row = Self {
+        let mut row = Self {
             revision: 0,
             time: 0,
             cause: WriteCause::describe(std::array::from_fn(|bit| causes >> bit & 1 == 1)),
             leases: number("leases")?,
             changed: number("changed")?,
             changed_for_tables: number("changed for tables")?,
-            format: format.to_owned(),
+            format: format.map_or(DELTA_FORMAT, Format::name).to_owned(),
             is_snapshot: code & SNAPSHOT_FLAG != 0,
-            stored_bytes: number("stored bytes")?,
+            record_bytes: number("record bytes")?,
             naive_bytes: number("naive bytes")?,
+            other_bytes: number("other bytes")?,
+            stored_bytes: 0,
             bookkeeping_bytes: 0,
+            formats: ComparedFormats::default(),
         };
+        let ComparedFormats {
+            naive,
+            compact,
+            columnar,
+        } = &mut row.formats;
+        compact.bytes = Some(number("compact bytes")?);
+        columnar.bytes = Some(number("columnar bytes")?);
+        if !reader.rest().is_empty() {
+            for figures in [naive, compact, columnar] {
+                figures.write_us =
+                    decode_micros(u32::from_le_bytes(reader.array("write time")?).into());
+                figures.read_us =
+                    decode_micros(u32::from_le_bytes(reader.array("read time")?).into());
+            }
+        }
         reader.finish("size row")?;
         Ok(row)
     }
+}
+
+/// Fails if an earlier build has written a row or a bucket. The error calls the value `what`.
+pub(super) fn check_not_earlier(what: &'static str, entry: &Entry) -> Result<(), RecordError> {
+    if entry
+        .value
+        .first()
+        .is_some_and(|tag| (1..TAG).contains(tag))
+    {
+        let reason = "an earlier build wrote it: use that build, or a new data directory";
+        return Err(RecordError::unsupported(what, entry.mod_revision, reason));
+    }
+    Ok(())
 }

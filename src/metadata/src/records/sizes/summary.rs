@@ -1,9 +1,11 @@
 //! [`SizeSummary`]: the sums of size rows with their means and rates, as commands and the HTTP API show them.
 
+use leasehold_format::codec::Format;
 use serde::{Deserialize, Serialize};
 
-use crate::records::sizes::row::SizeRow;
-use crate::records::sizes::sums::{Sample, SizeSums};
+use crate::records::sizes::formats::ComparedFormats;
+use crate::records::sizes::row::{DELTA_FORMAT, SizeRow};
+use crate::records::sizes::sums::{RowValues, SizeSums};
 
 /// Sums of some size rows. Unknown values are null.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -19,8 +21,12 @@ pub struct SizeSummary {
     pub last_time: Option<u64>,
     /// Longest time between two successive renewals, milliseconds.
     pub longest_renewal_gap_ms: Option<u64>,
-    /// Size of all records, bytes.
+    /// Size of all keys and values that were stored, bytes: the sum of `record_bytes` and `bookkeeping_bytes`.
     pub stored_bytes: u64,
+    /// Size of all records, bytes: whole batches and deltas.
+    pub record_bytes: u64,
+    /// The forms in which the batches were stored: some of `naive`, `compact`, `columnar` and `delta`.
+    pub stored_as: Vec<String>,
     /// Number of whole batches.
     pub snapshots: u64,
     /// Size of their records, bytes.
@@ -29,26 +35,29 @@ pub struct SizeSummary {
     pub deltas: u64,
     /// Size of their records, bytes.
     pub delta_bytes: u64,
-    /// Size of everything stored in addition to the records, bytes: keys, size rows and heartbeats.
+    /// Size of everything stored in addition to the records, bytes: keys, heartbeats, the history of sizes, outages and
+    /// the cluster record.
     pub bookkeeping_bytes: u64,
     /// Size of all batches in the naive format, bytes.
     pub naive_bytes: u64,
+    /// The whole batches in three formats.
+    pub formats: ComparedFormats,
     /// Average size of the record of a renewal, bytes.
     pub mean_renewal_bytes: Option<f64>,
-    /// Average size of a record, bytes.
+    /// `stored_bytes` divided by the number of batches.
     pub mean_stored_bytes: Option<f64>,
-    /// `naive_bytes` divided by all that was stored: `stored_bytes` and `bookkeeping_bytes`.
+    /// `naive_bytes` divided by `stored_bytes`.
     pub ratio: Option<f64>,
     /// Period of the rates per day, milliseconds: the time from the first row to the last. Null if that is less than a
     /// minute, as are the rates.
     pub rate_period_ms: Option<u64>,
     /// Number of batches per day.
     pub batches_per_day: Option<f64>,
-    /// Size of their records, bytes.
+    /// Size of all that is stored in a day, bytes.
     pub stored_bytes_per_day: Option<f64>,
-    /// The same in the naive format.
+    /// Size of a day's batches in the naive format, bytes.
     pub naive_bytes_per_day: Option<f64>,
-    /// `stored_bytes` and `bookkeeping_bytes`, by what they were written for.
+    /// `stored_bytes`, by what they were written for.
     pub bytes_by_purpose: BytesByPurpose,
     /// The leases at the begin.
     pub first: Option<RangeEnd>,
@@ -68,7 +77,7 @@ pub struct BytesByPurpose {
     pub holder_changes: u64,
     /// Records with the first leases of new tables, or that remove those of dropped tables.
     pub tables: u64,
-    /// Keys, size rows and heartbeats.
+    /// Everything but the records.
     pub bookkeeping: u64,
 }
 
@@ -107,10 +116,10 @@ impl From<&SizeSums> for SizeSummary {
         // The first row only marks the start: N rows span N - 1 intervals.
         let per_day =
             |total: u64, first| Some(divide(total.saturating_sub(first), period?)? * MS_PER_DAY);
-        let end = |sample: Sample, [leases, bytes]: [u64; 2]| RangeEnd {
-            leases: sample.leases,
+        let end = |values: RowValues, [leases, bytes]: [u64; 2]| RangeEnd {
+            leases: values.leases,
             bytes_per_lease: divide(bytes, leases),
-            naive_bytes_per_lease: divide(sample.naive_bytes, sample.leases),
+            naive_bytes_per_lease: divide(values.naive_bytes, values.leases),
         };
         let [renewals, snapshots, holder_changes, tables] = sums.purposes;
         Self {
@@ -121,6 +130,9 @@ impl From<&SizeSums> for SizeSummary {
             longest_renewal_gap_ms: (sums.renewals.count > 1)
                 .then_some(sums.longest_renewal_gap_ms),
             stored_bytes,
+            record_bytes: sums.record_bytes(),
+            stored_as: stored_forms(sums),
+            formats: sums.formats(),
             snapshots: sums.whole.count,
             snapshot_bytes: sums.whole.bytes,
             deltas: sums.batches.saturating_sub(sums.whole.count),
@@ -129,10 +141,7 @@ impl From<&SizeSums> for SizeSummary {
             naive_bytes: sums.naive_bytes,
             mean_renewal_bytes: divide(sums.renewals.bytes, sums.renewals.count),
             mean_stored_bytes: divide(stored_bytes, sums.batches),
-            ratio: divide(
-                sums.naive_bytes,
-                stored_bytes.saturating_add(sums.bookkeeping_bytes),
-            ),
+            ratio: divide(sums.naive_bytes, stored_bytes),
             rate_period_ms: period,
             batches_per_day: per_day(sums.batches, 1),
             stored_bytes_per_day: per_day(stored_bytes, sums.first.stored_bytes),
@@ -150,6 +159,19 @@ impl From<&SizeSums> for SizeSummary {
     }
 }
 
+fn stored_forms(sums: &SizeSums) -> Vec<String> {
+    let mut forms = Vec::new();
+    for (format, batches) in Format::COMPARED.into_iter().zip(sums.whole_by_format) {
+        if batches > 0 {
+            forms.push(format.name().to_owned());
+        }
+    }
+    if sums.batches > sums.whole.count {
+        forms.push(DELTA_FORMAT.to_owned());
+    }
+    forms
+}
+
 /// `None` if `b` is 0.
 fn divide(a: u64, b: u64) -> Option<f64> {
     (b > 0).then(|| a as f64 / b as f64)
@@ -157,22 +179,28 @@ fn divide(a: u64, b: u64) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use leasehold_format::model::hlc::HybridTimestamp;
 
+    use super::*;
+    use crate::records::request::{RecordKind, WriteCause};
+
+    /// A row of which half is the record.
     fn row(time: u64, cause: &str, stored_bytes: u64) -> SizeRow {
-        SizeRow {
-            revision: time,
+        let time = HybridTimestamp::new(time, 0).unwrap();
+        let kind = (RecordKind::Full, Format::CompactV2);
+        let naive_bytes = stored_bytes.saturating_mul(10);
+        let mut row = SizeRow::new(
             time,
-            cause: cause.to_owned(),
-            leases: 3,
-            changed: 0,
-            changed_for_tables: 0,
-            is_snapshot: false,
-            bookkeeping_bytes: stored_bytes,
-            format: "compact-v2".to_owned(),
-            stored_bytes,
-            naive_bytes: stored_bytes.saturating_mul(10),
-        }
+            WriteCause::default(),
+            kind,
+            3,
+            stored_bytes / 2,
+            naive_bytes,
+        );
+        cause.clone_into(&mut row.cause);
+        row.bookkeeping_bytes = stored_bytes / 2;
+        row.stored_bytes = stored_bytes;
+        row
     }
 
     #[test]
@@ -196,7 +224,7 @@ mod tests {
         assert_eq!((summary.rows, summary.renewals), (5, 3));
         assert_eq!(summary.longest_renewal_gap_ms, Some(61_500));
         assert_eq!((summary.stored_bytes, summary.naive_bytes), (600, 6_000));
-        assert_eq!(summary.ratio, Some(5.0));
+        assert_eq!(summary.ratio, Some(10.0));
         let per_day = summary.stored_bytes_per_day.unwrap();
         let expected = 500.0 / 64_000.0 * MS_PER_DAY;
         assert!((per_day - expected).abs() < 1.0, "{per_day}");

@@ -1,20 +1,18 @@
 //! [`SizeSums`]: exact sums of successive size rows.
 
-use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{self, Reader, invalid};
+use leasehold_format::codec::{DecodeError, Format};
 
-use crate::records::sizes::row::SizeRow;
-
-/// First byte of stored sums.
-const TAG: u8 = 2;
+use crate::records::sizes::formats::{ComparedFormats, FormatSums};
+use crate::records::sizes::row::{SizeRow, TAG};
 
 /// Sums, maxima and the first and last values of successive size rows. The result does not depend on how the rows
 /// were grouped. Sums end at `u64::MAX`. Times are milliseconds since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SizeSums {
     pub(super) batches: u64,
-    pub(super) first: Sample,
-    pub(super) last: Sample,
+    pub(super) first: RowValues,
+    pub(super) last: RowValues,
     pub(super) max_leases: u64,
     pub(super) largest_bytes: u64,
     pub(super) naive_bytes: u64,
@@ -27,11 +25,15 @@ pub struct SizeSums {
     pub(super) longest_renewal_gap_ms: u64,
     /// Bytes of the records for renewals, snapshots, changes of holders, and tables.
     pub(super) purposes: [u64; 4],
+    /// Number of batches that were stored whole in `naive`, `compact` and `columnar`.
+    pub(super) whole_by_format: [u64; 3],
+    /// The whole batches in `naive`, `compact` and `columnar`.
+    formats: [FormatSums; 3],
 }
 
 /// The values of one row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Sample {
+pub(super) struct RowValues {
     pub time: u64,
     pub leases: u64,
     pub stored_bytes: u64,
@@ -51,7 +53,7 @@ impl<T: Copy + Default> Series<T> {
     fn of(row: &SizeRow, value: Option<T>) -> Self {
         value.map_or_else(Self::default, |value| Self {
             count: 1,
-            bytes: row.stored_bytes,
+            bytes: row.record_bytes,
             first: value,
             last: value,
         })
@@ -75,33 +77,43 @@ fn add(sum: &mut u64, number: u64) {
 
 impl From<&SizeRow> for SizeSums {
     fn from(row: &SizeRow) -> Self {
-        let sample = Sample {
+        let values = RowValues {
             time: row.time,
             leases: row.leases,
             stored_bytes: row.stored_bytes,
             naive_bytes: row.naive_bytes,
         };
-        let whole = (!row.is_delta()).then_some([row.leases, row.stored_bytes]);
+        let whole = (!row.is_delta()).then_some([row.leases, row.record_bytes]);
         Self {
             batches: 1,
-            first: sample,
-            last: sample,
+            first: values,
+            last: values,
             max_leases: row.leases,
-            largest_bytes: row.stored_bytes,
+            largest_bytes: row.record_bytes,
             naive_bytes: row.naive_bytes,
             bookkeeping_bytes: row.bookkeeping_bytes,
-            delta_bytes: if row.is_delta() { row.stored_bytes } else { 0 },
+            delta_bytes: if row.is_delta() { row.record_bytes } else { 0 },
             whole: Series::of(row, whole),
             renewals: Series::of(row, row.is_renewal().then_some(row.time)),
             longest_renewal_gap_ms: 0,
             purposes: split_by_purpose(row),
+            whole_by_format: match row.whole_format() {
+                None => [0, 0, 0],
+                Some(Format::Naive) => [1, 0, 0],
+                Some(Format::Columnar) => [0, 0, 1],
+                Some(_) => [0, 1, 0],
+            },
+            formats: row
+                .formats
+                .to_array()
+                .map(|figures| FormatSums::of(figures, row.naive_bytes)),
         }
     }
 }
 
 /// A record with changes is split in proportion to their numbers. The renewal that comes with them is not counted.
 fn split_by_purpose(row: &SizeRow) -> [u64; 4] {
-    let bytes = row.stored_bytes;
+    let bytes = row.record_bytes;
     match row.changed {
         _ if row.is_snapshot => [0, bytes, 0, 0],
         0 if row.is_renewal() || row.is_delta() => [bytes, 0, 0, 0],
@@ -150,6 +162,12 @@ impl SizeSums {
         for (sum, bytes) in self.purposes.iter_mut().zip(later.purposes) {
             add(sum, bytes);
         }
+        for (sum, batches) in self.whole_by_format.iter_mut().zip(later.whole_by_format) {
+            add(sum, batches);
+        }
+        for (sums, later) in self.formats.iter_mut().zip(&later.formats) {
+            sums.append(later);
+        }
     }
 
     /// Time of the last row, milliseconds since the Unix epoch; 0 without rows.
@@ -158,24 +176,49 @@ impl SizeSums {
     }
 
     /// Size of all records, bytes.
-    pub(crate) const fn stored_bytes(&self) -> u64 {
+    pub(crate) const fn record_bytes(&self) -> u64 {
         self.whole.bytes.saturating_add(self.delta_bytes)
     }
 
-    /// All numbers, in the order in which they are stored.
+    /// Size of all keys and values, bytes.
+    pub(super) const fn stored_bytes(&self) -> u64 {
+        self.record_bytes().saturating_add(self.bookkeeping_bytes)
+    }
+
+    pub(super) fn formats(&self) -> ComparedFormats {
+        self.formats
+            .map(|sums| sums.figures(self.naive_bytes))
+            .into()
+    }
+
+    /// The measured times. They are stored last, and with a fixed length for the same reason as in a row.
+    fn times(&mut self) -> impl Iterator<Item = &mut u64> {
+        let sampled = self.formats.iter_mut().filter(|sums| sums.samples > 0);
+        sampled.flat_map(|sums| [&mut sums.write_time, &mut sums.read_time])
+    }
+
+    /// All numbers but the measured times, in the order in which they are stored.
     fn numbers(&mut self) -> impl Iterator<Item = &mut u64> {
         let whole = &mut self.whole;
         let renewals = &mut self.renewals;
-        let samples = [&mut self.first, &mut self.last]
+        let ends = [&mut self.first, &mut self.last]
             .into_iter()
-            .flat_map(|sample| {
+            .flat_map(|values| {
                 [
-                    &mut sample.time,
-                    &mut sample.leases,
-                    &mut sample.stored_bytes,
-                    &mut sample.naive_bytes,
+                    &mut values.time,
+                    &mut values.leases,
+                    &mut values.stored_bytes,
+                    &mut values.naive_bytes,
                 ]
             });
+        let formats = self.formats.iter_mut().flat_map(|sums| {
+            [
+                &mut sums.bytes,
+                &mut sums.unknown_naive_bytes,
+                &mut sums.estimates,
+                &mut sums.samples,
+            ]
+        });
         let sums = [
             &mut self.batches,
             &mut self.max_leases,
@@ -192,9 +235,11 @@ impl SizeSums {
             &mut self.longest_renewal_gap_ms,
         ];
         let sums = sums.into_iter().chain(&mut self.purposes);
-        sums.chain(samples)
+        sums.chain(ends)
             .chain(&mut whole.first)
             .chain(&mut whole.last)
+            .chain(&mut self.whole_by_format)
+            .chain(formats)
     }
 
     /// Returns the value of a stored bucket.
@@ -202,6 +247,9 @@ impl SizeSums {
         let mut value = vec![TAG];
         for number in self.numbers() {
             reader::put(&mut value, *number as i64);
+        }
+        for time in self.times() {
+            value.extend(time.to_le_bytes());
         }
         value
     }
@@ -220,9 +268,12 @@ impl SizeSums {
         for number in sums.numbers() {
             *number = reader.varint("sums")? as u64;
         }
+        for time in sums.times() {
+            *time = reader.u64("times")?;
+        }
         reader.finish("sums")?;
         let purposes = sums.purposes.into_iter().fold(0, u64::saturating_add);
-        let is_consistent = purposes == sums.stored_bytes()
+        let is_consistent = purposes == sums.record_bytes()
             && sums.batches >= sums.whole.count.max(sums.renewals.count).max(1)
             && sums.first.time <= sums.last.time;
         if is_consistent {

@@ -165,7 +165,7 @@ fn batch_size_row_and_heartbeat_are_written_in_one_transaction() {
     let row = SizeRow::from_entry(rows.last().unwrap()).unwrap();
     assert_eq!((row.revision, row.leases, row.changed), (revision, 49, 2));
     assert_eq!(row.cause, "renewal+grant");
-    assert_eq!(row.stored_bytes, record.value.len() as u64);
+    assert_eq!(row.record_bytes, record.value.len() as u64);
 
     let StoreReply::Read(stored) = execute(&store, StoreRequest::Read) else {
         panic!("the store must be readable");
@@ -312,7 +312,14 @@ fn only_the_active_driver_merges_old_size_rows() {
     let rows = || store.range(&size_range(None)).unwrap();
     for (epoch, left) in [(epoch + 100, 3), (epoch, 0)] {
         let before = u64::MAX;
-        execute(&store, StoreRequest::MergeSizes { epoch, before });
+        execute(
+            &store,
+            StoreRequest::MergeSizes {
+                epoch,
+                pack_before: before,
+                merge_before: before,
+            },
+        );
         assert_eq!(rows().len(), left);
     }
 }

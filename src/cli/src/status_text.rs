@@ -1,0 +1,342 @@
+//! The status lines and the final summary of `run` and `driver`.
+
+use std::time::Duration;
+
+use leasehold_daemon::clock::Speed;
+use leasehold_daemon::view::{FormatMeasurement, FormatSample, Status};
+use leasehold_metadata::catalog::settings::Layout;
+
+use crate::output::{
+    Table, against_naive, bytes, count, counted, decimal, factor, micros, misread_warning,
+    short_duration, wrapped_text,
+};
+
+/// Width of the progress bar, characters.
+const BAR_WIDTH: usize = 20;
+
+/// Time, batches and served partitions, within 80 columns. An error replaces the time and the batches.
+pub(crate) fn lease_line(status: &Status) -> String {
+    let outage = status.outage.filter(|outage| outage.to.is_none());
+    let outage = outage.map(|outage| {
+        let seconds = status.time.saturating_sub(outage.from) / 1000;
+        format!(
+            "outage for {}",
+            short_duration(Duration::from_secs(seconds))
+        )
+    });
+    let mut served = format!(
+        "{} of {} served",
+        count(status.served),
+        count(status.groups)
+    );
+    if status.unknown > 0 {
+        served += &format!(", {} unknown", count(status.unknown));
+    }
+    match (&status.error, outage) {
+        (Some(error), Some(outage)) => format!("{served} · {outage} · {error}"),
+        (Some(error), None) => format!("{served} · {error}"),
+        (None, Some(outage)) => format!("{} · {served} · {outage}", elapsed(status)),
+        (None, None) => format!(
+            "{} · {} · {served}",
+            elapsed(status),
+            counted(status.batches, "batch")
+        ),
+    }
+}
+
+/// The lines below the [`lease_line`], each of at most 80 columns: what is stored, the times of a batch, and the progress of a
+/// run that ends after `run_for` of cluster time.
+pub(crate) fn detail_lines(
+    status: &Status,
+    run_for: Option<Duration>,
+    omitted_warnings: u64,
+) -> String {
+    let mut lines = Vec::new();
+    if status.total_stored_bytes > 0 {
+        lines.push(format!(
+            "stored {} instead of {} · {}",
+            bytes(status.total_stored_bytes as f64),
+            bytes(status.total_naive_bytes as f64),
+            against_naive(status.total_stored_bytes, status.total_naive_bytes),
+        ));
+    }
+    let last = match run_for {
+        Some(run_for) => Some(progress_line(status, run_for)),
+        None => time_line(status),
+    };
+    lines.extend(last);
+    if omitted_warnings > 0 {
+        lines.push(format!(
+            "{} not shown",
+            counted(omitted_warnings, "repeated warning")
+        ));
+    }
+    lines.join("\n")
+}
+
+/// The times of a whole batch in the stored format, and in the naive one.
+fn time_line(status: &Status) -> Option<String> {
+    let formats = &status.format_sample.as_ref()?.formats;
+    let times =
+        |format: &FormatMeasurement| Some((micros(format.write_us?), micros(format.read_us?)));
+    // The names of the variants of `compact` begin with `compact`.
+    let stored = formats
+        .iter()
+        .find(|format| status.format.starts_with(&format.format))?;
+    let (write, read) = times(stored)?;
+    let record = if has_deltas(status) {
+        "snapshot"
+    } else {
+        "batch"
+    };
+    let mut line = format!("a {record} takes {write} to write, {read} to read");
+    let [naive, ..] = formats;
+    if stored != naive
+        && let Some((write, read)) = times(naive)
+    {
+        line += &format!(" (naive: {write}, {read})");
+    }
+    Some(line)
+}
+
+fn progress_line(status: &Status, run_for: Duration) -> String {
+    let elapsed = Duration::from_millis(status.elapsed_ms).min(run_for);
+    let done = elapsed.div_duration_f64(run_for.max(Duration::from_millis(1)));
+    let filled = "█".repeat((done * BAR_WIDTH as f64) as usize);
+    let percent = (100.0 * done) as u32;
+    let mut line = format!(
+        "{filled:░<BAR_WIDTH$} {percent} % of {}",
+        short_duration(run_for)
+    );
+    if status.elapsed_ms > 0 && status.real_us > 0 {
+        let speed = elapsed.div_duration_f64(Duration::from_micros(status.real_us));
+        let left = Duration::from_secs(((run_for - elapsed).as_secs_f64() / speed).ceil() as u64);
+        line += &format!(
+            " · {} real time · {} left",
+            factor(speed),
+            short_duration(left)
+        );
+    }
+    line
+}
+
+fn has_deltas(status: &Status) -> bool {
+    status.layout == Layout::Delta.name()
+}
+
+fn elapsed(status: &Status) -> String {
+    match status.elapsed_ms / 1000 {
+        0 => "0s".to_owned(),
+        seconds => short_duration(Duration::from_secs(seconds)),
+    }
+}
+
+/// The totals of a run, for its end.
+pub(crate) fn summary(status: &Status) -> String {
+    format!(
+        "{}\n\n{} of cluster time{}: {} of {} served{}{}{}",
+        describe_result(status),
+        elapsed(status),
+        describe_real_time(status),
+        count(status.served),
+        counted(status.groups, "partition"),
+        describe_outages(status),
+        describe_misread_batches(status),
+        status
+            .format_sample
+            .as_ref()
+            .map_or(String::new(), describe_formats),
+    )
+}
+
+fn describe_result(status: &Status) -> String {
+    if status.total_stored_bytes == 0 {
+        return "No batch was stored.".to_owned();
+    }
+    let deltas = if has_deltas(status) {
+        " with deltas"
+    } else {
+        ""
+    };
+    format!(
+        "Stored {} as {}{deltas}: {}.\nIn the naive format, the {} would have taken {}.",
+        bytes(status.total_stored_bytes as f64),
+        status.format,
+        against_naive(status.total_stored_bytes, status.total_naive_bytes),
+        counted(status.batches, "batch"),
+        bytes(status.total_naive_bytes as f64),
+    )
+}
+
+/// How long the run took, unless it ran in real time.
+fn describe_real_time(status: &Status) -> String {
+    if status.speed == Speed::Times(1.0).to_string() {
+        return String::new();
+    }
+    let tenths = status.real_us.div_ceil(100_000);
+    format!(
+        " in {}",
+        short_duration(Duration::from_millis(100 * tenths))
+    )
+}
+
+/// Number of outages and the longest time without a server, or that there was no outage.
+fn describe_outages(status: &Status) -> String {
+    let present = status.outage.filter(|outage| outage.to.is_none());
+    let longest = present.map_or(0, |outage| outage.longest_ms);
+    let longest = status.longest_outage_ms.max(longest);
+    match (status.outages + status.open_outages, status.outage) {
+        // A planned move, or an outage that is not certain yet.
+        (0, Some(period)) => format!(
+            "\nno recorded outage, but some partitions were not served for {}{} s",
+            if period.is_upper_bound {
+                "at most "
+            } else {
+                ""
+            },
+            decimal(period.longest_ms as f64 / 1e3, 3),
+        ),
+        (0, None) if status.served == status.groups => "; no outage".to_owned(),
+        // The others have never been served.
+        (0, None) => String::new(),
+        (outages, _) => format!(
+            "\n{}: partitions were not served for at most {} s{}",
+            counted(outages, "outage"),
+            decimal(longest as f64 / 1e3, if longest < 100 { 3 } else { 1 }),
+            if present.is_some() { " so far" } else { "" },
+        ),
+    }
+}
+
+/// A warning if Ignite would have read wrong holders. Otherwise empty.
+fn describe_misread_batches(status: &Status) -> String {
+    if status.misread_batches == 0 {
+        return String::new();
+    }
+    let batches = counted(status.misread_batches, "batch");
+    format!("\n{}", misread_warning(&batches))
+}
+
+/// The table of bytes and times by format, after an empty line.
+fn describe_formats(sample: &FormatSample) -> String {
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let title = format!("one batch of {}", counted(sample.leases, "lease"));
+    let mut text = Table::of(&sample.formats)
+        .left(&title, |row| row.format.clone())
+        .right("size", |row| {
+            or_dash(row.bytes.map(|size| bytes(size as f64)))
+        })
+        .right("write", |row| or_dash(row.write_us.map(micros)))
+        .right("read", |row| or_dash(row.read_us.map(micros)))
+        .text();
+    for row in &sample.formats {
+        if let Some(note) = &row.note {
+            text += &wrapped_text(&format!("{}: {note}", row.format));
+            text.push('\n');
+        }
+    }
+    format!("\n\n{}", text.trim_end())
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_daemon::view::UnservedPeriod;
+    use leasehold_format::codec::Format;
+
+    use super::*;
+    use crate::output;
+
+    #[test]
+    fn error_and_outage_fit_one_line() {
+        let status = Status {
+            time: 601_000,
+            groups: 1_000_000,
+            error: Some("no replica is up with a correct clock".to_owned()),
+            outage: Some(UnservedPeriod {
+                from: 1_000,
+                to: None,
+                groups: 1_000_000,
+                longest_ms: 600_000,
+                is_upper_bound: false,
+            }),
+            ..Status::default()
+        };
+        let line = lease_line(&status);
+        assert!(line.contains("outage for 10m · no replica"), "{line}");
+        output::assert_fits_80_columns(&line);
+    }
+
+    #[test]
+    fn status_and_summary_have_the_saving_and_fit_80_columns() {
+        let measurement = |format: Format| FormatMeasurement {
+            format: format.name().to_owned(),
+            bytes: Some(177_920_194),
+            write_us: Some(34_567.8),
+            read_us: Some(34_567.8),
+            note: Some("a reason ".repeat(12)),
+        };
+        let sample = FormatSample {
+            time: 0,
+            revision: 1,
+            leases: 16_777_216,
+            formats: Format::COMPARED.map(measurement),
+        };
+        let status = Status {
+            format: "columnar".to_owned(),
+            layout: "delta".to_owned(),
+            batches: 1_036_800,
+            total_stored_bytes: 100_000_000,
+            total_naive_bytes: 177_920_194_000_000,
+            format_sample: Some(sample),
+            ..Status::default()
+        };
+        for text in [detail_lines(&status, None, 12), summary(&status)] {
+            output::assert_fits_80_columns(&text);
+            let first = text.lines().next().unwrap();
+            assert!(
+                first.contains("100.00 MB") && first.contains("1,780,000× smaller"),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn progress_has_the_speed_and_the_time_left() {
+        let month = Duration::from_secs(30 * 86_400);
+        let status = Status {
+            elapsed_ms: 3 * 86_400_000,
+            real_us: 20_000_000,
+            ..Status::default()
+        };
+        assert_eq!(
+            progress_line(&status, month),
+            "██░░░░░░░░░░░░░░░░░░ 10 % of 30d · 13,000× real time · 3m left"
+        );
+        assert!(progress_line(&Status::default(), month).ends_with("░ 0 % of 30d"));
+        for extreme in [Duration::ZERO, Duration::MAX] {
+            assert!(progress_line(&status, extreme).contains(" 0 % of "));
+        }
+    }
+
+    #[test]
+    fn outages_are_summed_up() {
+        let mut status = Status::default();
+        assert_eq!(describe_outages(&status), "; no outage");
+        status.groups = 25;
+        assert_eq!(describe_outages(&status), "");
+        status.outages = 2;
+        status.longest_outage_ms = 6_033;
+        let ended = "\n2 outages: partitions were not served for at most 6.0 s";
+        assert_eq!(describe_outages(&status), ended);
+        status.open_outages = 1;
+        status.outage = Some(UnservedPeriod {
+            from: 1_000,
+            to: None,
+            groups: 25,
+            longest_ms: 8_700,
+            is_upper_bound: false,
+        });
+        let present = "\n3 outages: partitions were not served for at most 8.7 s so far";
+        assert_eq!(describe_outages(&status), present);
+    }
+}

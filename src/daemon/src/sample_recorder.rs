@@ -1,0 +1,82 @@
+//! `SampleRecorder`: adds the sizes and times of three formats to the size rows that this process stores.
+//!
+//! A sample is part of a size row, and not a write of its own. So it creates no revision, and no driver notices it.
+
+use std::sync::Arc;
+
+use leasehold_format::codec::Format;
+use leasehold_metadata::records::request::BatchWrite;
+use leasehold_metadata::records::sizes::{ComparedFormats, FormatFigures, SampleSchedule};
+
+use crate::clock::Speed;
+use crate::format_sampler::measure;
+use crate::view::{FormatMeasurement, View};
+
+/// Estimates the sizes of each batch from the latest sample, and adds the times of that sample to some of the batches.
+pub(crate) struct SampleRecorder {
+    /// The view in which a thread shows its samples. `None` at full speed, where that thread would miss whole days. Cluster time
+    /// waits for the event loop then, so the event loop takes the samples itself.
+    view: Option<Arc<View>>,
+    schedule: SampleSchedule,
+    sample: ComparedFormats,
+    sampled_leases: u64,
+    /// Whether the next stored row gets the times of the sample.
+    are_times_due: bool,
+}
+
+impl SampleRecorder {
+    pub(crate) fn new(view: Arc<View>, speed: Speed) -> Self {
+        let (view, schedule) = match speed {
+            Speed::Max => (None, SampleSchedule::each_hour()),
+            Speed::Times(_) => (Some(view), SampleSchedule::each_minute()),
+        };
+        Self {
+            view,
+            schedule,
+            sample: ComparedFormats::default(),
+            sampled_leases: 0,
+            are_times_due: false,
+        }
+    }
+
+    /// The figures for the size row of a write.
+    pub(crate) fn figures_for(&mut self, write: &BatchWrite) -> ComparedFormats {
+        let leases = write.batch.len();
+        let is_due = self
+            .schedule
+            .on_batch(write.time.physical(), write.cause, leases);
+        self.are_times_due |= is_due;
+        if let Some(view) = &self.view {
+            if let Some(sample) = view.format_sample() {
+                self.set_sample(sample.leases, &sample.formats);
+            }
+        } else if is_due {
+            let measurements = Format::COMPARED.map(|format| measure(format, &write.batch));
+            self.set_sample(leases as u64, &measurements);
+        }
+        let figures = self.sample.scaled(self.sampled_leases, leases as u64);
+        if self.are_times_due {
+            figures
+        } else {
+            figures.without_times()
+        }
+    }
+
+    /// Takes the figures of a row that was stored.
+    pub(crate) fn on_stored(&mut self, figures: &ComparedFormats) {
+        if figures.has_times() {
+            self.are_times_due = false;
+        }
+    }
+
+    fn set_sample(&mut self, leases: u64, measurements: &[FormatMeasurement; 3]) {
+        let figures = measurements.each_ref().map(|measurement| FormatFigures {
+            bytes: measurement.bytes,
+            is_estimate: false,
+            write_us: measurement.write_us,
+            read_us: measurement.read_us,
+        });
+        self.sample = figures.into();
+        self.sampled_leases = leases;
+    }
+}

@@ -1,0 +1,188 @@
+//! [`ComparedFormats`]: the sizes and times of batches in `naive`, `compact` and `columnar`, whichever of them is stored.
+
+use serde::{Deserialize, Serialize};
+
+/// Times are stored as whole tenths of a microsecond.
+const TIME_UNITS_PER_MICRO: f64 = 10.0;
+
+/// The sizes and times of one or more batches, if each were written whole in each of three formats.
+#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct ComparedFormats {
+    /// The format `naive`. Its size is never an estimate.
+    pub naive: FormatFigures,
+    /// The format `compact`.
+    pub compact: FormatFigures,
+    /// The format `columnar`.
+    pub columnar: FormatFigures,
+}
+
+/// The size and the times of one or more whole batches in one format.
+#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct FormatFigures {
+    /// Size of all batches, bytes. Null if it is not known, for example before the first sample.
+    pub bytes: Option<u64>,
+    /// Whether the size is estimated from samples. It is exact for batches that were stored whole in this format.
+    pub is_estimate: bool,
+    /// Time to serialize one batch, microseconds: the mean of the samples. Absent if there is no sample.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_us: Option<f64>,
+    /// Time to deserialize one batch, microseconds: the mean of the samples. Absent if there is no sample.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_us: Option<f64>,
+}
+
+impl ComparedFormats {
+    /// The figures in the order of [`Format::COMPARED`](leasehold_format::codec::Format::COMPARED).
+    pub const fn to_array(self) -> [FormatFigures; 3] {
+        [self.naive, self.compact, self.columnar]
+    }
+
+    /// Whether any format has times.
+    pub fn has_times(&self) -> bool {
+        self.to_array()
+            .iter()
+            .any(|figures| figures.write_us.is_some())
+    }
+
+    /// Estimates the sizes of a batch of `leases` from these figures, which are those of a batch of `sampled_leases`. The
+    /// times stay as they are.
+    #[must_use]
+    pub fn scaled(self, sampled_leases: u64, leases: u64) -> Self {
+        Self::from(self.to_array().map(|figures| {
+            FormatFigures {
+                bytes: figures
+                    .bytes
+                    .and_then(|bytes| scale(bytes, leases, sampled_leases)),
+                is_estimate: true,
+                ..figures
+            }
+        }))
+    }
+
+    /// Only the sizes.
+    #[must_use]
+    pub fn without_times(self) -> Self {
+        Self::from(self.to_array().map(|figures| FormatFigures {
+            write_us: None,
+            read_us: None,
+            ..figures
+        }))
+    }
+}
+
+impl From<[FormatFigures; 3]> for ComparedFormats {
+    fn from([naive, compact, columnar]: [FormatFigures; 3]) -> Self {
+        Self {
+            naive,
+            compact,
+            columnar,
+        }
+    }
+}
+
+/// `number` times `numerator` divided by `denominator`; `None` if the denominator is 0.
+fn scale(number: u64, numerator: u64, denominator: u64) -> Option<u64> {
+    let scaled = (u128::from(number) * u128::from(numerator)).checked_div(denominator.into())?;
+    Some(u64::try_from(scaled).unwrap_or(u64::MAX))
+}
+
+/// A time as it is stored. 0 stands for no time.
+pub(super) fn encode_micros(micros: Option<f64>) -> u32 {
+    micros.map_or(0, |micros| {
+        ((micros * TIME_UNITS_PER_MICRO).round() as u32).max(1)
+    })
+}
+
+/// The inverse of [`encode_micros`].
+pub(super) fn decode_micros(units: u64) -> Option<f64> {
+    (units > 0).then(|| units as f64 / TIME_UNITS_PER_MICRO)
+}
+
+/// The sums of the [`FormatFigures`] of size rows, for one format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct FormatSums {
+    /// The sum of the sizes that are known or estimated.
+    pub bytes: u64,
+    /// The size in the naive format of the batches that have no size in this format.
+    pub unknown_naive_bytes: u64,
+    /// Number of estimated sizes.
+    pub estimates: u64,
+    /// Number of rows with times.
+    pub samples: u64,
+    /// The sum of their times to write, in the unit of [`encode_micros`].
+    pub write_time: u64,
+    /// The sum of their times to read, in the same unit.
+    pub read_time: u64,
+}
+
+impl FormatSums {
+    /// The sums of one batch, which has `naive_bytes` in the naive format.
+    pub(super) fn of(figures: FormatFigures, naive_bytes: u64) -> Self {
+        Self {
+            bytes: figures.bytes.unwrap_or(0),
+            unknown_naive_bytes: if figures.bytes.is_some() {
+                0
+            } else {
+                naive_bytes
+            },
+            estimates: figures.is_estimate.into(),
+            samples: figures.write_us.is_some().into(),
+            write_time: encode_micros(figures.write_us).into(),
+            read_time: encode_micros(figures.read_us).into(),
+        }
+    }
+
+    pub(super) fn append(&mut self, later: &Self) {
+        self.bytes = self.bytes.saturating_add(later.bytes);
+        self.unknown_naive_bytes = self
+            .unknown_naive_bytes
+            .saturating_add(later.unknown_naive_bytes);
+        self.estimates = self.estimates.saturating_add(later.estimates);
+        self.samples = self.samples.saturating_add(later.samples);
+        self.write_time = self.write_time.saturating_add(later.write_time);
+        self.read_time = self.read_time.saturating_add(later.read_time);
+    }
+
+    /// The figures of batches that have `naive_bytes` in the naive format together. Batches without a size are assumed to save
+    /// as much as the others.
+    pub(super) fn figures(&self, naive_bytes: u64) -> FormatFigures {
+        let known_naive_bytes = naive_bytes.saturating_sub(self.unknown_naive_bytes);
+        let bytes = scale(self.bytes, naive_bytes, known_naive_bytes);
+        let mean = |sum: u64| decode_micros(sum.checked_div(self.samples)?);
+        FormatFigures {
+            bytes,
+            is_estimate: bytes.is_some() && (self.estimates > 0 || self.unknown_naive_bytes > 0),
+            write_us: mean(self.write_time),
+            read_us: mean(self.read_time),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batch_without_a_size_makes_the_sum_an_estimate() {
+        let exact = FormatFigures {
+            bytes: Some(10),
+            is_estimate: false,
+            write_us: Some(1.5),
+            read_us: Some(2.5),
+        };
+        let mut sums = FormatSums::of(exact, 100);
+        assert_eq!(sums.figures(100), exact);
+
+        let unknown = FormatSums::of(FormatFigures::default(), 300);
+        assert_eq!(unknown.figures(300), FormatFigures::default());
+        sums.append(&unknown);
+        let expected = FormatFigures {
+            bytes: Some(40),
+            is_estimate: true,
+            ..exact
+        };
+        assert_eq!(sums.figures(400), expected);
+    }
+}

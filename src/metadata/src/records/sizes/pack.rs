@@ -1,0 +1,149 @@
+//! Packs: successive size rows in one value, without loss. docs/STORE.md describes the bytes.
+//!
+//! A store needs much more time and space for 240 keys than for one value that has all their content.
+
+use leasehold_format::codec::DecodeError;
+use leasehold_format::codec::reader::{self, Reader, invalid};
+use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
+use leasehold_metastorage::store::{Bytes, Entry, Revision};
+
+use crate::records::keys::{RecordError, SIZE_PREFIX, checked, size_key, timestamp_in_key};
+
+/// First byte of a pack.
+const TAG: u8 = 1;
+
+/// Maximum number of rows in a pack. One transaction deletes their keys, and stores allow 4,096 operations.
+pub(super) const MAX_PACKED_ROWS: usize = 2_000;
+
+/// No valid size row has more bytes.
+const MAX_ROW_BYTES: usize = 126;
+
+/// A size row in a pack.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PackedRow {
+    /// The time in the key of the row.
+    pub time: HybridTimestamp,
+    /// The revision that stored the row and its batch.
+    pub revision: Revision,
+    /// The value of the row, with its checksum. It has 1 to 126 bytes.
+    pub value: Bytes,
+}
+
+impl PackedRow {
+    /// Returns `None` if the key or the length shows that the entry is no size row.
+    pub(super) fn from_entry(entry: &Entry) -> Option<Self> {
+        if !(1..=MAX_ROW_BYTES).contains(&entry.value.len()) {
+            return None;
+        }
+        Some(Self {
+            time: timestamp_in_key(SIZE_PREFIX, &entry.key)?,
+            revision: entry.mod_revision,
+            value: entry.value.clone(),
+        })
+    }
+
+    fn into_entry(self) -> Entry {
+        Entry {
+            key: size_key(self.time),
+            value: self.value,
+            create_revision: self.revision,
+            mod_revision: self.revision,
+            version: 1,
+        }
+    }
+}
+
+/// Encodes 1 to 2,000 rows, in ascending order of time. The result has no checksum yet.
+pub fn encode(rows: &[PackedRow]) -> Vec<u8> {
+    let mut out = vec![TAG];
+    reader::put(&mut out, rows.len() as i64);
+    let mut previous: Option<&PackedRow> = None;
+    for row in rows {
+        let time = previous.map_or(0, |previous| previous.time.physical());
+        let revision = previous.map_or(0, |previous| previous.revision);
+        reader::put(&mut out, row.time.physical().wrapping_sub(time) as i64);
+        reader::put(&mut out, row.time.logical().into());
+        reader::put(&mut out, row.revision.wrapping_sub(revision) as i64);
+        if previous.is_some_and(|previous| previous.value == row.value) {
+            reader::put(&mut out, 0);
+        } else {
+            reader::put(&mut out, row.value.len() as i64);
+            out.extend_from_slice(&row.value);
+        }
+        previous = Some(row);
+    }
+    out
+}
+
+/// The inverse of [`encode`].
+///
+/// # Errors
+/// If the bytes are not a pack.
+pub fn decode(bytes: &[u8]) -> Result<Vec<PackedRow>, DecodeError> {
+    let mut reader = Reader::new(bytes);
+    match reader.u8("tag")? {
+        TAG => {}
+        tag => return Err(invalid(0, "tag", format!("{tag} instead of {TAG}"))),
+    }
+    let count = reader.count("rows", 1..=MAX_PACKED_ROWS as i64, 4)?;
+    let mut rows = Vec::with_capacity(count);
+    for _ in 0..count {
+        rows.push(decode_row(&mut reader, rows.last())?);
+    }
+    reader.finish("pack")?;
+    Ok(rows)
+}
+
+fn decode_row(
+    reader: &mut Reader<'_>,
+    previous: Option<&PackedRow>,
+) -> Result<PackedRow, DecodeError> {
+    let offset = reader.offset();
+    let elapsed = reader.ranged("time", 0..=MAX_PHYSICAL as i64)? as u64;
+    let logical = reader.ranged("logical time", 0..=u16::MAX.into())? as u16;
+    let physical = previous.map_or(0, |previous| previous.time.physical()) + elapsed;
+    let time = HybridTimestamp::new(physical, logical)
+        .map_err(|error| invalid(offset, "time", error.to_string()))?;
+    let revision = previous.map_or(0, |previous| previous.revision);
+    let revision = revision.wrapping_add(reader.varint("revision")? as u64);
+    let value = match (reader.ranged("length", 0..=MAX_ROW_BYTES as i64)?, previous) {
+        (0, Some(previous)) => previous.value.clone(),
+        (0, None) => return Err(invalid(offset, "length", "the first row has no value")),
+        (length, _) => reader.take(length as usize, "size row")?.into(),
+    };
+    Ok(PackedRow {
+        time,
+        revision,
+        value,
+    })
+}
+
+/// The size rows of a stored pack, as they were stored before.
+pub(crate) fn unpack(pack: &Entry) -> Result<Vec<Entry>, RecordError> {
+    const WHAT: &str = "packed size rows";
+    let rows = decode(checked(WHAT, pack)?)
+        .map_err(|error| RecordError::invalid(WHAT, pack.mod_revision, error))?;
+    Ok(rows.into_iter().map(PackedRow::into_entry).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pack_has_known_bytes() {
+        let row = |physical, logical, revision, value: &[u8]| PackedRow {
+            time: HybridTimestamp::new(physical, logical).unwrap(),
+            revision,
+            value: value.into(),
+        };
+        let rows = [
+            row(100, 0, 7, b"ab"),
+            row(2_600, 0, 8, b"ab"),
+            row(2_600, 1, 13, b"c"),
+        ];
+        let bytes = b"\x01\x04\x65\x01\x08\x03ab\xc5\x13\x01\x02\x01\x01\x02\x06\x02c";
+        assert_eq!(encode(&rows), bytes);
+        assert_eq!(decode(bytes).unwrap(), rows);
+    }
+}
