@@ -28,6 +28,7 @@ mod node;
 mod outage_table;
 mod output;
 mod output_queue;
+mod page;
 mod plan;
 mod program;
 mod query;

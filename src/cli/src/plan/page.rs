@@ -1,10 +1,11 @@
-//! The cells of a sweep as one HTML page without scripts or other files. `page.html` is its template.
+//! The cells of a sweep as an HTML page. `page.html` is the template of its sections.
 
 use std::fmt::Write;
 
 use leasehold_sim::plan::sweep::{Cell, Setting, Sweep, Verdict};
 
 use crate::output::bytes;
+use crate::page::{Page, escape, table_row, x_tick, x_title, y_tick};
 use crate::plan::report::{percent, short_time};
 use crate::plan::sweep::{TIGHT, errors, recommendation};
 
@@ -19,14 +20,6 @@ pub(crate) fn to_html(settings: &[String], sweep: &Sweep, cells: &[Cell]) -> Str
         )
     });
     let parts = [
-        (
-            "{settings}",
-            settings
-                .iter()
-                .map(|line| escape(line))
-                .collect::<Vec<_>>()
-                .join("<br>"),
-        ),
         ("{tight}", TIGHT.to_owned()),
         ("{sensible}", recommendation(sweep).to_owned()),
         ("{errors}", errors.collect()),
@@ -34,10 +27,17 @@ pub(crate) fn to_html(settings: &[String], sweep: &Sweep, cells: &[Cell]) -> Str
         ("{chart}", chart(sweep, cells)),
         ("{choices}", choices(cells)),
     ];
-    parts.iter().fold(
+    let sections = parts.iter().fold(
         include_str!("page.html").to_owned(),
         |page, (name, part)| page.replace(name, part),
-    )
+    );
+    let page = Page {
+        title: "leasehold plan",
+        lines: settings,
+        style: include_str!("page.css"),
+        sections: &sections,
+    };
+    page.to_html()
 }
 
 fn heat_map(sweep: &Sweep, cells: &[Cell]) -> String {
@@ -83,7 +83,7 @@ fn heat_map(sweep: &Sweep, cells: &[Cell]) -> String {
     html + "</tr>"
 }
 
-/// Bytes per day over the outage. Positions are percentages, so that text keeps its size on a narrow screen.
+/// Bytes per day over the outage.
 fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
     let values = |cell: &Cell| {
         Some((
@@ -107,19 +107,11 @@ fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
         "<svg role='img' aria-label='Bytes per day over the outage after a node crashes'>"
             .to_owned();
     for tick in ticks(width) {
-        let x = 100.0 * tick / width;
-        let _ = writeln!(
-            svg,
-            "<line x1='{x:.2}%' x2='{x:.2}%' y2='100%'/><text x='{x:.2}%' y='100%' dy='18'>{tick} s</text>"
-        );
+        svg += &x_tick(100.0 * tick / width, &format!("{tick} s"));
     }
     for tick in ticks(height) {
-        let y = 100.0 - 100.0 * tick / height;
         let size = bytes(tick).replace(".00", "");
-        let _ = writeln!(
-            svg,
-            "<line y1='{y:.2}%' y2='{y:.2}%' x2='100%'/><text class='size' x='-8' y='{y:.2}%' dy='4'>{size}</text>"
-        );
+        svg += &y_tick(100.0 - 100.0 * tick / height, &size);
     }
     let mut last_label = f64::MIN;
     let rows = sweep.rows.values.iter().zip(cells.chunks(sweep.width()));
@@ -151,8 +143,8 @@ fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
             describe(cell)
         );
     }
-    svg + "<text x='50%' y='100%' dy='42'>outage after a node crashes</text>\
-           <text class='size' x='-8' y='-8'>per day</text></svg>"
+    svg += &x_title("outage after a node crashes");
+    svg + "<text class='y-axis' x='-8' y='-8'>per day</text></svg>"
 }
 
 /// At most six round values from 0 to `max`.
@@ -174,9 +166,9 @@ fn choices(cells: &[Cell]) -> String {
     for cell in cells.iter().filter(|cell| cell.is_recommended) {
         let (names, values): (Vec<_>, Vec<_>) = figures(cell).into_iter().unzip();
         if html.is_empty() {
-            let _ = writeln!(html, "<tr><th>{}</th></tr>", names.join("</th><th>"));
+            html += &table_row("th", &names);
         }
-        let _ = writeln!(html, "<tr><td>{}</td></tr>", values.join("</td><td>"));
+        html += &table_row("td", &values);
     }
     if html.is_empty() {
         html.push_str("<tr><td>None in these ranges. Try longer lease intervals.</td></tr>");
@@ -232,8 +224,4 @@ fn class(cell: &Cell) -> &'static str {
 
 fn label(setting: Setting) -> String {
     setting.name().replace('-', " ")
-}
-
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;")
 }
