@@ -333,6 +333,7 @@ fn entry<'a>(compared: &'a Value, format: &str) -> &'a Value {
 fn compare_has_the_published_sizes() {
     let compared = compare(&["--workload", "reference"], b"");
     assert_eq!(compared["leases"], 25_000);
+    assert!(compared["rounds"].is_u64() && compared["machine_was_busy"].is_boolean());
     assert_eq!(compared["version"], env!("CARGO_PKG_VERSION"));
     humantime::parse_rfc3339(compared["date"].as_str().unwrap()).unwrap();
     assert_ne!(compared["processor"].as_str().unwrap(), "");
@@ -346,7 +347,9 @@ fn compare_has_the_published_sizes() {
         assert_eq!(entry["bytes"], bytes);
         assert_eq!(entry["bytes_per_day"], bytes * 34_560);
         for time in ["serialize_us", "deserialize_us"] {
-            assert!(entry[time]["min"].is_f64() && entry[time]["median"].is_f64());
+            for figure in ["min", "median", "p99"] {
+                assert!(entry[time][figure].is_f64());
+            }
         }
     }
     assert_eq!(entry(&compared, "naive")["ratio_to_naive"], 1.0);

@@ -26,6 +26,7 @@ mod figures;
 #[cfg(unix)]
 mod forecast;
 mod formats;
+mod growth;
 mod hot;
 mod ignite;
 mod ignite_forecast;

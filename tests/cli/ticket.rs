@@ -33,19 +33,28 @@ fn bench_shows_our_figures_and_those_of_the_ticket_in_20_lines() {
     assert_fits_80_columns(&report);
     assert!(report.lines().count() <= 20, "{report}");
     assert!(report.starts_with("The batch of the ticket IGNITE-23496"));
-    let (ours, ticket) = report.split_once("the ticket, in Java").unwrap();
-    for (format, bytes) in [
-        ("naive", "4,712,658"),
-        ("compact", "126,503"),
-        ("columnar", "49,663"),
+    assert!(report.contains("\ncompact is 37× smaller than naive.\n"));
+    assert!(report.contains(" rounds.") && !report.contains("delta"));
+    assert_eq!(
+        cells(&report, "format").join(" "),
+        "bytes smaller median p99 faster median p99 faster"
+    );
+    assert_eq!(cells(&report, "naive  ")[0], "4,712,658");
+    for (format, bytes, ratio) in [
+        ("naive+zstd", "211,844", "22×"),
+        ("compact  ", "126,503", "37×"),
+        ("columnar", "49,663", "95×"),
     ] {
-        let cells = cells(ours, format);
-        assert_eq!((cells[0], cells.len()), (bytes, 4), "{report}");
+        let cells = cells(&report, format);
+        assert_eq!(cells[..2], [bytes, ratio], "{report}");
+        assert!(
+            cells[6].ends_with('×') && cells[11].ends_with('×'),
+            "{report}"
+        );
     }
-    assert_eq!(cells(ours, "renewal as a delta").len(), 3);
-    assert_eq!(cells(ours, "  with keys, size row"), ["105", "1/44,882"]);
-    assert_eq!(cells(ticket, "naive")[2..], ["21,362", "68,862"]);
-    assert_eq!(cells(ticket, "compact")[2..], ["4,019", "1,321"]);
+    let ticket = |name| cells(&report, name).join(" ");
+    assert_eq!(ticket("naive in Java"), "4,712,658 21,362 µs 68,862 µs");
+    assert_eq!(ticket("compact in Java"), "126,503 4,019 µs 1,321 µs");
 }
 
 #[test]
@@ -98,17 +107,16 @@ fn steps_lead_from_naive_to_compact() {
 }
 
 #[test]
-fn gaps_between_partitions_are_reported_with_their_cost() {
+fn csv_is_measured_without_its_gaps_and_their_cost_follows() {
     let folder = folder();
     let csv = |last: u32| format!("1,0,a,1700000000,\n1,{last},b,1700000001,NULL\n");
     fs::write(folder.path().join("dense.csv"), csv(1)).unwrap();
     let dense = json(folder.path(), 0, "compare dense.csv --steps --json");
     assert_eq!(dense["holes"], Value::Null);
     let dense_bytes = dense["compact_bytes"].as_u64().unwrap();
-    // The second gap is too large to measure times, the third too large for compact.
+    // The last gap is too large for compact.
     for (last, bytes) in [
         (900_000, json!(dense_bytes + 900_001)),
-        (20_000_000, json!(dense_bytes + 20_000_002)),
         (2_000_000_000, Value::Null),
     ] {
         fs::write(folder.path().join("gaps.csv"), csv(last)).unwrap();
@@ -120,8 +128,29 @@ fn gaps_between_partitions_are_reported_with_their_cost() {
         );
         let report = stdout_of(folder.path(), 0, "compare gaps.csv");
         assert_fits_80_columns(&report);
-        assert!(report.contains("with consecutive numbers"), "{report}");
-        assert_eq!(report.contains("too many"), last > 900_000, "{report}");
+        assert_eq!(holes["is_renumbered"], true);
+        assert_eq!(cells(&report, "compact  ")[0], dense_bytes.to_string());
+        assert!(report.contains("The file's own"), "{report}");
+    }
+}
+
+#[test]
+fn stored_batch_is_measured_with_its_gaps_unless_they_are_too_many() {
+    let folder = folder();
+    for (last, is_measured) in [(1_000, true), (20_000_000, false)] {
+        let csv = format!("1,0,a,1700000000,\n1,{last},b,1700000001,\n");
+        let batch = leasehold_compare::csv_leases::parse(csv.as_bytes()).unwrap();
+        let bytes = leasehold::encode(leasehold::Format::Naive, &batch).unwrap();
+        fs::write(folder.path().join("batch.bin"), bytes).unwrap();
+        let report = stdout_of(folder.path(), 0, "compare batch.bin");
+        assert_fits_80_columns(&report);
+        assert!(report.contains("above include gaps"), "{report}");
+        assert_eq!(
+            report.contains("larger than naive"),
+            is_measured,
+            "{report}"
+        );
+        assert_eq!(report.contains("too many"), !is_measured, "{report}");
     }
 }
 

@@ -9,12 +9,13 @@ use leasehold_format::model::batch::LeaseBatch;
 use thiserror::Error;
 
 use crate::holes::{TooManyHoles, check_measurable};
-use crate::timing::{OnProgress, Task, Timing, measure_in_order, task};
+use crate::rounds::Rounds;
+use crate::timing::{OnProgress, Task, Timing, measure_rounds, task};
 
 const ZSTD_LEVEL: i32 = 1;
 
-/// For the rounds of one variant. A comparison has this time for each of its variants.
-const MEASURING_TIME: Duration = Duration::from_millis(350);
+/// For all rounds of a comparison. With 25,000 leases that is enough for the 100 rounds that a 99th percentile needs.
+const MEASURING_TIME: Duration = Duration::from_secs(3);
 
 /// A format, with or without zstd compression.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,16 +27,21 @@ pub struct FormatVariant {
 }
 
 impl FormatVariant {
+    /// The variants that reports show by default.
+    pub const COMPARED: [Self; 4] = [
+        Self::plain(Format::Naive),
+        Self {
+            format: Format::Naive,
+            zstd: true,
+        },
+        Self::plain(Format::Compact),
+        Self::plain(Format::Columnar),
+    ];
+
     /// Each format, first without zstd and then with it.
     pub fn all() -> Vec<Self> {
         let both = |format| [false, true].map(|zstd| Self { format, zstd });
         Format::ALL.into_iter().flat_map(both).collect()
-    }
-
-    /// `naive`, the variant of `compact` for this batch, and `columnar`.
-    pub fn compared(batch: &LeaseBatch) -> Vec<Self> {
-        let formats = Format::COMPARED.map(|format| Self::plain(format.variant_for(batch)));
-        formats.into()
     }
 
     /// A format without zstd.
@@ -102,6 +108,8 @@ pub struct Entry {
 pub struct FormatTimes {
     /// One copy of the rows.
     pub copy: Timing,
+    /// The rounds behind all times.
+    pub rounds: Rounds,
     /// A format from a list of `Lease` values and back to one, as in Java.
     pub with_objects: Option<Entry>,
     /// Each variant with its result, or why it can't store the batch.
@@ -134,6 +142,11 @@ impl FormatTimes {
             if !variant.zstd {
                 size = bytes.len();
             }
+            // The choice of the variant of `compact` is not measured.
+            let variant = FormatVariant {
+                format: variant.format.variant_for(batch),
+                ..*variant
+            };
             tasks.push(task(move || variant.serialize(black_box(batch))));
             tasks.push(task(move || variant.deserialize(black_box(bytes), size)));
         }
@@ -145,9 +158,10 @@ impl FormatTimes {
             tasks.extend(tasks_with_objects(format, batch, bytes));
         }
 
+        let (timings, rounds) = measure_rounds(tasks, MEASURING_TIME, on_progress);
         // The times are in the order of the tasks.
-        let mut next_time =
-            measure_in_order(tasks, MEASURING_TIME * serialized.len() as u32, on_progress);
+        let mut timings = timings.into_iter();
+        let mut next_time = || timings.next().unwrap_or_default();
         let copy = next_time();
         let mut next_entry = |bytes| Entry {
             bytes,
@@ -160,6 +174,7 @@ impl FormatTimes {
             .collect();
         Self {
             copy,
+            rounds,
             with_objects: object_bytes.map(next_entry),
             entries,
         }

@@ -20,6 +20,8 @@ pub struct Holes {
     pub partitions: usize,
     /// By the name of the format. `naive` does not depend on the numbers of the partitions.
     pub formats: BTreeMap<&'static str, Sizes>,
+    /// Whether the holes were removed, so that all other measurements are of consecutive partitions.
+    pub is_renumbered: bool,
 }
 
 /// The sizes in one format. Each size is `None` if the format can't store that batch.
@@ -74,6 +76,17 @@ impl Holes {
         Some(Self {
             partitions,
             formats: formats.into(),
+            is_renumbered: false,
+        })
+    }
+
+    /// Numbers the partitions of each table and zone from 0. Returns the holes that the batch had, if any.
+    pub fn remove_from(batch: &mut LeaseBatch) -> Option<Self> {
+        let holes = Self::of(batch)?;
+        *batch = with_consecutive_partitions(batch);
+        Some(Self {
+            is_renumbered: true,
+            ..holes
         })
     }
 }

@@ -11,6 +11,8 @@ use rand::rngs::ChaCha8Rng;
 use rand::seq::SliceRandom;
 use serde::Serialize;
 
+use crate::rounds::{RoundTime, Rounds};
+
 const MIN_ROUNDS: u32 = 5;
 const MAX_ROUNDS: u32 = 301;
 
@@ -24,6 +26,8 @@ pub struct Timing {
     pub min: f64,
     /// Seconds.
     pub median: f64,
+    /// The 99th percentile by nearest rank, seconds. With fewer than 100 rounds it is the maximum.
+    pub p99: f64,
 }
 
 impl Timing {
@@ -33,6 +37,7 @@ impl Timing {
         Self {
             min: at(0),
             median: at(samples.len() / 2),
+            p99: at((samples.len() * 99).div_ceil(100).saturating_sub(1)),
         }
     }
 }
@@ -48,10 +53,20 @@ pub fn task<'a, T>(mut run: impl FnMut() -> T + 'a) -> Task<'a> {
 /// Returns the time of each task. The minimum number of rounds can exceed `budget`. `on_progress`
 /// gets the finished share, 0 to 1, after each round.
 pub fn measure(
-    mut tasks: Vec<Task<'_>>,
+    tasks: Vec<Task<'_>>,
     budget: Duration,
     mut on_progress: impl FnMut(f64),
 ) -> Vec<Timing> {
+    let (timings, _) = measure_rounds(tasks, budget, &mut on_progress);
+    timings
+}
+
+/// Returns the time of each task as [`measure`] does, and how the rounds went.
+pub(crate) fn measure_rounds(
+    mut tasks: Vec<Task<'_>>,
+    budget: Duration,
+    on_progress: OnProgress<'_>,
+) -> (Vec<Timing>, Rounds) {
     let _heap_top = retain_freed_memory();
     let mut samples = vec![Vec::new(); tasks.len()];
     let mut order: Vec<_> = tasks
@@ -60,14 +75,21 @@ pub fn measure(
         .map(|(task, samples)| (warm_up(task), task, samples))
         .collect();
     let mut random = ChaCha8Rng::seed_from_u64(0);
+    let mut round_times = Vec::new();
     let begin = now();
     for round in 1..=MAX_ROUNDS {
         // A task finds the caches as the previous one left them, so the order changes. The first
         // task stays in place, so that none runs twice in a row.
         order.get_mut(1..).unwrap_or_default().shuffle(&mut random);
+        let cpu_start = thread_cpu_time();
+        let round_start = now();
         for (repeats, task, samples) in &mut order {
             samples.push(run(task, *repeats).as_secs_f64() / f64::from(*repeats));
         }
+        round_times.push(RoundTime {
+            elapsed: round_start.elapsed(),
+            cpu: thread_cpu_time().and_then(|end| end.checked_sub(cpu_start?)),
+        });
         let share_of = |rounds| f64::from(round) / f64::from(rounds);
         let spent = begin.elapsed().div_duration_f64(budget);
         let done = spent.min(share_of(MIN_ROUNDS)).max(share_of(MAX_ROUNDS));
@@ -76,7 +98,8 @@ pub fn measure(
             break;
         }
     }
-    samples.into_iter().map(Timing::of).collect()
+    let timings = samples.into_iter().map(Timing::of).collect();
+    (timings, Rounds::of(&round_times))
 }
 
 /// Gets the finished share of a measurement, 0 to 1, after each round.
@@ -129,6 +152,17 @@ fn now() -> Instant {
     Instant::now()
 }
 
+#[cfg(any(target_os = "linux", target_os = "macos"))]
+fn thread_cpu_time() -> Option<Duration> {
+    use rustix::time::{ClockId, clock_gettime};
+    clock_gettime(ClockId::ThreadCPUTime).try_into().ok()
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
+fn thread_cpu_time() -> Option<Duration> {
+    None
+}
+
 #[cfg(test)]
 mod tests {
     use std::cell::RefCell;
@@ -140,6 +174,12 @@ mod tests {
     fn timing_has_minimum_and_median() {
         let timing = Timing::of(vec![9.0, 2.0, 100.0, 1.0, 3.0]);
         assert_eq!((timing.min, timing.median), (1.0, 3.0));
+    }
+
+    #[test]
+    fn p99_leaves_out_one_sample_in_a_hundred() {
+        let p99 = |samples: u32| Timing::of((1..=samples).map(f64::from).collect()).p99;
+        assert_eq!([0, 5, 99, 100, 301].map(p99), [0.0, 5.0, 99.0, 99.0, 298.0]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ const TIME_UNITS: [&str; 8] = ["ns", "µs", "ms", "s", "m", "h", "d", "days"];
 /// The figures that may differ from those of the document.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Varying {
-    /// Figures with a unit of time or with decimals. Other figures are the same in each run.
+    /// Figures with a unit of time or with decimals, ratios, and numbers of rounds. Other figures are the same in each run.
     Measurements,
     All,
 }
@@ -126,6 +126,7 @@ fn form(line: &str, varying: Varying) -> String {
                 form.truncate(before.unwrap_or(form.len()));
                 form.push_str("0s");
             }
+            ["×", ..] | [" ", "rounds", ..] => form.push('0'),
             _ if varying == Varying::Measurements && !token.contains('.') => form.push_str(token),
             [" ", "byte" | "bytes" | "kB" | "MB" | "GB", more @ ..] if varying == Varying::All => {
                 rest = more;
@@ -196,4 +197,17 @@ fn words_must_match_but_figures_can_differ() {
     let corrected = corrected(&document, &renamed, Varying::All);
     assert_eq!(corrected[0], "node    groups  part");
     assert_eq!(corrected[1..], document[1..]);
+}
+
+#[test]
+fn ratios_and_rounds_are_measurements_but_sizes_are_not() {
+    let is_accepted = |line| {
+        line_matches(
+            "126,503 990 µs 9.8× in 301 rounds",
+            line,
+            Varying::Measurements,
+        )
+    };
+    assert!(is_accepted("126,503 1.1 ms 11× in 87 rounds"));
+    assert!(!is_accepted("126,504 990 µs 9.8× in 301 rounds"));
 }

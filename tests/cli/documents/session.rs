@@ -19,6 +19,9 @@ const DOCUMENTED_PORTS: &str = ":711";
 /// The Ignite cluster of the documents. The commands get the recorded answers of the cluster `three`.
 const DOCUMENTED_IGNITE: &str = "http://127.0.0.1:10300";
 
+/// The start of the warning with which `compare` ends while other tests use the cores.
+const BUSY_WARNING: &str = "warning: the machine was too busy";
+
 /// Time after which a command counts as hanging. It is no limit for speed: the default `leasehold check` takes one
 /// minute alone on two cores, and more than three beside other tests.
 const HANG_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -203,6 +206,7 @@ impl Session {
     /// The output of a command, with the port of the document.
     fn screen(&self, process: &TerminalCommand) -> Vec<String> {
         let lines = process.screen().into_iter();
+        let lines = lines.take_while(|line| !line.starts_with(BUSY_WARNING));
         let lines = lines.map(|line| line.replace(&self.ports, DOCUMENTED_PORTS));
         lines.map(|line| line.replace(INTERRUPT, "")).collect()
     }

@@ -50,7 +50,10 @@ impl Given {
         let flags = commands
             .flat_map(Command::get_arguments)
             .filter_map(Arg::get_long);
-        let flags: Vec<_> = flags.filter(|name| *name != "config").collect();
+        // In a file, `leases` would look like the size of the cluster, and all commands but `compare` would ignore it.
+        let flags: Vec<_> = flags
+            .filter(|name| !["config", "leases"].contains(name))
+            .collect();
         let mut files = Vec::new();
         if let Some(path) = matches.get_one::<PathBuf>("config") {
             let (file, scenario) = read_config(path, &flags)?;

@@ -7,10 +7,8 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use leasehold_compare::csv_leases;
 use leasehold_format::bom::strip_bom;
 use leasehold_format::codec::{self, Format, record};
-use leasehold_format::model::batch::LeaseBatch;
 use leasehold_text::json_lines;
 
 use crate::args::{name_parser, parse_revision};
@@ -104,22 +102,5 @@ impl Encode {
         } else {
             write_file(&self.output, &bytes, self.force)
         }
-    }
-}
-
-/// Reads a stored batch, JSON lines or a CSV.
-fn read_batch(input: &Input) -> Result<LeaseBatch, CommandError> {
-    let bytes = input.read()?;
-    // Each stored form has a version or a length in its first bytes.
-    let is_binary = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
-    if bytes.iter().take(64).any(is_binary) {
-        return Ok(Payload::new(input.name(), bytes, None)?
-            .decode(false)?
-            .batch);
-    }
-    let text = strip_bom(&bytes);
-    match text.trim_ascii_start().first() {
-        Some(b'{' | b'[') => json_lines::parse(text).context(input.name()),
-        _ => csv_leases::parse(text).context(input.name()),
     }
 }

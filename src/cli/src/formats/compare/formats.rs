@@ -1,15 +1,17 @@
 //! [`Comparison`]: the size of one batch in several formats, and the times to write and to read it.
 
 use leasehold_compare::formats::{Entry, FormatTimes, FormatVariant, VariantError};
+use leasehold_compare::rounds::Rounds;
 use leasehold_compare::timing::Timing;
 use leasehold_format::codec::{Format, breakdown, naive_size};
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_scenario::Scenario;
+use leasehold_text::numbers::factor;
 use serde_json::{Value, json};
 
 use crate::formats::compare::subject::Subject;
-use crate::formats::compare::times::{micros, micros_json, widest_that_fits, with_progress};
-use crate::output::{Table, bytes, count, decimal, fraction_of_naive, wrapped_text};
+use crate::formats::compare::times::{micros_json, rounded_time, widest_that_fits, with_progress};
+use crate::output::{Table, bytes, count, decimal, wrapped_text};
 
 /// For reports on a batch that needs `compact-v2`.
 pub(super) const COMPACT_V2_NOTE: &str = "compact is compact-v2 here, a proposed fix that no release of Ignite has. The batch has \
@@ -27,6 +29,7 @@ pub(super) struct Comparison {
     pub compact: Format,
     /// One copy of the rows.
     pub copy: Timing,
+    pub rounds: Rounds,
     /// For the ticket's batch: `compact` from a list of `Lease` values and back to one, as in Java.
     pub with_objects: Option<Entry>,
     /// Each variant with its result, or why it can't store the batch.
@@ -45,6 +48,7 @@ impl Comparison {
         let objects_format = subject.is_ticket.then_some(compact);
         let FormatTimes {
             copy,
+            rounds,
             with_objects,
             entries,
         } = with_progress(|on_progress| {
@@ -58,21 +62,39 @@ impl Comparison {
             rules: scenario.model.rules(),
             compact,
             copy,
+            rounds,
             with_objects,
             entries,
         }
     }
 
-    /// The result of a format without zstd. `None` if it was not measured.
-    pub(crate) fn result_of(&self, format: Format) -> Option<&Result<Entry, VariantError>> {
-        let format = if format == Format::Compact {
-            self.compact
-        } else {
-            format
-        };
+    /// The result of a variant. `compact` also finds the format that it stands for. `None` if it was not measured.
+    pub(crate) fn result_of(&self, variant: FormatVariant) -> Option<&Result<Entry, VariantError>> {
         let mut entries = self.entries.iter();
-        let (_, result) = entries.find(|(variant, _)| *variant == FormatVariant::plain(format))?;
+        let (_, result) = entries
+            .find(|(measured, _)| *measured == variant || self.shown_as(*measured) == variant)?;
         Some(result)
+    }
+
+    /// The entry of a format without zstd. `None` if it was not measured, or can't store the batch.
+    pub(crate) fn entry_of(&self, format: Format) -> Option<&Entry> {
+        self.result_of(FormatVariant::plain(format))?.as_ref().ok()
+    }
+
+    /// Gives the name `compact` to the format that it stands for.
+    fn shown_as(&self, mut variant: FormatVariant) -> FormatVariant {
+        if variant.format == self.compact {
+            variant.format = Format::Compact;
+        }
+        variant
+    }
+
+    /// Whether this is another compact format whose size differs from that of `compact` by at most a byte.
+    fn is_like_compact(&self, format: Format) -> bool {
+        let both = self.entry_of(format).zip(self.entry_of(self.compact));
+        format.is_compact()
+            && format != self.compact
+            && both.is_some_and(|(entry, compact)| entry.bytes.abs_diff(compact.bytes) <= 1)
     }
 
     fn per_lease(&self, entry: &Entry) -> Option<f64> {
@@ -93,7 +115,7 @@ impl Comparison {
         let mut formats: Vec<_> = entries
             .map(|(variant, result)| self.result_json(&variant.name(), result))
             .collect();
-        if let Some(result) = self.result_of(Format::Compact) {
+        if let Some(result) = self.result_of(FormatVariant::plain(Format::Compact)) {
             let mut compact = self.result_json(Format::Compact.name(), result);
             compact["variant"] = json!(self.compact.name());
             formats.push(compact);
@@ -108,6 +130,8 @@ impl Comparison {
             "leases": self.leases,
             "naive_bytes": self.naive_bytes,
             "entropy_bytes": self.entropy_bytes,
+            "rounds": self.rounds.count,
+            "machine_was_busy": self.rounds.interference.is_some(),
             "copy_of_rows_us": micros_json(self.copy),
             "compact_with_objects": with_objects,
             "writes_per_day": self.writes_per_day,
@@ -134,31 +158,49 @@ impl Comparison {
     /// The tables of the sizes and the times of all variants.
     pub(crate) fn text(&self) -> String {
         let mut rows = Vec::new();
-        let mut errors = String::new();
+        let mut notes = String::new();
         for (variant, result) in &self.entries {
             match result {
-                Ok(entry) => rows.push((*variant, *entry)),
+                Ok(_) if self.is_like_compact(variant.format) => {}
+                Ok(entry) => rows.push((self.shown_as(*variant), *entry)),
                 Err(_) if variant.zstd => {}
                 Err(error) => {
-                    errors += &wrapped_text(&format!("{}: {error}", variant.name()));
-                    errors.push('\n');
+                    notes += &wrapped_text(&format!("{}: {error}", variant.name()));
+                    notes.push('\n');
                 }
             }
         }
+        let merged = Format::ALL
+            .into_iter()
+            .filter(|format| self.is_like_compact(*format));
+        let merged: Vec<_> = merged.map(Format::name).collect();
+        if !merged.is_empty() {
+            notes += &format!("within a byte of compact: {}\n", merged.join(", "));
+        }
         let times = Table::of(&rows)
-            .left("format", |(variant, _)| variant.name())
-            .time("write µs", |(_, entry)| entry.serialize)
-            .time("read µs", |(_, entry)| entry.deserialize);
+            .left("\nformat", |(variant, _)| variant.name())
+            .right("write\nmin", |(_, entry)| rounded_time(entry.serialize.min))
+            .right("\nmedian", |(_, entry)| {
+                rounded_time(entry.serialize.median)
+            })
+            .right("\np99", |(_, entry)| rounded_time(entry.serialize.p99))
+            .right("read\nmin", |(_, entry)| {
+                rounded_time(entry.deserialize.min)
+            })
+            .right("\nmedian", |(_, entry)| {
+                rounded_time(entry.deserialize.median)
+            })
+            .right("\np99", |(_, entry)| rounded_time(entry.deserialize.p99));
         format!(
-            "layout full: {} whole batches a day; compact is {}\n\n{}{errors}\
-             entropy (estimate): {} bytes\n\n{}copy of rows: {} µs, median {}\n",
+            "layout full: {} whole batches a day; compact is {}\n\n{}{notes}\
+             entropy (estimate): {} bytes\n\n{}copy of rows: min {}, median {}\n",
             decimal(self.writes_per_day, 0),
             self.compact,
             widest_that_fits(|is_wide| self.size_table(&rows, is_wide)),
             count(self.entropy_bytes),
             times.text(),
-            micros(self.copy.min),
-            micros(self.copy.median),
+            rounded_time(self.copy.min),
+            rounded_time(self.copy.median),
         )
     }
 
@@ -177,8 +219,8 @@ impl Comparison {
                 None => "-".to_owned(),
             })
             .only_if(is_wide)
-            .right("of naive", |(_, entry)| {
-                fraction_of_naive(entry.bytes as u64, self.naive_bytes as u64)
+            .right("smaller", |(_, entry)| {
+                factor(self.naive_bytes as f64 / entry.bytes as f64)
             })
             .right(stored, |(_, entry)| bytes(self.stored_per_day(entry)))
             .right("sent\nper day", |(_, entry)| {
@@ -206,6 +248,7 @@ pub(super) mod tests {
         let time = Timing {
             min: 0.9,
             median: 1.9,
+            p99: 2.9,
         };
         let entry = Entry {
             bytes: 711_680_764,
@@ -221,6 +264,7 @@ pub(super) mod tests {
             rules: model.rules(),
             compact: Format::CompactV1TablesOnly,
             copy: time,
+            rounds: Rounds::default(),
             with_objects: None,
             entries: variants.map(|variant| (variant, Ok(entry))).collect(),
         }
@@ -235,6 +279,29 @@ pub(super) mod tests {
             assert_eq!(naive["sent_bytes_per_day"], copies * stored);
             assert_eq!(comparison.text().contains("sent"), copies > 1);
         }
+    }
+
+    #[test]
+    fn compact_variant_has_its_own_rows_only_if_it_differs_by_more_than_a_byte() {
+        let mut comparison = largest_comparison(Model::Leasehold);
+        for (variant, result) in &mut comparison.entries {
+            result.as_mut().unwrap().bytes += match variant.format {
+                Format::CompactV1 => 1,
+                Format::CompactV2 => 2,
+                _ => 0,
+            };
+        }
+        let text = comparison.text();
+        let rows = |name: &str| text.matches(&format!("\n{name}")).count();
+        let names = [
+            "compact ",
+            "compact+zstd",
+            "compact-v1",
+            "compact-v2 ",
+            "columnar ",
+        ];
+        assert_eq!(names.map(rows), [2, 2, 0, 2, 2], "{text}");
+        assert_fits_80_columns(&text);
     }
 
     #[test]

@@ -2,8 +2,10 @@
 
 mod exchange;
 mod formats;
+mod growth;
 mod holes;
 mod overview;
+mod ratios;
 mod renewals;
 mod sketches;
 mod steps;
@@ -12,18 +14,18 @@ mod times;
 
 use clap::Args;
 use leasehold_compare::formats::FormatVariant;
-use leasehold_compare::holes::Holes;
 use serde_json::json;
 
 use crate::args::given::Given;
 use crate::basis::Basis;
 use crate::formats::compare::formats::Comparison;
+use crate::formats::compare::growth::GrowthArgs;
 use crate::formats::compare::holes::describe_holes;
-use crate::formats::compare::overview::{Overview, TICKET};
+use crate::formats::compare::overview::TICKET;
 use crate::formats::compare::renewals::RenewalComparison;
 use crate::formats::compare::steps::StepSizes;
 use crate::formats::compare::subject::{GENERATOR_FLAGS, Subject, SubjectArgs};
-use crate::formats::compare::times::print_results;
+use crate::formats::compare::times::{print_results, warn_if_busy};
 use crate::output::{CommandError, print, print_json};
 
 /// Benchmark size and speed of the formats (alias: bench)
@@ -36,16 +38,21 @@ use crate::output::{CommandError, print, print_json};
 ///
 /// A CSV has the columns table,partition,holder,start,expiration, with or without a header. Tables and
 /// holders are names or numbers. Times are like 2026-03-20T09:30:00Z, or seconds or milliseconds since 1970.
-/// An empty or NULL expiration is the common one of the batch.
+/// An empty or NULL expiration is the common one of the batch. If the numbers of the partitions have gaps,
+/// they are counted from 0 in each table.
 ///
 /// compact is the oldest of its variants that can store the batch. +zstd means that the format is
-/// compressed with zstd, level 1. Each time is the minimum of interleaved rounds. --all adds their median.
+/// compressed with zstd, level 1. The times are from interleaved rounds. "smaller" and "faster" compare the size
+/// and the median with those of naive, so a figure below 1× is worse. With fewer than 100 rounds, p99 is the
+/// slowest round. A warning says if the machine was too busy to trust the times.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold compare                        the batch of IGNITE-23496
   leasehold compare --steps                what each step of the ticket saves
+  leasehold compare --leases 1000,25000,1000000 --html growth.html
   leasehold compare --data mine            the leases of a cluster
-  leasehold compare --all                  variants, zstd and bytes per day
+  leasehold compare --all                  zstd, deltas and bytes per day
+  leasehold compare --leases 100,10000 --workload steady --csv
   leasehold compare --url http://127.0.0.1:7117
   leasehold compare batch.bin
   leasehold compare leases.csv --steps
@@ -61,7 +68,7 @@ pub(crate) struct Compare {
     /// Show what each step from naive to compact saves, and what it costs to leave it out
     #[arg(long, conflicts_with_all = ["all", "exchange", "changed", "snapshot-every", "lease-interval"])]
     steps: bool,
-    /// Also show the variants of compact, zstd, deltas with changes, and bytes per day. --changed,
+    /// Also show each format with zstd, minimum times, deltas, and bytes per day. --changed,
     /// --lease-interval, --model and --snapshot-every imply it. With --exchange or --sketches: all cases
     #[arg(long)]
     all: bool,
@@ -79,13 +86,21 @@ pub(crate) struct Compare {
     /// Print JSON, with all that --all shows
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    growth: GrowthArgs,
 }
 
 /// The settings on which the bytes per day rest.
 const SETTINGS: &[&str] = &["model", "lease-interval", "tick", "snapshot-every"];
 
+const MORE_FLAGS: &str =
+    "--steps shows what each step saves, --leases other sizes, and --all the rest.";
+
 impl Compare {
     pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
+        if self.growth.is_requested() {
+            return self.growth.run(self.subject.workload(), self.json);
+        }
         if self.sketches {
             return sketches::run(self.all, self.json);
         }
@@ -93,66 +108,62 @@ impl Compare {
         if self.exchange {
             return exchange::run(&subject.batch, self.all || !subject.is_ticket, self.json);
         }
-        let holes = Holes::of(&subject.batch);
         if self.steps {
-            return self.print_steps(&subject, holes.as_ref());
+            return self.print_steps(&subject);
         }
         if self.json {
-            return self.print_json(&subject, &basis, holes.as_ref());
+            return self.print_json(&subject, &basis);
         }
         let is_given = |name: &&str| given.settings.is_given(name);
         let shows_all = self.all || self.changed.is_some() || SETTINGS.iter().any(is_given);
-        let mut text = if shows_all {
-            self.all_text(&subject, &basis)
-        } else {
-            let variants = FormatVariant::compared(&subject.batch);
-            let comparison = Comparison::measure(&subject, variants, &basis.scenario);
-            let renewals = RenewalComparison::measure(&subject.batch, 0, &basis.scenario);
-            let overview = Overview::new(&subject, &comparison, &renewals);
-            overview.text()
-                + "--steps shows what each step saves, --all variants, medians and bytes per day.\n"
-        };
-        text.extend(holes.as_ref().map(describe_holes));
-        print(&text)
+        if shows_all {
+            return self.print_all(&subject, &basis);
+        }
+        let comparison =
+            Comparison::measure(&subject, FormatVariant::COMPARED.into(), &basis.scenario);
+        let overview = overview::text(&subject, &comparison);
+        print(&format!("{overview}{MORE_FLAGS}\n{}", holes_text(&subject)))?;
+        warn_if_busy(comparison.rounds);
+        Ok(())
     }
 
-    fn print_steps(&self, subject: &Subject, holes: Option<&Holes>) -> Result<(), CommandError> {
+    fn print_steps(&self, subject: &Subject) -> Result<(), CommandError> {
         let sizes = StepSizes::measure(subject)?;
         if self.json {
             let mut json = sizes.json();
             json["batch"] = json!(subject.name);
-            json["holes"] = json!(holes);
+            json["holes"] = json!(subject.holes);
             return print_json(&json);
         }
-        let holes = holes.map(describe_holes).unwrap_or_default();
+        let holes = holes_text(subject);
         print(&format!("{}\n{}{holes}", subject.title(), sizes.text()))
     }
 
-    fn print_json(
-        &self,
-        subject: &Subject,
-        basis: &Basis,
-        holes: Option<&Holes>,
-    ) -> Result<(), CommandError> {
+    fn print_json(&self, subject: &Subject, basis: &Basis) -> Result<(), CommandError> {
         let (comparison, renewals) = self.measure_all(subject, basis);
         let mut json = comparison.json();
         json["batch"] = json!(subject.name);
         json["granted_within_ms"] = json!(subject.granted_within_ms());
         json["delta"] = renewals.json();
-        json["holes"] = json!(holes);
+        json["holes"] = json!(subject.holes);
         json["ticket"] = json!(subject.is_ticket.then_some(TICKET));
-        print_results(basis.add_to_json(SETTINGS, json))
+        print_results(basis.add_to_json(SETTINGS, json))?;
+        warn_if_busy(comparison.rounds);
+        Ok(())
     }
 
-    fn all_text(&self, subject: &Subject, basis: &Basis) -> String {
+    fn print_all(&self, subject: &Subject, basis: &Basis) -> Result<(), CommandError> {
         let (comparison, renewals) = self.measure_all(subject, basis);
-        format!(
-            "{}{}\n{}\n{}",
+        print(&format!(
+            "{}{}\n{}\n{}{}",
             basis.to_text(SETTINGS),
-            Overview::new(subject, &comparison, &renewals).text(),
+            overview::text(subject, &comparison),
             comparison.text(),
             renewals.text(),
-        )
+            holes_text(subject)
+        ))?;
+        warn_if_busy(comparison.rounds);
+        Ok(())
     }
 
     fn measure_all(&self, subject: &Subject, basis: &Basis) -> (Comparison, RenewalComparison) {
@@ -162,4 +173,13 @@ impl Compare {
             RenewalComparison::measure(&subject.batch, changed, &basis.scenario),
         )
     }
+}
+
+/// Empty for a batch without gaps.
+fn holes_text(subject: &Subject) -> String {
+    subject
+        .holes
+        .as_ref()
+        .map(describe_holes)
+        .unwrap_or_default()
 }

@@ -1,14 +1,15 @@
-//! [`Overview`]: the first table of `compare`. It has three formats, a delta, and the figures of the ticket.
+//! The default report of `compare`: the formats against `naive`, and the figures of the ticket.
 
-use leasehold_compare::formats::Entry;
+use leasehold_compare::formats::{Entry, FormatVariant};
 use leasehold_format::codec::Format;
+use leasehold_text::numbers::{against_naive, factor};
 use serde::Serialize;
 
 use crate::formats::compare::formats::{COMPACT_V2_NOTE, Comparison};
-use crate::formats::compare::renewals::RenewalComparison;
+use crate::formats::compare::ratios::Ratios;
 use crate::formats::compare::subject::Subject;
-use crate::formats::compare::times::micros;
-use crate::output::{Table, count, fraction_of_naive, wrapped_text};
+use crate::formats::compare::times::rounded_time;
+use crate::output::{count, decimal, table, wrapped_text};
 
 /// A result of the benchmark in IGNITE-23496. The times are means of JMH on the machine of the ticket's author.
 #[derive(Clone, Copy, Serialize)]
@@ -35,150 +36,114 @@ pub(super) const TICKET: [TicketResult; 2] = [
     },
 ];
 
-const TICKET_NOTES: &str = "\
-Our naive has the same bytes as Java's. It is much faster because it copies the
-constant part of each serialized Java object, and does not interpret it. Java
-also sorts and builds lease objects: the last row includes that work. Our times
-are minima of many rounds, the ticket's are means on its author's machine.
-";
+/// Follows the number of rounds on its line.
+const TICKET_NOTE: &str = "\
+The ticket's are means on its author's machine.
+Our naive is faster than Java's because it copies the constant bytes of each
+object. Java also sorts and builds lease objects, as the last row does.";
 
-/// The texts of a line of the table.
-#[derive(Default)]
-struct Line {
-    name: String,
-    bytes: String,
-    of_naive: String,
-    write: String,
-    read: String,
-}
+const HEADER: [&str; 9] = [
+    "\nformat",
+    "\nbytes",
+    "\nsmaller",
+    "write\nmedian",
+    "\np99",
+    "\nfaster",
+    "read\nmedian",
+    "\np99",
+    "\nfaster",
+];
 
-/// The title, the table and the notes below it.
-pub(super) struct Overview {
-    title: String,
-    naive_bytes: u64,
-    lines: Vec<Line>,
-    notes: String,
-}
-
-impl Overview {
-    pub(crate) fn new(
-        subject: &Subject,
-        comparison: &Comparison,
-        renewals: &RenewalComparison,
-    ) -> Self {
-        let mut overview = Self {
-            title: subject.title(),
-            naive_bytes: comparison.naive_bytes as u64,
-            lines: Vec::new(),
-            notes: String::new(),
-        };
-        for format in Format::COMPARED {
-            match comparison.result_of(format) {
-                Some(Ok(entry)) => overview.add_measured(format.name(), entry),
-                Some(Err(_)) if format == Format::Naive && subject.batch.first_zone().is_some() => {
-                    overview.add_size(format.name(), overview.naive_bytes);
-                    overview.add_note("naive can't store zones. Its size counts them as tables.");
-                }
-                Some(Err(error)) => overview.add_note(&format!("{format}: {error}")),
-                None => {}
+/// The title, the result, the tables and the notes below them.
+pub(super) fn text(subject: &Subject, comparison: &Comparison) -> String {
+    let naive_bytes = comparison.naive_bytes as u64;
+    let mut rows = Vec::new();
+    let mut notes = Vec::new();
+    for variant in FormatVariant::COMPARED {
+        match comparison.result_of(variant) {
+            Some(Ok(entry)) => rows.push(row(variant, entry, comparison)),
+            Some(Err(_)) if variant.zstd => {}
+            Some(Err(_))
+                if variant.format == Format::Naive && subject.batch.first_zone().is_some() =>
+            {
+                rows.push(vec![variant.name(), count(naive_bytes)]);
+                notes.push("naive can't store zones. Its size counts them as tables.".to_owned());
             }
-        }
-        if comparison.compact == Format::CompactV2 {
-            overview.add_note(COMPACT_V2_NOTE);
-        }
-        overview.add_delta(renewals);
-        if subject.is_ticket {
-            overview.add_ticket(comparison);
-        } else {
-            overview.notes += "The times are minima of many rounds.\n";
-        }
-        overview
-    }
-
-    fn add_delta(&mut self, renewals: &RenewalComparison) {
-        let delta = match renewals.without_changes() {
-            Ok(delta) => delta,
-            Err(error) => return self.add_note(&format!("delta: {error}")),
-        };
-        let line = self.measured_line("renewal as a delta", &delta);
-        if renewals.bookkeeping_bytes == 0 {
-            self.lines.push(line);
-            return;
-        }
-        // Keys and size row are most of what such a renewal stores, so only the sum gets a ratio.
-        self.lines.push(Line {
-            of_naive: String::new(),
-            ..line
-        });
-        let stored = delta.bytes as u64 + renewals.bookkeeping_bytes;
-        self.add_size("  with keys, size row", stored);
-    }
-
-    fn add_ticket(&mut self, comparison: &Comparison) {
-        self.lines.push(Line::default());
-        self.lines.push(Line {
-            name: "the ticket, in Java".to_owned(),
-            ..Line::default()
-        });
-        for result in TICKET {
-            self.lines.push(Line {
-                write: count(result.serialize_us),
-                read: count(result.deserialize_us),
-                ..self.size_line(result.format, result.bytes)
-            });
-        }
-        if let Some(entry) = &comparison.with_objects {
-            self.add_measured("Rust, with objects", entry);
-        }
-        self.notes += TICKET_NOTES;
-    }
-
-    fn add_size(&mut self, name: &str, bytes: u64) {
-        self.lines.push(self.size_line(name, bytes));
-    }
-
-    fn add_measured(&mut self, name: &str, entry: &Entry) {
-        self.lines.push(self.measured_line(name, entry));
-    }
-
-    fn add_note(&mut self, note: &str) {
-        self.notes += &wrapped_text(note);
-        self.notes.push('\n');
-    }
-
-    fn size_line(&self, name: &str, bytes: u64) -> Line {
-        Line {
-            name: name.to_owned(),
-            bytes: count(bytes),
-            of_naive: fraction_of_naive(bytes, self.naive_bytes),
-            ..Line::default()
+            Some(Err(error)) => notes.push(format!("{}: {error}", variant.name())),
+            None => {}
         }
     }
-
-    fn measured_line(&self, name: &str, entry: &Entry) -> Line {
-        Line {
-            write: micros(entry.serialize.min),
-            read: micros(entry.deserialize.min),
-            ..self.size_line(name, entry.bytes as u64)
-        }
+    if comparison.compact == Format::CompactV2 {
+        notes.push(COMPACT_V2_NOTE.to_owned());
     }
 
-    pub(crate) fn text(&self) -> String {
-        let table = Table::of(&self.lines)
-            .left("format", |line| line.name.clone())
-            .right("bytes", |line| line.bytes.clone())
-            .right("of naive", |line| line.of_naive.clone())
-            .right("write µs", |line| line.write.clone())
-            .right("read µs", |line| line.read.clone())
-            .text();
-        format!("{}\n{table}\n{}", self.title, self.notes)
+    let mut text = subject.title();
+    if let Some(compact) = comparison.entry_of(Format::Compact) {
+        let result = against_naive(compact.bytes as u64, naive_bytes);
+        text += &format!("compact is {result}.\n");
     }
+    text += &format!("\n{}\n", table(&HEADER, rows));
+    let rounds = comparison.rounds.count;
+    if subject.is_ticket {
+        text += &ticket_table(comparison);
+        text += &format!("\nOur times are from {rounds} rounds. {TICKET_NOTE}\n");
+    } else {
+        text += &format!("The times are from {rounds} rounds.\n");
+    }
+    for note in notes {
+        text += &wrapped_text(&note);
+        text.push('\n');
+    }
+    text
+}
+
+/// The cells below [`HEADER`].
+fn row(variant: FormatVariant, entry: &Entry, comparison: &Comparison) -> Vec<String> {
+    let ratios = match comparison.entry_of(Format::Naive) {
+        Some(naive) => Ratios::of(variant, entry, naive),
+        None => Ratios {
+            size: factor(comparison.naive_bytes as f64 / entry.bytes as f64),
+            ..Ratios::default()
+        },
+    };
+    vec![
+        variant.name(),
+        count(entry.bytes as u64),
+        ratios.size,
+        rounded_time(entry.serialize.median),
+        rounded_time(entry.serialize.p99),
+        ratios.write,
+        rounded_time(entry.deserialize.median),
+        rounded_time(entry.deserialize.p99),
+        ratios.read,
+    ]
+}
+
+/// The ticket's figures with all their digits, and our medians for the same work.
+fn ticket_table(comparison: &Comparison) -> String {
+    let mut rows = Vec::new();
+    for result in TICKET {
+        rows.push(vec![
+            format!("{} in Java", result.format),
+            count(result.bytes),
+            format!("{} µs", count(result.serialize_us)),
+            format!("{} µs", count(result.deserialize_us)),
+        ]);
+    }
+    if let Some(entry) = &comparison.with_objects {
+        rows.push(vec![
+            "our compact, from and to lease objects".to_owned(),
+            count(entry.bytes as u64),
+            format!("{} µs", decimal(entry.serialize.median * 1e6, 0)),
+            format!("{} µs", decimal(entry.deserialize.median * 1e6, 0)),
+        ]);
+    }
+    table(&["against the ticket", "bytes", "write", "read"], rows)
 }
 
 #[cfg(test)]
 mod tests {
     use leasehold_metadata::catalog::rules::Model;
-    use leasehold_scenario::Scenario;
 
     use super::*;
     use crate::formats::compare::formats::tests::largest_comparison;
@@ -187,8 +152,7 @@ mod tests {
     #[test]
     fn largest_figures_fit_80_columns() {
         let subject = Subject::of_workload("restart-storm".parse().unwrap()).unwrap();
-        let renewals = RenewalComparison::measure(&subject.batch, 0, &Scenario::default());
         let comparison = largest_comparison(Model::Leasehold);
-        assert_fits_80_columns(&Overview::new(&subject, &comparison, &renewals).text());
+        assert_fits_80_columns(&text(&subject, &comparison));
     }
 }

@@ -1,6 +1,5 @@
 //! [`RenewalComparison`]: sizes and times of renewals that are stored as deltas.
 
-use leasehold_compare::formats::Entry;
 use leasehold_compare::renewals::DeltaSeries;
 use leasehold_compare::timing::Timing;
 use leasehold_format::codec::Format;
@@ -57,7 +56,7 @@ pub(super) struct RenewalComparison {
     snapshot_every: u32,
     writes_per_day: f64,
     /// Size of everything that a renewal stores in addition to its record.
-    pub bookkeeping_bytes: u64,
+    bookkeeping_bytes: u64,
     series: Result<Vec<RenewalSeries>, String>,
 }
 
@@ -80,17 +79,6 @@ impl RenewalComparison {
             bookkeeping_bytes,
             series: series.collect(),
         }
-    }
-
-    /// The delta of a renewal that changes no holder, or why there is none.
-    pub(crate) fn without_changes(&self) -> Result<Entry, &str> {
-        let series = self.series.as_ref().map_err(String::as_str)?;
-        let first = series.first().ok_or("it was not measured")?;
-        Ok(Entry {
-            bytes: first.mean_delta_bytes.round() as usize,
-            serialize: first.make,
-            deserialize: first.apply,
-        })
     }
 
     pub(crate) fn json(&self) -> Value {
@@ -184,6 +172,7 @@ mod tests {
         let time = Timing {
             min: 0.9,
             median: 1.9,
+            p99: 2.9,
         };
         let series = RenewalSeries {
             changed: 1_000_000,

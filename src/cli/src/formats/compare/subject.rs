@@ -6,7 +6,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use leasehold_compare::csv_leases;
+use leasehold_compare::holes::Holes;
 use leasehold_compare::zones::with_zones;
+use leasehold_format::bom::strip_bom;
 use leasehold_format::codec::breakdown::BatchProfile;
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self};
@@ -16,13 +19,13 @@ use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::config::ClusterShape;
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_scenario::key_named;
+use leasehold_text::json_lines;
 use serde_json::Value;
 
 use crate::args::given::Given;
 use crate::args::tls::TlsFileArgs;
 use crate::basis::Basis;
-use crate::formats::read_batch;
-use crate::input::Input;
+use crate::input::{Input, Payload};
 use crate::live;
 use crate::output::{CommandError, Context, count, counted, short_duration, wrapped_text};
 use crate::query::{Client, Source, open_data};
@@ -46,7 +49,7 @@ const SIZE_SETTINGS: [&str; 5] = ["tables", "partitions", "zones", "zone-partiti
 /// The batch that the benchmark of IGNITE-23496 generates.
 const TICKET_WORKLOAD: Sample = Sample::Synthetic(Workload::Reference);
 
-const MAX_LEASES: u64 = 4_000_000;
+pub(super) const MAX_LEASES: u64 = 4_000_000;
 const DEFAULT_AGE: Duration = Duration::from_secs(10 * 86_400);
 /// 50 years. The clock of the generator starts in 1970.
 const MAX_AGE: Duration = Duration::from_secs(50 * 365 * 86_400);
@@ -89,9 +92,16 @@ pub(super) struct Subject {
     pub batch: LeaseBatch,
     /// Whether it is the batch of IGNITE-23496.
     pub is_ticket: bool,
+    /// The gaps between the partitions of the given batch, if it has any.
+    pub holes: Option<Holes>,
 }
 
 impl SubjectArgs {
+    /// The workload of `--workload`, or else the ticket's.
+    pub(crate) fn workload(&self) -> Sample {
+        self.workload.unwrap_or(TICKET_WORKLOAD)
+    }
+
     /// Returns the batch, and the settings of its cluster below the given ones.
     pub(crate) fn load(&self, given: &Given) -> Result<(Subject, Basis), CommandError> {
         // A settings file may name a cluster although the command line names a batch.
@@ -122,15 +132,12 @@ impl SubjectArgs {
                 .any(|name| given.settings.is_given(name));
         let subject = match (stored, &self.file, self.workload) {
             (Some(stored), ..) => stored,
-            (None, Some(file), _) => {
-                let input = Input::new(file.clone());
-                Subject::new(input.name(), read_batch(&input)?)?
-            }
+            (None, Some(file), _) => Subject::read(&Input::new(file.clone()))?,
             (None, None, None) if is_generated => Subject::new(
                 "A generated batch".to_owned(),
                 self.generate(&scenario.cluster)?,
             )?,
-            (None, None, workload) => Subject::of_workload(workload.unwrap_or(TICKET_WORKLOAD))?,
+            (None, None, _) => Subject::of_workload(self.workload())?,
         };
         Ok((subject, basis))
     }
@@ -231,8 +238,32 @@ impl Subject {
         }
         Ok(Self {
             name,
+            holes: Holes::of(&batch),
             batch,
             is_ticket: false,
+        })
+    }
+
+    /// Reads a stored batch, JSON lines or a CSV.
+    fn read(input: &Input) -> Result<Self, CommandError> {
+        let bytes = input.read()?;
+        // Each stored form has a version or a length in its first bytes.
+        let is_binary = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
+        if bytes.iter().take(64).any(is_binary) {
+            let payload = Payload::new(input.name(), bytes, None)?;
+            return Self::new(input.name(), payload.decode(false)?.batch);
+        }
+        let text = strip_bom(&bytes);
+        if matches!(text.trim_ascii_start().first(), Some(b'{' | b'[')) {
+            return Self::new(input.name(), json_lines::parse(text).context(input.name())?);
+        }
+        // A CSV comes from another system, whose numbers often count through the whole cluster. Their gaps would hide
+        // what the formats save.
+        let mut batch = csv_leases::parse(text).context(input.name())?;
+        let holes = Holes::remove_from(&mut batch);
+        Ok(Self {
+            holes,
+            ..Self::new(input.name(), batch)?
         })
     }
 
@@ -243,10 +274,10 @@ impl Subject {
         } else {
             format!("The workload {workload}")
         };
+        let batch = workload.batch().context(workload)?;
         Ok(Self {
-            name,
-            batch: workload.batch().context(workload)?,
             is_ticket,
+            ..Self::new(name, batch)?
         })
     }
 

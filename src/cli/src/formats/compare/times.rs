@@ -3,11 +3,13 @@
 use std::time::SystemTime;
 
 use indicatif::ProgressBar;
+use leasehold_compare::rounds::{Interference, Rounds};
 use leasehold_compare::timing::{OnProgress, Timing};
+use leasehold_text::numbers::factor;
 use serde_json::{Value, json};
 
 use crate::build_info;
-use crate::output::{CommandError, Table, decimal, print_json};
+use crate::output::{CommandError, Table, decimal, print_json, warn};
 
 /// Shows a progress bar while `measure` runs.
 pub(super) fn with_progress<T>(measure: impl FnOnce(OnProgress<'_>) -> T) -> T {
@@ -41,9 +43,50 @@ pub(super) fn micros(seconds: f64) -> String {
     decimal(seconds * 1e6, 1)
 }
 
+/// Formats seconds with two or three digits and a unit, in at most six columns: `160 µs`, `1.5 ms`.
+pub(super) fn rounded_time(seconds: f64) -> String {
+    let (number, unit) = if seconds < 999.5e-9 {
+        (seconds * 1e9, "ns")
+    } else if seconds < 999.5e-6 {
+        (seconds * 1e6, "µs")
+    } else if seconds < 999.5e-3 {
+        (seconds * 1e3, "ms")
+    } else {
+        (seconds, "s")
+    };
+    let digits = if number < 9.95 { 1 } else { 0 };
+    format!("{} {unit}", decimal(number, digits))
+}
+
+/// Says in two lines why the times of these rounds can't be trusted. `None` if they can.
+pub(super) fn busy_warning(rounds: Rounds) -> Option<String> {
+    let reason = match rounds.interference? {
+        Interference::Preempted { cpu_share } => {
+            let percent = 100.0 * (1.0 - cpu_share);
+            format!("The rounds waited for a core {percent:.0} % of the time")
+        }
+        Interference::Uneven { slowdown } => {
+            format!(
+                "Most rounds were {} slower than the fastest",
+                factor(slowdown)
+            )
+        }
+    };
+    Some(format!(
+        "the machine was too busy to trust these times. The sizes are exact.\n{reason}. Try again when it is idle."
+    ))
+}
+
+/// Prints the [`busy_warning`] to standard error, if there is one.
+pub(super) fn warn_if_busy(rounds: Rounds) {
+    if let Some(warning) = busy_warning(rounds) {
+        warn(warning);
+    }
+}
+
 /// The value of a field such as `serialize_us`.
 pub(super) fn micros_json(timing: Timing) -> Value {
-    json!({"min": timing.min * 1e6, "median": timing.median * 1e6})
+    json!({"min": timing.min * 1e6, "median": timing.median * 1e6, "p99": timing.p99 * 1e6})
 }
 
 /// Prints a JSON object of results, and adds the program's version, the date and the processor.
@@ -65,4 +108,37 @@ fn processor() -> String {
     model
         .map_or(std::env::consts::ARCH, |(_, name)| name.trim())
         .to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::assert_fits_80_columns;
+
+    #[test]
+    fn time_is_rounded_before_its_unit_is_chosen() {
+        let texts = [4e-7, 9.96e-6, 160.4e-6, 999.6e-6, 0.0214, 1.94].map(rounded_time);
+        assert_eq!(
+            texts.join(", "),
+            "400 ns, 10 µs, 160 µs, 1.0 ms, 21 ms, 1.9 s"
+        );
+    }
+
+    #[test]
+    fn warning_gives_its_reason_in_two_lines() {
+        assert_eq!(busy_warning(Rounds::default()), None);
+        for (interference, figure) in [
+            (Interference::Preempted { cpu_share: 0.25 }, "75 %"),
+            (Interference::Uneven { slowdown: 2.5 }, "2.5×"),
+        ] {
+            let rounds = Rounds {
+                count: 5,
+                interference: Some(interference),
+            };
+            let warning = format!("warning: {}", busy_warning(rounds).unwrap());
+            assert!(warning.contains(figure), "{warning}");
+            assert_eq!(warning.lines().count(), 2);
+            assert_fits_80_columns(&warning);
+        }
+    }
 }

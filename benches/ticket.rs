@@ -1,0 +1,53 @@
+//! The four benchmarks of IGNITE-23496, which write and read its batch in `naive` and `compact`, and the same two for
+//! `columnar`.
+//!
+//! `cargo bench --bench ticket` writes a report with plots to `target/criterion/report/index.html`.
+//! `-- --save-baseline NAME` keeps the results, and `-- --baseline NAME` compares with them.
+
+#![allow(
+    missing_docs,
+    clippy::unwrap_used,
+    reason = "a benchmark, not a library"
+)]
+
+use std::hint::black_box;
+
+use criterion::measurement::WallTime;
+use criterion::{BenchmarkGroup, Criterion, SamplingMode, criterion_group, criterion_main};
+use leasehold_compare::timing::retain_freed_memory;
+use leasehold_format::codec::{self, Format};
+use leasehold_format::model::workload::Workload;
+
+fn ticket(criterion: &mut Criterion) {
+    let _heap_top = retain_freed_memory();
+    let batch = Workload::Reference.generate();
+
+    let mut group = start_group(criterion, "serialize");
+    for format in Format::COMPARED {
+        group.bench_function(format.name(), |bencher| {
+            bencher.iter(|| codec::encode(format, black_box(&batch)).unwrap());
+        });
+    }
+    group.finish();
+
+    let mut group = start_group(criterion, "deserialize");
+    for format in Format::COMPARED {
+        let bytes = codec::encode(format, &batch).unwrap();
+        let variant = format.variant_for(&batch);
+        group.bench_function(format.name(), |bencher| {
+            bencher.iter(|| codec::decode_as(variant, black_box(&bytes)).unwrap());
+        });
+    }
+    group.finish();
+}
+
+/// The report has one plot with all benchmarks of a group.
+fn start_group<'a>(criterion: &'a mut Criterion, name: &str) -> BenchmarkGroup<'a, WallTime> {
+    let mut group = criterion.benchmark_group(name);
+    // Linear sampling needs 5,050 iterations, which would exceed the measurement time for `naive`.
+    group.sampling_mode(SamplingMode::Flat);
+    group
+}
+
+criterion_group!(benches, ticket);
+criterion_main!(benches);

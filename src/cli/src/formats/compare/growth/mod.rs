@@ -1,0 +1,117 @@
+//! `leasehold compare --leases`: how size and times grow with the number of leases.
+
+mod page;
+mod report;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use clap::Args;
+use leasehold_format::codec::samples::Sample;
+use leasehold_format::model::workload::Workload;
+
+use crate::formats::compare::growth::report::Growth;
+use crate::formats::compare::subject::{GENERATOR_FLAGS, MAX_LEASES};
+use crate::formats::compare::times::print_results;
+use crate::output::{CommandError, already_exists, print, warn, write_file};
+
+const HEADING: &str = "Growth with the number of leases";
+
+/// Each batch takes seconds to measure.
+const MAX_BATCHES: usize = 20;
+
+/// The arguments of the other reports, in addition to [`GENERATOR_FLAGS`].
+const OTHER_REPORTS: [&str; 13] = [
+    "file",
+    "data",
+    "url",
+    "steps",
+    "all",
+    "changed",
+    "exchange",
+    "sketches",
+    "config",
+    "model",
+    "lease-interval",
+    "max-skew",
+    "snapshot-every",
+];
+
+// Each flag has the conflicts, because clap ignores `requires` if the required flag would conflict with a given one.
+#[derive(Debug, Args)]
+pub(super) struct GrowthArgs {
+    /// Measure the workload with each of these numbers of leases: up to 20 numbers from 1 to 4000000
+    #[arg(long, help_heading = HEADING, value_name = "N,…", value_delimiter = ',', value_parser = parse_leases,
+          conflicts_with_all = OTHER_REPORTS, conflicts_with_all = GENERATOR_FLAGS)]
+    leases: Vec<u32>,
+    /// Print CSV, a line for each number and format
+    #[arg(long, help_heading = HEADING, requires = "leases", conflicts_with = "json",
+          conflicts_with_all = OTHER_REPORTS, conflicts_with_all = GENERATOR_FLAGS)]
+    csv: bool,
+    /// Also write a page with charts
+    #[arg(long, help_heading = HEADING, value_name = "FILE", requires = "leases",
+          conflicts_with_all = OTHER_REPORTS, conflicts_with_all = GENERATOR_FLAGS)]
+    html: Option<PathBuf>,
+    /// Let --html replace an existing file
+    #[arg(long, hide_short_help = true, help_heading = HEADING, requires = "html",
+          conflicts_with_all = OTHER_REPORTS, conflicts_with_all = GENERATOR_FLAGS)]
+    force: bool,
+}
+
+impl GrowthArgs {
+    pub(crate) fn is_requested(&self) -> bool {
+        !self.leases.is_empty()
+    }
+
+    pub(crate) fn run(&self, sample: Sample, json: bool) -> Result<(), CommandError> {
+        let Sample::Synthetic(workload) = sample else {
+            let names = Workload::ALL.map(Workload::name).join(", ");
+            return Err(CommandError::Usage(format!(
+                "the workload {sample} has a fixed size: with --leases, choose one of {names}"
+            )));
+        };
+        let leases: BTreeSet<_> = self.leases.iter().copied().collect();
+        if leases.len() > MAX_BATCHES {
+            return Err(CommandError::Usage(format!(
+                "--leases has {} numbers: give at most {MAX_BATCHES}",
+                leases.len()
+            )));
+        }
+        if let Some(file) = &self.html
+            && file.is_file()
+            && !self.force
+        {
+            return Err(already_exists(file));
+        }
+
+        let growth = Growth::measure(workload, &leases)?;
+        // Each output is made even if the other one fails.
+        let written = match &self.html {
+            Some(file) => write_file(file, page::to_html(&growth).as_bytes(), self.force),
+            None => Ok(()),
+        };
+        let printed = if json {
+            print_results(growth.json())
+        } else if self.csv {
+            print(&growth.csv())
+        } else {
+            print(&growth.text())
+        };
+        if let Some(warning) = growth.busy_warning() {
+            warn(warning);
+        }
+        written.and(printed)
+    }
+}
+
+fn parse_leases(text: &str) -> Result<u32, String> {
+    // A leading zero is the rest of a number with thousands separators, such as 25,050.
+    match text.trim().parse() {
+        Ok(leases) if (1..=MAX_LEASES).contains(&u64::from(leases)) && !text.starts_with('0') => {
+            Ok(leases)
+        }
+        _ => Err(format!(
+            "expected numbers from 1 to {MAX_LEASES} without thousands separators, such as 1000,25000"
+        )),
+    }
+}

@@ -1,0 +1,126 @@
+//! [`Rounds`]: how a measurement went, and whether the machine was too busy to trust its times.
+
+use std::time::Duration;
+
+/// A shorter measurement is not judged, because a few interruptions, which a quiet machine has too, would decide.
+const MIN_JUDGED_TIME: Duration = Duration::from_millis(500);
+
+/// The tasks never block, so on a quiet machine their thread runs nearly all the time.
+const MIN_CPU_SHARE: f64 = 0.95;
+
+/// The limit for the median round, relative to the fastest one. A quiet machine has up to about 1.2.
+const MAX_SLOWDOWN: f64 = 1.5;
+
+/// The rounds of one measurement.
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
+pub struct Rounds {
+    /// The number of rounds, which is the number of samples of each task.
+    pub count: usize,
+    /// `None` if there was no sign of other load.
+    pub interference: Option<Interference>,
+}
+
+/// A sign that other load on the machine has distorted the times.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub enum Interference {
+    /// The thread had to wait for a core. This also shows steady load, which slows all rounds alike.
+    Preempted {
+        /// The share of the time in which the thread was running, 0 to 1.
+        cpu_share: f64,
+    },
+    /// Most rounds were much slower than the fastest, for example because another program used the same caches.
+    Uneven {
+        /// The time of the median round, relative to the fastest one.
+        slowdown: f64,
+    },
+}
+
+/// The time of one round.
+#[derive(Clone, Copy)]
+pub(crate) struct RoundTime {
+    pub elapsed: Duration,
+    /// The CPU time of the measuring thread. `None` if the system does not report it.
+    pub cpu: Option<Duration>,
+}
+
+impl Rounds {
+    pub(crate) fn of(rounds: &[RoundTime]) -> Self {
+        Self {
+            count: rounds.len(),
+            interference: find_interference(rounds),
+        }
+    }
+}
+
+fn find_interference(rounds: &[RoundTime]) -> Option<Interference> {
+    let mut elapsed: Vec<_> = rounds.iter().map(|round| round.elapsed).collect();
+    let total: Duration = elapsed.iter().sum();
+    if total < MIN_JUDGED_TIME {
+        return None;
+    }
+    let cpu: Option<Duration> = rounds.iter().map(|round| round.cpu).sum();
+    if let Some(cpu_share) = cpu.map(|cpu| cpu.div_duration_f64(total))
+        && cpu_share < MIN_CPU_SHARE
+    {
+        return Some(Interference::Preempted { cpu_share });
+    }
+    elapsed.sort_unstable();
+    let median = elapsed.get(elapsed.len() / 2)?;
+    let slowdown = median.div_duration_f64(*elapsed.first()?);
+    (slowdown > MAX_SLOWDOWN).then_some(Interference::Uneven { slowdown })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rounds(count: usize, elapsed_ms: u64, cpu_ms: Option<u64>) -> Vec<RoundTime> {
+        let round = RoundTime {
+            elapsed: Duration::from_millis(elapsed_ms),
+            cpu: cpu_ms.map(Duration::from_millis),
+        };
+        vec![round; count]
+    }
+
+    #[test]
+    fn quiet_machine_may_have_outliers_and_change_its_speed() {
+        let times = [
+            rounds(50, 10, Some(10)),
+            rounds(150, 14, Some(14)),
+            rounds(2, 40, Some(10)),
+        ];
+        assert_eq!(find_interference(&times.concat()), None);
+        assert_eq!(find_interference(&rounds(200, 10, None)), None);
+    }
+
+    #[test]
+    fn steady_load_is_found_although_all_rounds_are_equal() {
+        let expected = Interference::Preempted { cpu_share: 0.5 };
+        assert_eq!(
+            find_interference(&rounds(100, 20, Some(10))),
+            Some(expected)
+        );
+    }
+
+    #[test]
+    fn burst_of_load_is_found_although_the_median_is_normal() {
+        let times = [rounds(140, 10, Some(10)), rounds(10, 60, Some(10))];
+        let expected = Interference::Preempted { cpu_share: 0.75 };
+        assert_eq!(find_interference(&times.concat()), Some(expected));
+    }
+
+    #[test]
+    fn slow_rounds_are_found_with_a_whole_core_and_without_a_cpu_clock() {
+        for cpu_ms in [Some(30), None] {
+            let times = [rounds(90, 30, cpu_ms), rounds(10, 10, Some(10))];
+            let expected = Interference::Uneven { slowdown: 3.0 };
+            assert_eq!(find_interference(&times.concat()), Some(expected));
+        }
+    }
+
+    #[test]
+    fn short_measurement_is_not_judged() {
+        assert_eq!(find_interference(&rounds(5, 4, Some(1))), None);
+        assert_eq!(find_interference(&[]), None);
+    }
+}
