@@ -333,6 +333,7 @@ fn entry<'a>(compared: &'a Value, format: &str) -> &'a Value {
 fn compare_has_the_published_sizes() {
     let compared = compare(&["--workload", "reference"], b"");
     assert_eq!(compared["leases"], 25_000);
+    assert!(compared["rounds"].is_u64() && compared["machine_was_busy"].is_boolean());
     assert_eq!(compared["version"], env!("CARGO_PKG_VERSION"));
     humantime::parse_rfc3339(compared["date"].as_str().unwrap()).unwrap();
     assert_ne!(compared["processor"].as_str().unwrap(), "");
@@ -346,7 +347,9 @@ fn compare_has_the_published_sizes() {
         assert_eq!(entry["bytes"], bytes);
         assert_eq!(entry["bytes_per_day"], bytes * 34_560);
         for time in ["serialize_us", "deserialize_us"] {
-            assert!(entry[time]["min"].is_f64() && entry[time]["median"].is_f64());
+            for figure in ["min", "median", "p99"] {
+                assert!(entry[time][figure].is_f64());
+            }
         }
     }
     assert_eq!(entry(&compared, "naive")["ratio_to_naive"], 1.0);
@@ -367,7 +370,11 @@ fn compare_and_run_agree_about_a_new_cluster() {
     let data = data.to_str().unwrap();
     let new_cluster = ["--speed", "max", "--for", "10m", "--listen", "127.0.0.1:0"];
     stdout_of(run(
-        &[&["run", "--format", "columnar", "--data", data][..], &new_cluster].concat(),
+        &[
+            &["run", "--format", "columnar", "--data", data][..],
+            &new_cluster,
+        ]
+        .concat(),
         b"",
     ));
     // Three snapshots with their deltas, after the first grants.
@@ -382,7 +389,8 @@ fn compare_and_run_agree_about_a_new_cluster() {
     };
     let delta = &compared["delta"]["renewals"][0];
     let per_day = |field: &str| {
-        let [bytes, batches, batches_per_day] = [field, "rows", "batches_per_day"].map(|name| stored[name].as_f64().unwrap());
+        let [bytes, batches, batches_per_day] =
+            [field, "rows", "batches_per_day"].map(|name| stored[name].as_f64().unwrap());
         Value::from(bytes / batches * batches_per_day)
     };
     is_close(&delta["bytes_per_day"], &per_day("record_bytes"));

@@ -10,9 +10,7 @@ use clap::ValueEnum;
 use indicatif::ProgressBar;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
 pub(crate) use leasehold_metadata::counted::{count, counted};
-pub(crate) use leasehold_text::numbers::{
-    against_naive, bytes, decimal, factor, fraction_of_naive,
-};
+pub(crate) use leasehold_text::numbers::{against_naive, bytes, decimal, factor};
 use leasehold_text::table::{Column, write_columns};
 pub(crate) use leasehold_text::time::{relative_time, short_duration, utc, utc_seconds};
 use serde::Serialize;
@@ -423,13 +421,24 @@ pub(crate) fn precise_duration(micros: u64) -> String {
     }
 }
 
-/// Formats a measured time in microseconds like [`precise_duration`], but with a decimal place below 10 µs.
-pub(crate) fn micros(time: f64) -> String {
-    if time < 9.95 {
-        format!("{time:.1} µs")
+/// Formats seconds with two or three digits and a unit, in at most six columns: `160 µs`, `1.5 ms`.
+pub(crate) fn rounded_time(seconds: f64) -> String {
+    let (number, unit) = if seconds < 999.5e-9 {
+        (seconds * 1e9, "ns")
+    } else if seconds < 999.5e-6 {
+        (seconds * 1e6, "µs")
+    } else if seconds < 999.5e-3 {
+        (seconds * 1e3, "ms")
     } else {
-        precise_duration(time.round() as u64)
-    }
+        (seconds, "s")
+    };
+    let digits = if number < 9.95 { 1 } else { 0 };
+    format!("{} {unit}", decimal(number, digits))
+}
+
+/// [`rounded_time`] of microseconds.
+pub(crate) fn rounded_micros(micros: f64) -> String {
+    rounded_time(micros / 1e6)
 }
 
 /// Describes the number of renewals among batches: `1 of them a renewal`.
@@ -454,6 +463,15 @@ pub(crate) fn assert_fits_80_columns(text: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn time_is_rounded_before_its_unit_is_chosen() {
+        let texts = [4e-7, 9.96e-6, 160.4e-6, 999.6e-6, 0.0214, 1.94].map(rounded_time);
+        assert_eq!(
+            texts.join(", "),
+            "400 ns, 10 µs, 160 µs, 1.0 ms, 21 ms, 1.9 s"
+        );
+    }
 
     #[test]
     fn table_aligns_columns_under_header_of_several_lines() {

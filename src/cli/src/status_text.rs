@@ -7,7 +7,7 @@ use leasehold_daemon::view::{FormatMeasurement, FormatSample, Status};
 use leasehold_metadata::catalog::settings::Layout;
 
 use crate::output::{
-    Table, against_naive, bytes, count, counted, decimal, factor, micros, misread_warning,
+    Table, against_naive, bytes, count, counted, decimal, factor, misread_warning, rounded_micros,
     short_duration, wrapped_text,
 };
 
@@ -77,8 +77,12 @@ pub(crate) fn detail_lines(
 /// The times of a whole batch in the stored format, and in the naive one.
 fn time_line(status: &Status) -> Option<String> {
     let formats = &status.format_sample.as_ref()?.formats;
-    let times =
-        |format: &FormatMeasurement| Some((micros(format.write_us?), micros(format.read_us?)));
+    let times = |format: &FormatMeasurement| {
+        Some((
+            rounded_micros(format.write_us?),
+            rounded_micros(format.read_us?),
+        ))
+    };
     // The names of the variants of `compact` begin with `compact`.
     let stored = formats
         .iter()
@@ -226,8 +230,8 @@ fn describe_formats(sample: &FormatSample) -> String {
         .right("size", |row| {
             or_dash(row.bytes.map(|size| bytes(size as f64)))
         })
-        .right("write", |row| or_dash(row.write_us.map(micros)))
-        .right("read", |row| or_dash(row.read_us.map(micros)))
+        .right("write", |row| or_dash(row.write_us.map(rounded_micros)))
+        .right("read", |row| or_dash(row.read_us.map(rounded_micros)))
         .text();
     for row in &sample.formats {
         if let Some(note) = &row.note {

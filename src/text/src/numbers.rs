@@ -14,17 +14,6 @@ pub fn decimal(number: f64, digits: usize) -> String {
     }
 }
 
-/// The size of a batch as a fraction of its size in the naive format: `1/37.3`.
-pub fn fraction_of_naive(bytes: u64, naive_bytes: u64) -> String {
-    let ratio = naive_bytes as f64 / bytes as f64;
-    match bytes {
-        0 => "-".to_owned(),
-        _ if bytes == naive_bytes => "1".to_owned(),
-        _ if bytes > naive_bytes => decimal(1.0 / ratio, 1),
-        _ => format!("1/{}", decimal(ratio, if ratio < 1000.0 { 1 } else { 0 })),
-    }
-}
-
 /// A ratio with two or three significant digits: `0.85×`, `4.5×`, `29×`, `42,500×`. A dash if it is not a positive number.
 pub fn factor(ratio: f64) -> String {
     if !ratio.is_finite() || ratio <= 0.0 {
@@ -101,18 +90,5 @@ mod tests {
         assert_eq!(bytes(999.0), "999 bytes");
         assert_eq!(bytes(4_712_658.0), "4.71 MB");
         assert_eq!(bytes(2e18), "2000.00 PB");
-    }
-
-    #[test]
-    fn fraction_of_naive_has_a_decimal_place_below_1000() {
-        for (bytes, text) in [
-            (0, "-"),
-            (22, "1/60,341"),
-            (35_000, "1/37.9"),
-            (1_327_504, "1"),
-            (2_000_000, "1.5"),
-        ] {
-            assert_eq!(fraction_of_naive(bytes, 1_327_504), text);
-        }
     }
 }

@@ -106,7 +106,12 @@ pub(crate) fn add_flags(command: Command) -> Command {
         } else {
             ""
         };
-        let help = format!("{}{only} [default: {}]", key.help(), key.text(&defaults));
+        let default = match (&*command_name, name) {
+            ("run", "format") => "compact; columnar with a scenario or --layout".to_owned(),
+            ("run", "layout") => "delta with columnar, else full".to_owned(),
+            _ => key.text(&defaults),
+        };
+        let help = format!("{}{only} [default: {default}]", key.help());
         let is_list = command_name == "plan" && name == "model";
         flag(name, value_name, help)
             .hide_short_help(!is_main_flag(&command_name, name))

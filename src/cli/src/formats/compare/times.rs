@@ -3,11 +3,13 @@
 use std::time::SystemTime;
 
 use indicatif::ProgressBar;
+use leasehold_compare::rounds::{Interference, Rounds};
 use leasehold_compare::timing::{OnProgress, Timing};
+use leasehold_text::numbers::factor;
 use serde_json::{Value, json};
 
 use crate::build_info;
-use crate::output::{CommandError, Table, decimal, print_json};
+use crate::output::{CommandError, Table, decimal, print_json, warn};
 
 /// Shows a progress bar while `measure` runs.
 pub(super) fn with_progress<T>(measure: impl FnOnce(OnProgress<'_>) -> T) -> T {
@@ -41,9 +43,35 @@ pub(super) fn micros(seconds: f64) -> String {
     decimal(seconds * 1e6, 1)
 }
 
+/// Says in two lines why the times of these rounds can't be trusted. `None` if they can.
+pub(super) fn busy_warning(rounds: Rounds) -> Option<String> {
+    let reason = match rounds.interference? {
+        Interference::Preempted { cpu_share } => {
+            let percent = 100.0 * (1.0 - cpu_share);
+            format!("The rounds waited for a core {percent:.0} % of the time")
+        }
+        Interference::Uneven { slowdown } => {
+            format!(
+                "Most rounds were {} slower than the fastest",
+                factor(slowdown)
+            )
+        }
+    };
+    Some(format!(
+        "the machine was too busy to trust these times. The sizes are exact.\n{reason}. Try again when it is idle."
+    ))
+}
+
+/// Prints the [`busy_warning`] to standard error, if there is one.
+pub(super) fn warn_if_busy(rounds: Rounds) {
+    if let Some(warning) = busy_warning(rounds) {
+        warn(warning);
+    }
+}
+
 /// The value of a field such as `serialize_us`.
 pub(super) fn micros_json(timing: Timing) -> Value {
-    json!({"min": timing.min * 1e6, "median": timing.median * 1e6})
+    json!({"min": timing.min * 1e6, "median": timing.median * 1e6, "p99": timing.p99 * 1e6})
 }
 
 /// Prints a JSON object of results, and adds the program's version, the date and the processor.
@@ -65,4 +93,28 @@ fn processor() -> String {
     model
         .map_or(std::env::consts::ARCH, |(_, name)| name.trim())
         .to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::assert_fits_80_columns;
+
+    #[test]
+    fn warning_gives_its_reason_in_two_lines() {
+        assert_eq!(busy_warning(Rounds::default()), None);
+        for (interference, figure) in [
+            (Interference::Preempted { cpu_share: 0.25 }, "75 %"),
+            (Interference::Uneven { slowdown: 2.5 }, "2.5×"),
+        ] {
+            let rounds = Rounds {
+                count: 5,
+                interference: Some(interference),
+            };
+            let warning = format!("warning: {}", busy_warning(rounds).unwrap());
+            assert!(warning.contains(figure), "{warning}");
+            assert_eq!(warning.lines().count(), 2);
+            assert_fits_80_columns(&warning);
+        }
+    }
 }

@@ -12,7 +12,7 @@ use leasehold_metadata::records::sizes::{
 };
 
 use crate::output::{
-    Table, against_naive, bytes, count, counted, decimal, micros, renewals_among_them,
+    Table, against_naive, bytes, count, counted, decimal, renewals_among_them, rounded_micros,
     short_duration, table, utc, utc_seconds, wrapped_text,
 };
 
@@ -176,8 +176,8 @@ pub(super) fn write_result(
             latest: latest.map_or_else(dash, size),
             range: marked_size(figures, 1.0),
             per_day: marked_size(figures, ranges_per_day),
-            write: figures.write_us.map_or_else(dash, micros),
-            read: figures.read_us.map_or_else(dash, micros),
+            write: figures.write_us.map_or_else(dash, rounded_micros),
+            read: figures.read_us.map_or_else(dash, rounded_micros),
         });
     }
     rows.push(FormatRow {
