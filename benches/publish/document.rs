@@ -63,6 +63,7 @@ fn block(name: &str, outputs: &Outputs) -> String {
         }
         // The tests of the documents run the commands in `console` blocks, and these take too long.
         "replay" => transcript("text", &outputs[name].command, &outputs[name].lines),
+        "month" => format!("```text\n{}\n```\n", outputs[name].lines.join("\n")),
         "long-run" => {
             let shown = [&outputs[name].lines[..8], &["…".to_owned()]].concat();
             transcript("text", &outputs[name].command, &shown)
@@ -118,6 +119,16 @@ fn etcd_designs(outputs: &Outputs) -> Table {
         .with_columns(&columns)
 }
 
+/// A cell of the first table that `sizes` prints for the month. Empty cells don't count as a column.
+fn month_cell<'a>(outputs: &'a Outputs, row: &str, column: usize) -> &'a str {
+    let lines = outputs["month"].lines.iter();
+    let line = lines
+        .skip_while(|line| !line.contains("latest batch"))
+        .find(|line| line.starts_with(row));
+    let mut cells = line.unwrap().split("  ").filter(|cell| !cell.is_empty());
+    cells.nth(column).unwrap().trim()
+}
+
 fn summary(outputs: &Outputs) -> String {
     let table = |name| tables(outputs, name).remove(0);
     let mut text = "| 25,000 leases | leasehold | peers |\n|---|---|---|\n".to_owned();
@@ -125,29 +136,38 @@ fn summary(outputs: &Outputs) -> String {
         text += &format!("| {name} | {own} | {} |\n", peers.join("; "));
     };
 
-    for (workload, batch) in [
-        ("reference", "the ticket's batch"),
-        ("run", "the batch of `run`"),
-    ] {
-        let formats = table("formats").with_rows("workload", &[workload]);
-        let formats = formats.with_columns(&["format", "bytes", "write µs", "read µs"]);
-        let peers = ["compact", "naive", "pco"];
-        let bytes = |format| format!("`{format}` {}", formats.cell(format, "bytes"));
-        add_row(
-            &format!("bytes of [{batch}](#formats)"),
-            bytes("columnar"),
-            &peers.map(bytes),
-        );
-        let times = |format| {
-            let [write, read] = ["write µs", "read µs"].map(|column| formats.cell(format, column));
-            format!("`{format}` {write} and {read}")
-        };
-        add_row(
-            "µs to write it and to read it",
-            times("columnar"),
-            &peers.map(times),
-        );
-    }
+    let formats = table("formats").with_rows("workload", &["reference"]);
+    let formats = formats.with_columns(&["format", "bytes", "write µs", "read µs"]);
+    let peers = ["compact", "naive", "pco"];
+    let bytes = |format| format!("`{format}` {}", formats.cell(format, "bytes"));
+    add_row(
+        "bytes of [the ticket's batch](#formats)",
+        bytes("columnar"),
+        &peers.map(bytes),
+    );
+    let times = |format| {
+        let [write, read] = ["write µs", "read µs"].map(|column| formats.cell(format, column));
+        format!("`{format}` {write} and {read}")
+    };
+    add_row(
+        "µs to write it and to read it",
+        times("columnar"),
+        &peers.map(times),
+    );
+
+    let month = |row, column| month_cell(outputs, row, column);
+    let batch = |format| format!("`{format}` {}", month(format, 1));
+    add_row(
+        "a batch after [a month](#a-month), grown to 34,000 leases",
+        batch("columnar"),
+        &["compact", "naive"].map(batch),
+    );
+    let total = |format| format!("`{format}` {}", month(format, 2));
+    add_row(
+        "stored in that month",
+        format!("`columnar` with deltas {}", month("stored", 1)),
+        &["compact", "naive"].map(total),
+    );
 
     let disk = table("disk");
     let written = |format| format!("`{format}` {}", disk.cell(format, "written bytes"));

@@ -24,7 +24,7 @@ pub enum Measurement {
 pub const PICTURE: &str = "picture";
 
 /// All measurements, each with its name.
-pub const ALL: [(&str, Measurement); 17] = [
+pub const ALL: [(&str, Measurement); 18] = [
     ("formats", Measurement::Bench("formats")),
     ("sweep", Measurement::Bench("sweep")),
     ("ignite", Measurement::Bench("ignite")),
@@ -50,6 +50,7 @@ pub const ALL: [(&str, Measurement); 17] = [
     ),
     ("sketches", Measurement::Program("compare --sketches")),
     ("runs", Measurement::Bench("runs")),
+    ("month", Measurement::Script("benches/month.sh")),
     ("scale", Measurement::Bench("scale")),
     (
         "long-run",

@@ -78,7 +78,7 @@ fn queued_lines_precede_the_summary() {
     send_signal(process.0.id(), "TERM");
     let mut text = String::new();
     reader.read_to_string(&mut text).unwrap();
-    let parts = ["listening on", "terminated, ending", "of cluster time: "];
+    let parts = ["listening on", "terminated, ending", "of cluster time"];
     let positions = parts.map(|part| text.find(part).expect(part));
     assert!(positions.is_sorted(), "{}", text.trim());
 }

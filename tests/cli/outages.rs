@@ -36,6 +36,7 @@ fn night_has_three_outages_that_can_be_selected_and_explained() {
         &night,
         "--speed=max",
         "--for=45m",
+        "--log=info",
         "--listen=127.0.0.1:0",
     ];
     let (_, log) = output(path, &run);

@@ -216,14 +216,14 @@ fn batch_has_the_size_of_the_limit_at_the_forecast_number_of_tables() {
             Path::new("."),
             0,
             &format!(
-                "compare --changed 0 --tables {tables} --age {}s",
+                "compare --json --changed 0 --tables {tables} --age {}s",
                 tables * 864
             ),
         );
-        let mut words = sizes.lines().map(str::split_whitespace);
-        let size = words
-            .find_map(|mut words| (forecast["format"] == words.next()?).then(|| words.next())?);
-        let size: u64 = size.unwrap().replace(',', "").parse().unwrap();
+        let sizes: Value = sizes.parse().unwrap();
+        let mut formats = sizes["formats"].as_array().unwrap().iter();
+        let measured = formats.find(|entry| entry["format"] == forecast["format"]);
+        let size = measured.unwrap()["bytes"].as_u64().unwrap();
         assert!(size.abs_diff(100_000) <= 10_000, "{size} {forecast}");
     }
 }

@@ -1,5 +1,6 @@
 //! `leasehold run`: a simulated cluster.
 
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
@@ -55,7 +56,8 @@ A settings file has the keys of a scenario, the flags' names, and `scenario`:
   log-format = \"json\"
 
 Environment: RUST_LOG is the log filter if --log is not given. NO_COLOR disables
-colours in log lines. Without a log filter, a repeated warning is printed once.")]
+colours in log lines. On a terminal or at full speed, a repeated warning is
+printed only once, unless a log filter is given.")]
 pub(crate) struct Run {
     /// Scenario: a built-in name (see `leasehold scenarios`) or a file
     scenario: Option<String>,
@@ -82,7 +84,12 @@ pub(crate) struct Run {
 impl Run {
     pub(crate) fn run(self, mut given: Given) -> Result<(), CommandError> {
         let repeated = RepeatedWarnings::default();
-        let live = self.service.log.start_with(Some(repeated.clone()))?;
+        // The log of a service must have each warning at its time.
+        let omits_repetitions = io::stderr().is_terminal() || self.speed == Speed::Max;
+        let live = self
+            .service
+            .log
+            .start_with(omits_repetitions.then(|| repeated.clone()))?;
         let is_built_in = given
             .scenario
             .as_deref()

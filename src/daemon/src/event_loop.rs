@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::{Duration, Instant};
 
 use leasehold_driver::messages::DriverEvent;
@@ -161,7 +161,7 @@ impl EventLoop {
                 None => self.clock.time_until(due),
             };
             self.view.on_wait(timeout);
-            let command = commands.recv_timeout(timeout);
+            let command = receive(commands, timeout);
             let has_stalled = self.catch_up_with_clock(due);
             let has_command = match command {
                 Ok(Command::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
@@ -234,13 +234,10 @@ impl EventLoop {
         commands: &Receiver<Command>,
         has_stalled: bool,
     ) -> Result<bool, DaemonError> {
-        let deadline = if has_stalled {
-            now() + STALL_DRAIN_TIME
-        } else {
-            now()
-        };
+        let deadline = has_stalled.then(|| now() + STALL_DRAIN_TIME);
         for _ in 0..MAX_COMMANDS_PER_TURN {
-            match commands.recv_timeout(deadline.saturating_duration_since(now())) {
+            let timeout = deadline.map_or(Duration::ZERO, |at| at.saturating_duration_since(now()));
+            match receive(commands, timeout) {
                 Ok(Command::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(false),
                 Ok(command) => self.handle_command(command)?,
                 Err(RecvTimeoutError::Timeout) => break,
@@ -492,4 +489,15 @@ impl EventLoop {
     fn cluster_time(&self) -> Micros {
         self.clock.now().unwrap_or(self.machine.now())
     }
+}
+
+/// Waits for a command. Without a time-out it reads no clock, which would slow a simulation at full speed.
+fn receive(commands: &Receiver<Command>, timeout: Duration) -> Result<Command, RecvTimeoutError> {
+    if !timeout.is_zero() {
+        return commands.recv_timeout(timeout);
+    }
+    commands.try_recv().map_err(|error| match error {
+        TryRecvError::Empty => RecvTimeoutError::Timeout,
+        TryRecvError::Disconnected => RecvTimeoutError::Disconnected,
+    })
 }

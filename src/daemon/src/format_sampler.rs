@@ -14,10 +14,14 @@ use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::LeaseUpdate;
 
+use crate::clock::Speed;
 use crate::view::{FormatMeasurement, FormatSample, View};
 
 /// Shortest real time between two samples.
 const MIN_PAUSE: Duration = Duration::from_millis(2_500);
+
+/// Shortest real time between two samples at full speed, where the event loop takes the samples for the history.
+const MIN_PAUSE_AT_FULL_SPEED: Duration = Duration::from_secs(30);
 
 /// A pause is at least this many times as long as the sample before it. So samples take at most 1 % of a core.
 const PAUSE_FACTOR: u32 = 100;
@@ -64,6 +68,7 @@ impl FormatSampler {
 }
 
 fn run(view: &View, finished: &Receiver<()>) {
+    let is_full_speed = view.status().speed == Speed::Max.to_string();
     let mut sampled_revision = None;
     let mut sample_time = Duration::ZERO;
     let mut pause = POLL_INTERVAL;
@@ -81,6 +86,9 @@ fn run(view: &View, finished: &Receiver<()>) {
             sampled_revision = Some(update.revision);
             sample_time = start.elapsed();
             pause = pause_after(sample_time);
+            if is_full_speed {
+                pause = pause.max(MIN_PAUSE_AT_FULL_SPEED);
+            }
         }
         if is_last {
             return;
@@ -93,7 +101,7 @@ fn pause_after(sample_time: Duration) -> Duration {
 }
 
 fn sample(update: &LeaseUpdate) -> FormatSample {
-    let measurements = Format::COMPARED.map(|format| measure(format, &update.batch));
+    let measurements = Format::COMPARED.map(|format| measure(format, &update.batch, MAX_ROUNDS));
     FormatSample {
         time: update.time.physical(),
         revision: update.revision,
@@ -102,8 +110,8 @@ fn sample(update: &LeaseUpdate) -> FormatSample {
     }
 }
 
-/// Writes and reads a batch in a format. Takes some milliseconds for 25,000 leases.
-pub(crate) fn measure(format: Format, batch: &LeaseBatch) -> FormatMeasurement {
+/// Writes and reads a batch in a format, up to `max_rounds` times. A round takes some milliseconds for 25,000 leases.
+pub(crate) fn measure(format: Format, batch: &LeaseBatch, max_rounds: u32) -> FormatMeasurement {
     let mut measurement = FormatMeasurement {
         format: format.name().to_owned(),
         bytes: None,
@@ -123,7 +131,7 @@ pub(crate) fn measure(format: Format, batch: &LeaseBatch) -> FormatMeasurement {
     if measurement.note.is_some() {
         return measurement;
     }
-    match run_rounds(format.variant_for(batch), batch) {
+    match run_rounds(format.variant_for(batch), batch, max_rounds) {
         Ok(round) => {
             measurement.bytes = Some(round.bytes as u64);
             measurement.write_us = Some(round.write.as_secs_f64() * 1e6);
@@ -142,10 +150,10 @@ struct Round {
 }
 
 /// Returns the shortest times of some rounds, or why the format can't store the batch.
-fn run_rounds(format: Format, batch: &LeaseBatch) -> Result<Round, String> {
+fn run_rounds(format: Format, batch: &LeaseBatch, max_rounds: u32) -> Result<Round, String> {
     let start = now();
     let mut fastest = run_round(format, batch)?;
-    for _ in 1..MAX_ROUNDS {
+    for _ in 1..max_rounds {
         if start.elapsed() > MAX_ROUNDS_TIME {
             break;
         }
@@ -178,7 +186,7 @@ mod tests {
     #[test]
     fn measured_sizes_are_those_of_the_formats() {
         let batch = Workload::Reference.generate();
-        let measurements = Format::COMPARED.map(|format| measure(format, &batch));
+        let measurements = Format::COMPARED.map(|format| measure(format, &batch, MAX_ROUNDS));
         let sizes = measurements.each_ref().map(|format| format.bytes);
         assert_eq!(sizes, [4_712_658, 126_503, 49_663].map(Some));
         for measurement in measurements {
@@ -194,7 +202,7 @@ mod tests {
             (zones, "zones"),
             (Workload::Steady.with_tables(16_000), "memory"),
         ] {
-            let naive = measure(Format::Naive, &batch);
+            let naive = measure(Format::Naive, &batch, MAX_ROUNDS);
             assert_eq!(naive.bytes, Some(codec::naive_size(&batch) as u64));
             assert_eq!((naive.write_us, naive.read_us), (None, None));
             assert!(naive.note.unwrap().contains(reason));

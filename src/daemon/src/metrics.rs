@@ -51,7 +51,13 @@ pub struct Metrics {
     /// Batch writes by result: `committed`, `conflict`, `unknown`, `failed`.
     pub writes: Family<Label, Counter>,
     /// Bytes of all stored keys and values, by form: `snapshot`, `delta` or `bookkeeping`.
-    pub stored_bytes: Family<Label, Counter>,
+    stored_bytes: Family<Label, Counter>,
+    /// The counter of `stored_bytes` for whole batches.
+    pub snapshot_bytes: Counter,
+    /// The counter of `stored_bytes` for deltas.
+    pub delta_bytes: Counter,
+    /// The counter of `stored_bytes` for everything else.
+    pub bookkeeping_bytes: Counter,
     /// Bytes of the same batches in the naive format.
     pub naive_bytes: Counter,
     /// Bytes of the latest stored record.
@@ -80,6 +86,8 @@ impl Default for Metrics {
     fn default() -> Self {
         // From 1 µs to 4 s.
         let duration = || Histogram::new(exponential_buckets(1e-6, 4.0, 12));
+        let stored_bytes = Family::<Label, Counter>::default();
+        let of_form = |form| stored_bytes.get_or_create(&[("form", form)]).clone();
         Self {
             granted: Counter::default(),
             moved: Counter::default(),
@@ -89,7 +97,10 @@ impl Default for Metrics {
             expired: Counter::default(),
             negotiations: Family::default(),
             writes: Family::default(),
-            stored_bytes: Family::default(),
+            snapshot_bytes: of_form("snapshot"),
+            delta_bytes: of_form("delta"),
+            bookkeeping_bytes: of_form("bookkeeping"),
+            stored_bytes,
             naive_bytes: Counter::default(),
             last_bytes: Gauge::default(),
             encode_time: duration(),
@@ -138,9 +149,6 @@ impl Metrics {
         let help = "Seconds of cluster time in a second of real time; 0 at full speed";
         registry.register("speed", help, self.speed.clone());
 
-        for form in ["snapshot", "delta", "bookkeeping"] {
-            drop(self.stored_bytes.get_or_create(&[("form", form)]));
-        }
         let help = "All stored keys and values: whole batches, deltas, and the rest";
         registry.register_with_unit("stored", help, Unit::Bytes, self.stored_bytes.clone());
         let help = "The same batches in the naive format";

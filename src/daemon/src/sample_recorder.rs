@@ -7,10 +7,14 @@ use std::sync::Arc;
 use leasehold_format::codec::Format;
 use leasehold_metadata::records::request::BatchWrite;
 use leasehold_metadata::records::sizes::{ComparedFormats, FormatFigures, SampleSchedule};
+use leasehold_metastorage::store::Revision;
 
 use crate::clock::Speed;
 use crate::format_sampler::measure;
 use crate::view::{FormatMeasurement, View};
+
+/// The first round warms the caches. Each further round would slow a simulation by more than 1 %.
+const ROUNDS_AT_FULL_SPEED: u32 = 2;
 
 /// Estimates the sizes of each batch from the latest sample, and adds the times of that sample to some of the batches.
 pub(crate) struct SampleRecorder {
@@ -20,6 +24,8 @@ pub(crate) struct SampleRecorder {
     schedule: SampleSchedule,
     sample: ComparedFormats,
     sampled_leases: u64,
+    /// The revision of the last sample that was taken from the view.
+    sampled_revision: Option<Revision>,
     /// Whether the next stored row gets the times of the sample.
     are_times_due: bool,
 }
@@ -35,6 +41,7 @@ impl SampleRecorder {
             schedule,
             sample: ComparedFormats::default(),
             sampled_leases: 0,
+            sampled_revision: None,
             are_times_due: false,
         }
     }
@@ -47,11 +54,15 @@ impl SampleRecorder {
             .on_batch(write.time.physical(), write.cause, leases);
         self.are_times_due |= is_due;
         if let Some(view) = &self.view {
-            if let Some(sample) = view.format_sample() {
+            if let Some(sample) = view.format_sample()
+                && self.sampled_revision != Some(sample.revision)
+            {
+                self.sampled_revision = Some(sample.revision);
                 self.set_sample(sample.leases, &sample.formats);
             }
         } else if is_due {
-            let measurements = Format::COMPARED.map(|format| measure(format, &write.batch));
+            let measurements =
+                Format::COMPARED.map(|format| measure(format, &write.batch, ROUNDS_AT_FULL_SPEED));
             self.set_sample(leases as u64, &measurements);
         }
         let figures = self.sample.scaled(self.sampled_leases, leases as u64);
@@ -66,6 +77,8 @@ impl SampleRecorder {
     pub(crate) fn on_stored(&mut self, figures: &ComparedFormats) {
         if figures.has_times() {
             self.are_times_due = false;
+            // Times that were stored twice would count twice in the means.
+            self.sample = self.sample.without_times();
         }
     }
 

@@ -498,15 +498,12 @@ impl ViewUpdater {
             let row = write.row;
             let encode_time = write.encode_time;
             let store_time = write.store_time;
-            let form = if row.is_delta() { "delta" } else { "snapshot" };
-            metrics
-                .stored_bytes
-                .get_or_create(&[("form", form)])
-                .inc_by(row.record_bytes);
-            metrics
-                .stored_bytes
-                .get_or_create(&[("form", "bookkeeping")])
-                .inc_by(row.bookkeeping_bytes);
+            if row.is_delta() {
+                metrics.delta_bytes.inc_by(row.record_bytes);
+            } else {
+                metrics.snapshot_bytes.inc_by(row.record_bytes);
+            }
+            metrics.bookkeeping_bytes.inc_by(row.bookkeeping_bytes);
             metrics.naive_bytes.inc_by(row.naive_bytes);
             metrics.last_bytes.set(row.record_bytes as i64);
             if enabled!(Level::DEBUG) && !self.sync_store() {
@@ -537,8 +534,10 @@ impl ViewUpdater {
                 status.margin_ms =
                     renewal.map_or(status.margin_ms, |renewal| Some(renewal.margin_ms));
             });
-            self.view
-                .publish(LiveEvent::Stored(BatchStats { row, renewal }));
+            if self.view.has_subscribers() {
+                self.view
+                    .publish(LiveEvent::Stored(BatchStats { row, renewal }));
+            }
         }
     }
 
@@ -656,13 +655,12 @@ impl ViewUpdater {
 
         let metrics = self.view.metrics();
         let writes = |result| metrics.writes.get_or_create(&[("result", result)]).get();
-        let stored = |form| metrics.stored_bytes.get_or_create(&[("form", form)]).get();
         status.granted = metrics.granted.get();
         status.expired = metrics.expired.get();
         status.renewals = metrics.renewals.get();
         status.writes_unconfirmed = ["conflict", "unknown", "failed"].map(writes).iter().sum();
-        status.snapshot_bytes = stored("snapshot");
-        status.delta_bytes = stored("delta");
+        status.snapshot_bytes = metrics.snapshot_bytes.get();
+        status.delta_bytes = metrics.delta_bytes.get();
 
         let mut held = None;
         if let Some(update) = leases {

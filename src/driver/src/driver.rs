@@ -784,9 +784,10 @@ impl Driver {
         };
         let mut outputs = Vec::new();
         self.placement.step(readings, input, &mut outputs);
-        if !outputs.is_empty() {
-            self.publish_leases();
+        if outputs.is_empty() {
+            return;
         }
+        self.publish_leases();
         let is_activated = outputs
             .iter()
             .any(|output| matches!(output, Output::Event(DriverEvent::Active { .. })));

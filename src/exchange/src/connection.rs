@@ -36,6 +36,10 @@ const MAX_HANDSHAKE_SIZE: usize = 256 * 1024;
 #[derive(Debug)]
 pub(crate) struct Connection {
     packet_reader: PacketReader,
+    /// The received start of a packet whose end has not arrived yet.
+    incomplete_packet: Vec<u8>,
+    /// An empty buffer for the body of the next packet, so that a heartbeat needs no allocation for it.
+    spare_body: Vec<u8>,
     /// Packets to send. Usually few: packets are produced only when the socket accepts more bytes.
     packets: VecDeque<Bytes>,
     /// Set once the connection accepts no more packets.
@@ -68,6 +72,8 @@ impl Connection {
         packet_reader.set_max_body(MAX_HANDSHAKE_SIZE);
         Self {
             packet_reader,
+            incomplete_packet: Vec::new(),
+            spare_body: Vec::new(),
             packets: VecDeque::new(),
             close_reason: None,
             version: None,
@@ -102,7 +108,8 @@ impl Connection {
         if !self.is_open() {
             return;
         }
-        let mut body = Vec::with_capacity(INITIAL_BODY_CAPACITY);
+        let mut body = std::mem::take(&mut self.spare_body);
+        body.reserve(INITIAL_BODY_CAPACITY);
         write(&mut body);
         let version = self.version.filter(|_| !kind.has_fixed_layout());
         let encoding = PacketEncoding {
@@ -110,12 +117,16 @@ impl Connection {
             level: self.compression_level,
             locality: self.locality,
         };
-        match encoding.packet(kind, body) {
+        match encoding.packet(kind, &body) {
             Ok(packet) => {
                 self.count(Direction::Sent, kind, packet.compression, &packet.stats);
                 self.packets.push_back(packet.bytes.into());
             }
             Err(error) => self.cancel(CloseReason::ProtocolError(error.to_string())),
+        }
+        if body.capacity() <= INITIAL_BODY_CAPACITY {
+            body.clear();
+            self.spare_body = body;
         }
     }
 
@@ -187,14 +198,34 @@ impl Connection {
         &mut self,
         now: u64,
         bytes: &[u8],
-        mut handle: impl FnMut(&mut Self, &Body<'_>) -> Result<(), PacketError>,
+        handle: impl FnMut(&mut Self, &Body<'_>) -> Result<(), PacketError>,
     ) {
         self.last_received_at = now;
-        self.packet_reader.feed(bytes);
-        while self.is_open() {
-            let handled = match self.packet_reader.next_packet() {
-                Ok(None) => return,
+        let mut incomplete = std::mem::take(&mut self.incomplete_packet);
+        if incomplete.is_empty() {
+            // Most packets arrive whole, and need no copy.
+            incomplete = self.handle_packets(bytes, handle).to_vec();
+        } else {
+            incomplete.extend_from_slice(bytes);
+            let left = self.handle_packets(&incomplete, handle).len();
+            incomplete.drain(..incomplete.len() - left);
+        }
+        self.incomplete_packet = incomplete;
+    }
+
+    /// Handles the complete packets at the start of some bytes. Returns the rest, or nothing if the connection is closed.
+    fn handle_packets<'a>(
+        &mut self,
+        mut bytes: &'a [u8],
+        mut handle: impl FnMut(&mut Self, &Body<'_>) -> Result<(), PacketError>,
+    ) -> &'a [u8] {
+        while self.is_open() && !bytes.is_empty() {
+            let handled = match self.packet_reader.first_packet_of(bytes) {
+                Ok(None) => return bytes,
                 Ok(Some(packet)) => Body::decode(&packet, MAX_BODY).and_then(|body| {
+                    bytes = bytes
+                        .get(HEADER_SIZE + packet.body.len()..)
+                        .unwrap_or_default();
                     let stats = PacketStats::one(body.bytes.len(), HEADER_SIZE + packet.body.len());
                     self.count(Direction::Received, packet.kind, body.compression, &stats);
                     handle(self, &body)
@@ -210,6 +241,7 @@ impl Connection {
                 }
             }
         }
+        &[]
     }
 
     /// Records that the peer has read everything that was sent until `time`.

@@ -113,13 +113,13 @@ impl fmt::Display for PacketKind {
 
 /// A received packet whose checksums are correct.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Packet {
+pub struct Packet<B = Bytes> {
     /// Version of the body's layout.
     pub version: Version,
     /// What the body contains.
     pub kind: PacketKind,
     /// The body as it was sent.
-    pub body: Bytes,
+    pub body: B,
 }
 
 /// Why a packet cannot be read. The connection must be closed after any of these errors.
@@ -283,12 +283,35 @@ impl PacketReader {
     /// # Errors
     /// If the bytes are not a valid packet. The rest of the stream is unusable then.
     pub fn next_packet(&mut self) -> Result<Option<Packet>, PacketError> {
-        if let Some(&[first, second]) = self.buffer.first_chunk::<2>()
+        let Some(Packet {
+            version,
+            kind,
+            body,
+        }) = self.first_packet_of(&self.buffer)?
+        else {
+            return Ok(None);
+        };
+        let size = body.len();
+        self.buffer.advance(HEADER_SIZE);
+        let body = self.buffer.split_to(size).freeze();
+        Ok(Some(Packet {
+            version,
+            kind,
+            body,
+        }))
+    }
+
+    /// Checks the packet at the start of some bytes, and returns it without a copy. `None` if it is not complete.
+    pub(crate) fn first_packet_of<'a>(
+        &self,
+        bytes: &'a [u8],
+    ) -> Result<Option<Packet<&'a [u8]>>, PacketError> {
+        if let Some(&[first, second]) = bytes.first_chunk::<2>()
             && [first, second] != MAGIC
         {
             return Err(PacketError::Magic(first, second));
         }
-        let Some(header) = self.buffer.first_chunk::<HEADER_SIZE>() else {
+        let Some((header, rest)) = bytes.split_first_chunk::<HEADER_SIZE>() else {
             return Ok(None);
         };
         let (checked, mut header_checksum) = header.split_at(HEADER_SIZE - 4);
@@ -308,12 +331,10 @@ impl PacketReader {
         }
         let known = PacketKind::ALL.get(usize::from(kind));
         let kind = *known.ok_or(PacketError::UnknownKind(kind))?;
-        if self.buffer.len() < HEADER_SIZE + size {
+        let Some(body) = rest.get(..size) else {
             return Ok(None);
-        }
-        self.buffer.advance(HEADER_SIZE);
-        let body = self.buffer.split_to(size).freeze();
-        verify("body", body_checksum, &body)?;
+        };
+        verify("body", body_checksum, body)?;
         Ok(Some(Packet {
             version,
             kind,

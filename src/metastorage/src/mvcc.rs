@@ -453,6 +453,23 @@ impl Cursor {
         self.next <= position.revision
     }
 
+    /// Advances over a readable revision whose changes the store still has in memory, if that is the next one. Returns its
+    /// changes of watched keys, if there are any.
+    pub fn next_from(&mut self, event: &WatchEvent, position: Position) -> Option<WatchEvent> {
+        if event.revision != self.next
+            || !self.is_behind(position)
+            || event.revision <= position.compacted
+        {
+            return None;
+        }
+        self.next += 1;
+        let mut event = event.clone();
+        event
+            .changes
+            .retain(|change| change.key.starts_with(&self.prefix));
+        (!event.changes.is_empty()).then_some(event)
+    }
+
     /// Advances to the next revision that changed a watched key, and returns its changes. Returns
     /// `None` if there is none yet.
     ///

@@ -36,6 +36,7 @@ fn is_bidi_control(c: char) -> bool {
     matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
+#[inline]
 pub(crate) fn put_u64(out: &mut Vec<u8>, number: u64) {
     out.extend_from_slice(&number.to_le_bytes());
 }
@@ -132,6 +133,7 @@ pub(crate) fn read_timestamp(
 }
 
 /// Reads a timestamp; 0 means `None`.
+#[inline]
 pub(crate) fn read_optional_timestamp(
     reader: &mut Reader<'_>,
     field: &'static str,

@@ -95,7 +95,8 @@ impl PacketEncoding {
     ///
     /// # Errors
     /// If the body is too large.
-    pub fn packet(self, kind: PacketKind, body: Vec<u8>) -> Result<Encoded, PacketError> {
+    pub fn packet(self, kind: PacketKind, body: impl AsRef<[u8]>) -> Result<Encoded, PacketError> {
+        let body = body.as_ref();
         let mut compression = Compression::None;
         let mut stats = PacketStats::one(body.len(), 0);
         // From version 1 on, a byte for the method of compression precedes the body.
@@ -103,11 +104,11 @@ impl PacketEncoding {
             Vec::with_capacity(HEADER_SIZE + usize::from(self.version > 0) + body.len());
         bytes.resize(HEADER_SIZE, 0);
         if self.version > 0 {
-            let result = compress_body(self.level, self.locality, &body, &mut bytes);
+            let result = compress_body(self.level, self.locality, body, &mut bytes);
             compression = result.compression;
             stats.compressor_input_bytes = result.compressor_input_bytes as u64;
         } else {
-            bytes.extend_from_slice(&body);
+            bytes.extend_from_slice(body);
         }
         let (header, stored_body) = bytes.split_at_mut(HEADER_SIZE);
         header.copy_from_slice(&encode_header(self.version, kind, stored_body)?);
@@ -135,13 +136,13 @@ pub struct Body<'a> {
 
 impl<'a> Body<'a> {
     /// `limit` is the maximum size after decompression, bytes.
-    pub fn decode(packet: &'a Packet, limit: usize) -> Result<Self, PacketError> {
+    pub fn decode(packet: &'a Packet<impl AsRef<[u8]>>, limit: usize) -> Result<Self, PacketError> {
         let version = packet.version;
         let kind = packet.kind;
         let (compression, bytes) = if version == 0 || kind.has_fixed_layout() {
-            (Compression::None, Cow::Borrowed(&*packet.body))
+            (Compression::None, Cow::Borrowed(packet.body.as_ref()))
         } else {
-            let body = decompress_body(&packet.body, limit)?;
+            let body = decompress_body(packet.body.as_ref(), limit)?;
             (body.compression, body.raw)
         };
         Ok(Self {

@@ -226,6 +226,12 @@ pub fn put(out: &mut Vec<u8>, value: i64) {
     out.truncate(end);
 }
 
+/// The number of bytes that [`put`] appends.
+#[inline]
+pub fn varint_len(value: i64) -> usize {
+    put_at(&mut [0; MAX_LEN], 0, value)
+}
+
 /// Like [`put`], but overwrites `out` from `offset` on, where it must have room for [`MAX_LEN`] bytes. Returns the offset
 /// after the integer.
 #[inline]

@@ -203,15 +203,19 @@ impl WriteCause {
 
     /// Joins the [names](Self::NAMES) that apply.
     pub(crate) fn describe(applies: [bool; 7]) -> String {
-        let names = Self::NAMES.into_iter().zip(applies);
-        let names: Vec<_> = names
-            .filter_map(|(name, applies)| applies.then_some(name))
-            .collect();
-        if names.is_empty() {
-            "none".to_owned()
-        } else {
-            names.join("+")
+        let mut text = String::new();
+        for (name, applies) in Self::NAMES.into_iter().zip(applies) {
+            if applies {
+                if !text.is_empty() {
+                    text.push('+');
+                }
+                text.push_str(name);
+            }
         }
+        if text.is_empty() {
+            text.push_str("none");
+        }
+        text
     }
 }
 

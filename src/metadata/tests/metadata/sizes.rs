@@ -219,7 +219,7 @@ fn stored_row_has_known_bytes() {
     written.add_bookkeeping(88);
     assert_eq!(
         hex::encode(written.encode()),
-        "030384c9010403ad02c994025901330f000000000100000f000000000100000f00000000010000b27ec215"
+        "038384c9010403ad02c994025901330f000000000100000f000000000100000f000000000100001df602b8"
     );
     written.revision = 1;
     assert_eq!(single_rows(&store_of([written.clone()])), [written.clone()]);

@@ -266,6 +266,13 @@ impl Cluster {
         self.ctx.now = self.ctx.now.max(at);
         self.ctx.trace.add_word(self.ctx.now);
         event.digest(&mut self.ctx.trace);
+        self.deliver(event)
+    }
+
+    /// Returns the event that a process handles now, if any, when this one has left the queue. Inlined, because an event is large
+    /// to copy.
+    #[inline(always)]
+    fn deliver(&mut self, event: Event) -> Option<Event> {
         if let Event::Resumed(process) = event {
             return self.resume(process).filter(|event| self.is_current(event));
         }
@@ -286,10 +293,16 @@ impl Cluster {
 
     /// Takes and handles the next event, and those that are due by a time, until one has an output that needs an
     /// action. The number of events is limited, so that the caller can do other work in between.
+    ///
+    /// These events are not added to the [hash of the trace](Self::trace_hash), which only a checked simulation reports.
     pub fn step_until(&mut self, time: Micros) -> Vec<ClusterOutput> {
         for _ in 0..MAX_EVENTS_PER_STEP {
             let previous = self.ctx.outputs.len();
-            if let Some(event) = self.next_event() {
+            let Some((at, event)) = self.ctx.queue.pop() else {
+                break;
+            };
+            self.advance_to(at);
+            if let Some(event) = self.deliver(event) {
                 self.on_event(event);
             }
             let mut new = self.ctx.outputs.iter().skip(previous);

@@ -80,19 +80,16 @@ impl Cluster {
         ) else {
             return;
         };
-        while self.connections.has_room(&self.ctx, id, at)
-            && let Some(bytes) = driver.poll_transmit(clocks, id)
-        {
+        let mut has_room = self.connections.has_room(&self.ctx, id, at);
+        while has_room && let Some(bytes) = driver.poll_transmit(clocks, id) {
             self.connections
                 .send(&mut self.ctx, &self.network, id, at, bytes);
+            has_room = self.connections.has_room(&self.ctx, id, at);
         }
         if driver.must_close(clocks, id) {
             return self.close_connection(id, at);
         }
-        let next_at = driver
-            .endpoint()
-            .next_at(id)
-            .filter(|_| self.connections.has_room(&self.ctx, id, at));
+        let next_at = driver.endpoint().next_at(id).filter(|_| has_room);
         let next_at = next_at.unwrap_or(self.ctx.now + FULL_POLL_INTERVAL);
         self.connections
             .set_driver_timer(&mut self.ctx, id, next_at);
@@ -141,11 +138,11 @@ impl Cluster {
             let Some(id) = self.connections.at_node(index, driver) else {
                 continue;
             };
-            while self.connections.has_room(&self.ctx, id, at)
-                && let Some(bytes) = node.poll_transmit(now, wall_clock, driver)
-            {
+            let mut has_room = self.connections.has_room(&self.ctx, id, at);
+            while has_room && let Some(bytes) = node.poll_transmit(now, wall_clock, driver) {
                 self.connections
                     .send(&mut self.ctx, &self.network, id, at, bytes);
+                has_room = self.connections.has_room(&self.ctx, id, at);
             }
             if let Some(reason) = node.close_reason(driver) {
                 self.ctx.emit(ClusterEvent::Disconnected(
@@ -155,9 +152,7 @@ impl Cluster {
                 self.connections.close(&mut self.ctx, &self.network, id, at);
                 node.on_closed(now, driver);
             }
-            let transmit_at = node
-                .next_transmit_at(driver)
-                .filter(|_| self.connections.has_room(&self.ctx, id, at));
+            let transmit_at = node.next_transmit_at(driver).filter(|_| has_room);
             next_at = next_at.min(transmit_at.unwrap_or(now + FULL_POLL_INTERVAL));
         }
         let next_at = node.next_tick_at().map_or(next_at, |at| at.min(next_at));

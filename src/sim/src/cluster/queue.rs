@@ -87,6 +87,7 @@ impl<E> EventQueue<E> {
     }
 
     /// Removes the next event; returns it with its time.
+    #[inline(always)]
     pub(crate) fn pop(&mut self) -> Option<(Micros, E)> {
         let Place { at, index, .. } = self.heap.pop()?;
         self.free.push(index);

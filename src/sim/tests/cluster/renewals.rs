@@ -48,8 +48,8 @@ fn compaction_removes_old_batches_and_keeps_their_size_rows() {
     let (simulation, _) = simulate_ten_minutes("[cluster]\ntables = 4\n[store]\nretain = '60s'");
     let store = simulation.store();
     let compacted = store.compacted_revision().unwrap();
-    let rows = store.range(&size_range(None)).unwrap();
-    let retained = rows.iter().filter(|row| row.mod_revision > compacted);
+    let rows = sizes::read(store, 0, None, None).unwrap();
+    let retained = rows.iter().filter(|row| row.revision > compacted);
     let retained = retained.count();
     assert!(
         (24..=50).contains(&retained),

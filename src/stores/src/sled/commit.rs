@@ -45,7 +45,7 @@ impl Commit {
         let revision = version.mod_revision;
         let value = version.value.map(|value| {
             if value.len() <= MAX_INLINE_BYTES {
-                return StoredValue::Inline((&*value).into());
+                return StoredValue::Inline(value);
             }
             let chunked = ChunkedValue::new(revision, slot, &value);
             self.large_values.push((chunked, value));

@@ -11,9 +11,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use leasehold_metastorage::mvcc::{self, History, Limits, Position};
 use leasehold_metastorage::notify::{Monitor, poisoned_error};
 use leasehold_metastorage::store::{
-    Entry, Outcome, Range, Reason, ReasonKind, Revision, StoreError, Transaction,
+    Change, Entry, Outcome, Range, Reason, ReasonKind, Revision, StoreError, Transaction,
+    WatchEvent,
 };
-use parking_lot::{FairMutex, FairMutexGuard};
+use parking_lot::{FairMutex, FairMutexGuard, Mutex};
 use tempfile::TempDir;
 
 use crate::sled::chunks;
@@ -23,7 +24,7 @@ use crate::sled::durability::{DurableRevision, RedoFile, StoreMarker};
 use crate::sled::error::{Health, file_error, read_error};
 use crate::sled::guarded::{GuardedDb, SledError};
 use crate::sled::latest::LatestVersions;
-use crate::sled::obsolete::ObsoleteRows;
+use crate::sled::obsolete::{ObsoleteRows, SupersededCache, SupersededVersions};
 use crate::sled::options::SledOptions;
 use crate::sled::overlay::{Overlay, Tree};
 use crate::sled::rows::{self, Rows};
@@ -52,6 +53,8 @@ pub(crate) struct Database {
     pub durable_revision: DurableRevision,
     /// The readable revisions. A revision is added once its transaction is on disk, or deferred.
     pub position: Monitor<Position>,
+    /// The changes of the last transaction. A watch that keeps up takes them from here, and need not read their rows.
+    pub last_event: Mutex<Option<WatchEvent>>,
     pub health: Health,
     /// The highest number of rows that one read, write or deletion has handled while commits had to wait.
     pub max_slice_rows: AtomicUsize,
@@ -79,6 +82,7 @@ struct Writer {
     /// The sum of the [`rows::version_bytes`] of all versions, with the changes in the overlay.
     version_bytes: u64,
     latest: LatestVersions,
+    superseded: SupersededCache,
 }
 
 impl Writer {
@@ -142,6 +146,7 @@ impl Database {
             redo_file,
             durable_revision: DurableRevision::open(path)?,
             position: Monitor::default(),
+            last_event: Mutex::default(),
             health: Health::default(),
             max_slice_rows: AtomicUsize::new(0),
             write_lock: FairMutex::new(Writer {
@@ -150,6 +155,7 @@ impl Database {
                 has_deferred: false,
                 large_value_bytes: 0,
                 latest: LatestVersions::new(highest_key),
+                superseded: SupersededCache::default(),
                 version_bytes: written_bytes.saturating_add(rows::inserted_version_bytes(&logged)?),
             }),
             options,
@@ -231,6 +237,30 @@ impl Database {
         self.with_rows(|rows| read(rows, self.position()?))
     }
 
+    /// Reads a key at a revision, or at the latest one.
+    pub(crate) fn get(
+        &self,
+        key: &[u8],
+        at: Option<Revision>,
+    ) -> Result<Option<Entry>, StoreError> {
+        // Drivers read the cluster record twice a second. The writer's cache has it, but a read must not wait for a commit.
+        // At revision 0 the cache can have the versions of an import, which are not readable yet.
+        if at.is_none()
+            && self.position()?.revision > 0
+            && let Some(writer) = self.write_lock.try_lock()
+        {
+            return self.read(|rows, position| {
+                let version = writer.latest.over(*rows).newest(key, position.revision)?;
+                // A large value takes long to load.
+                drop(writer);
+                version.map_or(Ok(None), |version| {
+                    mvcc::load_entry(rows, key.into(), &version)
+                })
+            });
+        }
+        self.read(|rows, position| mvcc::get(rows, key, position.resolve_revision(at)?))
+    }
+
     /// Reads a range in slices, between which commits can run.
     pub(crate) fn range(&self, range: &Range) -> Result<Vec<Entry>, StoreError> {
         loop {
@@ -295,6 +325,17 @@ impl Database {
             writer.space.check_write(&self.path)?;
         }
         let revision = decision.outcome.revision;
+        let superseded = self.with_rows(|rows| {
+            SupersededVersions::of_writes(&writer.latest.over(*rows), revision, &decision.writes)
+        })?;
+        let changes = decision
+            .writes
+            .iter()
+            .map(|(key, entry)| Change {
+                key: key.clone(),
+                entry: entry.clone(),
+            })
+            .collect();
         let mut commit = Commit::default();
         commit.add_revision(revision, decision.writes);
         let after = Position {
@@ -302,10 +343,12 @@ impl Database {
             ..self.position()?
         };
         self.commit(&mut writer, after, commit)?;
+        writer.superseded.push(superseded);
         writer.has_deferred = self.options.defer_sync;
         if !writer.has_deferred {
             self.durable_revision.advance(revision);
         }
+        *self.last_event.lock() = Some(WatchEvent { revision, changes });
         self.position.lock()?.revision = revision;
         self.position.notify();
         if self.is_overlay_full(&writer)? {
@@ -342,8 +385,14 @@ impl Database {
     /// first event.
     pub(crate) fn delete_slice(&self) -> Result<bool, StoreError> {
         let mut writer = self.lock_writer()?;
-        let obsolete = self
-            .read(|rows, position| ObsoleteRows::find(rows, position.compacted, ROWS_PER_SLICE))?;
+        let obsolete = self.read(|rows, position| {
+            ObsoleteRows::find(
+                rows,
+                &mut writer.superseded,
+                position.compacted,
+                ROWS_PER_SLICE,
+            )
+        })?;
         if obsolete.rows.is_empty() {
             return Ok(false);
         }

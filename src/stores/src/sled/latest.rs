@@ -47,7 +47,7 @@ impl LatestVersions {
     }
 
     /// The history of `rows`, for reads at the latest revision only.
-    pub(crate) fn over<'a>(&'a self, rows: Rows<'a>) -> impl History {
+    pub(crate) fn over<'a>(&'a self, rows: Rows<'a>) -> impl History<Value = StoredValue> {
         CachedRows { cache: self, rows }
     }
 }

@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use leasehold_metastorage::mvcc::{self, Cursor};
+use leasehold_metastorage::mvcc::Cursor;
 use leasehold_metastorage::notify::Deadline;
 use leasehold_metastorage::store::{
     CrashableStore, Entry, Metastorage, Outcome, Range, Reason, ReasonKind, Revision, StoreError,
@@ -206,8 +206,7 @@ impl Metastorage for SledStore {
     }
 
     fn get(&self, key: &[u8], at: Option<Revision>) -> Result<Option<Entry>, StoreError> {
-        self.database
-            .read(|rows, position| mvcc::get(rows, key, position.resolve_revision(at)?))
+        self.database.get(key, at)
     }
 
     fn range(&self, range: &Range) -> Result<Vec<Entry>, StoreError> {
@@ -258,15 +257,29 @@ struct SledWatch {
     database: Arc<Database>,
 }
 
+impl SledWatch {
+    /// The next event among the revisions that are committed now.
+    fn next_committed(&mut self) -> Result<Option<WatchEvent>, StoreError> {
+        let position = self.database.position()?;
+        if !self.cursor.is_behind(position) {
+            return Ok(None);
+        }
+        if let Some(last) = &*self.database.last_event.lock()
+            && let Some(event) = self.cursor.next_from(last, position)
+        {
+            return Ok(Some(event));
+        }
+        self.database
+            .read(|rows, position| self.cursor.next_event(rows, position))
+    }
+}
+
 impl Watch for SledWatch {
     fn next(&mut self, timeout: Duration) -> Result<Option<WatchEvent>, StoreError> {
         let deadline = Deadline::new(timeout);
         loop {
-            let cursor = &mut self.cursor;
-            let event = self
-                .database
-                .read(|rows, position| cursor.next_event(rows, position))?;
-            if event.is_some() {
+            let event = self.next_committed()?;
+            if event.is_some() || timeout.is_zero() {
                 return Ok(event);
             }
             let has_revision = |position: &_| self.cursor.is_behind(*position);

@@ -1,11 +1,89 @@
 //! [`ObsoleteRows`]: a slice of compacted history, which is deleted at once.
 
+use std::collections::{BTreeMap, VecDeque};
+
 use ::sled::IVec;
-use leasehold_metastorage::mvcc;
-use leasehold_metastorage::store::{Revision, StoreError};
+use leasehold_metastorage::mvcc::{self, History, KeyVersion, Version};
+use leasehold_metastorage::store::{Bytes, Entry, Revision, StoreError};
 
 use crate::sled::chunks::ChunkedValue;
 use crate::sled::rows::{self, Rows, StoredValue};
+
+/// Number of versions at which a [`SupersededCache`] is full. Drivers replace about 2,500 within the default retention.
+const MAX_CACHED_VERSIONS: usize = 4_096;
+
+/// The [`mvcc::superseded_versions`] of revisions that are not compacted yet. A transaction has these at hand, while a compaction would need
+/// several reads for each key.
+#[derive(Debug, Default)]
+pub(crate) struct SupersededCache {
+    /// Ascending.
+    revisions: VecDeque<SupersededVersions>,
+    /// Number of versions in `revisions`.
+    versions: usize,
+}
+
+/// The versions that are obsolete when a revision is compacted.
+#[derive(Debug)]
+pub(crate) struct SupersededVersions {
+    revision: Revision,
+    versions: Vec<KeyVersion<StoredValue>>,
+}
+
+impl SupersededVersions {
+    /// Finds them for the writes of a revision, which `history` does not have yet.
+    pub(crate) fn of_writes(
+        history: &impl History<Value = StoredValue>,
+        revision: Revision,
+        writes: &BTreeMap<Bytes, Option<Entry>>,
+    ) -> Result<Self, StoreError> {
+        let mut versions = Vec::new();
+        for (key, entry) in writes {
+            // A tombstone is deleted with its own revision.
+            let previous = history.newest(key, revision - 1)?;
+            if let Some(previous) = previous.filter(|previous| previous.value.is_some()) {
+                versions.push((key.clone(), previous));
+            }
+            if entry.is_none() {
+                let tombstone = Version {
+                    create_revision: 0,
+                    mod_revision: revision,
+                    version: 0,
+                    value: None,
+                };
+                versions.push((key.clone(), tombstone));
+            }
+        }
+        Ok(Self { revision, versions })
+    }
+}
+
+impl SupersededCache {
+    /// Adds the next committed revision, unless the cache is full. The oldest ones stay, because they are compacted first.
+    pub(crate) fn push(&mut self, superseded: SupersededVersions) {
+        if self.versions < MAX_CACHED_VERSIONS && !superseded.versions.is_empty() {
+            self.versions += superseded.versions.len();
+            self.revisions.push_back(superseded);
+        }
+    }
+
+    /// Returns the superseded versions of the oldest revision that is not deleted yet.
+    fn take(
+        &mut self,
+        rows: &Rows<'_>,
+        revision: Revision,
+    ) -> Result<Vec<KeyVersion<StoredValue>>, StoreError> {
+        if self
+            .revisions
+            .front()
+            .is_some_and(|oldest| oldest.revision == revision)
+            && let Some(oldest) = self.revisions.pop_front()
+        {
+            self.versions -= oldest.versions.len();
+            return Ok(oldest.versions);
+        }
+        mvcc::superseded_versions(rows, revision)
+    }
+}
 
 /// The rows of some consecutive compacted revisions that no read can reach.
 #[derive(Debug, Default)]
@@ -26,6 +104,7 @@ impl ObsoleteRows {
     /// Finds the oldest ones, until `max_rows` are read or found. The last revision is included whole.
     pub(crate) fn find(
         rows: &Rows<'_>,
+        cache: &mut SupersededCache,
         compacted: Revision,
         max_rows: usize,
     ) -> Result<Self, StoreError> {
@@ -38,7 +117,7 @@ impl ObsoleteRows {
                 obsolete.has_more = true;
                 break;
             }
-            for (key, version) in mvcc::superseded_versions(rows, revision)? {
+            for (key, version) in cache.take(rows, revision)? {
                 if let Some(StoredValue::Chunked(chunked)) = version.value {
                     obsolete.large_values.push(chunked);
                     obsolete.row_count += chunked.row_count() as usize;

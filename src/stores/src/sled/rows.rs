@@ -164,7 +164,7 @@ impl History for Rows<'_> {
 
     fn load_value(&self, value: &StoredValue) -> Result<Bytes, StoreError> {
         match value {
-            StoredValue::Inline(value) => Ok(value.as_ref().into()),
+            StoredValue::Inline(value) => Ok(value.clone()),
             StoredValue::Chunked(chunked) => self.read_chunks(*chunked),
         }
     }
@@ -201,7 +201,7 @@ impl History for Rows<'_> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum StoredValue {
     /// The value, stored in the version's record.
-    Inline(IVec),
+    Inline(Bytes),
     /// A value in rows of its own.
     Chunked(ChunkedValue),
 }
@@ -252,9 +252,9 @@ fn event_revision(row: &[u8]) -> Result<Revision, StoreError> {
 pub(crate) fn version_prefix(key: &[u8]) -> Vec<u8> {
     let mut row = Vec::with_capacity(key.len() + 11);
     row.push(VERSION_PREFIX);
-    for &byte in key {
-        row.push(byte);
-        if byte == 0 {
+    for part in key.split_inclusive(|byte| *byte == 0) {
+        row.extend_from_slice(part);
+        if part.ends_with(&[0]) {
             row.push(0xFF);
         }
     }
@@ -322,7 +322,7 @@ pub(crate) fn encode_version(row: &[u8], version: &Version<StoredValue>) -> Vec<
     append_checksum(row, record)
 }
 
-fn decode_version(row: &[u8], record: &IVec) -> Result<Version<StoredValue>, StoreError> {
+fn decode_version(row: &[u8], record: &[u8]) -> Result<Version<StoredValue>, StoreError> {
     let mut content = verify_checksum(row, record)?;
     let invalid = || damaged(row, "the record is not that of a version");
     let (_, mod_revision) = split_version_row(row)?;
@@ -331,9 +331,7 @@ fn decode_version(row: &[u8], record: &IVec) -> Result<Version<StoredValue>, Sto
     let version = take(&mut content).ok_or_else(invalid)?;
     let value = match kind {
         [TOMBSTONE] => None,
-        [INLINE] => Some(StoredValue::Inline(
-            record.subslice(VERSION_HEADER_BYTES, content.len()),
-        )),
+        [INLINE] => Some(StoredValue::Inline(content.into())),
         [CHUNKED] => Some(StoredValue::Chunked(ChunkedValue {
             revision: mod_revision,
             slot: u32::from_le_bytes(*take(&mut content).ok_or_else(invalid)?),

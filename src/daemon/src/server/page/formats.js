@@ -75,9 +75,7 @@ function timePoints() {
   const points = sampled.map((bucket) => ({ time: bucket.from_ms, batch: bucket.formats }));
   const live = liveSample();
   if (live && live.time >= (sampled.at(-1)?.to_ms ?? 0)) points.push(live);
-  // Two buckets can have the same sample. A slow one would then not count as an outlier.
-  const timesOf = (/** @type {Point} */ { batch }) => LINES.map(({ name }) => [batch[name]?.write_us, batch[name]?.read_us]).join();
-  return points.filter((point, i) => i === 0 || timesOf(point) !== timesOf(points[i - 1]));
+  return points;
 }
 
 /** @param {Figures | undefined} figures @param {Field} field */

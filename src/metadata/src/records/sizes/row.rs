@@ -8,7 +8,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_metastorage::store::{Entry, Revision};
 use serde::{Deserialize, Serialize};
 
-use crate::records::checksum::with_checksum;
+use crate::records::checksum::{CHECKSUM_BYTES, with_checksum};
 use crate::records::keys::{
     BATCH_KEY, DELTA_KEY_BYTES, HEARTBEAT_BYTES, RecordError, SIZE_KEY_BYTES, SIZE_PREFIX, checked,
     time_in_key,
@@ -24,11 +24,17 @@ pub(crate) const DELTA_FORMAT: &str = "delta";
 /// First byte of a stored row or bucket. Earlier builds have written lower ones.
 pub(super) const TAG: u8 = 3;
 
+/// The tag, the causes and the format.
+const HEADER_BYTES: usize = 3;
+
 /// Stands for a delta in place of the code of a format.
 const DELTA_CODE: u8 = 0;
 
 /// Added to the code of a format for a snapshot of the layout `delta`.
 const SNAPSHOT_FLAG: u8 = 0x80;
+
+/// Added to the bits of the causes if the row ends with the times of a sample.
+const TIMES_FLAG: u8 = 0x80;
 
 /// The usual share of a renewal in the pack and the bucket of its 10 minutes, bytes.
 pub const PACKED_AND_MERGED_BYTES: u64 = 6;
@@ -120,17 +126,15 @@ impl SizeRow {
 
     /// Adds bytes of other keys and values, which no other row includes.
     pub fn add_bookkeeping(&mut self, bytes: u64) {
-        if bytes > 0 {
-            self.other_bytes = self.other_bytes.saturating_add(bytes);
-            self.set_totals(&self.encode());
-        }
+        self.other_bytes = self.other_bytes.saturating_add(bytes);
+        self.set_totals();
     }
 
     /// Sets the estimated sizes of the batch, and the times of a sample if there are any. Exact sizes are not replaced.
     pub fn set_formats(&mut self, estimates: ComparedFormats) {
         self.formats = estimates;
         self.set_exact_sizes();
-        self.set_totals(&self.encode());
+        self.set_totals();
     }
 
     /// Estimates the mean `bookkeeping_bytes` of a delta that only renews these leases, with a single driver.
@@ -191,33 +195,24 @@ impl SizeRow {
         figures.is_estimate = false;
     }
 
-    /// Sets `bookkeeping_bytes` and `stored_bytes`, which include the stored `value` of this row.
-    fn set_totals(&mut self, value: &[u8]) {
+    /// Sets `bookkeeping_bytes` and `stored_bytes`, which include this row itself.
+    fn set_totals(&mut self) {
         let record_key = if self.is_delta() {
             DELTA_KEY_BYTES
         } else {
             BATCH_KEY.len()
         };
-        let with_batch = (record_key + SIZE_KEY_BYTES + value.len() + HEARTBEAT_BYTES) as u64;
+        let with_batch =
+            (record_key + SIZE_KEY_BYTES + self.encoded_len() + HEARTBEAT_BYTES) as u64;
         self.bookkeeping_bytes = self.other_bytes.saturating_add(with_batch);
         self.stored_bytes = self.record_bytes.saturating_add(self.bookkeeping_bytes);
     }
 
-    /// Returns the value to store. The time is in the key.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut causes = 0;
-        for cause in self.cause.split('+') {
-            if let Some(bit) = WriteCause::NAMES.iter().position(|name| *name == cause) {
-                causes |= 1 << bit;
-            }
-        }
-        let code = self.whole_format().map_or(DELTA_CODE, format_code);
-        let flag = if self.is_snapshot { SNAPSHOT_FLAG } else { 0 };
+    /// The numbers that are stored as varints, in their order. A size that is exact or unknown has no estimate, and is 0.
+    fn numbers(&self) -> [u64; 8] {
         let estimate =
             |figures: FormatFigures| figures.bytes.filter(|_| figures.is_estimate).unwrap_or(0);
-        let mut value = Vec::with_capacity(64);
-        value.extend([TAG, causes, code | flag]);
-        for number in [
+        [
             self.leases,
             self.changed,
             self.changed_for_tables,
@@ -226,7 +221,41 @@ impl SizeRow {
             self.other_bytes,
             estimate(self.formats.compact),
             estimate(self.formats.columnar),
-        ] {
+        ]
+    }
+
+    /// The length of the value that [`encode`](Self::encode) returns.
+    fn encoded_len(&self) -> usize {
+        let numbers: usize = self
+            .numbers()
+            .into_iter()
+            .map(|number| reader::varint_len(number as i64))
+            .sum();
+        let times = if self.formats.has_times() {
+            6 * size_of::<u32>()
+        } else {
+            0
+        };
+        HEADER_BYTES + numbers + times + CHECKSUM_BYTES
+    }
+
+    /// Returns the value to store. The time is in the key.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut causes = if self.formats.has_times() {
+            TIMES_FLAG
+        } else {
+            0
+        };
+        for cause in self.cause.split('+') {
+            if let Some(bit) = WriteCause::NAMES.iter().position(|name| *name == cause) {
+                causes |= 1 << bit;
+            }
+        }
+        let code = self.whole_format().map_or(DELTA_CODE, format_code);
+        let flag = if self.is_snapshot { SNAPSHOT_FLAG } else { 0 };
+        let mut value = Vec::with_capacity(64);
+        value.extend([TAG, causes, code | flag]);
+        for number in self.numbers() {
             reader::put(&mut value, number as i64);
         }
         // Times have a fixed length, so that a simulation stores as many bytes on a slow machine as on a fast one.
@@ -257,7 +286,7 @@ impl SizeRow {
         row.revision = entry.mod_revision;
         row.time = time;
         row.set_exact_sizes();
-        row.set_totals(&entry.value);
+        row.set_totals();
         Ok(row)
     }
 
@@ -296,7 +325,7 @@ impl SizeRow {
         } = &mut row.formats;
         compact.bytes = Some(number("compact bytes")?);
         columnar.bytes = Some(number("columnar bytes")?);
-        if !reader.rest().is_empty() {
+        if causes & TIMES_FLAG != 0 {
             for figures in [naive, compact, columnar] {
                 figures.write_us =
                     decode_micros(u32::from_le_bytes(reader.array("write time")?).into());
