@@ -223,7 +223,9 @@ fn describe_large_writes(
         "This run stores about {amount}, and a disk gets up to four times as much. It keeps only the last {}, about {}. \
          With {flag} it stores deltas, which are far smaller.",
         short_duration(store.retain),
-        bytes(stored_in(store.retain)),
+        bytes(stored_in(
+            store.retain.min(run_for.unwrap_or(Duration::MAX))
+        )),
     ))
 }
 

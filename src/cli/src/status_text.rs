@@ -224,7 +224,7 @@ fn describe_misread_batches(status: &Status) -> String {
 /// The table of bytes and times by format, after an empty line.
 fn describe_formats(sample: &FormatSample) -> String {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-    let title = format!("one batch of {}", counted(sample.leases, "lease"));
+    let title = format!("a whole batch of {}", counted(sample.leases, "lease"));
     let mut text = Table::of(&sample.formats)
         .left(&title, |row| row.format.clone())
         .right("size", |row| {

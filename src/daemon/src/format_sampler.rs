@@ -123,7 +123,10 @@ pub(crate) fn measure(format: Format, batch: &LeaseBatch, max_rounds: u32) -> Fo
         let size = codec::naive_size(batch);
         measurement.bytes = Some(size as u64);
         if batch.first_zone().is_some() {
-            measurement.note = Some("it can't store zones, which count as tables".to_owned());
+            measurement.note = Some(
+                "it can't store zones, so it has no times, and its size counts them as tables"
+                    .to_owned(),
+            );
         } else if size > MAX_NAIVE_BYTES {
             measurement.note = Some("above 64 MiB it is not written, to save memory".to_owned());
         }

@@ -13,14 +13,23 @@ use crate::clock::Speed;
 use crate::format_sampler::measure;
 use crate::view::{FormatMeasurement, View};
 
+/// Above this speed, the samples of the thread would be minutes of cluster time apart.
+const MAX_SPEED_FOR_THREAD: f64 = 25.0;
+
+/// Where the samples are taken.
+enum SampleSource {
+    /// On the thread of the `FormatSampler`, which puts the latest one into this view. It delays no renewal.
+    Thread(Arc<View>),
+    /// In the event loop, while the cluster time of a fast simulation waits.
+    EventLoop,
+}
+
 /// The first round warms the caches. Each further round would slow a simulation by more than 1 %.
-const ROUNDS_AT_FULL_SPEED: u32 = 2;
+const ROUNDS_IN_EVENT_LOOP: u32 = 2;
 
 /// Estimates the sizes of each batch from the latest sample, and adds the times of that sample to some of the batches.
 pub(crate) struct SampleRecorder {
-    /// The view in which a thread shows its samples. `None` at full speed, where that thread would miss whole days. Cluster time
-    /// waits for the event loop then, so the event loop takes the samples itself.
-    view: Option<Arc<View>>,
+    source: SampleSource,
     schedule: SampleSchedule,
     sample: ComparedFormats,
     sampled_leases: u64,
@@ -32,12 +41,14 @@ pub(crate) struct SampleRecorder {
 
 impl SampleRecorder {
     pub(crate) fn new(view: Arc<View>, speed: Speed) -> Self {
-        let (view, schedule) = match speed {
-            Speed::Max => (None, SampleSchedule::each_hour()),
-            Speed::Times(_) => (Some(view), SampleSchedule::each_minute()),
+        let (source, schedule) = match speed {
+            Speed::Times(factor) if factor <= MAX_SPEED_FOR_THREAD => {
+                (SampleSource::Thread(view), SampleSchedule::each_minute())
+            }
+            _ => (SampleSource::EventLoop, SampleSchedule::each_hour()),
         };
         Self {
-            view,
+            source,
             schedule,
             sample: ComparedFormats::default(),
             sampled_leases: 0,
@@ -53,7 +64,7 @@ impl SampleRecorder {
             .schedule
             .on_batch(write.time.physical(), write.cause, leases);
         self.are_times_due |= is_due;
-        if let Some(view) = &self.view {
+        if let SampleSource::Thread(view) = &self.source {
             if let Some(sample) = view.format_sample()
                 && self.sampled_revision != Some(sample.revision)
             {
@@ -62,7 +73,7 @@ impl SampleRecorder {
             }
         } else if is_due {
             let measurements =
-                Format::COMPARED.map(|format| measure(format, &write.batch, ROUNDS_AT_FULL_SPEED));
+                Format::COMPARED.map(|format| measure(format, &write.batch, ROUNDS_IN_EVENT_LOOP));
             self.set_sample(leases as u64, &measurements);
         }
         let figures = self.sample.scaled(self.sampled_leases, leases as u64);

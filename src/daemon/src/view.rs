@@ -802,7 +802,7 @@ pub enum LiveEvent {
     Outage(Outage),
     /// A batch was stored.
     #[schemars(skip)]
-    Stored(BatchStats),
+    Stored(Box<BatchStats>),
     /// A batch was not stored, or the outcome is unknown.
     WriteUnconfirmed {
         /// Time of the event.

@@ -536,7 +536,7 @@ impl ViewUpdater {
             });
             if self.view.has_subscribers() {
                 self.view
-                    .publish(LiveEvent::Stored(BatchStats { row, renewal }));
+                    .publish(LiveEvent::Stored(Box::new(BatchStats { row, renewal })));
             }
         }
     }

@@ -35,6 +35,11 @@ impl TimeRangeArgs {
         self.since.is_none() && self.until.is_none()
     }
 
+    /// Whether `--until` is given.
+    pub(crate) const fn has_end(&self) -> bool {
+        self.until.is_some()
+    }
+
     /// Returns the begin (inclusive) and the end (exclusive), milliseconds since the Unix epoch.
     /// Fails if the end is not after the begin.
     pub(crate) fn resolve(&self, newest_ms: u64) -> Result<(u64, Option<u64>), CommandError> {

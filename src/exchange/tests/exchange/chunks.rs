@@ -77,7 +77,7 @@ fn errors_say_what_is_wrong_and_where() {
         .bytes;
     let packet = |version, kind, body: &[u8]| {
         remote(version, CompressionLevel::High)
-            .packet(kind, body.to_vec())
+            .packet(kind, body)
             .unwrap()
             .bytes
     };

@@ -491,7 +491,7 @@ mod tests {
         #[test]
         fn versions_round_trip_only_in_their_row(key in key(), version in version()) {
             let row = version_row(&key, version.mod_revision);
-            let record = encode_version(&row, &version).into();
+            let record = encode_version(&row, &version);
             prop_assert_eq!(decode_version(&row, &record).unwrap(), version.clone());
             let other = version_row(&key, version.mod_revision.wrapping_add(1));
             prop_assert!(decode_version(&other, &record).is_err());
@@ -519,7 +519,7 @@ mod tests {
             for record in [content.clone(), append_checksum(&row, content)] {
                 let _ = decode_event(&row, &record);
                 let _ = decode_number(&row, &record);
-                let _ = decode_version(&row, &record.into());
+                let _ = decode_version(&row, &record);
             }
             let _ = split_version_row(&row);
             let _ = decode_key(&row);

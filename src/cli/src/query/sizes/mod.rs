@@ -40,15 +40,15 @@ const MAX_ROWS_OF_ALL: u64 = 100;
 /// and to read. The second table shows the sizes over time, also for earlier runs. The command
 /// queries the instance that runs on the data directory. If there is none, it reads the directory.
 ///
-/// "Stored" means all keys and values that were written: batches, heartbeats, outages, settings
+/// "Stored" means all keys and values that were written up to the last batch: batches with their headers, heartbeats, outages, settings
 /// and this history of sizes. The disk gets more, because a store adds indexes and rewrites pages.
 ///
 /// A size with ≈ is estimated from samples, because the batches were not stored whole in that
-/// format. A run stores a sample at least once a minute, or at full speed once a simulated hour.
+/// format. A run stores a sample about once a minute, or above --speed 25 at least once a simulated hour.
 /// The times are the means of the samples in the range.
 ///
-/// The sizes of single batches are kept for the time of the setting retain-sizes, by default a
-/// day. After that only their sums of 10 minutes remain.
+/// The sizes of single batches are kept for a day, or for the time of retain-sizes in the file of
+/// --config. After that only their sums of 10 minutes remain.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     leasehold sizes --by 1d\n  \
@@ -267,7 +267,12 @@ impl Sizes {
                 "No batch is stored in this range.\n"
             });
         }
-        let latest = format_sizes(source);
+        // The latest batch may be far outside a range with an end.
+        let latest = if self.range.has_end() {
+            None
+        } else {
+            format_sizes(source)
+        };
         print_with(|out| text::write_result(out, summary, latest.as_ref()))
     }
 

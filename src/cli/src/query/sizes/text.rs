@@ -198,6 +198,7 @@ pub(super) fn write_result(
     Table::of(&rows)
         .left("", |row| row.name.to_owned())
         .right("latest batch", |row| row.latest.clone())
+        .only_if(latest.is_some())
         .right(&range, |row| row.range.clone())
         .right("per day", |row| row.per_day.clone())
         .only_if(summary.rate_period_ms.is_some())
@@ -206,15 +207,10 @@ pub(super) fn write_result(
         .right("read", |row| row.read.clone())
         .only_if(has_times)
         .write(out)?;
-    if summary
-        .formats
-        .to_array()
-        .iter()
-        .any(|figures| figures.is_estimate)
-    {
-        writeln!(out, "≈ marks a size that is estimated from samples.")?;
-    }
-    Ok(())
+    writeln!(
+        out,
+        "The formats show each batch as if whole. ≈ marks an estimate from samples."
+    )
 }
 
 fn headline(summary: &SizeSummary) -> String {

@@ -105,7 +105,7 @@ impl StoreQuery for TableSizesQuery {
             }
             None => ApiError::not_found("the cluster has stored no batch yet"),
         })?;
-        let compact = compact_bytes(store, self.revision, &state)?;
+        let compact = read_as_compact(store, self.revision, &state)?;
         let breakdown =
             analyze_sizes(None, &compact).map_err(|error| ApiError::internal(error.to_string()))?;
         let mut tables = Vec::new();
@@ -159,8 +159,9 @@ impl StoreQuery for TableSizesQuery {
     }
 }
 
-/// The batch in the compact format. If it was stored so, these are the stored bytes, which can be of another variant or writer.
-fn compact_bytes(
+/// The batch in the compact format. If it was stored so, these are the stored bytes: encoding it again could choose another
+/// variant of the format, or order the nodes differently than Ignite did.
+fn read_as_compact(
     store: &dyn Metastorage,
     at: Option<Revision>,
     state: &StoredState,

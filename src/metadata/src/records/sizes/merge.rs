@@ -67,8 +67,9 @@ pub(crate) fn merge_transaction(
     // A store keeps deleted keys until they are compacted. A range from 0 would pass over all of them.
     let merged_until = last_key_time(store, SIZE_BUCKET_PREFIX, merge_until)?.unwrap_or(0);
     let packed_until = last_key_time(store, SIZE_PACK_PREFIX, pack_until)?.unwrap_or(merged_until);
-    pack_rows(store, packed_until, pack_until, &mut transaction)?;
+    // Packs are read first. Otherwise a concurrent request could write a pack in between that this one writes and deletes.
     merge_packs(store, merged_until, merge_until, &mut transaction)?;
+    pack_rows(store, packed_until, pack_until, &mut transaction)?;
     Ok((!transaction.success.is_empty()).then_some(transaction))
 }
 

@@ -5,10 +5,10 @@ use crate::records::request::WriteCause;
 /// The pause after the first sample of changed leases, milliseconds.
 const FIRST_PAUSE_MS: u64 = 5_000;
 
-/// The leases count as changed when one in this many has changed since the last sample.
-const CHANGED_SHARE: u64 = 10;
+/// A new sample is due when more than this share of the leases has changed since the last one.
+const MAX_CHANGED_PERCENT: u64 = 10;
 
-/// Chooses the batches to sample, by cluster time alone. So a simulation samples the same batches each time that it runs.
+/// Decides when the next sample is due. It uses only cluster time, so the speed of the machine changes nothing.
 ///
 /// The first batch of each interval is sampled, and so is the first plain renewal after many leases have changed. After that
 /// renewal the pauses double, because `compact` stores the age of a lease, which needs more bytes as it grows.
@@ -48,7 +48,7 @@ impl SampleSchedule {
             return true;
         };
         self.changed_since_sample += u64::from(cause.changed());
-        let has_changed = self.changed_since_sample > leases as u64 / CHANGED_SHARE;
+        let has_changed = self.changed_since_sample > leases as u64 * MAX_CHANGED_PERCENT / 100;
         let is_pause_over = time >= sampled_at.saturating_add(self.pause_ms);
         let is_new_interval = time / self.interval_ms != sampled_at / self.interval_ms;
         // A batch in the middle of a change is not like the batches after it.

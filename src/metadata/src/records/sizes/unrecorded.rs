@@ -8,7 +8,7 @@ use crate::records::sizes::row::SizeRow;
 
 /// The bytes that a watch of all keys has delivered, minus the bytes that the size rows among them account for.
 ///
-/// These are heartbeats, outages, the cluster record, and packed and merged size rows. The next size row includes them. Each
+/// These are heartbeats, outages, the cluster record, and rewritten old sizes. The next size row has them as bookkeeping. Each
 /// driver watches the writes of all drivers, so the count is right after a takeover or a lost acknowledgement too.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct UnrecordedBytes {
@@ -23,7 +23,8 @@ impl UnrecordedBytes {
         Self { bytes: 0, revision }
     }
 
-    /// Counts the next event of a watch of all keys. Returns its changes below [`LEASE_PREFIX`], if it has any.
+    /// Counts the next event of a watch of all keys. Returns the part for the decoder of leases: the changes of keys that
+    /// begin with [`LEASE_PREFIX`], if there are any.
     pub fn count(&mut self, mut event: WatchEvent) -> Option<WatchEvent> {
         let mut recorded = 0;
         for entry in event
@@ -35,7 +36,7 @@ impl UnrecordedBytes {
             if entry.key.starts_with(SIZE_PREFIX)
                 && let Ok(row) = SizeRow::from_entry(entry)
             {
-                recorded = row.stored_bytes;
+                recorded = row.stored_bytes.saturating_add(recorded);
             }
         }
         // A row can include writes from before this watch began.
