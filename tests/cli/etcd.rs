@@ -126,7 +126,7 @@ fn cluster_in_etcd_is_continued_and_queried() {
     for (arguments, wanted) in [
         (vec!["leases", "table/1/0"], "accepted"),
         (vec!["leases", "--json"], "\"holder_name\""),
-        (vec!["sizes", "--last", "3"], "snapshot"),
+        (vec!["sizes", "--last", "3"], "3 batches stored "),
         (vec!["verify"], "no damage found"),
     ] {
         let output = leasehold(&[&arguments[..], &["--store", &address]].concat());

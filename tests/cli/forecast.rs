@@ -42,7 +42,7 @@ impl RealRun {
         let data = tempfile::tempdir().unwrap();
         let mut command = program();
         let arguments = format!(
-            "run --log error --allow-faults --listen 127.0.0.1:0 --tables {} {flags} --data",
+            "run --log error --format columnar --listen 127.0.0.1:0 --tables {} {flags} --data",
             tables()
         );
         let (process, url, _) = start_run(command.args(arguments.split(' ')).arg(data.path()));
