@@ -11,6 +11,7 @@
 )]
 
 use std::hint::black_box;
+use std::time::Duration;
 
 use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, Criterion, SamplingMode, criterion_group, criterion_main};
@@ -49,5 +50,16 @@ fn start_group<'a>(criterion: &'a mut Criterion, name: &str) -> BenchmarkGroup<'
     group
 }
 
-criterion_group!(benches, ticket);
+/// With criterion's defaults, a slow machine needs two minutes, half of them for the statistics and the plots.
+fn config() -> Criterion {
+    Criterion::default()
+        .warm_up_time(Duration::from_secs(1))
+        .nresamples(10_000)
+}
+
+criterion_group! {
+    name = benches;
+    config = config();
+    targets = ticket
+}
 criterion_main!(benches);
