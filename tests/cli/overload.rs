@@ -13,8 +13,9 @@ use crate::support::slow_clients::{connect, repeated_request};
 /// How long the clients stay connected. Longer than a lease.
 const OVERLOAD_TIME: Duration = Duration::from_secs(6);
 
-/// Longest time for a health check.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time after which a health check counts as blocked. The server closes the first slow clients after 10 s, so a check that
+/// has to wait for them fails. A busy test machine alone can delay a check by more than a second.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Limit for the growth of a process's memory.
 const MAX_GROWTH_BYTES: u64 = 200 * 1024 * 1024;
