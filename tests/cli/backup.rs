@@ -9,7 +9,7 @@ use std::time::Duration;
 use leasehold_daemon::recovery::store_path;
 use leasehold_format::codec::{Format, encode};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_metadata::records::{BATCH_KEY, SIZE_PREFIX};
+use leasehold_metadata::records::{BATCH_KEY, sizes};
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Transaction};
 use leasehold_stores::sled::{SledOptions, SledStore};
 use leasehold_test_util::{RunningProcess, send_signal, wait_until};
@@ -106,10 +106,11 @@ fn running_cluster_is_backed_up_and_restored() {
     instance.stderr(Stdio::null()).stdout(Stdio::null());
     let mut instance = RunningProcess(instance.spawn().unwrap());
     let url = wait_for_instance(&path.join("data"), &mut instance.0).url;
+    // After half an hour of cluster time, some size rows are packed and others still have their keys.
     wait_until("batches", || {
         let (output, _) = output(path, &["sizes", "--json", "--data", "data"]);
         let rows = serde_json::from_slice::<Value>(&output.stdout);
-        rows.is_ok_and(|sizes| sizes["summary"]["rows"].as_u64() > Some(50))
+        rows.is_ok_and(|sizes| sizes["summary"]["rows"].as_u64() > Some(720))
     });
     let first: Value = serde_json::from_str(&stdout_of(
         path,
@@ -131,9 +132,9 @@ fn running_cluster_is_backed_up_and_restored() {
     send_signal(instance.0.id(), "INT");
     assert!(instance.0.wait().unwrap().success());
 
-    // Size rows never change. Those of a copy are the first rows of the original.
+    // Packing changes no size row, so those of a copy are the first rows of the original.
     let original = open(&path.join("data"));
-    let sizes = entries(&original, &Range::prefix(SIZE_PREFIX));
+    let rows = sizes::read(&original, 0, None, None).unwrap();
     let mut last = 0;
     for name in ["1", "2", "3"] {
         let data = format!("data-{name}");
@@ -143,9 +144,9 @@ fn running_cluster_is_backed_up_and_restored() {
         let revision = copy.revision().unwrap();
         assert!(revision > last, "the revision increases");
         last = revision;
-        let copied = entries(&copy, &Range::prefix(SIZE_PREFIX));
-        let before = sizes.partition_point(|row| row.mod_revision <= revision);
-        assert!(copied == sizes[..before], "{name}: {before} rows");
+        let copied = sizes::read(&copy, 0, None, None).unwrap();
+        let before = rows.partition_point(|row| row.revision <= revision);
+        assert!(copied == rows[..before], "{name}: {before} rows");
         drop(copy);
         let verified = stdout_of(path, &["verify", "--data", &data]);
         assert!(verified.contains("no damage found"), "{verified}");

@@ -8,8 +8,7 @@ use std::process::{Command, Output, Stdio};
 use leasehold_daemon::recovery::{Instance, store_path};
 use leasehold_daemon::view::{LeaseInfo, LiveEvent, View};
 use leasehold_format::model::lease::Lease;
-use leasehold_metadata::records::{BATCH_KEY, SizeRow, size_range};
-use leasehold_metastorage::store::Metastorage;
+use leasehold_metadata::records::{BATCH_KEY, sizes};
 use leasehold_test_util::{free_port, send_signal, wait_until};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -517,11 +516,7 @@ fn contains(row: &[u8], part: &[u8]) -> bool {
 fn verify_reports_flipped_bits() {
     let data = stored_cluster();
     let data = data.path();
-    let rows: Vec<_> = {
-        let rows = cluster::open(data).range(&size_range(None)).unwrap();
-        let row = rows.iter().map(|row| SizeRow::from_entry(row).unwrap());
-        row.collect()
-    };
+    let rows = sizes::read(&cluster::open(data), 0, None, None).unwrap();
     let mut later = rows.iter().skip_while(|row| row.is_delta());
     let snapshot = later.next().unwrap();
     let early = snapshot.revision.to_be_bytes();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold_daemon::recovery::{Instance, store_path};
 use leasehold_daemon::view::Status;
-use leasehold_metadata::records::{BATCH_KEY, SizeRow, decode_batch, size_range};
+use leasehold_metadata::records::{BATCH_KEY, SizeRow, decode_batch, sizes};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_stores::backup;
 use leasehold_stores::sled::SledStore;
@@ -51,10 +51,7 @@ fn wait_for_batches(instance: &Instance) {
 
 fn rows(data: &Path) -> Vec<SizeRow> {
     let store = SledStore::open_existing(store_path(data)).unwrap();
-    let rows = store.range(&size_range(None)).unwrap();
-    rows.iter()
-        .map(|row| SizeRow::from_entry(row).unwrap())
-        .collect()
+    sizes::read(&store, 0, None, None).unwrap()
 }
 
 #[test]

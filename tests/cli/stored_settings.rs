@@ -6,7 +6,7 @@ use std::path::Path;
 use leasehold_daemon::recovery::store_path;
 use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::records::cluster::{RECORD_KEY, read_catalog};
-use leasehold_metadata::records::size_range;
+use leasehold_metadata::records::sizes;
 use leasehold_metastorage::store::{Metastorage, Transaction};
 use leasehold_stores::sled::SledStore;
 use serde_json::{Value, json};
@@ -58,7 +58,7 @@ fn history_start(folder: &Path) -> (u64, u64) {
     let store = store(folder);
     (
         store.compacted_revision().unwrap(),
-        store.range(&size_range(None)).unwrap()[0].mod_revision,
+        sizes::read(&store, 0, None, None).unwrap()[0].revision,
     )
 }
 

@@ -303,11 +303,11 @@ fn running_cluster_is_compared_and_has_samples_and_metrics() {
         response.body_mut().read_to_string().unwrap()
     };
     let sample = eventually("a batch is sampled", || {
-        let batches: Value = get("/v1/batches?last=1").parse().unwrap();
-        let formats = batches["rows"][0]["formats"].clone();
-        formats["naive"]["write_us"]
-            .is_f64()
-            .then_some(formats)
+        let batches: Value = get("/v1/batches").parse().unwrap();
+        let rows = batches["rows"].as_array().unwrap();
+        rows.iter()
+            .map(|row| row["formats"].clone())
+            .rfind(|formats| formats["naive"]["write_us"].is_f64())
             .ok_or("none yet")
     });
     assert_eq!(sample["naive"]["bytes"], 17_704);

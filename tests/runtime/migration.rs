@@ -13,7 +13,7 @@ use leasehold_format::model::lease::Lease;
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::config::Origin;
 use leasehold_metadata::records::verify::verify;
-use leasehold_metadata::records::{self, DELTA_PREFIX, SizeRow, decode_batch, size_range};
+use leasehold_metadata::records::{self, DELTA_PREFIX, decode_batch, sizes};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Range;
 use leasehold_scenario::Scenario;
@@ -68,9 +68,8 @@ fn memory() -> OpenStore {
 
 /// The formats of the batches that were written after a revision.
 fn written_formats(store: &OpenStore, after: u64) -> Vec<String> {
-    let rows = store.store.range(&size_range(None)).unwrap();
-    rows.iter()
-        .map(|row| SizeRow::from_entry(row).unwrap())
+    let rows = sizes::read(&*store.store, 0, None, None).unwrap();
+    rows.into_iter()
         .filter(|row| row.revision > after)
         .map(|row| row.format)
         .collect()

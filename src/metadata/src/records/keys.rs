@@ -115,15 +115,6 @@ pub(super) fn time_range(prefix: &[u8], since: u64, until: Option<u64>) -> Range
     range
 }
 
-/// Returns the range of all size rows written at `since` or later, oldest first.
-pub fn size_range(since: Option<HybridTimestamp>) -> Range {
-    let mut range = Range::prefix(SIZE_PREFIX);
-    if let Some(since) = since {
-        range.start = size_key(since).to_vec();
-    }
-    range
-}
-
 /// Returns the value of a heartbeat or epoch.
 pub fn encode_time(time: HybridTimestamp) -> Bytes {
     with_checksum(&time.packed().to_be_bytes()).into()

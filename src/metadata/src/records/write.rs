@@ -368,6 +368,7 @@ pub struct EncodedBatch {
     pub size_row: SizeRow,
     record: Vec<u8>,
     record_kind: RecordKind,
+    /// Format of the record; for a delta, the format of snapshots.
     format: Format,
     /// The leases that are stored after the write. The revision of a new snapshot is not known yet.
     delta_log: DeltaLog,
@@ -428,11 +429,6 @@ impl EncodedBatch {
         self.record.len() as u64
     }
 
-    /// Format of the record; for a delta, the format of snapshots.
-    pub fn format(&self) -> Format {
-        self.format
-    }
-
     /// Returns the stored leases after the write at this revision.
     pub fn delta_log(self, revision: Revision) -> DeltaLog {
         match self.record_kind {
@@ -449,7 +445,7 @@ fn describe_too_large(
     limit: u64,
     hint: &str,
 ) -> String {
-    let row = SizeRow::of(write, encoded.format, encoded.bytes());
+    let row = &encoded.size_row;
     let mut text = format!(
         "the {} batch of {} bytes, {} leases, is above the store's limit of {limit} bytes a \
          transaction{hint}",

@@ -12,7 +12,7 @@ use leasehold_metadata::records::sizes::{
 };
 use leasehold_metadata::records::verify::verify;
 use leasehold_metadata::records::{
-    SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SizeRow, execute_request, size_key, size_range,
+    SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, SizeRow, execute_request, size_key,
 };
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
@@ -233,7 +233,7 @@ fn stored_row_has_known_bytes() {
 fn rows_of_ten_minutes_become_one_key_but_the_newest_row_keeps_its_key() {
     let store = renewals(25, MINUTE);
     let keys = || {
-        [size_range(None), Range::prefix(SIZE_PACK_PREFIX)]
+        [Range::prefix(SIZE_PREFIX), Range::prefix(SIZE_PACK_PREFIX)]
             .map(|range| store.range(&range).unwrap().len())
     };
     pack_and_merge(&store, START + 22 * MINUTE, 0);
@@ -391,7 +391,7 @@ fn pages_contain_every_row_once() {
         let time = HybridTimestamp::new(physical, logical).unwrap();
         put(&store, &size_key(time), renewal(physical).encode());
     }
-    assert_eq!(store.range(&size_range(None)).unwrap().len(), 6);
+    assert_eq!(store.range(&Range::prefix(SIZE_PREFIX)).unwrap().len(), 6);
     for limit in 1..8 {
         let (mut rows, mut next) = (Vec::new(), Some(0));
         while let Some(since) = next {

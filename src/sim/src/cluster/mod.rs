@@ -269,8 +269,8 @@ impl Cluster {
         self.deliver(event)
     }
 
-    /// Returns the event that a process handles now, if any, when this one has left the queue. Inlined, because an event is large
-    /// to copy.
+    /// Takes an event from the queue to its process, and returns what the process must handle now, if anything. It is inlined
+    /// because events are expensive to copy.
     #[inline(always)]
     fn deliver(&mut self, event: Event) -> Option<Event> {
         if let Event::Resumed(process) = event {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use leasehold_metadata::records::sizes::{self, SizeSummary};
-use leasehold_metadata::records::{SizeRow, size_range};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::Scenario;
 use leasehold_sim::Simulation;
@@ -24,12 +23,7 @@ fn simulate_ten_minutes(text: &str) -> (Simulation, EventLog) {
 fn leases_are_renewed_every_2500_ms() {
     let (simulation, log) = simulate_ten_minutes("[cluster]\ntables = 20");
     let store = simulation.store();
-    let rows: Vec<_> = store
-        .range(&size_range(None))
-        .unwrap()
-        .iter()
-        .map(|entry| SizeRow::from_entry(entry).unwrap())
-        .collect();
+    let rows = sizes::read(store, 0, None, None).unwrap();
     let last = rows.last().unwrap();
     assert_eq!((last.leases, last.changed), (500, 0));
     assert!(last.record_bytes * 20 < last.naive_bytes);

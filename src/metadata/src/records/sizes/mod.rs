@@ -4,7 +4,7 @@
 //! without loss. Later that pack is merged into a bucket, which has only their [`SizeSums`]. A [`SizeReport`] sums up rows,
 //! packs and buckets for a range of time.
 //!
-//! A row also has two things that a driver does not know, and that the process which executes its write adds: the
+//! The process that executes a write adds two things to its row, because the driver does not have them: the
 //! [`UnrecordedBytes`] of other writes, and the [`FormatFigures`] of the formats that are not stored.
 
 mod formats;

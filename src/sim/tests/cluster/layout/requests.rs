@@ -12,10 +12,10 @@ use leasehold_metadata::records::request::{
 };
 use leasehold_metadata::records::watch::WatchDecoder;
 use leasehold_metadata::records::{
-    self, BATCH_KEY, HEARTBEAT_KEY, SizeRow, StoredState, delta_key, execute_request, size_range,
+    self, BATCH_KEY, HEARTBEAT_KEY, SIZE_PREFIX, StoredState, delta_key, execute_request, sizes,
 };
 use leasehold_metastorage::memory::MemoryStore;
-use leasehold_metastorage::store::{Metastorage, Op};
+use leasehold_metastorage::store::{Metastorage, Op, Range};
 
 use super::support::write;
 
@@ -161,8 +161,8 @@ fn batch_size_row_and_heartbeat_are_written_in_one_transaction() {
         (record.mod_revision, heartbeat.mod_revision),
         (revision, revision)
     );
-    let rows = store.range(&size_range(None)).unwrap();
-    let row = SizeRow::from_entry(rows.last().unwrap()).unwrap();
+    let rows = sizes::read(&store, 0, None, None).unwrap();
+    let row = rows.last().unwrap();
     assert_eq!((row.revision, row.leases, row.changed), (revision, 49, 2));
     assert_eq!(row.cause, "renewal+grant");
     assert_eq!(row.record_bytes, record.value.len() as u64);
@@ -309,7 +309,7 @@ fn leases_of_another_release_are_not_overwritten() {
 #[test]
 fn only_the_active_driver_merges_old_size_rows() {
     let (store, epoch) = store_with_deltas();
-    let rows = || store.range(&size_range(None)).unwrap();
+    let rows = || store.range(&Range::prefix(SIZE_PREFIX)).unwrap();
     for (epoch, left) in [(epoch + 100, 3), (epoch, 0)] {
         let before = u64::MAX;
         execute(
