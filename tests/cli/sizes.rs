@@ -94,10 +94,10 @@ fn buckets_and_rows_cover_merged_history() {
     );
 
     let table = text(&sizes("--by 5m"));
-    assert!(
-        table.contains("Until 2026-03-20 10:19:58 the rows are merged"),
-        "{table}"
-    );
+    let note = "until 2026-03-20 10:19:58 are merged, so buckets there span 10m";
+    assert!(table.contains(note), "{table}");
+    let warning = String::from_utf8(sizes("--by 5m --csv").stderr).unwrap();
+    assert!(warning.contains(note), "{warning}");
     assert!(
         table.lines().all(|line| line.chars().count() <= 80),
         "{table}"

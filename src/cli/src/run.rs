@@ -219,13 +219,12 @@ fn describe_large_writes(
     } else {
         "--format columnar"
     };
+    let retained = run_for.map_or(store.retain, |time| time.min(store.retain));
     Some(format!(
-        "This run stores about {amount}, and a disk gets up to four times as much. It keeps only the last {}, about {}. \
+        "This run stores about {amount}, and writes up to four times as much to the disk. It keeps {} of history, about {}. \
          With {flag} it stores deltas, which are far smaller.",
-        short_duration(store.retain),
-        bytes(stored_in(
-            store.retain.min(run_for.unwrap_or(Duration::MAX))
-        )),
+        short_duration(retained),
+        bytes(stored_in(retained)),
     ))
 }
 

@@ -112,7 +112,8 @@ fn progress_line(status: &Status, run_for: Duration) -> String {
         "{filled:░<BAR_WIDTH$} {percent} % of {}",
         short_duration(run_for)
     );
-    if status.elapsed_ms > 0 && status.real_us > 0 {
+    // Cluster time can stand still during an error, for example while the disk is full.
+    if status.error.is_none() && status.elapsed_ms > 0 && status.real_us > 0 {
         let speed = elapsed.div_duration_f64(Duration::from_micros(status.real_us));
         let left = Duration::from_secs(((run_for - elapsed).as_secs_f64() / speed).ceil() as u64);
         line += &format!(
@@ -320,6 +321,11 @@ mod tests {
         for extreme in [Duration::ZERO, Duration::MAX] {
             assert!(progress_line(&status, extreme).contains(" 0 % of "));
         }
+        let stopped = Status {
+            error: Some("no space".to_owned()),
+            ..status
+        };
+        assert!(progress_line(&stopped, month).ends_with("░ 10 % of 30d"));
     }
 
     #[test]

@@ -97,7 +97,7 @@ pub(crate) struct StoreClient {
     threads: Option<Threads>,
     history_pins: HistoryPins,
     samples: SampleRecorder,
-    /// Shared with the watch, which counts them.
+    /// The stored bytes that no size row includes yet. The watch counts them.
     unrecorded: Arc<Mutex<UnrecordedBytes>>,
     /// Drivers' requests that are running on threads.
     pending_calls: Vec<PendingCall>,
@@ -606,7 +606,7 @@ struct LeaseWatcher {
     is_behind: bool,
     /// The last revision that was delivered.
     revision: Revision,
-    /// Until the watch has passed it: the revision at the start. Events up to it are only counted.
+    /// The store's revision at the start. Events up to it are counted, but not delivered. `None` once the watch has passed it.
     start_revision: Option<Revision>,
     unrecorded: Arc<Mutex<UnrecordedBytes>>,
 }

@@ -11,8 +11,7 @@ const MIN_UNIX_MS_DIGITS: usize = 12;
 /// Parses a duration, a date with an optional time of day, or milliseconds since the Unix epoch.
 pub(crate) fn parse_past_time(text: &str) -> Result<PastTime, InvalidTime> {
     match text.parse::<u64>() {
-        Ok(0) => Ok(PastTime::Ago(0)),
-        Ok(_) if text.len() < MIN_UNIX_MS_DIGITS => Err(InvalidTime),
+        Ok(1..) if text.len() < MIN_UNIX_MS_DIGITS => Err(InvalidTime),
         _ => text.parse(),
     }
 }
@@ -74,6 +73,7 @@ mod tests {
         const MIDNIGHT: u64 = 1_773_964_800_000;
         const MINUTE: u64 = MIDNIGHT + (9 * 60 + 46) * 60_000;
         for (text, time) in [
+            ("0", 0),
             ("2026-03-20", MIDNIGHT),
             ("2026-03-20 09:46", MINUTE),
             ("2026-03-20T09:46:40Z", MINUTE + 40_000),

@@ -30,7 +30,7 @@ pub(crate) struct SupersededVersions {
 }
 
 impl SupersededVersions {
-    /// Finds them for the writes of a revision, which `history` does not have yet.
+    /// Finds the versions that the writes of a revision supersede. `history` must not have that revision yet.
     pub(crate) fn of_writes(
         history: &impl History<Value = StoredValue>,
         revision: Revision,

@@ -48,30 +48,34 @@ impl SpaceChecker {
         };
         let free = free_bytes(self.free_space, path)?;
         self.is_stopped = free < needed;
-        check_free_bytes(path, free, needed)
+        if self.is_stopped {
+            return Err(no_space(path, free, RESUME_ABOVE_BYTES));
+        }
+        Ok(())
     }
 
     /// Checks that a compaction may start.
     pub(crate) fn check_compaction(&self, path: &Path) -> Result<(), StoreError> {
         let free = free_bytes(self.free_space, path)?;
-        check_free_bytes(path, free, STOP_COMPACTION_BELOW_BYTES)
+        if free < STOP_COMPACTION_BELOW_BYTES {
+            return Err(no_space(path, free, STOP_COMPACTION_BELOW_BYTES));
+        }
+        Ok(())
     }
 }
 
-fn check_free_bytes(path: &Path, free: u64, needed: u64) -> Result<(), StoreError> {
-    if free < needed {
-        return Err(StoreError::Full(Reason::new(
-            ReasonKind::Space,
-            format!(
-                "the disk of {} has {} MB free, and writing needs {} MB: free some space there. To keep less \
-             history, then run with a shorter --retain",
-                path.display(),
-                free / 1_000_000,
-                needed.div_ceil(1_000_000)
-            ),
-        )));
-    }
-    Ok(())
+/// The error for a disk that has `free` bytes. `needed` is the number at which writing resumes.
+fn no_space(path: &Path, free: u64, needed: u64) -> StoreError {
+    StoreError::Full(Reason::new(
+        ReasonKind::Space,
+        format!(
+            "the disk of {} has {} MB free, and writing needs {} MB: free some space there. After that, a \
+             shorter --retain keeps less history",
+            path.display(),
+            free / 1_000_000,
+            needed.div_ceil(1_000_000)
+        ),
+    ))
 }
 
 fn free_bytes(free_space: FreeSpaceFn, path: &Path) -> Result<u64, StoreError> {
@@ -140,4 +144,16 @@ fn allocated_bytes(metadata: &fs::Metadata) -> u64 {
 #[cfg(not(unix))]
 fn allocated_bytes(metadata: &fs::Metadata) -> u64 {
     metadata.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_refusal_names_the_space_at_which_writes_resume() {
+        let mut checker = SpaceChecker::new(|_| Ok(STOP_BELOW_BYTES - 1));
+        let error = checker.check_write(Path::new("store")).unwrap_err();
+        assert!(error.to_string().contains("needs 135 MB"), "{error}");
+    }
 }

@@ -81,7 +81,7 @@ impl Comparison {
         self.result_of(FormatVariant::plain(format))?.as_ref().ok()
     }
 
-    /// Gives the name `compact` to the format that it stands for.
+    /// The variant as reports name it. The compact format that was chosen for this batch is called just `compact`.
     fn shown_as(&self, mut variant: FormatVariant) -> FormatVariant {
         if variant.format == self.compact {
             variant.format = Format::Compact;

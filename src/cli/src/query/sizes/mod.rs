@@ -249,6 +249,9 @@ impl Sizes {
             return print_with(|out| write_bucket_json(out, report, formats.as_ref()));
         }
         if self.csv {
+            if let Some(note) = text::describe_wider_buckets(report) {
+                warn(note);
+            }
             return print_with(|out| size_rows::write_bucket_csv(out, &report.buckets));
         }
         self.print_result(source, &report.summary)?;
@@ -262,7 +265,7 @@ impl Sizes {
             return print(if self.range.is_unlimited() {
                 "No batch is stored.\n"
             } else if self.last.is_some() {
-                "No batch of this range has a row of its own.\n"
+                "This range has no sizes of single batches.\n"
             } else {
                 "No batch is stored in this range.\n"
             });
@@ -332,7 +335,7 @@ fn newest_time(source: &Source) -> Result<u64, CommandError> {
 
 fn warn_of_merged_rows(merged: MergedRange) {
     warn(format_args!(
-        "the rows of {} until {} UTC\nare merged: --by shows their sums",
+        "the sizes of {} until {} UTC\nare merged: --by shows their sums",
         counted(merged.batches, "batch"),
         utc(merged.last_time)
     ));
@@ -345,7 +348,7 @@ fn warn_if_range_is_exceeded(merged: MergedRange, since: u64, until: Option<u64>
     let ends: Vec<_> = from.into_iter().chain(to).collect();
     if !ends.is_empty() {
         warn(format_args!(
-            "old rows are merged into 10 minutes, so the sums include the batches\n{} UTC",
+            "old sizes are merged into 10 minutes, so the sums include the batches\n{} UTC",
             ends.join(" ")
         ));
     }

@@ -101,22 +101,34 @@ pub(super) fn write_buckets(
     let used = table.text().lines().map(str::len).max().unwrap_or(0);
     let bar_width = LINE_WIDTH.saturating_sub(used + 2).max(MIN_BAR_WIDTH);
     // Bytes per time, because merged buckets can be wider than the others.
-    let width = |bucket: &SizeBucket| bucket.to_ms.saturating_sub(bucket.from_ms);
-    let rate =
-        |bucket: &SizeBucket| bucket.stored_bytes as f64 / width(bucket).max(report.by_ms) as f64;
+    let rate = |bucket: &SizeBucket| {
+        bucket.stored_bytes as f64 / width_ms(bucket).max(report.by_ms) as f64
+    };
     let highest = buckets.iter().map(rate).fold(f64::MIN_POSITIVE, f64::max);
     let table = table.left("", |bucket| bar(rate(bucket) / highest, bar_width));
     writeln!(out)?;
     table.write(out)?;
-    if let Some(last) = buckets.iter().rfind(|bucket| width(bucket) > report.by_ms) {
-        writeln!(
-            out,
-            "Until {} the rows are merged, and a bucket has {}.",
-            utc_seconds(report.merged.map_or(last.to_ms, |merged| merged.last_time)),
-            millis_text(width(last))
-        )?;
+    if let Some(note) = describe_wider_buckets(report) {
+        writeln!(out, "{note}")?;
     }
     Ok(())
+}
+
+/// Says which buckets are wider than requested, if any are.
+pub(super) fn describe_wider_buckets(report: &SizeReport) -> Option<String> {
+    let last = report
+        .buckets
+        .iter()
+        .rfind(|bucket| width_ms(bucket) > report.by_ms)?;
+    Some(format!(
+        "Sizes until {} are merged, so buckets there span {}.",
+        utc_seconds(report.merged.map_or(last.to_ms, |merged| merged.last_time)),
+        millis_text(width_ms(last))
+    ))
+}
+
+const fn width_ms(bucket: &SizeBucket) -> u64 {
+    bucket.to_ms.saturating_sub(bucket.from_ms)
 }
 
 /// A bar of `fraction` times `width` characters, in eighths of a character.
@@ -250,7 +262,8 @@ pub(super) fn write_details(
     }
     writeln!(
         out,
-        "\nThese are bytes of keys and values; a store writes more than that to its disk."
+        "\nThese are bytes of keys and values; a store writes more than that to its disk.\n\
+         Stored batches include a header, which the table of formats leaves out."
     )?;
     if let Some(disk_bytes) = disk_bytes {
         writeln!(
