@@ -165,3 +165,30 @@ pub(crate) async fn account_response(
 fn memory_exhausted() -> ApiError {
     ApiError::unavailable("the memory for responses is exhausted: try again later")
 }
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::pin::Pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    fn has_chunk(body: &mut Body) -> bool {
+        let mut context = Context::from_waker(Waker::noop());
+        Pin::new(body).poll_frame(&mut context).is_ready()
+    }
+
+    #[tokio::test]
+    async fn only_one_stream_at_a_time_sends_a_chunk() {
+        let [mut first, mut second] =
+            ["first", "second"].map(|chunk| stream([Ok::<_, Infallible>(chunk)].into_iter()));
+        // The first stream takes the lock, and lets other tasks run before it sends.
+        assert!(!has_chunk(&mut first));
+        for _ in 0..10 {
+            assert!(!has_chunk(&mut second));
+        }
+        assert_eq!(to_bytes(first, usize::MAX).await.unwrap(), "first");
+        assert_eq!(to_bytes(second, usize::MAX).await.unwrap(), "second");
+    }
+}
