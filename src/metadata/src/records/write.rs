@@ -445,7 +445,8 @@ fn describe_too_large(
     limit: u64,
     hint: &str,
 ) -> String {
-    let row = &encoded.size_row;
+    // The row in `encoded` also counts bytes of earlier transactions, to which this limit does not apply.
+    let row = SizeRow::of(write, encoded.format, encoded.bytes());
     let mut text = format!(
         "the {} batch of {} bytes, {} leases, is above the store's limit of {limit} bytes a \
          transaction{hint}",
