@@ -14,7 +14,7 @@ use crate::timing::{OnProgress, Task, Timing, measure_rounds, task};
 
 const ZSTD_LEVEL: i32 = 1;
 
-/// The time for all rounds of a comparison. With 25,000 leases that is enough for the 100 rounds that a 99th percentile needs.
+/// The time for all rounds of a comparison. With 25,000 leases that gives about the 100 rounds that a 99th percentile needs.
 const MEASURING_TIME: Duration = Duration::from_secs(3);
 
 /// A format, with or without zstd compression.
