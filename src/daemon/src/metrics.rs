@@ -50,6 +50,8 @@ pub struct Metrics {
     pub negotiations: Family<Label, Counter>,
     /// Batch writes by result: `committed`, `conflict`, `unknown`, `failed`.
     pub writes: Family<Label, Counter>,
+    /// The counter of `writes` with the result `committed`.
+    pub committed_writes: Counter,
     /// Bytes of all stored keys and values, by form: `snapshot`, `delta` or `bookkeeping`.
     stored_bytes: Family<Label, Counter>,
     /// The counter of `stored_bytes` for whole batches.
@@ -88,6 +90,8 @@ impl Default for Metrics {
         let duration = || Histogram::new(exponential_buckets(1e-6, 4.0, 12));
         let stored_bytes = Family::<Label, Counter>::default();
         let of_form = |form| stored_bytes.get_or_create(&[("form", form)]).clone();
+        let writes = Family::<Label, Counter>::default();
+        let committed_writes = writes.get_or_create(&[("result", "committed")]).clone();
         Self {
             granted: Counter::default(),
             moved: Counter::default(),
@@ -96,7 +100,8 @@ impl Default for Metrics {
             renewals: Counter::default(),
             expired: Counter::default(),
             negotiations: Family::default(),
-            writes: Family::default(),
+            writes,
+            committed_writes,
             snapshot_bytes: of_form("snapshot"),
             delta_bytes: of_form("delta"),
             bookkeeping_bytes: of_form("bookkeeping"),

@@ -689,11 +689,12 @@ impl LeaseWatcher {
         timeout: Duration,
     ) -> Result<Option<(WatchedRevision, Duration)>, DaemonError> {
         if !self.is_behind {
-            let event = self.next_lease_event(store, timeout);
+            let Some(event) = self.next_lease_event(store, timeout).transpose() else {
+                return Ok(None);
+            };
             let began = now();
             let decoded = match event {
-                Ok(None) => return Ok(None),
-                Ok(Some(event)) => self.decoder.decode(store, &event),
+                Ok(event) => self.decoder.decode(store, &event),
                 Err(error) => Err(error.into()),
             };
             match decoded {

@@ -1,8 +1,8 @@
 //! The read view: everything that the server and the live line show of the daemon.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use leasehold_embed::clock::uptime;
@@ -20,6 +20,7 @@ use leasehold_metadata::outages::{Outage, OutageRecord};
 use leasehold_metadata::records::SizeRow;
 use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
 use leasehold_sketch::statistics::KeySnapshot;
+use parking_lot::{Mutex, RwLock};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, watch};
@@ -57,18 +58,18 @@ const MAX_HOLDER_VALUES: usize = 500_000;
 /// The state of the daemon for readers. They hold its locks only to copy a value, so the event loop never waits for
 /// them.
 pub struct View {
-    status: watch::Sender<Status>,
+    status: RwLock<Status>,
     /// The [`uptime`] by which the event loop must have taken its next turn.
     turn_due_at: AtomicU64,
-    update: watch::Sender<Option<Arc<LeaseUpdate>>>,
-    change_revisions: watch::Sender<ChangeRevisions>,
-    tables: watch::Sender<Tables>,
-    settings: watch::Sender<Arc<ProcessSettings>>,
-    renewals: watch::Sender<VecDeque<Renewal>>,
-    timeline: watch::Sender<Timeline>,
-    open_outages: watch::Sender<Vec<Arc<OutageRecord>>>,
-    exchange: watch::Sender<Arc<Exchange>>,
-    loads: watch::Sender<LoadWindows>,
+    update: RwLock<Option<Arc<LeaseUpdate>>>,
+    change_revisions: RwLock<ChangeRevisions>,
+    tables: RwLock<Tables>,
+    settings: RwLock<Arc<ProcessSettings>>,
+    renewals: RwLock<VecDeque<Renewal>>,
+    timeline: RwLock<Timeline>,
+    open_outages: RwLock<Vec<Arc<OutageRecord>>>,
+    exchange: RwLock<Arc<Exchange>>,
+    loads: RwLock<LoadWindows>,
     safe_time: watch::Sender<Option<HybridTimestamp>>,
     events: broadcast::Sender<Arc<LiveEvent>>,
     /// Events that wait for the next sync of a store that defers it.
@@ -131,17 +132,17 @@ impl View {
     /// A view of a store that has only a status yet.
     pub fn new(store: Arc<dyn Metastorage>, status: Status) -> Self {
         Self {
-            status: watch::Sender::new(status),
+            status: RwLock::new(status),
             turn_due_at: AtomicU64::new(u64::MAX),
-            update: watch::Sender::default(),
-            change_revisions: watch::Sender::default(),
-            tables: watch::Sender::default(),
-            settings: watch::Sender::default(),
-            renewals: watch::Sender::default(),
-            timeline: watch::Sender::default(),
-            open_outages: watch::Sender::default(),
-            exchange: watch::Sender::default(),
-            loads: watch::Sender::default(),
+            update: RwLock::default(),
+            change_revisions: RwLock::default(),
+            tables: RwLock::default(),
+            settings: RwLock::default(),
+            renewals: RwLock::default(),
+            timeline: RwLock::default(),
+            open_outages: RwLock::default(),
+            exchange: RwLock::default(),
+            loads: RwLock::default(),
             safe_time: watch::Sender::default(),
             events: broadcast::Sender::new(MAX_QUEUED_EVENTS),
             unsynced_events: Mutex::default(),
@@ -153,7 +154,7 @@ impl View {
 
     /// The status of the daemon.
     pub fn status(&self) -> Status {
-        let mut status = self.status.borrow().clone();
+        let mut status = self.status.read().clone();
         if let Some(stall) = self.stall() {
             status.error = Some(stall);
             status.served = 0;
@@ -175,27 +176,26 @@ impl View {
 
     /// Changes the status.
     pub fn update_status(&self, change: impl FnOnce(&mut Status)) {
-        self.status.send_modify(change);
+        change(&mut self.status.write());
     }
 
     /// The newest stored leases; `None` before the first batch.
     pub fn leases(&self) -> Option<Arc<LeaseUpdate>> {
-        self.update.borrow().clone()
+        self.update.read().clone()
     }
 
     /// Sets the newest stored leases, and advances the safe time to the time of their batch.
     pub fn set_leases(&self, update: Arc<LeaseUpdate>) {
-        self.change_revisions
-            .send_modify(|revisions| revisions.apply(&update));
+        self.change_revisions.write().apply(&update);
         let time = update.time;
-        self.update.send_replace(Some(update));
+        *self.update.write() = Some(update);
         self.advance_safe_time(time);
     }
 
     /// The revisions at which the leases of these groups changed last, other than by a prolongation. For leases
     /// that have not changed since this process started, it is the first revision that the process has seen.
     pub(crate) fn change_revisions(&self, groups: impl Iterator<Item = GroupId>) -> Vec<Revision> {
-        let revisions = self.change_revisions.borrow();
+        let revisions = self.change_revisions.read();
         let revision = |group| revisions.by_group.get(&group).copied();
         groups
             .map(|group| revision(group).unwrap_or(revisions.first_revision))
@@ -220,49 +220,48 @@ impl View {
 
     /// The tables and zones.
     pub(crate) fn tables(&self) -> Tables {
-        self.tables.borrow().clone()
+        self.tables.read().clone()
     }
 
     /// Whether a partition exists, with or without a lease.
     pub(crate) fn has_group(&self, group: GroupId) -> bool {
-        self.tables.borrow().contains(group)
+        self.tables.read().contains(group)
     }
 
     /// Sets the tables and zones.
     pub(crate) fn set_tables(&self, tables: &Tables) {
-        self.tables.send_replace(tables.clone());
+        *self.tables.write() = tables.clone();
     }
 
     /// The present settings.
     pub(crate) fn settings(&self) -> Arc<ProcessSettings> {
-        self.settings.borrow().clone()
+        self.settings.read().clone()
     }
 
     /// Replaces the settings.
     pub fn set_settings(&self, settings: Arc<ProcessSettings>) {
-        self.settings.send_replace(settings);
+        *self.settings.write() = settings;
     }
 
     /// The newest `count` renewals, oldest first.
     pub fn renewals(&self, count: usize) -> Vec<Renewal> {
-        let renewals = self.renewals.borrow();
+        let renewals = self.renewals.read();
         let skipped = renewals.len().saturating_sub(count);
         renewals.iter().skip(skipped).copied().collect()
     }
 
     /// Adds a stored renewal.
     pub(crate) fn add_renewal(&self, renewal: Renewal) {
-        self.renewals.send_modify(|renewals| {
-            if renewals.len() == MAX_RENEWALS {
-                renewals.pop_front();
-            }
-            renewals.push_back(renewal);
-        });
+        let mut renewals = self.renewals.write();
+        if renewals.len() == MAX_RENEWALS {
+            renewals.pop_front();
+        }
+        renewals.push_back(renewal);
     }
 
     /// The latest sample of the formats.
     pub(crate) fn format_sample(&self) -> Option<FormatSample> {
-        self.status.borrow().format_sample.clone()
+        self.status.read().format_sample.clone()
     }
 
     /// Shows a sample of the formats in the status.
@@ -272,30 +271,29 @@ impl View {
 
     /// The events and the leases by holder of the last hour.
     pub(crate) fn timeline(&self) -> Timeline {
-        self.timeline.borrow().clone()
+        self.timeline.read().clone()
     }
 
     /// Adds the present leases by holder to the timeline if they have changed, and removes what is too old.
     pub fn update_timeline(&self) {
-        let status = self.status.borrow();
-        self.timeline
-            .send_modify(|timeline| timeline.update(&status));
+        let status = self.status.read();
+        self.timeline.write().update(&status);
     }
 
     /// The outages that have not ended, as this process knows them. The store may not have them yet.
     pub(crate) fn open_outages(&self) -> Vec<Arc<OutageRecord>> {
-        self.open_outages.borrow().clone()
+        self.open_outages.read().clone()
     }
 
     /// Sets the outages that have not ended.
     pub(crate) fn set_open_outages(&self, outages: Vec<Arc<OutageRecord>>) {
         self.update_status(|status| status.open_outages = outages.len() as u64);
-        self.open_outages.send_replace(outages);
+        *self.open_outages.write() = outages;
     }
 
     /// The exchange with nodes. Its traffic, and the peers of a simulation, are those of the last request for them.
     pub(crate) fn exchange(&self) -> Arc<Exchange> {
-        self.exchange.borrow().clone()
+        self.exchange.read().clone()
     }
 
     /// Sets the peers and the traffic of the exchange.
@@ -310,33 +308,31 @@ impl View {
 
     fn replace_exchange(&self, mut peers: Vec<Peer>, counts: Arc<TrafficCounts>) {
         peers.sort_by(|a, b| a.name.cmp(&b.name));
-        self.exchange
-            .send_replace(Arc::new(Exchange { peers, counts }));
+        *self.exchange.write() = Arc::new(Exchange { peers, counts });
     }
 
     /// The latest known load of each node.
     pub fn loads(&self) -> Arc<NodeLoads> {
-        Arc::clone(&self.loads.borrow().latest)
+        Arc::clone(&self.loads.read().latest)
     }
 
     /// The loads as they were in the latest window that had requests. If none had any, the [latest ones](Self::loads).
     pub(crate) fn loads_with_requests(&self) -> Arc<NodeLoads> {
-        let loads = self.loads.borrow();
+        let loads = self.loads.read();
         Arc::clone(loads.before_idle.as_ref().unwrap_or(&loads.latest))
     }
 
     /// Sets the load of a node.
     pub fn set_load(&self, load: NodeLoad) {
-        self.loads.send_modify(|loads| loads.insert(load));
+        self.loads.write().insert(load);
     }
 
     /// Sets why there is no newer load of a node.
     pub(crate) fn set_load_error(&self, node: &NodeName, error: &str) {
-        self.loads.send_modify(|loads| {
-            if let Some(load) = Arc::make_mut(&mut loads.latest).get_mut(node) {
-                load.error = Some(error.to_owned());
-            }
-        });
+        let mut loads = self.loads.write();
+        if let Some(load) = Arc::make_mut(&mut loads.latest).get_mut(node) {
+            load.error = Some(error.to_owned());
+        }
     }
 
     /// All events from now on.
@@ -353,16 +349,14 @@ impl View {
     pub fn publish(&self, event: LiveEvent) {
         let event = Arc::new(event);
         if event.is_in_timeline() {
-            let time = self.status.borrow().time;
-            self.timeline
-                .send_modify(|timeline| timeline.add_event(time, Arc::clone(&event)));
+            let time = self.status.read().time;
+            self.timeline.write().add_event(time, Arc::clone(&event));
         }
         if !self.store.defers_sync() {
             // Fails if there are no subscribers.
             let _ = self.events.send(event);
         } else if self.has_subscribers() {
-            let events = self.unsynced_events.lock();
-            events.unwrap_or_else(PoisonError::into_inner).push(event);
+            self.unsynced_events.lock().push(event);
         }
     }
 
@@ -373,10 +367,7 @@ impl View {
     /// # Errors
     /// If the store has failed. The event loop then ends at its next write.
     pub fn sync_store(&self) -> Result<(), StoreError> {
-        let mut events = self
-            .unsynced_events
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut events = self.unsynced_events.lock();
         self.store.sync()?;
         for event in events.drain(..) {
             let _ = self.events.send(event);

@@ -332,7 +332,7 @@ impl ViewUpdater {
         self.outages.on_driver_event(driver, event);
         let metrics = self.view.metrics();
         let on_unconfirmed = |result, reason: &str| {
-            count_write(metrics, result);
+            metrics.writes.get_or_create(&[("result", result)]).inc();
             self.view.publish(LiveEvent::WriteUnconfirmed {
                 time,
                 reason: reason.to_owned(),
@@ -344,7 +344,7 @@ impl ViewUpdater {
                     .granted
                     .inc_by((cause.granted + cause.handed_over).into());
                 metrics.renewals.inc_by(cause.renewal.into());
-                count_write(metrics, "committed");
+                metrics.committed_writes.inc();
             }
             DriverEvent::WriteConflict => on_unconfirmed("conflict", "another process wrote first"),
             DriverEvent::WriteUnknown(reason) => on_unconfirmed("unknown", reason),
@@ -921,10 +921,6 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
         DriverEvent::Outage(_) => {}
         event => debug!(driver, ?event, "driver event"),
     }
-}
-
-fn count_write(metrics: &Metrics, result: &'static str) {
-    metrics.writes.get_or_create(&[("result", result)]).inc();
 }
 
 /// Counts a batch that another driver has written.

@@ -7,10 +7,9 @@
 //! [`poll_transmit`](Driver::poll_transmit) after [`DriverOutput::Transmit`], and at the time that
 //! [`Endpoint::next_at`] names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use leasehold_exchange::config::{BatchingConfig, ConnectionConfig};
 use leasehold_exchange::connection::CloseReason;
 use leasehold_exchange::driver_connection::StoredLeases;
@@ -178,8 +177,8 @@ pub struct Driver {
     measured_from: u64,
     /// Whether the last [`DriverOutput::Clock`] was about a wrong clock.
     is_reported_wrong: bool,
-    /// Connections with bytes to send.
-    ready: BTreeSet<ConnectionId>,
+    /// Connections with bytes to send, in any order and maybe repeated. Empty between steps.
+    ready: Vec<ConnectionId>,
     /// Empty between steps. It is kept so that a heartbeat needs no allocation.
     received: Vec<NodeMessage>,
 }
@@ -207,7 +206,7 @@ impl Driver {
             clocks: None,
             measured_from: 0,
             is_reported_wrong: false,
-            ready: BTreeSet::new(),
+            ready: Vec::new(),
             received: Vec::new(),
         }
     }
@@ -269,12 +268,14 @@ impl Driver {
     }
 
     /// The next bytes to send on a connection.
-    pub fn poll_transmit(&mut self, clocks: DriverClocks, id: ConnectionId) -> Option<Bytes> {
+    #[inline]
+    pub fn poll_transmit(&mut self, clocks: DriverClocks, id: ConnectionId) -> Option<Vec<u8>> {
         self.endpoint
             .poll_transmit(clocks.monotonic, self.cluster_time(clocks.physical), id)
     }
 
     /// Whether the owner must close a connection, because it has timed out or for another reason.
+    #[inline]
     pub fn must_close(&mut self, clocks: DriverClocks, id: ConnectionId) -> bool {
         self.endpoint.check_timeouts(clocks.monotonic, id);
         self.endpoint.close_reason(id).is_some()
@@ -370,7 +371,7 @@ impl Driver {
                 if let Some(names) = allowed_names {
                     self.endpoint.set_allowed_names(id, names);
                 }
-                self.ready.insert(id);
+                self.ready.push(id);
             }
             DriverInput::Received(id, bytes) => self.on_received(clocks, id, bytes, out),
             DriverInput::Closed(id) => {
@@ -380,6 +381,7 @@ impl Driver {
             }
         }
         if let Some(other) = self.record.other_cluster {
+            self.ready.clear();
             let own = self.catalog.record().identity.id;
             let reason = format!(
                 "its store has cluster {other} now, not {own}. To bring that back, stop the drivers, empty the store, and use `leasehold restore` or `leasehold init --cluster-id`"
@@ -393,9 +395,9 @@ impl Driver {
         if self.placement.timings().tick_ms != tick_ms {
             out.push(DriverOutput::TickDue);
         }
-        while let Some(id) = self.ready.pop_first() {
-            out.push(DriverOutput::Transmit(id));
-        }
+        self.ready.sort_unstable();
+        self.ready.dedup();
+        out.extend(self.ready.drain(..).map(DriverOutput::Transmit));
     }
 
     fn review_members(&mut self, clocks: DriverClocks) {
@@ -448,6 +450,9 @@ impl Driver {
             }
             self.drop_former_members(clocks.monotonic);
             self.report_membership(clocks, out);
+        }
+        if self.record.outputs.is_empty() {
+            return;
         }
         out.extend(self.record.outputs.drain(..).map(|output| match output {
             SyncOutput::Store(id, request) => DriverOutput::Placement(Output::Store(id, request)),
@@ -622,7 +627,7 @@ impl Driver {
         let mut messages = std::mem::take(&mut self.received);
         self.endpoint
             .receive(clocks.monotonic, id, bytes, &mut messages);
-        self.ready.insert(id);
+        self.ready.push(id);
         if self.endpoint.check_generation().is_err() {
             self.ready.extend(self.endpoint.connections());
         }
@@ -687,7 +692,7 @@ impl Driver {
             .clock
             .stored_ms
             .max(batch_time.map_or(0, |time| time.physical()));
-        let has_time = self
+        let is_leaving = self
             .membership
             .record_heartbeat(clocks.monotonic, node, status);
         self.report_membership(clocks, out);
@@ -703,11 +708,10 @@ impl Driver {
         let can_judge = self.clock.state == ClockState::Right || self.placement.role().is_active();
         match status.to_report(node.id) {
             Some(mut report) if can_judge => {
-                let member = self.members().get(&node.name);
-                report.is_leaving = member.is_some_and(|member| member.has_left(node.id));
+                report.is_leaving = is_leaving;
                 self.step_placement(clocks, Input::NodeReport(report), out);
             }
-            _ if has_time => self.placement.record_heartbeat(node.id),
+            _ if status.sent.is_some() => self.placement.record_heartbeat(node.id),
             _ => self
                 .placement
                 .record_leases_without_time(node.id, &status.leases),

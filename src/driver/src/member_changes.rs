@@ -22,10 +22,10 @@ use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metadata::catalog::Catalog;
-use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::members::MemberState::{
     Forgotten, Joining, Removed, Removing, Replaced,
 };
+use leasehold_metadata::catalog::members::MemberStates;
 use leasehold_metadata::catalog::record::ClusterRecord;
 
 use crate::placement::PlacementDriver;
@@ -141,18 +141,9 @@ impl MemberChanges {
             self.downtimes.clear();
             return;
         }
-        let members = catalog.members();
-        self.downtimes
-            .retain(|name, _| members.get(name).is_some_and(MemberState::is_in_cluster));
+        self.follow_members(catalog.members());
         let mut has_any_returned = false;
-        for (name, _) in members.iter().filter(|(_, state)| state.is_in_cluster()) {
-            let downtime = self
-                .downtimes
-                .entry(name.clone())
-                .or_insert_with(|| Downtime {
-                    inherited: members.down_ms(name),
-                    ..Downtime::default()
-                });
+        for (name, downtime) in &mut self.downtimes {
             if topology.id_of(name).is_some() {
                 has_any_returned |= downtime.is_down;
                 *downtime = Downtime {
@@ -174,6 +165,24 @@ impl MemberChanges {
         }
     }
 
+    /// Adds the downtimes of new members, and drops those of former ones.
+    fn follow_members(&mut self, members: &MemberStates) {
+        let names = || {
+            let in_cluster = members.iter().filter(|(_, state)| state.is_in_cluster());
+            in_cluster.map(|(name, _)| name)
+        };
+        if names().eq(self.downtimes.keys()) {
+            return;
+        }
+        let downtime = |name: &NodeName| {
+            self.downtimes.get(name).copied().unwrap_or(Downtime {
+                inherited: members.down_ms(name),
+                ..Downtime::default()
+            })
+        };
+        self.downtimes = names().map(|name| (name.clone(), downtime(name))).collect();
+    }
+
     /// The record after the changes that are due. `None` if there are none.
     pub(crate) fn apply_due(
         &self,
@@ -186,24 +195,24 @@ impl MemberChanges {
         let old = catalog.members();
         let is_active = placement.role().is_active();
         let mut members = Cow::Borrowed(old);
-        for node in topology.nodes() {
-            match old.get(&node.name) {
-                None | Some(Joining) => members.to_mut().join(&node.name),
-                Some(Replaced) if placement.is_service_down(node.id) => {}
+        for (name, id) in topology.iter() {
+            match old.get(name) {
+                None | Some(Joining) => members.to_mut().join(name),
+                Some(Replaced) if placement.is_service_down(id) => {}
                 Some(Replaced | Forgotten)
                     if is_active && !bug_enabled(Bug::ReplacedNodeNotRestored) =>
                 {
-                    members.to_mut().join(&node.name);
+                    members.to_mut().join(name);
                 }
                 _ => {}
             }
-            if let Some(peer) = endpoint.last_peer(&node.name)
-                && (is_active || old.get(&node.name).is_none_or(|state| state == Joining))
-                && old.availability_zone(&node.name) != peer.availability_zone.as_ref()
+            if let Some(peer) = endpoint.last_peer(name)
+                && (is_active || old.get(name).is_none_or(|state| state == Joining))
+                && old.availability_zone(name) != peer.availability_zone.as_ref()
             {
                 members
                     .to_mut()
-                    .set_availability_zone(&node.name, peer.availability_zone.clone());
+                    .set_availability_zone(name, peer.availability_zone.clone());
             }
         }
         let mut earlier_lease_ms = catalog.record().earlier_lease_ms;

@@ -66,22 +66,22 @@ impl Membership {
         std::mem::take(&mut self.changes)
     }
 
-    /// Records a heartbeat. Returns false if the node can't serve, because the round trip is too long.
+    /// Records a heartbeat. Returns whether the node has announced its end.
+    ///
+    /// If the round trip is too long, the heartbeat has no time. Such a node can't serve, so it does not count as heard.
     pub(crate) fn record_heartbeat(
         &mut self,
         now: u64,
         node: &Incarnation,
         status: HeartbeatStatus,
     ) -> bool {
-        let has_time = status.sent.is_some();
         self.update(now, node, |member| {
-            if has_time {
+            if status.sent.is_some() {
                 member.heard_at = now;
                 member.status = Some(status);
                 member.is_up = !member.is_leaving;
             }
-        });
-        has_time
+        })
     }
 
     pub(crate) fn record_leaving(&mut self, now: u64, node: &Incarnation) {
@@ -91,7 +91,8 @@ impl Membership {
         });
     }
 
-    fn update(&mut self, now: u64, node: &Incarnation, change: impl FnOnce(&mut Member)) {
+    /// Changes a member, which is added if it is new. Returns whether the node has announced its end.
+    fn update(&mut self, now: u64, node: &Incarnation, change: impl FnOnce(&mut Member)) -> bool {
         let new = Member {
             id: node.id,
             is_up: false,
@@ -100,7 +101,11 @@ impl Membership {
             status: None,
             heard_at: now,
         };
-        let member = self.members.entry(node.name.clone()).or_insert_with(|| new);
+        // `entry` alone would clone the name for each heartbeat.
+        let member = match self.members.get_mut(&node.name) {
+            Some(member) => member,
+            None => self.members.entry(node.name.clone()).or_insert(new),
+        };
         if member.id != node.id {
             let Member {
                 id,
@@ -121,6 +126,7 @@ impl Membership {
         if member.is_up != was_up {
             self.changes.push((node.clone(), member.is_up));
         }
+        member.has_left(node.id)
     }
 
     /// Forgets a node that is no longer in the cluster. One that is up first counts as leaving, because it has not failed.

@@ -42,7 +42,7 @@ pub enum SocketEvent {
 /// The event loop's side of a socket. Dropping it closes the connection after all queued bytes are written.
 #[derive(Debug)]
 pub struct Socket {
-    queue: UnboundedSender<Bytes>,
+    queue: UnboundedSender<Vec<u8>>,
     queued_bytes: usize,
     _close_on_drop: oneshot::Sender<()>,
 }
@@ -50,7 +50,7 @@ pub struct Socket {
 /// The network's side of a socket.
 #[derive(Debug)]
 pub struct Transfer {
-    outgoing: UnboundedReceiver<Bytes>,
+    outgoing: UnboundedReceiver<Vec<u8>>,
     closed: oneshot::Receiver<()>,
 }
 
@@ -75,7 +75,11 @@ impl Socket {
     }
 
     /// Queues packets while there are some and fewer than `max_bytes` are queued. Returns whether there is room left.
-    pub fn fill(&mut self, max_bytes: u64, mut next_packet: impl FnMut() -> Option<Bytes>) -> bool {
+    pub fn fill(
+        &mut self,
+        max_bytes: u64,
+        mut next_packet: impl FnMut() -> Option<Vec<u8>>,
+    ) -> bool {
         while (self.queued_bytes as u64) < max_bytes {
             let Some(bytes) = next_packet() else {
                 return true;
@@ -115,7 +119,7 @@ impl Transfer {
 
 async fn write(
     mut writer: impl AsyncWrite + Unpin,
-    mut outgoing: UnboundedReceiver<Bytes>,
+    mut outgoing: UnboundedReceiver<Vec<u8>>,
     post: &(dyn Fn(SocketEvent) + Sync),
 ) -> io::Result<()> {
     while let Some(bytes) = outgoing.recv().await {

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use thiserror::Error;
 
 use crate::compression::{Compression, CompressionLevel, Locality};
@@ -41,7 +40,7 @@ pub(crate) struct Connection {
     /// An empty buffer for the body of the next packet, so that a heartbeat needs no allocation for it.
     spare_body: Vec<u8>,
     /// Packets to send. Usually few: packets are produced only when the socket accepts more bytes.
-    packets: VecDeque<Bytes>,
+    packets: VecDeque<Vec<u8>>,
     /// Set once the connection accepts no more packets.
     close_reason: Option<CloseReason>,
     /// The negotiated version.
@@ -120,7 +119,7 @@ impl Connection {
         match encoding.packet(kind, &body) {
             Ok(packet) => {
                 self.count(Direction::Sent, kind, packet.compression, &packet.stats);
-                self.packets.push_back(packet.bytes.into());
+                self.packets.push_back(packet.bytes);
             }
             Err(error) => self.cancel(CloseReason::ProtocolError(error.to_string())),
         }
@@ -145,21 +144,24 @@ impl Connection {
     }
 
     /// Removes the next packet to send.
-    pub(crate) fn next_packet(&mut self) -> Option<Bytes> {
+    #[inline]
+    pub(crate) fn next_packet(&mut self) -> Option<Vec<u8>> {
         self.packets.pop_front()
     }
 
     /// Size of the packets that are still to be sent.
     pub(crate) fn queued_bytes(&self) -> usize {
-        self.packets.iter().map(Bytes::len).sum()
+        self.packets.iter().map(Vec::len).sum()
     }
 
     /// Whether packets are accepted.
+    #[inline]
     pub(crate) fn is_open(&self) -> bool {
         self.close_reason.is_none()
     }
 
     /// Why the connection is closed; `None` while it is open or draining.
+    #[inline]
     pub(crate) fn close_reason(&self) -> Option<&CloseReason> {
         let reason = self.close_reason.as_ref();
         reason.filter(|_| self.packets.is_empty())
@@ -201,16 +203,16 @@ impl Connection {
         handle: impl FnMut(&mut Self, &Body<'_>) -> Result<(), PacketError>,
     ) {
         self.last_received_at = now;
-        let mut incomplete = std::mem::take(&mut self.incomplete_packet);
-        if incomplete.is_empty() {
+        if self.incomplete_packet.is_empty() {
             // Most packets arrive whole, and need no copy.
-            incomplete = self.handle_packets(bytes, handle).to_vec();
+            self.incomplete_packet = self.handle_packets(bytes, handle).to_vec();
         } else {
+            let mut incomplete = std::mem::take(&mut self.incomplete_packet);
             incomplete.extend_from_slice(bytes);
             let left = self.handle_packets(&incomplete, handle).len();
             incomplete.drain(..incomplete.len() - left);
+            self.incomplete_packet = incomplete;
         }
-        self.incomplete_packet = incomplete;
     }
 
     /// Handles the complete packets at the start of some bytes. Returns the rest, or nothing if the connection is closed.
@@ -253,6 +255,7 @@ impl Connection {
     }
 
     /// Closes the connection if the peer sends data but has not read any for too long.
+    #[inline]
     pub(crate) fn check_read_timeout(&mut self, now: u64) {
         let elapsed = now.saturating_sub(self.peer_read_at);
         if self.version.is_some() && elapsed >= IDLE_TIMEOUT_HEARTBEATS * self.heartbeat_interval {
@@ -261,6 +264,7 @@ impl Connection {
     }
 
     /// Closes the connection if nothing was received for too long.
+    #[inline]
     pub(crate) fn check_idle_timeout(&mut self, now: u64) {
         if now >= self.idle_timeout_at() {
             let elapsed = now - self.last_received_at;
@@ -277,6 +281,7 @@ impl Connection {
         self.next_heartbeat_at = now;
     }
 
+    #[inline]
     pub(crate) fn heartbeat_due(&self, now: u64) -> bool {
         now >= self.next_heartbeat_at && self.is_open()
     }
@@ -288,6 +293,7 @@ impl Connection {
     }
 
     /// When the next heartbeat or the idle time-out is due. Heartbeats begin after the handshake.
+    #[inline]
     pub(crate) fn next_at(&self) -> u64 {
         if self.version.is_some() {
             self.next_heartbeat_at.min(self.idle_timeout_at())
@@ -364,14 +370,14 @@ impl<T> Batcher<T> {
     }
 
     /// Removes the rows of the next packet if they are due.
-    pub(crate) fn take_due(&mut self, now: u64) -> Vec<T> {
-        if self.due_at().is_none_or(|due_at| due_at > now) {
-            return Vec::new();
+    pub(crate) fn take_due(&mut self, now: u64) -> Option<Vec<T>> {
+        if self.due_at()? > now {
+            return None;
         }
         let rest = self
             .rows
             .split_off(self.rows.len().min(MAX_ROWS_PER_PACKET));
-        std::mem::replace(&mut self.rows, rest)
+        Some(std::mem::replace(&mut self.rows, rest))
     }
 }
 

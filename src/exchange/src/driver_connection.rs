@@ -196,8 +196,7 @@ impl DriverConnection {
             };
             self.inner.send_heartbeat(now, heartbeat, intervals);
         }
-        let offers = self.offers.take_due(now);
-        if !offers.is_empty() {
+        if let Some(offers) = self.offers.take_due(now) {
             self.inner.send(PacketKind::Offers, |out| {
                 write_offers(version, &offers, out);
             });
@@ -234,6 +233,7 @@ impl DriverConnection {
     }
 
     /// When [`fill_queue`](Self::fill_queue) must be called again if nothing else happens.
+    #[inline]
     pub(crate) fn next_at(&self) -> u64 {
         let next_at = self.inner.next_at();
         self.offers

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use leasehold_format::model::identity::{ClusterIdentity, IdentityMismatch};
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::Prepare;
@@ -152,6 +151,7 @@ impl Endpoint {
     }
 
     /// The process that has connected last under a name, unless the node is forgotten.
+    #[inline]
     pub fn last_peer(&self, name: &str) -> Option<&Peer> {
         self.peers.get(name)
     }
@@ -213,6 +213,7 @@ impl Endpoint {
     ///
     /// # Errors
     /// With the message for the operator.
+    #[inline]
     pub fn check_generation(&self) -> Result<(), OutdatedDriver> {
         let Some(LaterGeneration {
             generation, node, ..
@@ -357,7 +358,8 @@ impl Endpoint {
 
     /// Returns the next bytes to send on a connection, if any. `time` is cluster time, microseconds since the
     /// Unix epoch.
-    pub fn poll_transmit(&mut self, now: u64, time: u64, id: ConnectionId) -> Option<Bytes> {
+    #[inline]
+    pub fn poll_transmit(&mut self, now: u64, time: u64, id: ConnectionId) -> Option<Vec<u8>> {
         let connection = self.connections.get_mut(&id)?;
         let latest = self.latest.as_ref().filter(|_| self.active);
         connection.fill_queue(now, time, latest);
@@ -365,6 +367,7 @@ impl Endpoint {
     }
 
     /// Closes a connection if the node has sent or read nothing for too long.
+    #[inline]
     pub fn check_timeouts(&mut self, now: u64, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.inner.check_idle_timeout(now);

@@ -1,6 +1,5 @@
 //! The node's side of a connection to a driver, with its copy of the leases that it holds.
 
-use bytes::Bytes;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::{LeaseUpdate, diff};
 use leasehold_format::model::group_map::GroupMap;
@@ -121,6 +120,7 @@ impl NodeConnection {
     }
 
     /// Whether the next [`poll_transmit`](Self::poll_transmit) sends a heartbeat.
+    #[inline]
     pub fn is_heartbeat_due(&self, now: u64) -> bool {
         self.version().is_some() && self.inner.heartbeat_due(now)
     }
@@ -131,6 +131,7 @@ impl NodeConnection {
     }
 
     /// Sets what heartbeats say about the node.
+    #[inline]
     pub fn set_status(&mut self, mut status: HeartbeatStatus) {
         status
             .done_until
@@ -173,12 +174,13 @@ impl NodeConnection {
     }
 
     /// Closes the connection if nothing was received for too long. Needed only while no bytes can be sent.
+    #[inline]
     pub fn check_timeouts(&mut self, now: u64) {
         self.inner.check_idle_timeout(now);
     }
 
     /// Returns the next bytes to send, if any.
-    pub fn poll_transmit(&mut self, now: u64) -> Option<Bytes> {
+    pub fn poll_transmit(&mut self, now: u64) -> Option<Vec<u8>> {
         self.inner.check_idle_timeout(now);
         if let Some(version) = self.inner.version {
             if self.inner.heartbeat_due(now) {
@@ -189,13 +191,11 @@ impl NodeConnection {
                 };
                 self.inner.send_heartbeat(now, heartbeat, 1);
             }
-            let answers = self.offer_answers.take_due(now);
-            if !answers.is_empty() {
+            if let Some(answers) = self.offer_answers.take_due(now) {
                 let write = |out: &mut Vec<u8>| write_offer_answers(version, &answers, out);
                 self.inner.send(PacketKind::OfferAnswers, write);
             }
-            let stops = self.stops.take_due(now);
-            if !stops.is_empty() {
+            if let Some(stops) = self.stops.take_due(now) {
                 let write = |out: &mut Vec<u8>| write_stop_prolongations(version, &stops, out);
                 self.inner.send(PacketKind::StopProlongations, write);
             }

@@ -139,6 +139,7 @@ impl ClusterClock {
 
     /// The latest that cluster time can be at a local time; `None` before the first sample. So an error makes the node
     /// stop serving too early, not too late.
+    #[inline]
     pub(crate) fn cluster_time(&self, local: u64) -> Option<u64> {
         let offset = self.offset?;
         let mut bound = offset.max;

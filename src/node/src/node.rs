@@ -14,7 +14,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use leasehold_exchange::config::BatchingConfig;
 use leasehold_exchange::connection::CloseReason;
 use leasehold_exchange::message::{Dismissal, Heartbeat, HeartbeatStatus, Hello, Welcome};
@@ -234,6 +233,7 @@ impl Node {
     }
 
     /// What the node has done since the last call.
+    #[inline]
     pub fn take_outputs(&mut self) -> Vec<NodeOutput> {
         std::mem::take(&mut self.outputs)
     }
@@ -245,6 +245,7 @@ impl Node {
     }
 
     /// Why this incarnation can't continue. It serves nothing from then on, and the owner starts another one.
+    #[inline]
     pub fn failure(&self) -> Option<&str> {
         self.failure.as_deref()
     }
@@ -317,6 +318,7 @@ impl Node {
     }
 
     /// A driver to connect to. The result is [`on_connected`](Self::on_connected) or [`on_closed`](Self::on_closed).
+    #[inline]
     pub fn poll_connect(&mut self, now: u64) -> Option<usize> {
         let mut links = self.links.iter_mut().enumerate();
         let (driver, link) =
@@ -435,7 +437,7 @@ impl Node {
 
     /// The next bytes for a driver. `wall_clock` is the time of the node's machine, microseconds since the Unix epoch.
     /// The node tells the driver how far their clocks differ.
-    pub fn poll_transmit(&mut self, now: u64, wall_clock: u64, driver: usize) -> Option<Bytes> {
+    pub fn poll_transmit(&mut self, now: u64, wall_clock: u64, driver: usize) -> Option<Vec<u8>> {
         if self.link(driver)?.connection.is_heartbeat_due(now) {
             let status = self
                 .status(now, wall_clock, driver)
@@ -457,6 +459,7 @@ impl Node {
     }
 
     /// When [`poll_transmit`](Self::poll_transmit) may have bytes again if nothing else happens.
+    #[inline]
     pub fn next_transmit_at(&self, driver: usize) -> Option<u64> {
         Some(self.link(driver)?.connection.next_at())
     }
@@ -485,6 +488,7 @@ impl Node {
         self.held.as_ref()?.driver
     }
 
+    #[inline]
     fn link(&self, driver: usize) -> Option<&OpenLink> {
         match self.links.get(driver)? {
             Link::Open(link) => Some(link),
@@ -874,6 +878,7 @@ impl Node {
 
     /// Takes the result of a health check of the service. While the service is down, the node keeps only the leases that no other
     /// replica can take.
+    #[inline]
     pub fn on_service_check(&mut self, now: u64, is_healthy: bool) {
         if self.service.record_check(is_healthy) {
             self.connections()
@@ -966,6 +971,7 @@ impl Node {
     }
 
     /// Whether the node may end: it is leaving, and done with all its leases.
+    #[inline]
     pub fn has_left(&self, now: u64) -> bool {
         self.is_leaving
             && self
@@ -1069,6 +1075,7 @@ impl HeldLeases {
 
     /// Cluster time in milliseconds, assuming that the local clock has stood still during the steps of the wall clock. It decides what the node serves, but
     /// nothing that lasts, because the next heartbeat may take it back.
+    #[inline]
     fn serving_time(&self, now: u64) -> Option<u64> {
         Some(
             self.clock

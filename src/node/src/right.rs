@@ -60,6 +60,7 @@ impl Right {
     }
 
     /// Time that the node's hybrid clock shows.
+    #[inline]
     pub fn time(&self, physical: u64) -> HybridTimestamp {
         self.clock.peek(physical)
     }

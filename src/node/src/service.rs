@@ -63,6 +63,7 @@ impl Service {
     }
 
     /// Returns whether the check changes [`is_down`](Self::is_down).
+    #[inline]
     pub(crate) fn record_check(&mut self, is_healthy: bool) -> bool {
         let was_down = self.is_down();
         self.failed_checks = if is_healthy {

@@ -108,13 +108,13 @@ impl Moves {
         roster: &Roster,
         step: &Step<'_>,
     ) -> Vec<Move> {
-        let trusted = roster.topology.nodes().filter(|node| {
+        let trusted = roster.topology.iter().filter(|&(name, id)| {
             step.has_even_shares
                 && step.now >= self.balances_from
-                && !roster.draining.contains(&node.name)
-                && roster.health.is_trusted(node, step.now, &step.timings)
+                && !roster.draining.contains(name)
+                && roster.health.is_trusted(name, id, step.now, &step.timings)
         });
-        let mut trusted: Vec<_> = trusted.map(|node| node.id).collect();
+        let mut trusted: Vec<_> = trusted.map(|(_, id)| id).collect();
         trusted.sort_unstable();
         let old_until = time.physical().saturating_sub(step.balance.cooldown_ms);
         self.by_share.next_wave(WaveInput {

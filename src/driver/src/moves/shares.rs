@@ -85,7 +85,7 @@ impl ShareBalancer {
         let batch = input.leases.batch();
         let roster = input.roster;
         let healthy = || {
-            let up = roster.topology.nodes().map(|node| node.id);
+            let up = roster.topology.iter().map(|(_, id)| id);
             up.filter(|node| roster.health.can_serve(*node))
         };
         let is_settled = |known: &SettledState| {

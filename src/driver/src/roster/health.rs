@@ -27,7 +27,7 @@
 use std::collections::BTreeMap;
 
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::ids::{Incarnation, NodeId, NodeName};
+use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::{AppliedLeases, NodeReport};
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::{Bug, bug_enabled};
@@ -304,8 +304,8 @@ impl NodeHealth {
     }
 
     /// Whether leases may move to a node although their holder could keep them.
-    pub(crate) fn is_trusted(&self, node: &Incarnation, now: u64, timings: &Timings) -> bool {
-        self.can_serve(node.id) && self.trusted_at(&node.name, timings) <= now
+    pub(crate) fn is_trusted(&self, name: &str, id: NodeId, now: u64, timings: &Timings) -> bool {
+        self.can_serve(id) && self.trusted_at(name, timings) <= now
     }
 
     /// When the absences and interruptions of a node that is up stop counting against it.

@@ -128,8 +128,7 @@ pub(crate) fn read_timestamp(
     field: &'static str,
 ) -> Result<HybridTimestamp, DecodeError> {
     let offset = reader.offset();
-    let time = HybridTimestamp::from_packed(reader.u64(field)?);
-    time.map_err(|error| invalid(offset, field, error.to_string()))
+    unpack_timestamp(reader.u64(field)?, offset, field)
 }
 
 /// Reads a timestamp; 0 means `None`.
@@ -138,11 +137,20 @@ pub(crate) fn read_optional_timestamp(
     reader: &mut Reader<'_>,
     field: &'static str,
 ) -> Result<Option<HybridTimestamp>, DecodeError> {
-    if reader.rest().starts_with(&[0; 8]) {
-        reader.u64(field)?;
-        return Ok(None);
+    let offset = reader.offset();
+    match reader.u64(field)? {
+        0 => Ok(None),
+        packed => unpack_timestamp(packed, offset, field).map(Some),
     }
-    read_timestamp(reader, field).map(Some)
+}
+
+#[inline]
+fn unpack_timestamp(
+    packed: u64,
+    offset: usize,
+    field: &'static str,
+) -> Result<HybridTimestamp, DecodeError> {
+    HybridTimestamp::from_packed(packed).map_err(|error| invalid(offset, field, error.to_string()))
 }
 
 /// Reads flags, of which only `known` ones may be set.

@@ -69,6 +69,10 @@ impl LeasesMessage {
             }
             return;
         }
+        // A renewal usually has no changes, and columns without rows have no bytes.
+        if self.changes.is_empty() {
+            return;
+        }
         let own_expiration =
             |lease: &Lease| Some(lease.expiration).filter(|own| *own != self.common_expiration);
         ColumnWriter::new(out, self.changes.iter().map(|(group, _)| *group))
@@ -93,6 +97,7 @@ impl LeasesMessage {
         let time = read_timestamp(reader, "time")?;
         let common_expiration = read_timestamp(reader, "common expiration")?;
         let changes = match version {
+            _ if reader.rest().is_empty() => Vec::new(),
             0 => read_records(reader.rest(), |reader| read_record(reader, holder))?,
             _ => read_columns(bytes, reader.offset(), holder, common_expiration)?,
         };

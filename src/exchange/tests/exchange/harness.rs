@@ -1,6 +1,5 @@
 //! A driver endpoint and a node connection in one process, connected without a network.
 
-use bytes::Bytes;
 use leasehold_exchange::compression::CompressionLevel;
 use leasehold_exchange::config::{BatchingConfig, ConnectionConfig};
 use leasehold_exchange::driver_connection::StoredLeases;
@@ -105,7 +104,7 @@ pub(crate) struct Harness {
     pub driver: Endpoint,
     pub node: NodeConnection,
     /// All delivered packets. `Sent` means sent by the driver.
-    pub packets: Vec<(Direction, Bytes)>,
+    pub packets: Vec<(Direction, Vec<u8>)>,
     pub node_events: Vec<NodeEvent>,
     /// Messages that the driver has received.
     pub node_messages: Vec<NodeMessage>,

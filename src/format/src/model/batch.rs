@@ -226,6 +226,7 @@ impl LeaseBatch {
 
     /// The own expirations of accepted leases, each with a holder and the number of its leases.
     #[doc(hidden)]
+    #[inline]
     pub fn own_expirations(&self) -> impl Iterator<Item = (NodeId, HybridTimestamp, usize)> {
         let counts = self.rows.summary().own_expirations.iter();
         counts.map(|((holder, own), count)| (self.dictionary.node(*holder).0, *own, *count))
@@ -243,6 +244,7 @@ impl LeaseBatch {
 
     /// The holders of accepted leases with the common expiration, each with the numbers of its leases.
     #[doc(hidden)]
+    #[inline]
     pub fn holders_on_common(&self) -> impl Iterator<Item = (NodeId, &HolderCounts)> {
         let holders = self
             .dictionary

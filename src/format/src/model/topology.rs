@@ -97,6 +97,12 @@ impl Topology {
         })
     }
 
+    /// The names and ids of the nodes, sorted by name. Unlike [`nodes`](Self::nodes), it clones no name.
+    #[inline]
+    pub fn iter(&self) -> impl Iterator<Item = (&NodeName, NodeId)> {
+        self.nodes.iter().map(|(name, id)| (name, *id))
+    }
+
     /// Number of nodes.
     pub fn len(&self) -> usize {
         self.nodes.len()

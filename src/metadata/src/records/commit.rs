@@ -9,6 +9,9 @@ use leasehold_metastorage::store::{Condition, Revision};
 use crate::records::keys::{BATCH_KEY, EPOCH_KEY, HEARTBEAT_KEY, delta_key, encode_time, size_key};
 use crate::records::request::{BatchWrite, Epoch, RecordKind};
 
+/// Number of conditions that a batch can have, for reserving memory.
+const MAX_CONDITIONS: usize = 7;
+
 /// The conditions of a takeover: the standby has seen the last epoch and, if one is given, the last heartbeat.
 pub(super) fn takeover_conditions(epoch: Revision, heartbeat: Option<Revision>) -> Vec<Condition> {
     let mut conditions = vec![Condition::ModRevision(EPOCH_KEY.into(), epoch)];
@@ -23,7 +26,8 @@ pub(super) fn takeover_conditions(epoch: Revision, heartbeat: Option<Revision>) 
 
 /// The conditions that hold until another driver takes over.
 pub(super) fn epoch_conditions(epoch: Epoch) -> Vec<Condition> {
-    let mut conditions = vec![Condition::ModRevision(EPOCH_KEY.into(), epoch.revision)];
+    let mut conditions = Vec::with_capacity(MAX_CONDITIONS);
+    conditions.push(Condition::ModRevision(EPOCH_KEY.into(), epoch.revision));
     // A restored store uses revisions again, but no other takeover has this time.
     if let Some(time) = epoch.time {
         conditions.push(Condition::Value(EPOCH_KEY.into(), encode_time(time)));

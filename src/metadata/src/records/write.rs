@@ -286,12 +286,15 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
     for (key, value) in done_and_waits(write) {
         operations.push(Op::Put(key.into(), value));
     }
-    operations.push(Op::Put(size_key(write.time), size_row.into()));
+    let size_key = size_key(write.time);
+    operations.push(Op::Put(size_key.clone(), size_row.into()));
     operations.push(Op::Put(HEARTBEAT_KEY.into(), encode_time(write.time)));
+    let mut failure = read_contents();
+    failure.push(Op::Get(size_key));
     Transaction {
         conditions: batch_conditions(write),
         success: operations,
-        failure: [read_contents(), vec![Op::Get(size_key(write.time))]].concat(),
+        failure,
     }
 }
 

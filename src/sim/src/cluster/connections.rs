@@ -5,14 +5,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
 use leasehold_exchange::endpoint::ConnectionId;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_scenario::{Process, RETRANSMIT_DELAY};
 use rand::RngExt;
 
 use crate::cluster::context::Context;
-use crate::cluster::event::{ConnectionEvent, Event};
+use crate::cluster::event::ConnectionEvent;
 use crate::cluster::network::Network;
 
 /// All connections.
@@ -42,7 +41,7 @@ struct Channel {
     /// Number of bytes that were sent and have not arrived.
     in_flight: usize,
     /// Packets that wait until the link works.
-    waiting: VecDeque<Bytes>,
+    waiting: VecDeque<Vec<u8>>,
     /// Whether the receiver has closed the connection.
     is_closed: bool,
 }
@@ -118,7 +117,7 @@ impl Connections {
         network: &Network,
         id: ConnectionId,
         from: Process,
-        bytes: Bytes,
+        bytes: Vec<u8>,
     ) {
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
@@ -186,8 +185,7 @@ impl Connections {
             self.connections.remove(&id);
         } else if channel.waiting.is_empty() && !network.is_cut(at, peer) {
             let detected_at = channel.last_arrival.max(ctx.now + ctx.draw_delay());
-            schedule(
-                ctx,
+            ctx.schedule_on_connection(
                 detected_at,
                 ConnectionEvent::Closed {
                     connection: id,
@@ -206,8 +204,7 @@ impl Connections {
                 .is_none_or(|due| due > when || due <= ctx.now)
         {
             connection.timer_at = Some(when);
-            schedule(
-                ctx,
+            ctx.schedule_on_connection(
                 when,
                 ConnectionEvent::DriverTimer {
                     connection: id,
@@ -248,25 +245,23 @@ impl Connection {
         network: &Network,
         id: ConnectionId,
         from: Process,
-        mut bytes: Bytes,
+        mut bytes: Vec<u8>,
     ) -> bool {
         let to = self.peer(from);
         let channel = self.channel_mut(to);
         let Some(delay) = network.draw_stream_delay(from, to, &mut ctx.rng) else {
             channel.waiting.push_front(bytes);
-            schedule(
-                ctx,
+            ctx.schedule_on_connection(
                 ctx.now + RETRANSMIT_DELAY,
                 ConnectionEvent::Retransmit { connection: id, to },
             );
             return false;
         };
         if network.draw_corruption(from, to, &mut ctx.rng) {
-            bytes = corrupt_packet(ctx, &bytes);
+            corrupt_packet(ctx, &mut bytes);
         }
         channel.last_arrival = channel.last_arrival.max(ctx.now + ctx.draw_delay() + delay);
-        schedule(
-            ctx,
+        ctx.schedule_on_connection(
             channel.last_arrival,
             ConnectionEvent::Packet {
                 connection: id,
@@ -278,18 +273,12 @@ impl Connection {
     }
 }
 
-fn schedule(ctx: &mut Context, at: Micros, event: ConnectionEvent) {
-    ctx.schedule(at, Event::Connection(event));
-}
-
 /// Flips a bit, or truncates the packet.
-fn corrupt_packet(ctx: &mut Context, bytes: &Bytes) -> Bytes {
-    let mut bytes = bytes.to_vec();
+fn corrupt_packet(ctx: &mut Context, bytes: &mut Vec<u8>) {
     let at = ctx.rng.random_range(0..8 * bytes.len().max(1));
     if ctx.rng.random_range(0..8) == 0 {
         bytes.truncate(at / 8);
     } else if let Some(byte) = bytes.get_mut(at / 8) {
         *byte ^= 1 << (at % 8);
     }
-    bytes.into()
 }

@@ -6,7 +6,7 @@ use leasehold_scenario::Scenario;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
-use crate::cluster::event::{ClusterEvent, ClusterOutput, Event};
+use crate::cluster::event::{ClusterEvent, ClusterOutput, ConnectionEvent, Event};
 use crate::cluster::queue::{EventQueue, TraceHash};
 
 /// The scenario, cluster time, the random generator, the event queue, the trace and the outputs.
@@ -47,6 +47,11 @@ impl Context {
     /// Queues an event.
     pub(crate) fn schedule(&mut self, at: Micros, event: Event) {
         self.queue.push(at, event);
+    }
+
+    /// Queues an event of a connection. Most events are of this kind, and they are cheaper to pass than an [`Event`].
+    pub(crate) fn schedule_on_connection(&mut self, at: Micros, event: ConnectionEvent) {
+        self.queue.push(at, Event::Connection(event));
     }
 
     /// Reports an event to observers.

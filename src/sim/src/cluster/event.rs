@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use leasehold_driver::clock::ClockState;
 use leasehold_driver::messages::{self, DriverEvent};
 use leasehold_driver::store_call::{CallId, StoreCall};
@@ -139,6 +138,7 @@ pub enum Event {
 
 impl Event {
     /// The process that handles the event. `None` for events that a paused process does not delay.
+    #[inline]
     pub(crate) fn process(&self) -> Option<Process> {
         match self {
             Self::Driver { index, .. } | Self::Tick { index, .. } | Self::Command { index, .. } => {
@@ -363,7 +363,7 @@ pub enum ConnectionEvent {
     Packet {
         connection: ConnectionId,
         at: Process,
-        bytes: Bytes,
+        bytes: Vec<u8>,
     },
     /// Blocked packets are sent again.
     Retransmit {
@@ -378,6 +378,7 @@ pub enum ConnectionEvent {
 }
 
 impl ConnectionEvent {
+    #[inline]
     fn process(&self) -> Option<Process> {
         match self {
             Self::NodeTimer { index } => Some(Process::Node(*index)),

@@ -266,23 +266,38 @@ impl Cluster {
         self.ctx.now = self.ctx.now.max(at);
         self.ctx.trace.add_word(self.ctx.now);
         event.digest(&mut self.ctx.trace);
-        self.deliver(event)
+        if self.is_deliverable(&event) {
+            Some(event)
+        } else {
+            self.defer_or_resume(event)
+        }
     }
 
-    /// Takes an event from the queue to its process, and returns what the process must handle now, if anything. It is inlined
-    /// because events are expensive to copy.
+    /// Whether an event from the queue is handled at once. Events are expensive to copy, so this usual case only borrows them.
     #[inline(always)]
-    fn deliver(&mut self, event: Event) -> Option<Event> {
+    fn is_deliverable(&mut self, event: &Event) -> bool {
+        !matches!(event, Event::Resumed(_))
+            && self.paused_mailbox(event).is_none()
+            && self.is_current(event)
+    }
+
+    /// Takes an event that is not deliverable. It waits if its process is paused, and is dropped if that has restarted. At the end
+    /// of a pause, returns the next event that has waited.
+    fn defer_or_resume(&mut self, event: Event) -> Option<Event> {
         if let Event::Resumed(process) = event {
             return self.resume(process).filter(|event| self.is_current(event));
         }
-        if let Some(mailbox) = event.process().and_then(|process| self.mailbox(process))
-            && mailbox.is_paused()
-        {
+        if let Some(mailbox) = self.paused_mailbox(&event) {
             mailbox.defer(event);
-            return None;
         }
-        self.is_current(&event).then_some(event)
+        None
+    }
+
+    /// The mailbox of the process that an event is for, if that process is paused.
+    #[inline]
+    fn paused_mailbox(&mut self, event: &Event) -> Option<&mut Mailbox> {
+        self.mailbox(event.process()?)
+            .filter(|mailbox| mailbox.is_paused())
     }
 
     /// Handles an event from [`next_event`](Self::next_event). Returns the outputs in order.
@@ -302,7 +317,9 @@ impl Cluster {
                 break;
             };
             self.advance_to(at);
-            if let Some(event) = self.deliver(event) {
+            if self.is_deliverable(&event) {
+                self.on_event(event);
+            } else if let Some(event) = self.defer_or_resume(event) {
                 self.on_event(event);
             }
             let mut new = self.ctx.outputs.iter().skip(previous);
@@ -525,6 +542,7 @@ impl Cluster {
     }
 
     /// Whether the process that an event is for has not restarted since the event was queued.
+    #[inline]
     fn is_current(&self, event: &Event) -> bool {
         match event {
             Event::Driver {

@@ -110,7 +110,7 @@ impl Cluster {
             for (driver, bytes) in last_bytes(node, self.drivers.len(), now, wall_clock) {
                 if let Some(id) = self.connections.at_node(index, driver) {
                     self.connections
-                        .send(&mut self.ctx, &self.network, id, at, bytes.into());
+                        .send(&mut self.ctx, &self.network, id, at, bytes);
                 }
             }
         }
@@ -180,10 +180,8 @@ impl Cluster {
         let node = &mut self.nodes[index];
         if node.timer_at > when || node.timer_at <= self.ctx.now {
             node.timer_at = when;
-            self.ctx.schedule(
-                when,
-                Event::Connection(ConnectionEvent::NodeTimer { index }),
-            );
+            self.ctx
+                .schedule_on_connection(when, ConnectionEvent::NodeTimer { index });
         }
     }
 

@@ -55,19 +55,26 @@ impl<E> Default for EventQueue<E> {
 }
 
 impl<E> EventQueue<E> {
-    /// Adds an event.
+    /// Adds an event. It is inlined because events are expensive to copy.
+    #[inline(always)]
     pub(crate) fn push(&mut self, at: Micros, event: E) {
+        let index = self.add_place(at);
+        self.events[index] = Some(event);
+    }
+
+    /// Adds the place of an event to the heap. Returns its index in `events`.
+    fn add_place(&mut self, at: Micros) -> usize {
         let index = self.free.pop().unwrap_or_else(|| {
             self.events.push(None);
             self.events.len() - 1
         });
-        self.events[index] = Some(event);
         self.sequence += 1;
         self.heap.push(Place {
             at,
             sequence: self.sequence,
             index,
         });
+        index
     }
 
     /// Removes the events that match.

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use leasehold_driver::clock::ClockState;
 use leasehold_driver::messages::{Input, Output};
 use leasehold_driver::{Driver, DriverClocks, DriverConfig, DriverInput, DriverOutput};
@@ -58,7 +57,7 @@ struct Machine {
     start: u64,
     connection: u64,
     /// Packets that have not reached the node.
-    in_flight: Vec<Bytes>,
+    in_flight: Vec<Vec<u8>>,
     is_delayed: bool,
 }
 

@@ -9,8 +9,8 @@ use leasehold_metastorage::store::{Bytes, Range, Revision, StoreError};
 
 use crate::sled::rows::{Rows, StoredValue};
 
-/// Number of keys at which the cache is cleared. Each renewal adds one.
-const MAX_KEYS: usize = 256;
+/// Number of keys at which the cache is cleared. Each renewal adds the key of a size row, which is deleted up to 500 renewals later.
+const MAX_KEYS: usize = 2_048;
 
 /// The newest versions of the keys that transactions have recently read or written.
 #[derive(Debug)]

@@ -252,11 +252,16 @@ fn event_revision(row: &[u8]) -> Result<Revision, StoreError> {
 pub(crate) fn version_prefix(key: &[u8]) -> Vec<u8> {
     let mut row = Vec::with_capacity(key.len() + 11);
     row.push(VERSION_PREFIX);
-    for part in key.split_inclusive(|byte| *byte == 0) {
-        row.extend_from_slice(part);
-        if part.ends_with(&[0]) {
-            row.push(0xFF);
+    // Few keys have a byte 0, and searching for it is faster than splitting.
+    if key.contains(&0) {
+        for part in key.split_inclusive(|byte| *byte == 0) {
+            row.extend_from_slice(part);
+            if part.ends_with(&[0]) {
+                row.push(0xFF);
+            }
         }
+    } else {
+        row.extend_from_slice(key);
     }
     row.extend([0, 1]);
     row

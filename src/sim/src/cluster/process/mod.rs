@@ -94,6 +94,10 @@ impl ProcessClock {
 
     /// How far the clock is ahead of cluster time, microseconds.
     pub fn ahead(&self, now: Micros) -> i64 {
+        // Most clocks have no drift, and each event reads several of them.
+        if self.drift == 0 {
+            return self.offset.min(self.max_offset);
+        }
         let elapsed = i64::try_from(now.saturating_sub(self.since)).unwrap_or(i64::MAX);
         let drifted = elapsed.saturating_mul(self.drift) / 1_000_000;
         self.offset
@@ -179,18 +183,26 @@ impl MonotonicClock {
     /// Its time. That differs from cluster time, so that a node that confuses them fails.
     pub(crate) fn read(&self, now: Micros) -> u64 {
         let running = self.frozen_since.unwrap_or(now) - self.frozen_for;
+        let without_drift = running + (1 << 40);
+        if self.drift_ppm == 0 {
+            return without_drift;
+        }
         let seconds = (running / 1_000_000).cast_signed();
         let rest = (running % 1_000_000).cast_signed();
-        (running + (1 << 40))
+        without_drift
             .saturating_add_signed(seconds * self.drift_ppm + rest * self.drift_ppm / 1_000_000)
     }
 
     /// The cluster time at which it shows `local`, if it does not stand still before.
     pub(crate) fn time_of(&self, local: u64, now: Micros) -> Micros {
+        // `local` can be `u64::MAX`, for never.
         let left = local
             .saturating_sub(self.read(now))
-            .saturating_mul(1_000_000);
-        now + left.div_ceil((1_000_000 + self.drift_ppm).unsigned_abs())
+            .min(u64::MAX / 1_000_000);
+        if self.drift_ppm == 0 {
+            return now + left;
+        }
+        now + (left * 1_000_000).div_ceil((1_000_000 + self.drift_ppm).unsigned_abs())
     }
 
     pub(crate) fn freeze(&mut self, now: Micros) {
