@@ -16,7 +16,6 @@
 //! that never arrive.
 
 use std::fmt;
-use std::sync::LazyLock;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use leasehold_injected_bugs::{Bug, bug_enabled};
@@ -228,8 +227,8 @@ pub(crate) fn encode_header(
     fields.put_u8(version);
     fields.put_u8(kind as u8);
     fields.put_u32_le(body.len() as u32);
-    fields.put_u32_le(crc32(body));
-    checksum.copy_from_slice(&crc32(checked).to_le_bytes());
+    fields.put_u32_le(crc32fast::hash(body));
+    checksum.copy_from_slice(&crc32fast::hash(checked).to_le_bytes());
     Ok(header)
 }
 
@@ -344,16 +343,8 @@ impl PacketReader {
     }
 }
 
-/// The CRC-32 of some bytes. `crc32fast::hash` would detect the features of the CPU in each call, which is slow for a heartbeat.
-fn crc32(bytes: &[u8]) -> u32 {
-    static HASHER: LazyLock<crc32fast::Hasher> = LazyLock::new(crc32fast::Hasher::new);
-    let mut hasher = HASHER.clone();
-    hasher.update(bytes);
-    hasher.finalize()
-}
-
 fn verify(part: &'static str, stored: u32, bytes: &[u8]) -> Result<(), PacketError> {
-    let computed = crc32(bytes);
+    let computed = crc32fast::hash(bytes);
     if stored == computed || bug_enabled(Bug::DamagedPacketAccepted) {
         return Ok(());
     }
