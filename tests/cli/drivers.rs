@@ -240,3 +240,21 @@ fn nested_prefixes_are_not_both_created_at_once() {
         assert_eq!(stored, created);
     }
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn table_that_etcd_cannot_take_is_refused_with_the_limit() {
+    let etcd = Etcd::start(&["--max-request-bytes", "32768"]);
+    drop(etcd.open("warm"));
+    let driver = Instance::start(&["--store", &etcd.address("large")]);
+    let _node = Node::start(&driver, "a", &[]);
+    let request = ureq::post(format!("{}/v1/tables", driver.url));
+    let request = request.config().http_status_as_error(false).build();
+    let mut response = request.send(r#"{"partitions": 100000}"#).unwrap();
+    let body = response.body_mut().read_to_string().unwrap();
+    assert!(
+        !response.status().is_success() && body.contains("32768 bytes"),
+        "{body}"
+    );
+    assert_eq!(driver.until_held().groups, 40);
+}

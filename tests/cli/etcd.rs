@@ -49,8 +49,8 @@ fn invalid_store_arguments_are_refused() {
             "--user requires --store etcd://",
         ),
         (
-            vec!["run", "--store", "memory", "--cacert", "x"],
-            "--cacert requires --store etcd://",
+            vec!["run", "--store", "memory", "--etcd-cacert", "x"],
+            "--etcd-cacert requires --store etcd://",
         ),
         (vec!["leases", "--store", "sled"], "etcd://host:port"),
     ] {
@@ -69,13 +69,13 @@ use leasehold_test_util::etcd;
 #[test]
 #[ignore = "needs etcd"]
 fn cluster_in_etcd_is_continued_and_queried() {
-    use crate::support::processes::{Instance, Node, start_run};
+    use crate::support::processes::{Instance, Node};
 
     let server = etcd::Etcd::start(&[]);
     drop(server.open("warm"));
     let address = server.address("prod");
     let run = |more: &[&str]| leasehold(&[&["init"], more].concat());
-    // A naive batch of 25,000 leases exceeds the request limit. The error names formats that fit.
+    // A naive batch of 25,000 leases exceeds the request limit. The error names a format that fits.
     let naive = server.address("naive");
     assert!(run(&["--store", &naive, "--nodes", "1"]).status.success());
     let mut command = program();
@@ -91,33 +91,23 @@ fn cluster_in_etcd_is_continued_and_queried() {
         ])
         .env_remove("ETCDCTL_USER");
     let full = ["--format", "naive", "--layout", "full", "--nodes", "1"];
-    let (mut refused, url, log) = start_run(command.args(&full[..4]));
-    let node = Node::start_at(&url, "node1", &[]);
-    assert_eq!(refused.0.wait().unwrap().code(), Some(1));
-    drop(node);
-    let why = log.join().unwrap().concat();
-    for wanted in [
-        "the naive batch of 4425018 bytes, 25000 leases",
-        "limit of 1572864 bytes",
-        "--max-request-bytes",
-        "(--format compact)",
-        "(--format columnar)",
-        "(--layout delta)",
-    ] {
+    let refused = command.args(&full[..4]).output().unwrap();
+    assert_eq!(refused.status.code(), Some(2));
+    let why = errors(&refused);
+    for wanted in ["25,000 partitions", "1572864 bytes", "--format columnar"] {
         assert!(why.contains(wanted), "{why}");
     }
 
-    // If the limit is exceeded later, the cluster continues with another format.
+    // The limit is exceeded later, because a node with a long name joins. The cluster then continues in another format.
     let driver = Instance::start(&[&["--store", &address], &full[..]].concat());
-    let node = Node::start(&driver, "node1", &[]);
-    driver.until_held();
-    driver.create_tables(2_000);
-    driver.until("the format has changed", |status| {
-        status.format == "columnar" && status.accepted == 10_040
-    });
+    driver.create_tables(1_600);
+    let node = Node::start(&driver, &"n".repeat(60), &[]);
+    driver.until("all leases are accepted", |status| status.accepted == 8_040);
     drop((driver, node));
 
-    let more = ["--store", &address, "--tables", "2009"];
+    let more = [
+        "--store", &address, "--tables", "1609", "--format", "columnar",
+    ];
     let refused = run(&more);
     assert_eq!(refused.status.code(), Some(1));
     assert!(errors(&refused).contains("--change-cluster"));

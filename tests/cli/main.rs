@@ -33,6 +33,8 @@ mod ignite_forecast;
 #[cfg(unix)]
 mod ignite_server;
 mod import;
+#[cfg(target_os = "linux")]
+mod machine;
 mod manual;
 #[cfg(unix)]
 mod nodes;

@@ -156,10 +156,12 @@ fn nodes_reconnect_to_a_restarted_driver() {
     drop(again);
     // The nodes follow a new generation in a new store, although its revisions are earlier.
     let id = before.cluster.unwrap().id.to_string();
-    let other = Instance::start_at(
-        &instance.url,
-        &["--cluster-id", &id, "--longest-lease", "5s"],
-    );
+    let new = folder.path().join("new").display().to_string();
+    let mut init = crate::support::program();
+    init.args(["init", "--data", &new, "--tables", "8", "--partitions", "5"]);
+    init.args(["--cluster-id", &id, "--yes", "--longest-lease", "5s"]);
+    assert!(init.output().unwrap().status.success());
+    let other = Instance::start_at(&instance.url, &["--store", "sled", "--data", &new]);
     assert_eq!(other.until_held().served, 40);
     drop(nodes);
 }

@@ -296,9 +296,9 @@ fn full_store_leads_to_expired_leases() {
 }
 
 #[test]
-fn format_that_exceeds_the_value_limit_is_not_used() {
+fn format_that_exceeds_the_value_limit_is_refused() {
     let limits = Limits {
-        max_value_bytes: 2_000,
+        max_value_bytes: 8_000,
         ..Limits::default()
     };
     let store = OpenStore {
@@ -308,8 +308,8 @@ fn format_that_exceeds_the_value_limit_is_not_used() {
     };
     let live = Live::start_with(store, SMALL, Speed::Times(20.0), |store| store);
     live.until_held();
-    let naive = json!({"format": "naive", "layout": "full"});
-    send(&live, "PATCH", "/v1/store", &naive, 202);
+    let naive = json!({"format": "naive", "layout": "delta"});
+    assert!(send(&live, "PATCH", "/v1/store", &naive, 400).contains("8000 bytes"));
     live.until("the previous settings are in use", |view| {
         let status = view.status();
         status.layout == "delta" && status.format == "columnar" && status.batches > 5

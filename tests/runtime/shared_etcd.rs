@@ -116,3 +116,19 @@ fn daemon_continues_when_etcd_is_available_again() {
     let report = verify(&*store, 0).unwrap();
     assert_eq!((report.damaged, report.unchecked), (0, 0), "{report:?}");
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn cluster_compacts_no_history_that_another_one_keeps() {
+    let etcd = Etcd::start(&[]);
+    let production: Arc<dyn Metastorage> = Arc::new(etcd.open("production"));
+    let drill: Arc<dyn Metastorage> = Arc::new(etcd.open("drill"));
+    run_cluster(&production, Speed::Max, Duration::from_secs(10));
+    let revision = production.revision().unwrap();
+    // This is longer than the history that it keeps.
+    run_cluster(&drill, Speed::Max, Duration::from_secs(720));
+    assert!(records::read(&*production, Some(revision)).is_ok());
+    etcd.etcdctl(&["del", "leasehold-retention:production"]);
+    run_cluster(&drill, Speed::Max, Duration::from_secs(10));
+    assert!(drill.compacted_revision().unwrap() > revision);
+}

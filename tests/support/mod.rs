@@ -22,7 +22,37 @@ pub const PROGRAM: &str = env!("CARGO_BIN_EXE_leasehold");
 
 /// A command that starts the program under test.
 pub fn program() -> Command {
+    #[cfg(unix)]
+    {
+        static CAUGHT: std::sync::Once = std::sync::Once::new();
+        CAUGHT.call_once(catch_ignored_signals);
+    }
     Command::new(PROGRAM)
+}
+
+/// Under `nohup` or in the background of a script, the tests ignore SIGHUP or SIGINT, and the program would inherit that. A
+/// handler that does nothing has the same effect on the tests, but is not inherited.
+#[cfg(unix)]
+fn catch_ignored_signals() {
+    use tokio::signal::unix::{SignalKind, signal};
+
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build()
+        .unwrap();
+    for kind in [SignalKind::hangup(), SignalKind::interrupt()] {
+        let script = format!("kill -{} $$", kind.as_raw_value());
+        if Command::new("sh")
+            .args(["-c", &script])
+            .status()
+            .unwrap()
+            .success()
+        {
+            let _runtime = runtime.enter();
+            drop(signal(kind).unwrap());
+        }
+    }
+    runtime.shutdown_background();
 }
 
 /// Waits until a `leasehold run` process has written its instance file.

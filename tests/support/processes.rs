@@ -49,7 +49,15 @@ fn initialize(config: &std::path::Path, flags: &mut Vec<&str>) {
         .args(["init", "--config"])
         .arg(config);
     let is_place = |pair: &&[&str]| {
-        ["--store", "--data", "--user", "--cacert", "--cert", "--key"].contains(&pair[0])
+        [
+            "--store",
+            "--data",
+            "--user",
+            "--etcd-cacert",
+            "--etcd-cert",
+            "--etcd-key",
+        ]
+        .contains(&pair[0])
             && pair[1] != "sled"
     };
     init.args(flags.windows(2).filter(is_place).flatten());

@@ -18,9 +18,11 @@ use leasehold_metadata::records::{BATCH_KEY, DELTA_PREFIX, RecordError, StoredSt
 use leasehold_metadata::start::{Confirmation, RestorePlan};
 use leasehold_metastorage::store::{Entry, Revision};
 use leasehold_stores::backup::{BackupReadError, BackupReader, BackupSummary, WriteError, export};
+use leasehold_stores::files::{
+    AtomicFile, NewDirectories, Readers, give_to_owner_of_parent, sync_directory,
+};
 use leasehold_stores::sled::{RestoreError, SledOptions, SledStore};
 use serde_json::{Value, json};
-use tempfile::NamedTempFile;
 
 use crate::args::store::EtcdSource;
 use crate::generation::{GenerationArgs, ask_drivers_stopped};
@@ -161,7 +163,7 @@ enum BackupOutput {
     /// A device or a named pipe.
     Device(File),
     /// Gets its final name when the backup is complete.
-    TempFile(NamedTempFile),
+    TempFile(AtomicFile),
 }
 
 impl BackupOutput {
@@ -178,18 +180,8 @@ impl BackupOutput {
             Ok(_) if !force => return Err(already_exists(file)),
             _ => {}
         }
-        let folder = match file.parent() {
-            Some(folder) if !folder.as_os_str().is_empty() => folder,
-            _ => Path::new("."),
-        };
-        let mut prefix = std::ffi::OsString::from(".");
-        prefix.push(file.file_name().unwrap_or_default());
-        let temporary = tempfile::Builder::new()
-            .prefix(&prefix)
-            .suffix(".part")
-            .tempfile_in(folder)
-            .context(name)?;
-        live::remove_on_signal(temporary.path(), None)?;
+        let temporary = AtomicFile::create(file, Readers::Owner).context(name)?;
+        live::remove_on_signal(temporary.temporary_path(), None)?;
         Ok(Self::TempFile(temporary))
     }
 
@@ -199,18 +191,12 @@ impl BackupOutput {
         let Self::TempFile(temporary) = self else {
             return Ok(None);
         };
-        let name = &file.display();
-        temporary.as_file().sync_all().context(name)?;
-        let size = temporary.as_file().metadata().context(name)?.len();
-        let renamed = if force {
-            temporary.persist(file)
-        } else {
-            temporary.persist_noclobber(file)
-        };
-        renamed.map_err(|error| match error.error.kind() {
-            io::ErrorKind::AlreadyExists => already_exists(file),
-            _ => CommandError::with_context(name, error.error),
-        })?;
+        let size = temporary
+            .commit(force)
+            .map_err(|error| match error.kind() {
+                io::ErrorKind::AlreadyExists => already_exists(file),
+                _ => CommandError::with_context(file.display(), error),
+            })?;
         Ok(Some(size))
     }
 
@@ -418,23 +404,15 @@ fn restore_backup(
 /// A data directory that is removed on drop unless [`NewDataDirectory::finish`] has succeeded.
 pub(crate) struct NewDataDirectory {
     data: PathBuf,
-    /// Whether this process has created the directory and must remove it.
-    created: bool,
-    temp_directory: Option<tempfile::TempDir>,
+    temp_directory: tempfile::TempDir,
+    /// The last field, because only empty directories are removed.
+    _created: NewDirectories,
 }
 
 impl NewDataDirectory {
     pub(crate) fn prepare(data: &Path) -> Result<Self, CommandError> {
         let name = &data.display();
-        let created = !data.exists();
-        if created {
-            fs::create_dir_all(data).context(name)?;
-        }
-        let mut directory = Self {
-            data: data.to_owned(),
-            created,
-            temp_directory: None,
-        };
+        let created = NewDirectories::create(data).context(name)?;
         if let Some(entry) = fs::read_dir(data).context(name)?.next() {
             let entry = entry.context(name)?.file_name();
             let entry = entry.to_string_lossy();
@@ -450,27 +428,27 @@ impl NewDataDirectory {
             .prefix(TEMP_PREFIX)
             .tempdir_in(data)
             .context(name)?;
-        live::remove_on_signal(temporary.path(), created.then_some(data))?;
-        directory.temp_directory = Some(temporary);
-        Ok(directory)
+        let is_new = !created.existed_before();
+        live::remove_on_signal(temporary.path(), is_new.then_some(data))?;
+        Ok(Self {
+            data: data.to_owned(),
+            temp_directory: temporary,
+            _created: created,
+        })
     }
 
     /// Path for the new store.
     pub(crate) fn store(&self) -> PathBuf {
-        let folder = self.temp_directory.as_ref().map(tempfile::TempDir::path);
-        store_path(folder.unwrap_or(&self.data))
+        store_path(self.temp_directory.path())
     }
 
     /// Gives the store its final name and syncs the directory.
-    pub(crate) fn finish(mut self) -> Result<(), CommandError> {
+    pub(crate) fn finish(self) -> Result<(), CommandError> {
         let name = &self.data.display();
         rename_closed_store(&self.store(), &store_path(&self.data)).context(name)?;
-        self.created = false;
-        if cfg!(unix) {
-            let synced = File::open(&self.data).and_then(|data| data.sync_all());
-            synced.context(name)?;
-        }
-        Ok(())
+        give_to_owner_of_parent(&store_path(&self.data));
+        drop(self.temp_directory);
+        sync_directory(&self.data).context(name)
     }
 }
 
@@ -490,16 +468,6 @@ fn rename_closed_store(from: &Path, to: &Path) -> io::Result<()> {
         }
     }
     fs::rename(from, to)
-}
-
-impl Drop for NewDataDirectory {
-    fn drop(&mut self) {
-        drop(self.temp_directory.take());
-        if self.created {
-            // Fails if the directory is not empty, and then it is kept.
-            let _ = fs::remove_dir(&self.data);
-        }
-    }
 }
 
 /// Keys between two updates of the progress line.

@@ -13,11 +13,12 @@ use leasehold_exchange::packet::BINARY_STATISTICS_VERSION;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_metadata::catalog::setting::Scope;
 use leasehold_metadata::config::ClusterConfig;
-use leasehold_metadata::start::{InitRequest, StartError, find_cluster, initialize, start_driver};
+use leasehold_metadata::start::{
+    InitRequest, StartError, find_cluster, initialize, plan_driver, start_driver,
+};
 
 use crate::args::ProtocolArgs;
 use crate::args::given::Given;
-use crate::generation::GenerationArgs;
 use crate::output::{CommandError, counted, print_message, warn};
 use crate::repeated_warnings::RepeatedWarnings;
 use crate::service::{ServiceArgs, check_new_cluster, check_real_settings};
@@ -34,10 +35,6 @@ const REAL_TIME: Speed = Speed::Times(1.0);
 /// `leasehold init`; only --store memory needs none. A given setting changes the stored one for all drivers.
 /// The clocks of all machines must agree within --max-skew.
 #[derive(Debug, Args)]
-#[command(mut_arg("longest_lease", |flag| {
-    let help = "With --store memory and --cluster-id: the longest --lease-interval that the lost cluster has had. With a value that is too low, partitions can have two servers [default: 2m, the longest possible]";
-    flag.requires("cluster_id").hide_short_help(true).help(help)
-}))]
 #[command(after_help = "Examples:
   leasehold driver                           the only driver, on sled
   leasehold driver --config leasehold.toml   settings from a file
@@ -51,12 +48,9 @@ pub(crate) struct DriverArgs {
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
     run_for: Option<Duration>,
 
-    /// Fail if the store has a cluster with another id. With --store memory, begin a new generation of this
-    /// cluster, so that its nodes follow the driver after a restart
+    /// Fail if the store has a cluster with another id. Not with --store memory, which always has a new cluster
     #[arg(long, hide_short_help = true, value_name = "ID")]
     cluster_id: Option<ClusterId>,
-    #[command(flatten)]
-    generation: GenerationArgs,
     #[command(flatten)]
     protocol: ProtocolArgs,
 
@@ -69,8 +63,12 @@ impl DriverArgs {
         let live = self.service.log.start()?;
         check_real_settings(given)?;
         let is_in_memory = self.service.store.name() == "memory";
-        if self.generation.longest_lease.is_some() && !is_in_memory {
-            return Err(CommandError::Usage("a driver takes --longest-lease only with --store memory\nOtherwise give it to `leasehold restore` or `leasehold init`".to_owned()));
+        if let Some(id) = self.cluster_id.filter(|_| is_in_memory) {
+            return Err(CommandError::Usage(format!(
+                "a driver with --store memory always has a new cluster, so it can't run\n\
+                 cluster {id}.\n\
+                 Remove --cluster-id, or unset LEASEHOLD_CLUSTER_ID."
+            )));
         }
         let mut given = given.clone();
         if !is_in_memory {
@@ -85,20 +83,14 @@ impl DriverArgs {
         if is_in_memory {
             let request = InitRequest {
                 settings: given.settings.config_values(),
-                cluster_id: self.cluster_id,
-                old_drivers_stopped: true,
-                longest_lease_ms: self.generation.longest_lease,
-                change_cluster: false,
+                ..InitRequest::default()
             };
-            let cluster = initialize(
+            initialize(
                 &*context.store.store,
                 is_shared,
                 &request,
                 &SystemEnvironment,
             )?;
-            if let Some(wait_ms) = cluster.wait_ms {
-                print_message(&self.generation.describe_wait(wait_ms));
-            }
         }
         match find_cluster(&*context.store.store) {
             // Another driver may repair a shared record.
@@ -115,7 +107,13 @@ impl DriverArgs {
                     return Ok(());
                 }
             }
-            result => result?,
+            Err(error) => return Err(error.into()),
+            Ok(()) => {
+                context = context.reclaim_space(REAL_TIME, |store| {
+                    plan_driver(store, &given.settings, self.cluster_id, &SystemEnvironment)
+                        .map_err(|error| given.start_error(error))
+                })?;
+            }
         }
         let mut started = start_driver(
             &*context.store.store,
@@ -133,9 +131,8 @@ impl DriverArgs {
         let versions = self.protocol.versions(exchange.versions());
         exchange.min_version = versions.min;
         exchange.max_version = versions.max;
-        let is_new_cluster = is_in_memory && self.cluster_id.is_none();
         let recovered =
-            DriverRuntime::recover(started, self.protocol.host(), is_shared, is_new_cluster);
+            DriverRuntime::recover(started, self.protocol.host(), is_shared, is_in_memory);
         let catalog = recovered.machine.catalog();
         let settings = catalog.settings();
         let groups = counted(catalog.tables().group_count(), "lease");

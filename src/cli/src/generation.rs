@@ -1,4 +1,4 @@
-//! What `restore`, `init --cluster-id` and `driver --cluster-id` share: they begin a new generation of a cluster.
+//! What `restore` and `init --cluster-id` share: they begin a new generation of a cluster.
 
 use std::io::{self, IsTerminal, Write};
 

@@ -1,9 +1,14 @@
 //! `leasehold init`: creates a cluster of real processes.
 
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
+
 use clap::Args;
+use leasehold_daemon::DaemonError;
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::environment::SystemEnvironment;
-use leasehold_daemon::recovery;
+use leasehold_daemon::recovery::{self, StoreKind, store_path};
 use leasehold_format::model::identity::ClusterId;
 use leasehold_metadata::start::{InitRequest, Initialized, initialize};
 
@@ -79,10 +84,7 @@ impl Init {
             ),
             None => {
                 let kind = self.target.store_kind()?;
-                let open = recovery::open(&kind, Speed::Times(1.0))?;
-                let cluster =
-                    initialize(&*open.store, open.is_shared, &request, &SystemEnvironment)?;
-                (cluster, kind.to_string())
+                (initialize_store(&kind, &request)?, kind.to_string())
             }
         };
         if std::env::var("LEASEHOLD_CLUSTER_ID")
@@ -110,4 +112,36 @@ impl Init {
             counted(cluster.replicas.into(), "replica")
         ))
     }
+}
+
+/// Opens a store and executes the request. After a failure, no new store or directory is left.
+fn initialize_store(kind: &StoreKind, request: &InitRequest) -> Result<Initialized, CommandError> {
+    let new_data = match kind {
+        StoreKind::Sled(data) if is_missing(&store_path(data)) => Some(data.as_path()),
+        _ => None,
+    };
+    let _directories = new_data.map(recovery::create_directory).transpose()?;
+    let remove_new_store = || {
+        if let Some(data) = new_data {
+            // The first error is the one to report.
+            let _ = fs::remove_dir_all(store_path(data));
+        }
+    };
+    // Another process may have created the store at the same time. It then has the lock, or has written to it.
+    let open = recovery::open(kind, Speed::Times(1.0)).inspect_err(|error| {
+        if !matches!(error, DaemonError::InUse(_)) {
+            remove_new_store();
+        }
+    })?;
+    let is_unused = open.store.revision()? == 0;
+    let result = initialize(&*open.store, open.is_shared, request, &SystemEnvironment);
+    if result.is_err() && is_unused {
+        remove_new_store();
+    }
+    Ok(result?)
+}
+
+/// Whether nothing has this name, not even a link to a disk that is not mounted.
+fn is_missing(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_err_and(|error| error.kind() == ErrorKind::NotFound)
 }

@@ -10,6 +10,7 @@ use clap::ValueEnum;
 use indicatif::ProgressBar;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
 pub(crate) use leasehold_metadata::counted::{count, counted};
+pub(crate) use leasehold_stores::files::write_atomically;
 pub(crate) use leasehold_text::numbers::{against_naive, bytes, decimal, factor};
 use leasehold_text::table::{Column, write_columns};
 pub(crate) use leasehold_text::time::{relative_time, short_duration, utc, utc_seconds};
@@ -255,36 +256,6 @@ pub(crate) fn already_exists(file: &Path) -> CommandError {
         file.display(),
         "the file exists already: choose another, or replace it with --force",
     )
-}
-
-/// Replaces a file atomically: writes a temporary file in the same directory and renames it.
-///
-/// Symbolic links are followed. Devices and pipes are written to directly.
-pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let path = &std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    if std::fs::metadata(path).is_ok_and(|existing| !existing.is_file()) {
-        return std::fs::OpenOptions::new()
-            .write(true)
-            .open(path)?
-            .write_all(bytes);
-    }
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".{}.tmp", std::process::id()));
-    let temporary = path.with_file_name(name);
-    let write = || {
-        let mut file = std::fs::File::create_new(&temporary)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        // Not every file system of Windows can rename an open file.
-        drop(file);
-        std::fs::rename(&temporary, path)
-    };
-    write().inspect_err(|error| {
-        if error.kind() != io::ErrorKind::AlreadyExists {
-            // The first error is the one to report.
-            let _ = std::fs::remove_file(&temporary);
-        }
-    })
 }
 
 /// A table with a row for each `T`.

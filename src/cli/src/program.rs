@@ -4,6 +4,8 @@ use std::panic;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use leasehold_embed::clock::wall_clock;
+use leasehold_format::model::time::MICROS_PER_MILLI;
 use leasehold_stores::sled::is_catching_panic;
 
 use crate::args::given::Given;
@@ -74,6 +76,10 @@ enum Command {
 
 impl Command {
     fn run(self, given: Given) -> Result<(), CommandError> {
+        // A node takes its time from the drivers.
+        if !matches!(self, Self::Node(_)) {
+            check_wall_clock()?;
+        }
         match self {
             Self::Run(command) => command.run(given),
             Self::Init(command) => command.run(&given),
@@ -101,6 +107,21 @@ impl Command {
             Self::Man(command) => command.run(program()),
         }
     }
+}
+
+/// Checks that timestamps can represent the machine's time. With a time before 1970, sled would also panic.
+fn check_wall_clock() -> Result<(), CommandError> {
+    /// Milliseconds since the Unix epoch. Timestamps end in the year 6429.
+    const END_OF_YEAR_6000_MS: u64 = 127_206_115_200_000;
+
+    let time = match wall_clock() / MICROS_PER_MILLI {
+        0 => "before 1970",
+        END_OF_YEAR_6000_MS.. => "after the year 6000",
+        _ => return Ok(()),
+    };
+    Err(CommandError::Failed(format!(
+        "this machine's clock shows a time {time}: set the clock"
+    )))
 }
 
 /// Runs the command that the arguments of this process name. Reports give `commit` as the source of this build.

@@ -131,9 +131,18 @@ impl Replay {
 }
 
 fn fetch_routes(driver: &Client) -> Result<Routes, CommandError> {
+    /// A page has at least 250,000 partitions, so the largest cluster has 68.
+    const MAX_PAGES: usize = 100;
+
     let fetch_page = |query: &[(&str, &str)]| driver.get_with("/v1/tables", &query, parse_tables);
     let mut pages = vec![fetch_page(&[])?];
     while let Some(after) = pages.last().and_then(|page| page.next.as_deref()) {
+        if pages.len() == MAX_PAGES {
+            let why = format!(
+                "/v1/tables has more than {MAX_PAGES} pages: check that no proxy drops its parameters"
+            );
+            return Err(CommandError::with_context(driver.url(), why));
+        }
         pages.push(fetch_page(&[("after", after)])?);
     }
     let ExchangeStatus { peers, .. } = driver.get("/v1/peers", &[])?;

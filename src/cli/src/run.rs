@@ -10,6 +10,8 @@ use leasehold_format::codec::{Format, naive_row_size};
 use leasehold_metadata::catalog::settings::{BalancePolicy, Layout};
 use leasehold_metadata::config::Origin;
 use leasehold_metadata::records::cluster::read_catalog;
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::{Scenario, SimulationStart, describe_operations};
 use leasehold_sim_runtime::SimulatedCluster;
 
@@ -102,21 +104,16 @@ impl Run {
         if self.service.store.name() == "etcd" {
             return Err(CommandError::Usage("a simulated cluster is stored in sled or in memory: for etcd use `leasehold driver`".to_owned()));
         }
-        let context = self
-            .service
-            .prepare(self.speed, live, || check_new_simulation(&given))?;
-        let store = &*context.store.store;
-        if matches!(read_catalog(store), Ok(None)) {
+        let context = self.service.prepare(self.speed, live, || {
+            self.check_new_simulation(given.clone())
+        })?;
+        if matches!(read_catalog(&*context.store.store), Ok(None)) {
             set_default_format(&mut given)?;
         }
-        let plan = SimulationStart::plan(
-            store,
-            &given.settings,
-            self.change_cluster,
-            &SystemEnvironment,
-        )
-        .map_err(|error| given.start_error(error))?;
-        check_balance(&plan)?;
+        let context =
+            context.reclaim_space(self.speed, |store| Ok(self.plan(store, &given)?.start))?;
+        let store = &*context.store.store;
+        let plan = self.plan(store, &given)?;
         let notes = plan.start.notes.clone();
         let has_stored_operations = plan.start.settings.origin("operation") == Origin::Stored;
         let run_for = self.run_for.or(plan.scenario.duration);
@@ -164,6 +161,29 @@ impl Run {
             .service
             .event_loop(&context, recovered, "run", self.speed, run_for)?;
         context.run(event_loop, view, &repeated)
+    }
+
+    fn plan(
+        &self,
+        store: &dyn Metastorage,
+        given: &Given,
+    ) -> Result<SimulationStart, CommandError> {
+        let plan = SimulationStart::plan(
+            store,
+            &given.settings,
+            self.change_cluster,
+            &SystemEnvironment,
+        )
+        .map_err(|error| given.start_error(error))?;
+        check_balance(&plan)?;
+        Ok(plan)
+    }
+
+    /// Validates the settings of a simulated cluster that is not stored yet.
+    fn check_new_simulation(&self, mut given: Given) -> Result<(), CommandError> {
+        check_new_cluster(&given)?;
+        set_default_format(&mut given)?;
+        self.plan(&MemoryStore::new(), &given).map(drop)
     }
 }
 
@@ -245,16 +265,6 @@ fn bytes_per_lease(scenario: &Scenario) -> f64 {
         // The flags, the holder, four bytes for the age and one for the logical time.
         _ => 7.0,
     }
-}
-
-/// Validates the settings of a simulated cluster that is not stored yet.
-fn check_new_simulation(given: &Given) -> Result<(), CommandError> {
-    check_new_cluster(given)?;
-    let scenario = Scenario::from_settings(&given.settings)?;
-    let valid = scenario
-        .validate()
-        .and_then(|()| scenario.validate_for_real_store());
-    valid.map_err(|error| given.error(error))
 }
 
 fn check_balance(plan: &SimulationStart) -> Result<(), CommandError> {

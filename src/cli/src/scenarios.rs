@@ -1,7 +1,6 @@
 //! `leasehold scenarios`, `completions` and `man`, and loading of scenarios by name or file.
 
 use std::fmt::Write;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Command};
@@ -10,6 +9,7 @@ use clap_mangen::Man;
 use leasehold_metadata::config::Origin;
 use leasehold_scenario::Scenario;
 use leasehold_scenario::{FileError, SettingsFile};
+use leasehold_stores::files::NewDirectories;
 use serde_json::{Value, json};
 
 use crate::build_info;
@@ -165,7 +165,7 @@ impl Manual {
         let Some(directory) = &self.directory else {
             return output::print(&String::from_utf8_lossy(&page(program)?.1));
         };
-        fs::create_dir_all(directory).context(directory.display())?;
+        let _created = NewDirectories::create(directory).context(directory.display())?;
         let commands: Vec<_> = program.get_subcommands().cloned().collect();
         for command in [program].into_iter().chain(commands) {
             let (name, page) = page(command)?;

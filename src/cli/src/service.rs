@@ -18,8 +18,9 @@ use leasehold_daemon::server::{Service, serve};
 use leasehold_daemon::state_machine::{Recovered, StateMachine};
 use leasehold_daemon::store_client::OpenStore;
 use leasehold_daemon::view::{Status, View};
-use leasehold_metadata::start::StartError;
+use leasehold_metadata::start::{Start, StartError};
 use leasehold_metastorage::faulty::StoreFaults;
+use leasehold_metastorage::store::Metastorage;
 use leasehold_sim_runtime::parse_operation;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -200,6 +201,33 @@ pub(crate) struct ServiceContext {
 }
 
 impl ServiceContext {
+    /// Deletes expired history if the disk is nearly full, and defragments a file that is mostly free. On a full disk this must
+    /// come before the first write. It first calls `plan`, so that a start which is refused changes nothing.
+    pub(crate) fn reclaim_space(
+        mut self,
+        speed: Speed,
+        plan: impl FnOnce(&dyn Metastorage) -> Result<Start, CommandError>,
+    ) -> Result<Self, CommandError> {
+        let (Some(sled), StoreKind::Sled(data)) = (&self.store.sled, &self.store_kind) else {
+            return Ok(self);
+        };
+        let is_short_of_space = sled.is_short_of_space()?;
+        if !is_short_of_space && !sled.needs_defragmentation()? {
+            return Ok(self);
+        }
+        let start = plan(&**sled)?;
+        if is_short_of_space && let Some(revision) = start.expired_revision(&**sled)? {
+            print_message(
+                "the disk is nearly full: deleting the history that is older than --retain",
+            );
+            sled.make_room(revision)?;
+        }
+        if sled.needs_defragmentation()? {
+            self.store = recovery::defragment(self.store, data, speed)?;
+        }
+        Ok(self)
+    }
+
     /// Serves `/v1/init` until the store has a cluster. Returns false if a signal or the time limit ends the process before that.
     #[allow(clippy::disallowed_methods, reason = "it waits for an operator")]
     pub(crate) fn wait_for_cluster(

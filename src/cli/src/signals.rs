@@ -52,14 +52,16 @@ impl Display for EndSignal {
 }
 
 /// SIGINT, SIGTERM and SIGHUP, caught from the moment this is created. On Windows only Ctrl-C is caught.
+///
+/// A signal that was ignored when the process started stays ignored. `nohup` relies on that.
 #[derive(Debug)]
 pub(crate) struct Signals {
     #[cfg(unix)]
-    interrupt: Signal,
+    interrupt: Option<Signal>,
     #[cfg(unix)]
-    terminate: Signal,
+    terminate: Option<Signal>,
     #[cfg(unix)]
-    hang_up: Signal,
+    hang_up: Option<Signal>,
     #[cfg(windows)]
     interrupt: CtrlC,
 }
@@ -72,11 +74,11 @@ impl Signals {
         let _ = signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?;
         Ok(Self {
             #[cfg(unix)]
-            interrupt: signal(SignalKind::interrupt())?,
+            interrupt: catch_unless_ignored(SignalKind::interrupt())?,
             #[cfg(unix)]
-            terminate: signal(SignalKind::terminate())?,
+            terminate: catch_unless_ignored(SignalKind::terminate())?,
             #[cfg(unix)]
-            hang_up: signal(SignalKind::hangup())?,
+            hang_up: catch_unless_ignored(SignalKind::hangup())?,
             #[cfg(windows)]
             interrupt: ctrl_c()?,
         })
@@ -86,9 +88,9 @@ impl Signals {
     #[cfg(unix)]
     pub(crate) async fn wait(&mut self) -> EndSignal {
         tokio::select! {
-            _ = self.interrupt.recv() => EndSignal::Interrupt,
-            _ = self.terminate.recv() => EndSignal::Terminate,
-            _ = self.hang_up.recv() => EndSignal::HangUp,
+            () = receive(self.interrupt.as_mut()) => EndSignal::Interrupt,
+            () = receive(self.terminate.as_mut()) => EndSignal::Terminate,
+            () = receive(self.hang_up.as_mut()) => EndSignal::HangUp,
         }
     }
 
@@ -98,4 +100,43 @@ impl Signals {
         self.interrupt.recv().await;
         EndSignal::Interrupt
     }
+}
+
+#[cfg(unix)]
+fn catch_unless_ignored(kind: SignalKind) -> io::Result<Option<Signal>> {
+    let number = kind.as_raw_value();
+    if is_ignored_in_proc(number).unwrap_or_else(|| is_ignored_by_child(number)) {
+        return Ok(None);
+    }
+    signal(kind).map(Some)
+}
+
+/// Waits for a signal, or forever if it is not caught.
+#[cfg(unix)]
+async fn receive(signal: Option<&mut Signal>) {
+    match signal {
+        Some(signal) => {
+            signal.recv().await;
+        }
+        None => std::future::pending().await,
+    }
+}
+
+/// Whether this process ignores a signal; `None` without Linux's `/proc`. Asking `sigaction` would need unsafe code.
+#[cfg(unix)]
+fn is_ignored_in_proc(number: i32) -> Option<bool> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let mask = status
+        .lines()
+        .find_map(|line| line.strip_prefix("SigIgn:"))?;
+    let mask = u128::from_str_radix(mask.trim(), 16).ok()?;
+    Some(mask & (1 << (number - 1)) != 0)
+}
+
+/// Whether a shell survives sending itself a signal. A child inherits the signals that its parent ignores.
+#[cfg(unix)]
+fn is_ignored_by_child(number: i32) -> bool {
+    let mut shell = std::process::Command::new("/bin/sh");
+    let output = shell.arg("-c").arg(format!("kill -{number} $$")).output();
+    output.is_ok_and(|output| output.status.success())
 }

@@ -46,7 +46,7 @@ const MAX_DELETES_PER_TRANSACTION: usize = 64;
   leasehold store-bench --store sled --dir /var/lib/leasehold --json > disk.json
   leasehold store-bench --store etcd://127.0.0.1:2379/bench
   leasehold store-bench --store etcd://10.0.0.1,10.0.0.2/bench --leases 5000
-  leasehold store-bench --store etcds://etcd.example/bench --cacert ca.pem")]
+  leasehold store-bench --store etcds://etcd.example/bench --etcd-cacert ca.pem")]
 pub(crate) struct StoreBench {
     #[command(flatten)]
     target: BenchTarget,

@@ -145,9 +145,10 @@ impl CommandQueue {
     pub(crate) async fn execute(&self, command: AdminRequest) -> Answer {
         let (sender, result) = oneshot::channel();
         let text = command.to_string();
-        self.send(Command::Admin(command, sender));
+        let is_sent = self.send(Command::Admin(command, sender));
         let result = match timeout(ADMIN_TIMEOUT, result).await {
             Ok(Ok(result)) => result,
+            Ok(Err(_)) if is_sent => Err(AdminError::outcome_unknown("the cluster has stopped")),
             Ok(Err(_)) => Err(AdminError::Unavailable(
                 "the cluster has stopped".to_owned(),
             )),

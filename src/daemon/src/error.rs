@@ -32,9 +32,6 @@ pub enum DaemonError {
          --features etcd` (which needs `protoc`, Debian's protobuf-compiler)"
     )]
     EtcdUnsupported,
-    /// The leases can't be encoded in any format that is left to try.
-    #[error("the leases can't be stored in the chosen format: {0}")]
-    Unencodable(String),
     /// The driver has found stored data that it can't read and must not overwrite.
     #[error("the driver has stopped: {0}; nothing was changed")]
     Halted(String),

@@ -9,12 +9,9 @@ use leasehold_driver::messages::DriverEvent;
 use leasehold_driver::store_call::StoreCall;
 use leasehold_embed::clock::{monotonic as now, wall_clock};
 use leasehold_embed::random_seed;
-use leasehold_format::codec::Format;
 use leasehold_format::model::time::Micros;
 use leasehold_metadata::catalog::change::CatalogChange;
-use leasehold_metadata::catalog::command::{AdminCommand, Answer, CommandId, RecordChange};
-use leasehold_metadata::catalog::settings::{ClusterSettings, StoreSettings};
-use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::catalog::command::{Answer, CommandId};
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_text::time::short_duration;
 use tracing::warn;
@@ -61,10 +58,6 @@ pub struct EventLoop {
     run_for: Option<Duration>,
     /// A store call that was refused at full speed. Cluster time waits until it succeeds.
     refused_call: Option<StoreCall>,
-    /// The settings of the last batch that was sent to the store.
-    sent_settings: StoreSettings,
-    /// The settings of the last batch that was stored.
-    working_settings: Option<StoreSettings>,
     /// The clients that wait for answers.
     replies: BTreeMap<CommandId, AdminReply>,
     /// Cluster time from which the latest revision is visible. No later revision may be visible before it.
@@ -104,13 +97,11 @@ impl EventLoop {
             view: ViewUpdater::new(view, &mut recovered.machine, leases, speed),
             clock,
             last_visible_at: 0,
-            sent_settings: recovered.machine.cluster_settings().store,
             machine: Box::new(recovered.machine),
             speed,
             end,
             run_for,
             refused_call: None,
-            working_settings: None,
             replies: BTreeMap::new(),
             tasks_run_at: None,
         })
@@ -249,7 +240,7 @@ impl EventLoop {
     fn handle_command(&mut self, command: Command) -> Result<(), DaemonError> {
         match command {
             Command::Stop => {}
-            Command::Admin(command, reply) => return self.execute(command, Some(reply)),
+            Command::Admin(command, reply) => return self.execute(command, reply),
             Command::Store(event) => return self.on_store_event(event),
             Command::ShowExchange(shown) => {
                 self.view.show_exchange(&*self.machine);
@@ -327,12 +318,6 @@ impl EventLoop {
     }
 
     fn send_store_call(&mut self, call: StoreCall) -> Result<(), DaemonError> {
-        if let StoreRequest::Write(write) = &call.request {
-            self.sent_settings = StoreSettings {
-                format: write.format,
-                ..self.machine.cluster_settings().store
-            };
-        }
         self.view.on_call(&call.request);
         let retry = (self.speed == Speed::Max).then(|| call.clone());
         let Some(completed) = self.store.request(call) else {
@@ -370,15 +355,11 @@ impl EventLoop {
         self.view.on_call_completed(&completed);
         let CompletedCall {
             call,
-            mut reply,
+            reply,
             write,
             store_time,
             ..
         } = completed;
-        if let StoreReply::Unencodable(reason) = reply {
-            self.change_format(&reason)?;
-            reply = StoreReply::Unavailable(reason);
-        }
         let duration = match self.speed {
             // Cluster time has advanced during the call.
             _ if self.store.has_threads() => self.cluster_time().saturating_sub(self.machine.now()),
@@ -387,9 +368,6 @@ impl EventLoop {
         };
         let completed_at = self.machine.complete_store_call(duration, call, reply);
         if let Some(write) = write {
-            if write.is_stored() {
-                self.working_settings = Some(self.sent_settings);
-            }
             let time = self.stored_time_ms(completed_at);
             let stored = self.store.on_written_batch(write, time);
             self.view.on_stored(&*self.machine, stored);
@@ -417,48 +395,11 @@ impl EventLoop {
         self.view.on_watched(&*self.machine, event, decode_time);
     }
 
-    fn execute(
-        &mut self,
-        request: AdminRequest,
-        reply: Option<AdminReply>,
-    ) -> Result<(), DaemonError> {
+    fn execute(&mut self, request: AdminRequest, reply: AdminReply) -> Result<(), DaemonError> {
         let id = random_seed();
-        self.replies.extend(reply.map(|reply| (id, reply)));
+        self.replies.insert(id, reply);
         let outputs = self.machine.execute(self.cluster_time(), id, request);
         self.apply_outputs(outputs)
-    }
-
-    /// Changes the format of batches after one could not be encoded or was too large for the store: back to the
-    /// settings before their latest change, or to `columnar` if any leases are stored.
-    ///
-    /// # Errors
-    /// If neither differs from the present settings.
-    fn change_format(&mut self, reason: &str) -> Result<(), DaemonError> {
-        let all = *self.machine.catalog().settings();
-        let present = all.store;
-        if self.sent_settings != present {
-            return Ok(());
-        }
-        let columnar = StoreSettings {
-            format: Format::Columnar,
-            ..present
-        };
-        let columnar = self.view.has_leases().then_some(columnar);
-        let mut candidates = [self.working_settings, columnar].into_iter().flatten();
-        let settings = candidates.find(|settings| *settings != present);
-        let settings = settings.ok_or_else(|| DaemonError::Unencodable(reason.to_owned()))?;
-        let format = settings.format;
-        let layout = settings.layout.name();
-        warn!("from now on batches are stored as {format}, layout {layout}: {reason}");
-        let values = ClusterSettings {
-            store: settings,
-            ..all
-        }
-        .changes_since(&all);
-        self.execute(
-            AdminRequest::Command(AdminCommand::Change(RecordChange::Configure(values))),
-            None,
-        )
     }
 
     /// Updates the view. `late` is the cluster time by which the latest event was late.

@@ -20,10 +20,13 @@ use crate::view::{FormatMeasurement, FormatSample, View};
 /// Shortest real time between two samples.
 const MIN_PAUSE: Duration = Duration::from_millis(2_500);
 
+/// Longest real time between two samples. A sample can take any time if the process is suspended during it.
+const MAX_PAUSE: Duration = Duration::from_secs(120);
+
 /// Shortest real time between two samples at full speed, where the event loop takes the samples for the history.
 const MIN_PAUSE_AT_FULL_SPEED: Duration = Duration::from_secs(30);
 
-/// A pause is at least this many times as long as the sample before it. So samples take at most 1 % of a core.
+/// Within these limits, a pause is this many times as long as the sample before it. So samples take 1 % of a core.
 const PAUSE_FACTOR: u32 = 100;
 
 /// Real time between two looks for a new batch.
@@ -97,7 +100,9 @@ fn run(view: &View, finished: &Receiver<()>) {
 }
 
 fn pause_after(sample_time: Duration) -> Duration {
-    MIN_PAUSE.max(sample_time * PAUSE_FACTOR)
+    sample_time
+        .saturating_mul(PAUSE_FACTOR)
+        .clamp(MIN_PAUSE, MAX_PAUSE)
 }
 
 fn sample(update: &LeaseUpdate) -> FormatSample {
@@ -213,10 +218,11 @@ mod tests {
     }
 
     #[test]
-    fn samples_of_any_length_take_at_most_2_percent_of_the_time() {
-        for millis in [1, 25, 50, 1_000, 60_000] {
+    fn samples_take_at_most_2_percent_of_the_time_up_to_the_longest_pause() {
+        for millis in [0, 1, 25, 100, 2_000] {
             let sample_time = Duration::from_millis(millis);
             assert!(pause_after(sample_time) >= 49 * sample_time, "{millis}");
         }
+        assert_eq!(pause_after(Duration::MAX), MAX_PAUSE);
     }
 }

@@ -11,6 +11,9 @@ use leasehold_metastorage::store::StoreError;
 #[cfg(feature = "etcd")]
 use leasehold_stores::etcd::EtcdStore;
 use leasehold_stores::etcd_options::EtcdOptions;
+use leasehold_stores::files::{
+    NewDirectories, give_to_owner_of_parent, read_small_file, write_atomically,
+};
 use leasehold_stores::sled::{SledOptions, SledStore};
 use serde::{Deserialize, Serialize};
 
@@ -67,35 +70,74 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
 /// Shortest real time between them.
 const MIN_CLEANUP_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How long sled's threads may keep the lock of a store that this process has closed.
+const REOPEN_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// Opens a store, and creates it if it does not exist. sled cleans up at intervals of real time, which are shorter
 /// if cluster time passes faster. At full speed it [defers syncs](SledOptions::defer_sync).
 ///
 /// # Errors
 /// If the store can't be opened, is in use, or holds leases that this build can't read.
 pub fn open(kind: &StoreKind, speed: Speed) -> Result<OpenStore, DaemonError> {
-    let data = match kind {
-        StoreKind::Memory => {
-            return Ok(OpenStore {
-                store: Arc::new(MemoryStore::new()),
-                sled: None,
-                is_shared: false,
-            });
+    match kind {
+        StoreKind::Memory => Ok(OpenStore {
+            store: Arc::new(MemoryStore::new()),
+            sled: None,
+            is_shared: false,
+        }),
+        StoreKind::Etcd(options) => open_etcd(options),
+        StoreKind::Sled(data) => {
+            let _directories = create_directory(data)?;
+            let is_new = !store_path(data).exists();
+            let store = open_sled(data, sled_options(speed))?;
+            if is_new {
+                give_to_owner_of_parent(&store_path(data));
+            }
+            Ok(store)
         }
-        StoreKind::Etcd(options) => return open_etcd(options),
-        StoreKind::Sled(data) => data,
-    };
-    fs::create_dir_all(data).map_err(|error| DaemonError::Directory {
-        path: data.clone(),
+    }
+}
+
+/// Creates a data directory, if it is missing.
+///
+/// # Errors
+/// If it can't be created.
+pub fn create_directory(data: &Path) -> Result<NewDirectories, DaemonError> {
+    NewDirectories::create(data).map_err(|error| DaemonError::Directory {
+        path: data.to_owned(),
         reason: error.to_string(),
-    })?;
+    })
+}
+
+/// Closes the store of a data directory, replaces its file with a smaller one, and opens it again. [`open`] does not do that,
+/// because its command may still be refused. `store` must have no clones.
+///
+/// # Errors
+/// Those of [`open`].
+pub fn defragment(store: OpenStore, data: &Path, speed: Speed) -> Result<OpenStore, DaemonError> {
+    drop(store);
+    let options = SledOptions {
+        defragment: true,
+        lock_timeout: REOPEN_TIMEOUT,
+        ..sled_options(speed)
+    };
+    open_sled(data, options)
+}
+
+fn sled_options(speed: Speed) -> SledOptions {
     let mut options = SledOptions::create_if_missing();
     let interval = match speed {
         Speed::Max => Duration::ZERO,
         Speed::Times(factor) => CLEANUP_INTERVAL.div_f64(factor.max(1.0)),
     };
+    options.defragment = false;
     options.log_small_commits = true;
     options.defer_sync = speed == Speed::Max;
     options.cleanup_interval = interval.max(MIN_CLEANUP_INTERVAL);
+    options
+}
+
+fn open_sled(data: &Path, options: SledOptions) -> Result<OpenStore, DaemonError> {
     let sled = match SledStore::open(store_path(data), options) {
         Ok(sled) => Arc::new(sled),
         Err(StoreError::Locked(reason)) => {
@@ -162,17 +204,17 @@ pub struct Instance {
 impl Instance {
     /// Reads the instance file, if there is a valid one.
     pub fn read(data: &Path) -> Option<Self> {
-        let text = fs::read(data.join(INSTANCE_FILE)).ok()?;
+        let text = read_small_file(&data.join(INSTANCE_FILE)).ok()?;
         serde_json::from_slice(&text).ok()
     }
 
     /// Writes the instance file atomically.
     pub fn write(&self, data: &Path) -> io::Result<()> {
-        let temporary = data.join(format!("{INSTANCE_FILE}.new"));
         let mut text = serde_json::to_vec(self)?;
         text.push(b'\n');
-        fs::write(&temporary, text)?;
-        fs::rename(temporary, data.join(INSTANCE_FILE))
+        // A killed process of another user may have left its file, whose owner must not be kept.
+        Self::remove(data);
+        write_atomically(&data.join(INSTANCE_FILE), &text)
     }
 
     /// Deletes the instance file.

@@ -479,11 +479,7 @@ fn is_optional(request: &StoreRequest) -> bool {
             | StoreRequest::MergeSizes { .. }
             | StoreRequest::Probe
             | StoreRequest::ReadRecord
-            | StoreRequest::SwapRecord {
-                creates_tables: true,
-                ..
-            }
-    )
+    ) || matches!(request, StoreRequest::SwapRecord(swap) if swap.creates_tables())
 }
 
 /// What this process adds to the size row of a batch.

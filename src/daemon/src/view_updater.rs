@@ -144,13 +144,6 @@ impl ViewUpdater {
         updater
     }
 
-    /// Whether any leases are stored.
-    pub(crate) fn has_leases(&self) -> bool {
-        self.view
-            .leases()
-            .is_some_and(|leases| !leases.batch.is_empty())
-    }
-
     fn show_settings(&self, settings: Arc<ProcessSettings>) {
         let store = settings.cluster.store;
         self.view.set_settings(settings);
@@ -192,7 +185,7 @@ impl ViewUpdater {
     pub(crate) fn on_call(&mut self, request: &StoreRequest) {
         if matches!(
             request,
-            StoreRequest::ReadRecord | StoreRequest::SwapRecord { .. } | StoreRequest::Write(_)
+            StoreRequest::ReadRecord | StoreRequest::SwapRecord(_) | StoreRequest::Write(_)
         ) {
             self.unanswered_since.get_or_insert_with(now);
         }
@@ -348,7 +341,9 @@ impl ViewUpdater {
             }
             DriverEvent::WriteConflict => on_unconfirmed("conflict", "another process wrote first"),
             DriverEvent::WriteUnknown(reason) => on_unconfirmed("unknown", reason),
-            DriverEvent::WriteFailed(reason) => on_unconfirmed("failed", reason),
+            DriverEvent::WriteFailed(reason) | DriverEvent::BatchTooLarge(reason) => {
+                on_unconfirmed("failed", reason);
+            }
             DriverEvent::Rebalancing(leases) => {
                 metrics.moved.inc_by(*leases as u64);
             }
@@ -691,7 +686,7 @@ impl ViewUpdater {
         status.error = error.or_else(|| self.serving_error(status, cluster, unserved_since));
     }
 
-    /// Why no group is served. `None` if some are, or while the first leases are being granted.
+    /// Why no group is served. `None` if some are, or while a simulation grants its first leases.
     fn serving_error(
         &self,
         status: &Status,
@@ -719,6 +714,8 @@ impl ViewUpdater {
             "all leases have expired"
         } else if status.served + status.unknown == 0 && (is_interrupted || is_overdue) {
             "no partition is served"
+        } else if status.served == 0 && status.groups > 0 && !cluster.is_simulated() {
+            "no connected node serves a partition"
         } else {
             return None;
         };
@@ -904,6 +901,9 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
                 "the store answers too late to renew leases in time: a standby takes over if it gets faster answers"
             );
         }
+        DriverEvent::BatchTooLarge(reason) => warn!(
+            "a batch is too large, so the driver stores smaller ones, and new tables may get no leases: {reason}"
+        ),
         DriverEvent::BalancingPaused => warn!(
             driver,
             "no lease moves for balance while store calls take longer than balance-max-latency"

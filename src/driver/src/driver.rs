@@ -173,14 +173,23 @@ pub struct Driver {
     clock: DriverClock,
     /// The clocks at the last step.
     clocks: Option<DriverClocks>,
-    /// Until this monotonic time, nodes may report what they measured before the clock was set.
-    measured_from: u64,
+    /// The last setting of the clock, while nodes may report what they have measured before it.
+    clock_step: Option<ClockStep>,
     /// Whether the last [`DriverOutput::Clock`] was about a wrong clock.
     is_reported_wrong: bool,
     /// Connections with bytes to send, in any order and maybe repeated. Empty between steps.
     ready: Vec<ConnectionId>,
     /// Empty between steps. It is kept so that a heartbeat needs no allocation.
     received: Vec<NodeMessage>,
+}
+
+/// A recent setting of a driver's clock.
+#[derive(Clone, Copy, Debug)]
+struct ClockStep {
+    /// From this monotonic time on, all nodes report on the new clock.
+    measured_from: u64,
+    /// Whether the connections were closed at the step. Each later status is then about the new clock.
+    has_closed_connections: bool,
 }
 
 impl Driver {
@@ -204,7 +213,7 @@ impl Driver {
             topology: Topology::default(),
             clock: DriverClock::default(),
             clocks: None,
-            measured_from: 0,
+            clock_step: None,
             is_reported_wrong: false,
             ready: Vec::new(),
             received: Vec::new(),
@@ -334,6 +343,8 @@ impl Driver {
                     &self.topology,
                     &self.placement,
                 );
+                self.member_changes
+                    .track_generation_wait(now_ms, &self.catalog, &self.placement);
                 self.poll_record(now_ms);
             }
             DriverInput::Placement(input) => {
@@ -571,11 +582,22 @@ impl Driver {
         }
     }
 
+    /// Lets the nodes measure the clock again. A status does not say from when its measurement is, and waiting until it must be a
+    /// new one takes as long as the leases may have left. So a driver that sends no leases yet closes its connections.
     fn on_clock_set(&mut self, clocks: DriverClocks) {
         // Nodes ignore replies that take longer than half the lease interval.
         let delay_ms =
             self.placement.timings().due_within_ms() + self.settings().connection_heartbeat_ms();
-        self.measured_from = clocks.monotonic + delay_ms * MICROS_PER_MILLI;
+        let closes_connections = !self.placement.role().is_active();
+        if closes_connections {
+            self.endpoint.on_clock_set();
+            self.ready.extend(self.endpoint.connections());
+        }
+        self.membership.on_clock_set();
+        self.clock_step = Some(ClockStep {
+            measured_from: clocks.monotonic + delay_ms * MICROS_PER_MILLI,
+            has_closed_connections: closes_connections,
+        });
         self.clock.state = ClockState::Unknown;
     }
 
@@ -585,18 +607,21 @@ impl Driver {
             self.placement.set_may_take_over(true);
             return;
         }
-        let is_measured = clocks.monotonic >= self.measured_from;
-        let statuses = self
-            .membership
-            .members()
-            .values()
+        self.clock_step
+            .take_if(|step| clocks.monotonic >= step.measured_from);
+        let is_measured = self.clock_step.is_none_or(|step| {
+            step.has_closed_connections && self.membership.are_most_statuses_current()
+        });
+        let members = self.membership.members().values();
+        let has_statuses = members.clone().any(|member| member.status.is_some());
+        let statuses = members
+            .filter(|member| is_measured && !member.is_status_outdated)
             .filter_map(|member| member.status.as_ref());
-        let has_statuses = statuses.clone().next().is_some();
         let time_ms = self.cluster_time(clocks.physical) / MICROS_PER_MILLI;
         let added_ms = self.clock.added_ms;
         let may_change = !self.placement.role().is_active();
         self.clock.update(
-            statuses.filter(|_| is_measured),
+            statuses,
             time_ms,
             self.placement.timings().max_skew_ms,
             may_change,
@@ -651,6 +676,9 @@ impl Driver {
                         .connections()
                         .filter(|id| self.endpoint.peer(*id).is_none()),
                 ),
+                // An earlier heartbeat in the same bytes has made the driver set its clock.
+                NodeMessage::Heartbeat(_)
+                    if matches!(self.endpoint.close_reason(id), Some(CloseReason::ClockSet)) => {}
                 NodeMessage::Heartbeat(heartbeat) => {
                     self.on_heartbeat(clocks, &node, &heartbeat, out);
                 }

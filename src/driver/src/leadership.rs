@@ -320,6 +320,8 @@ impl Leadership {
             timings: &step.timings,
             rules: step.rules,
             are_grants_due,
+            may_add_groups: !self.writer.has_only_deltas(),
+            max_changes: self.writer.max_changes(),
             is_write_forced: is_retry || are_waits_due || self.writer.snapshot_requested,
             time,
             last_tick,
@@ -430,8 +432,10 @@ impl Leadership {
                 }
                 self.reload(&stored, roster, step);
             }
-            StoreReply::Unavailable(reason) | StoreReply::Unencodable(reason) => {
-                step.emit(DriverEvent::WriteFailed(reason));
+            StoreReply::Unavailable(reason) => step.emit(DriverEvent::WriteFailed(reason)),
+            StoreReply::Unencodable(reason) => {
+                self.writer.on_too_large(write, step.now);
+                step.emit(DriverEvent::BatchTooLarge(reason));
             }
             _ => {}
         }
@@ -455,7 +459,8 @@ impl Leadership {
             // New timings take several writes, and the settings can change during one.
             self.writer.is_next_due |= step.in_force.is_write_due();
         }
-        self.writer.on_stored(write, self.leases.ledger.stored());
+        self.writer
+            .on_stored(write, self.leases.ledger.stored(), step.now);
         self.leases.recheck_written(write, roster);
         let granted = self.offers.on_stored(&plan.changes, plan.negotiations);
         self.with_outages(roster, step, |outages, time, groups| {

@@ -11,6 +11,7 @@
 //!
 //! Drivers can reach different nodes. So a standby only adds new ones, and only the active driver counts for how long a node is
 //! down. It stores that time now and then, and the next active driver continues from there.
+//! It stores the progress of its wait for the leases of an earlier generation in the same way.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -27,6 +28,7 @@ use leasehold_metadata::catalog::members::MemberState::{
 };
 use leasehold_metadata::catalog::members::MemberStates;
 use leasehold_metadata::catalog::record::ClusterRecord;
+use leasehold_metadata::catalog::timings::earlier_lease_left_ms;
 
 use crate::placement::PlacementDriver;
 
@@ -38,6 +40,20 @@ const MIN_STORED_MS: u64 = 10_000;
 
 /// The first step instead of [`MIN_STORED_MS`] for a node that a driver has never seen up. That driver may end again soon.
 const FIRST_STORED_MS: u64 = 2_000;
+
+/// The progress of the wait for an earlier generation is stored whenever its leases count as shorter by this time, milliseconds.
+const GENERATION_STEP_MS: u64 = 1_500;
+
+/// The active driver's wait for the leases of an earlier generation. Times are milliseconds.
+#[derive(Clone, Copy, Debug)]
+struct GenerationWait {
+    /// The generation that waits.
+    generation: u64,
+    /// The monotonic clock at the first tick of the wait.
+    began_at: u64,
+    /// The [`ClusterRecord::earlier_lease_ms`] at that time.
+    lease_ms: u64,
+}
 
 /// For how long a member has been down, as the active driver counts it. Times are milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -86,6 +102,7 @@ pub(crate) struct MemberChanges {
     replaced_at_once: OnceCell<Vec<NodeName>>,
     /// The catalog that these fields and the placement driver have.
     catalog: Option<Arc<Catalog>>,
+    generation_wait: Option<GenerationWait>,
 }
 
 impl MemberChanges {
@@ -162,6 +179,29 @@ impl MemberChanges {
             for downtime in self.downtimes.values_mut() {
                 downtime.isolated = 0;
             }
+        }
+    }
+
+    /// Records since when the active driver waits for the leases of an earlier generation. Call it at each tick.
+    pub(crate) fn track_generation_wait(
+        &mut self,
+        now: u64,
+        catalog: &Catalog,
+        placement: &PlacementDriver,
+    ) {
+        let record = catalog.record();
+        let generation = record.identity.generation;
+        self.generation_wait
+            .take_if(|wait| wait.generation != generation);
+        match record.earlier_lease_ms {
+            Some(lease_ms) if placement.role().is_active() => {
+                self.generation_wait.get_or_insert(GenerationWait {
+                    generation,
+                    began_at: now,
+                    lease_ms,
+                });
+            }
+            _ => self.generation_wait = None,
         }
     }
 
@@ -250,6 +290,14 @@ impl MemberChanges {
             }
             if placement.knows_all_leases() {
                 earlier_lease_ms = None;
+            } else if let Some(wait) = self.generation_wait
+                && wait.generation == catalog.record().identity.generation
+            {
+                let left_ms =
+                    earlier_lease_left_ms(wait.lease_ms, now.saturating_sub(wait.began_at));
+                if Some(left_ms + GENERATION_STEP_MS) <= earlier_lease_ms {
+                    earlier_lease_ms = Some(left_ms);
+                }
             }
         }
         if matches!(members, Cow::Borrowed(_))

@@ -23,6 +23,8 @@ pub struct Member {
     pub status: Option<HeartbeatStatus>,
     /// Monotonic time of its last heartbeat, microseconds.
     pub heard_at: u64,
+    /// Whether `status` is from before the driver's clock was last set.
+    pub(crate) is_status_outdated: bool,
 }
 
 impl Member {
@@ -79,6 +81,7 @@ impl Membership {
             if status.sent.is_some() {
                 member.heard_at = now;
                 member.status = Some(status);
+                member.is_status_outdated = false;
                 member.is_up = !member.is_leaving;
             }
         })
@@ -100,6 +103,7 @@ impl Membership {
             predecessor: None,
             status: None,
             heard_at: now,
+            is_status_outdated: false,
         };
         // `entry` alone would clone the name for each heartbeat.
         let member = match self.members.get_mut(&node.name) {
@@ -166,6 +170,25 @@ impl Membership {
                 ));
             }
         }
+    }
+
+    /// Marks the statuses so far as outdated, because the driver's clock was set.
+    pub(crate) fn on_clock_set(&mut self) {
+        for member in self.members.values_mut() {
+            member.is_status_outdated = true;
+        }
+    }
+
+    /// Whether more than half of the statuses are from after the driver's clock was last set.
+    pub(crate) fn are_most_statuses_current(&self) -> bool {
+        let reporting = self
+            .members
+            .values()
+            .filter(|member| member.status.is_some());
+        let current = reporting
+            .clone()
+            .filter(|member| !member.is_status_outdated);
+        2 * current.count() > reporting.count()
     }
 
     /// The driver was paused for this time and could not hear any node.

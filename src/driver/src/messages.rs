@@ -124,6 +124,8 @@ pub enum DriverEvent {
     WriteUnknown(String),
     /// A batch was not stored. Contains the reason.
     WriteFailed(String),
+    /// A batch was not stored, because it is too large for the store or its format. The driver tries a smaller form.
+    BatchTooLarge(String),
     /// This number of leases begins to move, for balance or because their holders are draining.
     Rebalancing(usize),
     /// For a minute the store has been too slow for leases to move for balance.

@@ -21,7 +21,7 @@ use leasehold_metadata::catalog::command::{
 use leasehold_metadata::catalog::error::InvalidRecord;
 use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::records::RecordError;
-use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::request::{RecordSwap, StoreReply, StoreRequest};
 use leasehold_metastorage::store::Bytes;
 
 use crate::messages::{DriverEvent, RequestId};
@@ -51,6 +51,8 @@ pub(crate) struct RecordSync {
     pending: Option<StoreRequest>,
     id: RequestId,
     sent_at: u64,
+    /// Whether the pending request was sent more than once. A refusal is then about one copy only.
+    is_repeated: bool,
     /// Why the pending request has failed last.
     error: Option<String>,
 }
@@ -84,6 +86,7 @@ impl RecordSync {
             pending: None,
             id: FIRST_REQUEST_ID,
             sent_at: 0,
+            is_repeated: false,
             error: None,
         }
     }
@@ -123,6 +126,7 @@ impl RecordSync {
                 self.send(now, StoreRequest::ReadRecord);
             }
             Some(request) if now >= self.sent_at + RESEND_MS => {
+                self.is_repeated = true;
                 self.sent_at = now;
                 self.outputs
                     .push(SyncOutput::Store(self.id, request.clone()));
@@ -133,6 +137,7 @@ impl RecordSync {
 
     fn send(&mut self, now: u64, request: StoreRequest) {
         self.id += 1;
+        self.is_repeated = false;
         self.sent_at = now;
         self.error = None;
         self.outputs
@@ -189,7 +194,7 @@ impl RecordSync {
         due_changes: impl Fn(&Catalog) -> Option<ClusterRecord>,
     ) {
         let stored = match (self.pending.as_ref().filter(|_| id == self.id), reply) {
-            (Some(StoreRequest::SwapRecord { new, .. }), StoreReply::Committed(_)) => {
+            (Some(StoreRequest::SwapRecord(RecordSwap { new, .. })), StoreReply::Committed(_)) => {
                 if Arc::ptr_eq(new, &self.catalog) {
                     self.outputs
                         .push(SyncOutput::Event(DriverEvent::RecordRestored));
@@ -197,6 +202,7 @@ impl RecordSync {
                 Some(new.encoded().clone())
             }
             (Some(_), StoreReply::Record(stored)) => stored,
+            (Some(_), StoreReply::Unencodable(reason)) => return self.on_refused(now, reason),
             (
                 Some(_),
                 StoreReply::Unknown(reason)
@@ -221,29 +227,41 @@ impl RecordSync {
             }
         };
         if is_lost {
-            let request = StoreRequest::SwapRecord {
+            let swap = RecordSwap {
                 expected: stored,
                 new: self.catalog.clone(),
-                creates_tables: false,
+                before_command: None,
             };
-            return self.send(now, request);
+            return self.send(now, StoreRequest::SwapRecord(swap));
         }
         self.pending = None;
         self.read_at = self.sent_at;
         self.find_outcome();
         let next = due_changes(&self.catalog).map(|record| self.catalog.with_record(record));
+        let is_command = next.is_none();
         match next.or_else(|| self.apply_next(topology)) {
             Some(next) => {
-                let request = StoreRequest::SwapRecord {
+                let swap = RecordSwap {
                     expected: stored,
-                    creates_tables: next.tables().last_id > self.catalog.tables().last_id,
                     new: Arc::new(next),
+                    before_command: is_command.then(|| self.catalog.clone()),
                 };
-                self.send(now, request);
+                self.send(now, StoreRequest::SwapRecord(swap));
             }
             None if self.commands.is_empty() => {}
             None => self.send(now, StoreRequest::ReadRecord),
         }
+    }
+
+    /// Refuses the command that was sent, because it would make the cluster too large.
+    fn on_refused(&mut self, now: u64, reason: String) {
+        if !self.is_repeated
+            && let Some(command) = self.commands.front_mut()
+        {
+            command.sent_version = None;
+        }
+        self.answer(Err(AdminError::Invalid(reason)));
+        self.send(now, StoreRequest::ReadRecord);
     }
 
     /// Answers the command that was sent, if the record has it. Otherwise it is validated again.

@@ -5,6 +5,7 @@
 //! is left, and all prolongable leases are renewed together. This is policy: each change is a request to
 //! the [`Draft`], which can refuse it.
 
+use leasehold_format::model::group_map::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
 use leasehold_format::model::lease::{GrantDecision, LeaseGranted};
@@ -42,6 +43,10 @@ pub(crate) struct RenewalPlanner<'a> {
     pub is_write_forced: bool,
     /// Whether groups without a lease get one. That happens once for each tick, to limit the number of batches.
     pub are_grants_due: bool,
+    /// Whether that includes the groups that have never had a lease.
+    pub may_add_groups: bool,
+    /// The number of changes after which the others wait for a later batch, because a larger one did not fit into the store.
+    pub max_changes: Option<u32>,
     pub time: HybridTimestamp,
     /// Time of the last tick; equal to `time` during a tick. Prolonged leases last from this time,
     /// so that they become due, and expire, at ticks.
@@ -85,6 +90,7 @@ impl RenewalPlanner<'_> {
         for group in self.leases.dirty.iter() {
             match self.leases.batch().get(*group) {
                 Some(row) if self.may_be_prolonged(row) => prolongable.push(row),
+                _ if !self.has_room(&plan) => {}
                 Some(row) if row.is_accepted() => self.plan_ended(&mut plan, row),
                 Some(row) => self.plan_unaccepted(&mut plan, row),
                 None => {}
@@ -92,14 +98,16 @@ impl RenewalPlanner<'_> {
         }
         if self.are_grants_due {
             for group in self.leases.ungranted.iter() {
-                if plan.is_full || self.defer_grant(&mut plan) {
+                if plan.is_full || !self.has_room(&plan) || self.defer_grant(&mut plan) {
                     break;
                 }
                 let predecessor = Predecessor {
                     is_first_lease: !self.leases.removed.contains(group),
                     ..Predecessor::default()
                 };
-                self.plan_grant(&mut plan, *group, predecessor);
+                if self.may_add_groups || !predecessor.is_first_lease {
+                    self.plan_grant(&mut plan, *group, predecessor);
+                }
             }
         }
         self.plan_stops(&mut plan);
@@ -108,13 +116,41 @@ impl RenewalPlanner<'_> {
         plan.cause.renewal = self.is_renewal_due(&plan, &prolongable);
         let has_new = plan.cause.published + plan.cause.handed_over > 0;
         if plan.cause.renewal {
-            self.draft.prolong(&prolongable, &self.leases.dirty);
+            let limited = self.max_changes.map(|max| self.first_exceptions(max));
+            self.draft
+                .prolong(&prolongable, limited.as_ref().unwrap_or(&self.leases.dirty));
         } else if has_new && self.leases.steady_count() == 0 {
             // The new leases become steady.
             self.draft.prolong(&[], &self.leases.dirty);
         }
         plan.changes = self.draft.finish();
         plan
+    }
+
+    fn has_room(&self, plan: &RenewalPlan) -> bool {
+        self.max_changes
+            .is_none_or(|max| plan.cause.changed() < max)
+    }
+
+    /// The dirty groups that a renewal leaves out if the changes are limited. Each lease that leaves the common expiration is
+    /// a change, so those beyond the limit are prolonged once more, if their holder is up and the draft allows it.
+    fn first_exceptions(&self, max_changes: u32) -> GroupSet {
+        let mut exceptions = GroupSet::default();
+        let mut changes = 0;
+        for group in self.leases.dirty.iter() {
+            if let Some(row) = self.leases.batch().get(*group)
+                && row.own_expiration().is_none()
+                && self.draft.may_prolong(row)
+                && self.roster.topology.is_alive(self.leases.holder(row))
+            {
+                if changes == max_changes {
+                    continue;
+                }
+                changes += 1;
+            }
+            exceptions.insert(*group);
+        }
+        exceptions
     }
 
     /// **Decides whether the leases are renewed now.** They are renewed together: all steady ones,
@@ -326,6 +362,7 @@ impl RenewalPlanner<'_> {
         for (lease, successor) in self.moves.handovers.due_denials() {
             let row = self.leases.batch().get(lease.group);
             if let Some(row) = row.filter(|row| row.id() == lease && row.is_prolongable())
+                && self.has_room(plan)
                 && self.draft.deny(row, Some(successor.name.clone()))
             {
                 plan.cause.denied += 1;
@@ -340,6 +377,7 @@ impl RenewalPlanner<'_> {
                 && (stop.start.is_none_or(|start| start == row.start())
                     || bug_enabled(Bug::StopWithoutStart))
                 && self.leases.holder(row) == stop.holder
+                && self.has_room(plan)
                 && self.draft.deny(row, stop.candidate.clone())
             {
                 plan.cause.denied += 1;

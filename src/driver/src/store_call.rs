@@ -50,7 +50,7 @@ impl StoreCall {
             driver: self.driver,
             generation: self.generation,
             id: self.id,
-            is_record_swap: matches!(self.request, StoreRequest::SwapRecord { .. }),
+            is_record_swap: matches!(self.request, StoreRequest::SwapRecord(_)),
             compact_revision,
             is_ack_dropped: self.is_ack_dropped,
         }

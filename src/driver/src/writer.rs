@@ -1,4 +1,14 @@
 //! [`BatchWriter`]: when a driver may write its next batch, and in which form.
+//!
+//! A batch that is too large for the store must not end the renewals. So the writer tries smaller forms, each at once:
+//!
+//! | too large | next attempt |
+//! |---|---|
+//! | a whole batch in another format than `columnar` | a `columnar` snapshot, and deltas after it |
+//! | a `columnar` snapshot | only deltas. New partitions get no leases, so that the batch does not grow further |
+//! | a delta, or the first snapshot | a quarter of the changes. The others follow in later batches |
+//!
+//! A delta that only renews has about 30 bytes, so it always fits.
 
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::{Format, naive_row_size, naive_size};
@@ -12,6 +22,9 @@ use leasehold_metadata::records::request::{BatchWrite, RecordKind, StoreContents
 
 use crate::ledger::next_batch::{NextBatch, WriteDetails};
 use crate::renewal::RenewalPlan;
+
+/// Time after which a writer tries the form of the settings again, milliseconds.
+const FALLBACK_MS: u64 = 30_000;
 
 /// The batch writes of a driver. At most one is pending. Times in milliseconds are on the monotonic clock.
 #[derive(Debug, Default)]
@@ -36,6 +49,17 @@ pub(crate) struct BatchWriter {
     retry_at: u64,
     /// The first write since the last stored batch.
     first_unstored: Option<SentWrite>,
+    fallback: Option<Fallback>,
+}
+
+/// How batches are written after one was too large.
+#[derive(Clone, Copy, Debug)]
+struct Fallback {
+    /// The monotonic clock, milliseconds.
+    until: u64,
+    is_columnar: bool,
+    has_only_deltas: bool,
+    max_changes: Option<u32>,
 }
 
 /// A write that was sent to the store.
@@ -69,6 +93,17 @@ impl BatchWriter {
         self.failures > 0
     }
 
+    /// The number of leases that the next batch should change at most.
+    pub(crate) fn max_changes(&self) -> Option<u32> {
+        self.fallback?.max_changes
+    }
+
+    /// Whether the stored leases are too many for a snapshot.
+    pub(crate) fn has_only_deltas(&self) -> bool {
+        self.fallback
+            .is_some_and(|fallback| fallback.has_only_deltas)
+    }
+
     /// Time of the first write since the last stored batch.
     pub(crate) fn unstored_since(&self) -> Option<u64> {
         self.first_unstored.map(|write| write.sent_at)
@@ -97,6 +132,10 @@ impl BatchWriter {
         storage: StorageFormat,
         now: u64,
     ) -> Box<BatchWrite> {
+        let storage = match self.fallback {
+            Some(fallback) if fallback.is_columnar => StorageFormat::default(),
+            _ => storage,
+        };
         let details = WriteDetails {
             waits,
             record_kind: self.choose_record_kind(&next, storage),
@@ -116,6 +155,9 @@ impl BatchWriter {
     }
 
     fn choose_record_kind(&self, next: &NextBatch, storage: StorageFormat) -> RecordKind {
+        if self.has_only_deltas() && self.snapshot_format.is_some() && !self.snapshot_requested {
+            return RecordKind::Delta;
+        }
         let has_format = self.snapshot_format.is_some_and(|stored| {
             stored == storage.format || (storage.format == Format::Compact && stored.is_compact())
         });
@@ -154,7 +196,15 @@ impl BatchWriter {
         self.pending.take()
     }
 
-    pub(crate) fn on_stored(&mut self, write: &BatchWrite, stored: &DeltaLog) {
+    pub(crate) fn on_stored(&mut self, write: &BatchWrite, stored: &DeltaLog, now: u64) {
+        // The leases were just renewed, so there is time for attempts that fail.
+        if self
+            .fallback
+            .take_if(|fallback| now >= fallback.until)
+            .is_some()
+        {
+            self.snapshot_requested = true;
+        }
         self.failures = 0;
         self.first_unstored = None;
         self.naive_bytes = write.naive_bytes;
@@ -166,6 +216,35 @@ impl BatchWriter {
         if write.record_kind != RecordKind::Delta {
             self.snapshot_format = Some(write.format);
         }
+    }
+
+    /// Chooses a smaller form for the next batches. If there is one, the next attempt is due at once. Call it after
+    /// [`on_failed`](Self::on_failed).
+    pub(crate) fn on_too_large(&mut self, write: &BatchWrite, now: u64) {
+        let fallback = self.fallback.get_or_insert(Fallback {
+            until: now + FALLBACK_MS,
+            is_columnar: false,
+            has_only_deltas: false,
+            max_changes: None,
+        });
+        let is_delta = write.record_kind == RecordKind::Delta;
+        if !is_delta && write.format != Format::Columnar {
+            fallback.is_columnar = true;
+        } else if !is_delta && self.snapshot_format.is_some() {
+            fallback.has_only_deltas = true;
+            self.snapshot_requested = false;
+        } else {
+            let changed = write.changed.len() as u32;
+            let tried = fallback.max_changes.map_or(changed, |max| max.min(changed));
+            fallback.max_changes = Some((tried / 4).max(1));
+            // Some changes can't wait, and a snapshot with them may be smaller than their delta.
+            self.snapshot_requested |= !fallback.has_only_deltas || tried <= 1;
+            if tried <= 1 {
+                return;
+            }
+        }
+        self.retry_at = now;
+        self.is_next_due = true;
     }
 
     /// Delays the next write by half a tick. When it is too late for a renewal, the delay doubles with each failure, up

@@ -330,6 +330,9 @@ pub enum CloseReason {
     /// The same node has opened another connection.
     #[error("replaced by a newer connection of the node")]
     Replaced,
+    /// The driver has set its clock, and the node must estimate it anew.
+    #[error("the driver has set its clock")]
+    ClockSet,
 }
 
 /// Collects rows for one receiver until they fill a packet or the oldest has waited for `flush_ms`.

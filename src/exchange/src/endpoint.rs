@@ -165,6 +165,16 @@ impl Endpoint {
         }
     }
 
+    /// Closes the connections of all nodes, because the driver's clock was set. A node estimates that clock anew for each
+    /// connection.
+    pub fn on_clock_set(&mut self) {
+        for connection in self.connections.values_mut() {
+            if connection.peer.is_some() {
+                connection.inner.cancel(CloseReason::ClockSet);
+            }
+        }
+    }
+
     /// Ends the process of a removed node, if it has connected by a time. `member` is the process that was in the cluster. Returns its
     /// connection.
     pub fn dismiss_removed(

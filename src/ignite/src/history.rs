@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use leasehold_format::codec::breakdown::count_holes;
 use leasehold_format::codec::record::encode_record;
 use leasehold_format::codec::{self, Decoded, Format, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_metadata::catalog::tables::MAX_GROUPS;
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
 use leasehold_metadata::records::sizes::{ComparedFormats, SampleSchedule};
 use leasehold_metadata::records::{
@@ -161,7 +163,12 @@ impl History {
             .on_batch(self.time.physical(), cause, batch.len())
         {
             let size = |format| Some(codec::encode(format, batch).ok()?.len() as u64);
-            self.sample.compact.bytes = size(Format::Compact);
+            // `compact` has a byte for each missing partition, so a single lease can take hundreds of megabytes.
+            self.sample.compact.bytes = if count_holes(batch) as u64 > MAX_GROUPS {
+                None
+            } else {
+                size(Format::Compact)
+            };
             self.sample.columnar.bytes = size(Format::Columnar);
             self.sampled_leases = batch.len() as u64;
         }

@@ -192,6 +192,14 @@ impl Metastorage for FaultyStore {
         self.store.compact(revision)
     }
 
+    fn retain_history(&self, from: Revision, valid_for: Duration) -> Result<Revision, StoreError> {
+        self.store.retain_history(from, valid_for)
+    }
+
+    fn max_write_bytes(&self) -> u64 {
+        self.store.max_write_bytes()
+    }
+
     fn quota_usage(&self) -> Option<QuotaUsage> {
         self.store.quota_usage()
     }

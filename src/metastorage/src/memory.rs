@@ -85,6 +85,12 @@ impl Metastorage for MemoryStore {
         }))
     }
 
+    fn max_write_bytes(&self) -> u64 {
+        self.limits
+            .max_value_bytes
+            .min(self.limits.max_transaction_bytes) as u64
+    }
+
     fn compact(&self, revision: Revision) -> Result<(), StoreError> {
         let mut state = self.shared.lock()?;
         if state.position.needs_compaction(revision)? {

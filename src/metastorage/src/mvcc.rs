@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::store::{
-    Bytes, Change, Condition, Entry, Op, Outcome, Range, Reason, ReasonKind, Revision, StoreError,
-    Transaction, WatchEvent,
+    Bytes, Change, Condition, Entry, MAX_VALUE_BYTES, Op, Outcome, Range, Reason, ReasonKind,
+    Revision, StoreError, Transaction, WatchEvent,
 };
 
 /// The versions of all keys, and the keys that each revision changed.
@@ -300,7 +300,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             max_key_bytes: 1 << 10,
-            max_value_bytes: 64 << 20,
+            max_value_bytes: MAX_VALUE_BYTES,
             max_transaction_bytes: 80 << 20,
             max_operations: 4096,
         }

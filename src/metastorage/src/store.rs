@@ -26,6 +26,9 @@ use std::time::Duration;
 
 pub use crate::store::error::{Reason, ReasonKind, StoreError};
 
+/// Maximum size of a value in any store, bytes.
+pub const MAX_VALUE_BYTES: usize = 64 << 20;
+
 /// Number of a change of the store. Revision 0 is the empty store.
 pub type Revision = u64;
 
@@ -232,8 +235,23 @@ pub trait Metastorage: Send + Sync {
     /// nothing if the revision is already compacted. The space may be freed later.
     ///
     /// # Errors
-    /// [`StoreError::FutureRevision`] if the revision does not exist yet.
+    /// [`StoreError::FutureRevision`] if the revision does not exist yet. After [`StoreError::UnknownOutcome`] the
+    /// compaction may still be running.
     fn compact(&self, revision: Revision) -> Result<(), StoreError>;
+
+    /// Announces to the other clusters in a shared store that this one needs the history from a revision on. That holds for
+    /// `valid_for`, or until the next call. Returns the oldest revision that any cluster needs.
+    ///
+    /// # Errors
+    /// If the store can't be read or written.
+    fn retain_history(&self, from: Revision, _valid_for: Duration) -> Result<Revision, StoreError> {
+        Ok(from)
+    }
+
+    /// The size up to which the store takes a transaction, even if nearly all of it is one value, bytes.
+    fn max_write_bytes(&self) -> u64 {
+        MAX_VALUE_BYTES as u64
+    }
 
     /// How much of its quota the store uses. `None` if it has no quota, or does not report it now.
     fn quota_usage(&self) -> Option<QuotaUsage> {

@@ -9,7 +9,9 @@ use std::time::Duration;
 use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_format::model::ids::{AvailabilityZone, NodeName};
 use leasehold_format::model::time::MICROS_PER_MILLI;
-use leasehold_metadata::catalog::duration::{millis_text, optional_text};
+use leasehold_metadata::catalog::duration::{
+    MAX_DURATION, duration_text, millis_text, optional_text,
+};
 use leasehold_metadata::catalog::node_names::UnknownNode;
 use leasehold_metadata::catalog::rules::{Model, Rules};
 use leasehold_metadata::catalog::setting::{Key, check_ranges};
@@ -324,6 +326,19 @@ impl Scenario {
         self.validate_takeover()?;
         if self.duration.is_some_and(|duration| duration.is_zero()) {
             return invalid("duration must not be 0".to_owned());
+        }
+        let swarm_until = self.swarm.as_ref().map(|swarm| swarm.until);
+        for (name, time) in [
+            ("duration", self.duration),
+            ("heal", self.heal),
+            ("swarm-until", swarm_until),
+        ] {
+            if time > Some(MAX_DURATION) {
+                return invalid(format!(
+                    "{name} must be at most {}",
+                    duration_text(MAX_DURATION)
+                ));
+            }
         }
         if let (Some(heal), Some(duration)) = (self.heal, self.duration)
             && heal >= duration

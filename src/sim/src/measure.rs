@@ -385,7 +385,9 @@ impl Observer for MetricsCollector {
                 DriverEvent::Rebalancing(leases) => metrics.moved_leases += *leases as u64,
                 DriverEvent::WriteConflict => metrics.conflicts += 1,
                 DriverEvent::WriteUnknown(_) => metrics.unknown_outcomes += 1,
-                DriverEvent::WriteFailed(_) => metrics.failed_writes += 1,
+                DriverEvent::WriteFailed(_) | DriverEvent::BatchTooLarge(_) => {
+                    metrics.failed_writes += 1;
+                }
                 _ => {}
             },
             ClusterEvent::NodeDown(_) => {

@@ -10,6 +10,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::records::capacity::check_capacity;
 use leasehold_metadata::records::cluster::swap_record;
 use leasehold_metadata::records::request::{
     BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, WriteCause,
@@ -67,6 +68,8 @@ impl Simulation {
             unrecorded: UnrecordedBytes::default(),
             last_batch_time: None,
         };
+        check_capacity(&*simulation.store, None, simulation.cluster.catalog())
+            .map_err(|error| StoreError::Full(Reason::new(ReasonKind::Space, error.to_string())))?;
         swap_record(&*simulation.store, None, simulation.cluster.catalog())?;
         if let Some(state) = initial_state {
             simulation.store_initial_leases(&state)?;
@@ -209,7 +212,7 @@ impl Simulation {
         }
         let scenario = self.cluster.scenario();
         let has_latency = match call.request {
-            StoreRequest::Write(_) | StoreRequest::SwapRecord { .. } => true,
+            StoreRequest::Write(_) | StoreRequest::SwapRecord(_) => true,
             StoreRequest::ReadRecord => false,
             _ => !scenario.rules().store_elects_driver,
         };

@@ -13,7 +13,9 @@ use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
 use leasehold_metadata::catalog::command::RecordChange;
 use leasehold_metadata::records::RecordError;
-use leasehold_metadata::records::request::{BatchWrite, RecordKind, StoreReply, StoreRequest};
+use leasehold_metadata::records::request::{
+    BatchWrite, RecordKind, RecordSwap, StoreReply, StoreRequest,
+};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_node::replica;
 use leasehold_scenario::{Process, ProcessSelector};
@@ -380,7 +382,7 @@ fn request_entry(call: &StoreCall) -> Entry {
         }
         StoreRequest::Heartbeat { .. } => "heartbeat".to_owned(),
         StoreRequest::ReadRecord => "read the cluster record".to_owned(),
-        StoreRequest::SwapRecord { new, .. } => format!(
+        StoreRequest::SwapRecord(RecordSwap { new, .. }) => format!(
             "store version {} of the cluster record",
             new.record().version().number
         ),
@@ -595,7 +597,9 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
         DriverEvent::SteppedDown => "became standby".to_owned(),
         DriverEvent::WriteConflict => "write conflict: another batch was stored first".to_owned(),
         DriverEvent::WriteUnknown(reason) => format!("outcome of the write unknown: {reason}"),
-        DriverEvent::WriteFailed(reason) => format!("write failed: {reason}"),
+        DriverEvent::WriteFailed(reason) | DriverEvent::BatchTooLarge(reason) => {
+            format!("write failed: {reason}")
+        }
         DriverEvent::WrongClock { node, ahead_ms } => {
             let direction = if *ahead_ms > 0 { "fast" } else { "slow" };
             let difference = ahead_ms.unsigned_abs();

@@ -1,7 +1,7 @@
 //! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
 //!
 //! The implementations of the metastorage that do I/O: [`sled`] on a local disk, and `etcd` with the feature of that name.
-//! [`backup`] copies any store to a file and back.
+//! [`backup`] copies any store to a file and back, and [`files`] replaces files safely.
 //!
 //! Begin at [`sled::SledStore`]; `sled/database.rs` commits a transaction. `tests/store/contract.rs` runs the same tests on
 //! each implementation, also on the one in memory. docs/STORE.md describes the files and the keys.
@@ -13,5 +13,6 @@ pub mod backup;
 #[cfg(feature = "etcd")]
 pub mod etcd;
 pub mod etcd_options;
+pub mod files;
 pub mod retry;
 pub mod sled;

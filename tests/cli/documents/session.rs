@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::comparison::{INTERRUPT, Varying, corrected, matches};
 use super::terminal::TerminalCommand;
-use crate::support::PROGRAM;
+use crate::support::program;
 
 /// The ports of the documents without their last digit. `leasehold run` has 7117. Another process may use them, so the
 /// commands get other ones.
@@ -172,7 +172,8 @@ impl Session {
 
     fn start(&self, command: &str) -> TerminalCommand {
         let folder = self.folder.path();
-        let programs = Path::new(PROGRAM).parent().unwrap();
+        let program = program();
+        let programs = Path::new(program.get_program()).parent().unwrap();
         let path = std::env::var("PATH").unwrap();
         TerminalCommand::start(&self.with_defaults(command), |process| {
             process

@@ -269,3 +269,38 @@ fn imported_cluster_needs_no_init() {
         "{output:?}"
     );
 }
+
+#[test]
+fn driver_in_memory_begins_no_generation() {
+    let mut driver = program();
+    driver.args([
+        "driver",
+        "--store",
+        "memory",
+        "--listen",
+        "127.0.0.1:0",
+        "--for",
+        "1s",
+    ]);
+    driver.env(
+        "LEASEHOLD_CLUSTER_ID",
+        "11111111-1111-1111-1111-111111111111",
+    );
+    assert!(failure(&driver.output().unwrap(), 2).contains("unset LEASEHOLD_CLUSTER_ID"));
+}
+
+#[test]
+fn restarted_driver_is_healthy_only_when_a_partition_is_served() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().to_str().unwrap();
+    let flags = ["--store", "sled", "--data", data, "--lease-interval", "4s"];
+    let mut driver = Instance::start(&flags);
+    let node = Node::start(&driver, "a", &[]);
+    driver.until_held();
+    driver.kill();
+    drop(node);
+    let driver = Instance::start(&flags);
+    let _node = Node::start(&driver, "a", &[]);
+    let healthy = driver.until("it is healthy", |status| status.error.is_none());
+    assert!(healthy.served > 0, "{healthy:?}");
+}

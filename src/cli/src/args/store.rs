@@ -1,6 +1,7 @@
 //! Flags that select the store: sled, memory or etcd.
 //!
-//! The flags for etcd have the names and environment variables of `etcdctl`.
+//! The flags for etcd have the environment variables of `etcdctl`. They also have its names, but those for TLS begin with
+//! `--etcd-`, because leasehold has TLS flags of its own.
 
 use std::fmt;
 use std::fs::File;
@@ -73,13 +74,13 @@ struct EtcdArgs {
     /// CA certificates to verify the etcd members with. Selects TLS, as etcds://… does [env:
     /// ETCDCTL_CACERT]
     #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
-    cacert: Option<PathBuf>,
-    /// Client certificate [env: ETCDCTL_CERT]
-    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE", requires = "key")]
-    cert: Option<PathBuf>,
+    etcd_cacert: Option<PathBuf>,
+    /// Client certificate for etcd [env: ETCDCTL_CERT]
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE", requires = "etcd_key")]
+    etcd_cert: Option<PathBuf>,
     /// Private key of the client certificate [env: ETCDCTL_KEY]
-    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE", requires = "cert")]
-    key: Option<PathBuf>,
+    #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE", requires = "etcd_cert")]
+    etcd_key: Option<PathBuf>,
     /// etcd user. Other users of this machine can read a password on the command line [env:
     /// ETCDCTL_USER]
     #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "NAME[:PASSWORD]")]
@@ -217,9 +218,9 @@ impl EtcdArgs {
                 .or_else(|| env_variable(variable).map(PathBuf::from))
         };
         let mut options = EtcdOptions::new(address.clone());
-        options.cacert = file(&self.cacert, "ETCDCTL_CACERT");
-        options.cert = file(&self.cert, "ETCDCTL_CERT");
-        options.key = file(&self.key, "ETCDCTL_KEY");
+        options.cacert = file(&self.etcd_cacert, "ETCDCTL_CACERT");
+        options.cert = file(&self.etcd_cert, "ETCDCTL_CERT");
+        options.key = file(&self.etcd_key, "ETCDCTL_KEY");
         for file in [&options.cacert, &options.cert, &options.key]
             .into_iter()
             .flatten()
@@ -242,8 +243,8 @@ impl EtcdArgs {
     /// Fails if a flag for etcd is given with another store.
     fn reject_if_given(&self) -> Result<(), CommandError> {
         for (name, given) in [
-            ("--cacert", self.cacert.is_some()),
-            ("--cert", self.cert.is_some()),
+            ("--etcd-cacert", self.etcd_cacert.is_some()),
+            ("--etcd-cert", self.etcd_cert.is_some()),
             ("--user", self.user.is_some()),
             ("--password-file", self.password_file.is_some()),
         ] {

@@ -30,6 +30,7 @@ use leasehold_embed::http_client::{
 };
 use leasehold_embed::tls::Tls;
 use leasehold_format::model::ids::NodeName;
+use leasehold_metadata::catalog::command::AdminError;
 use leasehold_metadata::records::ReadError;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metastorage::store::{Metastorage, Reason, StoreError};
@@ -219,7 +220,7 @@ impl InstanceArgs {
             }
             (Some(url), token_file) => Client::new(url, token_file, &self.tls.load()?).map(Some),
             (None, None) if self.tls.files()?.is_some() => {
-                let why = "--trusted-ca-file requires --url: the instance of a data directory names its TLS files, and etcd has --cacert";
+                let why = "--trusted-ca-file requires --url: the instance of a data directory names its TLS files, and etcd has --etcd-cacert";
                 Err(CommandError::Usage(why.to_owned()))
             }
             (None, None) => Ok(None),
@@ -504,12 +505,10 @@ impl Client {
         parse: fn(&[u8]) -> serde_json::Result<T>,
     ) -> Result<T, CommandError> {
         let failed = |error: &dyn Display| CommandError::with_context(self.url(), error);
-        let mut body = Vec::new();
         let query = serde_urlencoded::to_string(query).map_err(|error| failed(&error))?;
         let response =
             self.request(Method::GET, format!("{path}?{query}").trim_end_matches('?'))?;
-        let read = response.take(MAX_RESPONSE_BYTES).read_to_end(&mut body);
-        read.map_err(|error| failed(&error))?;
+        let body = self.read_body(response)?;
         parse(&body).map_err(|error| {
             failed(&format!(
                 "this is not `leasehold run` or `leasehold driver` of this release: give the URL of \
@@ -525,7 +524,8 @@ impl Client {
 
     /// Sends a request without a body.
     pub(crate) fn request(&self, method: Method, path: &str) -> Result<BodyReader, CommandError> {
-        self.check(self.http.request(method, &self.server, path))
+        let is_command = method != Method::GET;
+        self.check(self.http.request(method, &self.server, path), is_command)
     }
 
     /// Sends a JSON document, and gets one.
@@ -535,15 +535,40 @@ impl Client {
         body: &impl Serialize,
     ) -> Result<T, CommandError> {
         let body = serde_json::to_vec(body).context(self.url())?;
-        let response = self.check(self.http.post_json(&self.server, path, body))?;
-        serde_json::from_reader(response.take(MAX_RESPONSE_BYTES)).context(self.url())
+        let response = self.check(self.http.post_json(&self.server, path, body), true)?;
+        serde_json::from_reader(response.take(MAX_RESPONSE_BYTES))
+            .map_err(|error| self.outcome_unknown(&error))
     }
 
-    fn check(&self, response: Result<BodyReader, HttpError>) -> Result<BodyReader, CommandError> {
+    fn check(
+        &self,
+        response: Result<BodyReader, HttpError>,
+        is_command: bool,
+    ) -> Result<BodyReader, CommandError> {
         response.map_err(|error| match error.with_token_hint() {
             HttpError::Refused(status, detail) => ApiError::new(status, detail).into(),
+            // A proxy may answer with a server error after it has passed the command on.
+            HttpError::Status(status) if is_command && status.is_server_error() => {
+                self.outcome_unknown(&format!("it answers {status}"))
+            }
+            HttpError::Unreachable(reason) if is_command => self.outcome_unknown(&reason),
             error => CommandError::with_context(self.url(), error),
         })
+    }
+
+    fn outcome_unknown(&self, reason: &dyn Display) -> CommandError {
+        CommandError::with_context(self.url(), AdminError::outcome_unknown(&reason.to_string()))
+    }
+
+    /// Reads a whole response.
+    pub(crate) fn read_body(&self, response: impl Read) -> Result<Vec<u8>, CommandError> {
+        let mut body = Vec::new();
+        let read = response.take(MAX_RESPONSE_BYTES + 1).read_to_end(&mut body);
+        if read.context(self.url())? as u64 > MAX_RESPONSE_BYTES {
+            let why = format!("the response has more than {MAX_RESPONSE_BYTES} bytes");
+            return Err(CommandError::with_context(self.url(), why));
+        }
+        Ok(body)
     }
 }
 

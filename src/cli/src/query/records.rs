@@ -1,6 +1,6 @@
 //! Stored records and leases, for `decode` and `inspect`.
 
-use std::io::{BufRead, Read, Write};
+use std::io::{BufRead, Write};
 use std::path::Path;
 
 use leasehold_format::codec::delta::{DeltaFrame, DeltaLog};
@@ -103,13 +103,12 @@ fn fetch_record(
 ) -> Result<(Revision, Vec<u8>), CommandError> {
     let index = index.map_or(String::new(), |index| format!("&index={index}"));
     let path = format!("{}?format=stored{index}", batch_path(at));
-    let mut response = client.request(hyper::Method::GET, &path)?;
+    let response = client.request(hyper::Method::GET, &path)?;
     let revision = response.header("leasehold-revision");
     let revision = revision.and_then(|revision| revision.parse().ok());
     let revision = revision.ok_or("the response has no revision");
     let revision = revision.context(client.url())?;
-    let mut bytes = Vec::new();
-    response.read_to_end(&mut bytes).context(client.url())?;
+    let bytes = client.read_body(response)?;
     Ok((revision, bytes))
 }
 

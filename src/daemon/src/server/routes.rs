@@ -12,6 +12,7 @@ use axum::routing::{delete, patch, post, put};
 use axum::{Extension, Router};
 use leasehold_embed::embedded::Route;
 use leasehold_embed::sockets::CONNECT_PATH;
+use leasehold_metadata::catalog::command::AdminError;
 use leasehold_metadata::catalog::command::NodeCommand;
 use leasehold_metadata::records::outages::OutageList;
 use leasehold_metadata::records::sizes::SizeReport;
@@ -341,11 +342,15 @@ async fn measure_request(
     next: Next,
 ) -> Response {
     let route = request.extensions().get::<MatchedPath>().cloned();
+    let is_command = !request.method().is_safe();
     let start = Instant::now();
     let response = match timeout(REQUEST_TIMEOUT, next.run(request)).await {
         Ok(response) => response,
         Err(_) => {
-            let detail = format!("no response within {} seconds", REQUEST_TIMEOUT.as_secs());
+            let mut detail = format!("no response within {} seconds", REQUEST_TIMEOUT.as_secs());
+            if is_command {
+                detail = AdminError::outcome_unknown(&detail).to_string();
+            }
             ApiError::unavailable(detail).into_response()
         }
     };

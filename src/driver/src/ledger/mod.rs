@@ -273,7 +273,7 @@ impl Ledger {
                 self.delta_log = stored.delta_log.clone();
             }
             // An earlier attempt may have been stored and seen by nodes. If the store then loses it, no conflict shows that.
-            StoreReply::Unavailable(_) if is_repeated => {
+            StoreReply::Unavailable(_) | StoreReply::Unencodable(_) if is_repeated => {
                 self.lost.begin_term(0, env);
                 return false;
             }

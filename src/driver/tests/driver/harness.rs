@@ -324,7 +324,7 @@ impl FakeStore {
             StoreRequest::DeleteRemains(_)
             | StoreRequest::Probe
             | StoreRequest::ReadRecord
-            | StoreRequest::SwapRecord { .. }
+            | StoreRequest::SwapRecord(_)
             | StoreRequest::WriteOutage { .. }
             | StoreRequest::PruneOutages
             | StoreRequest::Compact(_)

@@ -11,7 +11,7 @@ pub const MICROS_PER_MILLI: u64 = 1_000;
 /// Converts a duration to microseconds. The result is small enough to be added to any cluster time.
 #[inline]
 pub fn micros(duration: Duration) -> Micros {
-    u64::try_from(duration.as_micros()).unwrap_or(Micros::MAX / 4)
+    duration.as_micros().min(u128::from(Micros::MAX / 4)) as Micros
 }
 
 /// Maximum drift between a node's monotonic clock and a driver's clock, parts per million.

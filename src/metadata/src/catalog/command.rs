@@ -120,7 +120,7 @@ pub enum AdminResult {
 /// Reason why an admin command has failed. The cluster is unchanged, unless it is `Unavailable`.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum AdminError {
-    /// The command is never valid.
+    /// The command is never valid, or exceeds a limit.
     #[error("{0}")]
     Invalid(String),
     /// A table or group does not exist.
@@ -138,7 +138,7 @@ impl AdminError {
     /// The error of a command that may have been executed.
     pub fn outcome_unknown(reason: &str) -> Self {
         Self::Unavailable(format!(
-            "{reason}: check whether the change was made, and repeat it if not"
+            "{reason}, so the outcome is unknown: check whether the change was made, and repeat it if not"
         ))
     }
 }

@@ -7,6 +7,9 @@ use serde::{Deserialize, Deserializer, Serializer};
 
 use crate::catalog::error::SettingError;
 
+/// The longest time that a setting may add to cluster time.
+pub const MAX_DURATION: Duration = Duration::from_secs(10_000 * 86_400);
+
 /// Parses a duration such as `2500ms` or `1m 30s`.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, SettingError> {
     humantime::parse_duration(text).map_err(|_| {
@@ -28,12 +31,11 @@ pub fn parse_millis(text: &str) -> Result<u64, SettingError> {
 
 /// Parses a duration into microseconds. It is limited, so that sums of such times don't overflow.
 pub(crate) fn parse_micros(text: &str) -> Result<u64, SettingError> {
-    const MAX: Duration = Duration::from_secs(10_000 * 86_400);
     match parse_duration(text)? {
-        time if time <= MAX => Ok(time.as_micros() as u64),
+        time if time <= MAX_DURATION => Ok(time.as_micros() as u64),
         _ => Err(SettingError(format!(
             "`{text}` is longer than {}",
-            duration_text(MAX)
+            duration_text(MAX_DURATION)
         ))),
     }
 }

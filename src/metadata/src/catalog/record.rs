@@ -45,7 +45,7 @@ pub struct ClusterRecord {
     /// The nodes.
     pub members: MemberStates,
     /// While nodes may hold leases of an earlier generation: the longest lease interval that those can have, milliseconds. The
-    /// driver that has waited for them removes it.
+    /// active driver lowers it while it waits for them, so that the next one waits only for the rest, and then removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier_lease_ms: Option<u64>,
     /// Whether this is a restored copy with a new id, on which no real driver has started yet.

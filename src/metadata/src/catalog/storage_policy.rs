@@ -52,7 +52,7 @@ impl Default for RetentionConfig {
 }
 
 /// Interval at which expired history is deleted, milliseconds.
-const CHECK_INTERVAL_MS: u64 = 60_000;
+pub(crate) const CHECK_INTERVAL_MS: u64 = 60_000;
 
 /// Decides when history expires. Times are milliseconds since the Unix epoch.
 #[derive(Debug)]

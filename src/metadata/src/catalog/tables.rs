@@ -165,6 +165,15 @@ impl Tables {
             .fold(0, u64::saturating_add)
     }
 
+    /// Number of partitions of the largest table or zone.
+    pub(crate) fn max_partitions(&self) -> u32 {
+        self.ranges
+            .iter()
+            .map(|range| range.partitions)
+            .max()
+            .unwrap_or(0)
+    }
+
     /// Number of partitions of a table or zone; 0 if it does not exist.
     #[inline]
     pub fn partitions(&self, object: (GroupKind, i32)) -> u32 {
@@ -208,23 +217,56 @@ impl Tables {
         let Some(last) = self.last_id.checked_add_unsigned(tables) else {
             return invalid(format!("table ids end at {}", i32::MAX));
         };
-        let new = (self.last_id + 1..=last).map(|id| ((GroupKind::Table, id), partitions));
-        let objects = self.iter().chain(new).collect();
-        self.set(&objects);
+        let end = self
+            .ranges
+            .partition_point(|range| range.kind == GroupKind::Table);
+        match self.ranges[..end].last_mut() {
+            Some(range) if range.partitions == partitions && range.last == self.last_id => {
+                range.last = last;
+            }
+            _ => {
+                let range = IdRange {
+                    kind: GroupKind::Table,
+                    first: self.last_id + 1,
+                    last,
+                    partitions,
+                };
+                self.ranges.insert(end, range);
+            }
+        }
+        self.last_id = last;
         Ok(())
     }
 
     pub(super) fn remove(&mut self, ids: &RangeInclusive<i32>) -> Result<(), AdminError> {
-        let (dropped, kept): (Objects, Objects) = self
-            .iter()
-            .partition(|((kind, id), _)| *kind == GroupKind::Table && ids.contains(id));
-        if dropped.is_empty() {
+        let mut kept = Vec::new();
+        for &range in &self.ranges {
+            let first_dropped = range.first.max(*ids.start());
+            let last_dropped = range.last.min(*ids.end());
+            if range.kind != GroupKind::Table || first_dropped > last_dropped {
+                kept.push(range);
+                continue;
+            }
+            if range.first < first_dropped {
+                kept.push(IdRange {
+                    last: first_dropped - 1,
+                    ..range
+                });
+            }
+            if last_dropped < range.last {
+                kept.push(IdRange {
+                    first: last_dropped + 1,
+                    ..range
+                });
+            }
+        }
+        if kept == self.ranges {
             return Err(AdminError::NotFound(format!(
                 "there is no table {}",
                 ids.start()
             )));
         }
-        self.set(&kept);
+        self.ranges = kept;
         Ok(())
     }
 
@@ -306,6 +348,24 @@ mod tests {
             let mut tables = Tables::default();
             tables.set(&objects.collect());
             prop_assert_eq!(decode(&serde_json::to_string(&tables).unwrap()), Ok(tables));
+        }
+    }
+
+    #[test]
+    fn created_and_dropped_tables_have_the_fewest_ranges() {
+        let mut objects = Objects::from([((GroupKind::Zone, 3), 5)]);
+        let mut tables = Tables::default();
+        tables.set(&objects);
+        for (partitions, dropped) in [(5, 3..=3), (5, 8..=99), (5, 0..=1), (2, 6..=14)] {
+            let first = tables.last_id + 1;
+            objects.extend((first..first + 4).map(|id| ((GroupKind::Table, id), partitions)));
+            objects.retain(|(kind, id), _| *kind == GroupKind::Zone || !dropped.contains(id));
+            tables.create(4, partitions).unwrap();
+            tables.remove(&dropped).unwrap();
+            assert!(tables.remove(&dropped).is_err());
+            let mut expected = tables.clone();
+            expected.set(&objects);
+            assert_eq!(tables, expected);
         }
     }
 }

@@ -297,6 +297,12 @@ pub const fn earlier_generation_wait_ms(lease_ms: u64, max_skew_ms: u64) -> u64 
     lease_ms + lease_ms / 4 + 2 * max_skew_ms + 1
 }
 
+/// The lease interval for which [`earlier_generation_wait_ms`] is the rest of a wait that has lasted for `waited_ms`, or
+/// slightly more. `lease_ms` is the interval with which that wait began.
+pub const fn earlier_lease_left_ms(lease_ms: u64, waited_ms: u64) -> u64 {
+    lease_ms.saturating_sub(waited_ms / 5 * 4)
+}
+
 /// A violated constraint between timings.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]

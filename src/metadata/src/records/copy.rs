@@ -39,21 +39,29 @@ pub fn check_not_nested(store: &dyn Metastorage) -> Result<(), PrefixError> {
 /// processes that write to nested prefixes at once, at least one sees the key of the other. May block.
 ///
 /// # Errors
-/// As [`check_not_nested`].
+/// As [`check_not_nested`]. If the store fails, the write may remain, so the error is an unknown outcome.
 pub fn confirm_not_nested(
     store: &dyn Metastorage,
     key: &[u8],
     value: &Bytes,
 ) -> Result<(), PrefixError> {
-    let result = check_not_nested(store);
-    if matches!(result, Err(PrefixError::Nested(_))) {
-        store.invoke(Transaction {
-            conditions: vec![Condition::Value(key.into(), value.clone())],
-            success: vec![Op::Delete(key.into())],
-            ..Transaction::default()
-        })?;
+    let outcome_unknown = |error: StoreError| {
+        let reason = Reason::new(ReasonKind::Backend, error.to_string());
+        StoreError::UnknownOutcome(reason.with_source(error))
+    };
+    match check_not_nested(store) {
+        Err(nested @ PrefixError::Nested(_)) => {
+            let undo = Transaction {
+                conditions: vec![Condition::Value(key.into(), value.clone())],
+                success: vec![Op::Delete(key.into())],
+                ..Transaction::default()
+            };
+            store.invoke(undo).map_err(outcome_unknown)?;
+            Err(nested)
+        }
+        Err(PrefixError::Store(error)) => Err(outcome_unknown(error).into()),
+        result => result,
     }
-    result
 }
 
 /// Why a cluster was not written to a prefix.

@@ -26,12 +26,15 @@
 //! One transaction writes a batch, its size row and a heartbeat. `commit` has its conditions.
 //!
 //! * `write` executes the requests of a driver; `read` reads the stored leases.
+//! * [`capacity`] refuses tables and settings that are too much for the store or for a driver.
+//! * `retention` finds the history that no cluster needs any more.
 //! * `quota` compacts early and refuses new tables, before the store is full.
 //! * [`watch`] decodes the events of the store's watch.
 //! * [`sizes`] reads, sums up and merges size rows.
 //! * `renewals` writes renewals without a driver, to measure a store.
 //! * [`verify`] checks a whole store offline, `history` the changes from one batch to the next.
 
+pub mod capacity;
 pub mod checksum;
 pub mod cluster;
 mod commit;
@@ -43,6 +46,7 @@ mod quota;
 mod read;
 pub mod renewals;
 pub mod request;
+pub(crate) mod retention;
 pub mod sizes;
 pub mod verify;
 pub mod watch;

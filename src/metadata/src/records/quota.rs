@@ -7,12 +7,7 @@ use leasehold_metastorage::store::{
     Metastorage, QuotaUsage, Reason, ReasonKind, Revision, StoreError,
 };
 
-use crate::catalog::Catalog;
 use crate::records::keys::HEARTBEAT_KEY;
-
-/// Maximum size of the record after a command that creates tables, in a store with a quota, bytes. A transaction has the old
-/// record and the new one, and etcd allows 1.5 MiB. The rest is kept for other changes, such as new nodes.
-const MAX_RECORD_BYTES: usize = 512 << 10;
 
 /// The revision up to which history must be compacted whatever its age, if the store needs that. Only the revisions since
 /// the last heartbeat stay, which watchers may not have received yet.
@@ -34,7 +29,6 @@ pub(super) fn revision_to_compact(
 /// reading the heartbeat.
 pub(super) fn prepare_swap(
     store: &dyn Metastorage,
-    new: &Catalog,
     creates_tables: bool,
 ) -> Result<(), StoreError> {
     let Some(usage) = store.quota_usage() else {
@@ -49,14 +43,6 @@ pub(super) fn prepare_swap(
             ReasonKind::Space,
             format!(
                 "the store uses {usage}, and keeps the rest for renewals (raise the quota, or delete other data)"
-            ),
-        )));
-    }
-    if creates_tables && new.encoded().len() > MAX_RECORD_BYTES {
-        return Err(StoreError::Full(Reason::new(
-            ReasonKind::Space,
-            format!(
-                "the cluster record would have more than {MAX_RECORD_BYTES} bytes (drop some tables)"
             ),
         )));
     }

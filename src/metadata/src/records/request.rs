@@ -24,14 +24,7 @@ pub enum StoreRequest {
     /// Read the cluster record.
     ReadRecord,
     /// Replace the cluster record.
-    SwapRecord {
-        /// The stored value. It must be unchanged.
-        expected: Option<Bytes>,
-        /// The new record.
-        new: Arc<Catalog>,
-        /// Whether it is that of a command that creates tables. A store that is nearly full refuses it.
-        creates_tables: bool,
-    },
+    SwapRecord(RecordSwap),
     /// Become the active driver.
     TakeEpoch {
         /// The epoch to replace; 0 if there is none yet. It must be unchanged.
@@ -83,6 +76,25 @@ pub enum StoreRequest {
         /// Rows of this time and later are not merged. It is not after `pack_before`.
         merge_before: u64,
     },
+}
+
+/// A new cluster record, committed only if the stored one is unchanged.
+#[derive(Clone, Debug)]
+pub struct RecordSwap {
+    /// The stored value.
+    pub expected: Option<Bytes>,
+    /// The new record.
+    pub new: Arc<Catalog>,
+    /// The record that a command has changed. `None` for a change that the driver needs itself, which is never refused.
+    pub before_command: Option<Arc<Catalog>>,
+}
+
+impl RecordSwap {
+    /// Whether a command creates tables. A store that is nearly full refuses that.
+    pub fn creates_tables(&self) -> bool {
+        let before = self.before_command.as_ref();
+        before.is_some_and(|before| self.new.tables().last_id > before.tables().last_id)
+    }
 }
 
 /// The write of the key `lease/epoch` by which a driver became active. A restored store uses revisions again, so
@@ -260,7 +272,7 @@ pub enum StoreReply {
     Unavailable(String),
     /// Nothing was changed, because the stored leases are of another release, or the store can't deliver them intact.
     Unreadable(String),
-    /// Nothing was changed, because the format can't represent the batch or the batch is too large.
+    /// Nothing was changed, because the format can't represent the batch, or the batch or the cluster is too large.
     Unencodable(String),
 }
 

@@ -10,6 +10,7 @@ use leasehold_metastorage::store::{
     Bytes, Condition, Entry, Metastorage, Op, Range, Revision, StoreError, Transaction,
 };
 
+use crate::records::capacity::check_capacity;
 use crate::records::checksum::with_checksum;
 use crate::records::cluster::{RECORD_KEY, swap_record};
 use crate::records::commit::{batch_conditions, epoch_conditions, takeover_conditions};
@@ -22,8 +23,9 @@ use crate::records::outages::{self, OUTAGE_PREFIX};
 use crate::records::quota;
 use crate::records::read::{ReadError, StoredState, read_entries};
 use crate::records::request::{
-    BatchWrite, Epoch, RecordKind, StoreContents, StoreReply, StoreRequest,
+    BatchWrite, Epoch, RecordKind, RecordSwap, StoreContents, StoreReply, StoreRequest,
 };
+use crate::records::retention::find_expired;
 use crate::records::sizes::{self, SizeRow};
 
 /// Executes a driver's request. `encoded` is the
@@ -80,12 +82,7 @@ pub fn execute_request(
         StoreRequest::ReadRecord => store
             .get(RECORD_KEY, None)
             .map(|entry| StoreReply::Record(entry.map(|entry| entry.value))),
-        StoreRequest::SwapRecord {
-            expected,
-            new,
-            creates_tables,
-        } => quota::prepare_swap(store, &new, creates_tables)
-            .and_then(|()| swap_record(store, expected, &new)),
+        StoreRequest::SwapRecord(swap) => replace_record(store, swap),
         StoreRequest::Probe => commit(store, Vec::new(), vec![Op::Delete(PROBE_KEY.into())]),
         StoreRequest::DeleteRemains(epoch) => delete_remains(store, epoch),
         StoreRequest::Write(write) => write_batch(store, &write, encoded),
@@ -101,7 +98,7 @@ pub fn execute_request(
         StoreRequest::Compact(revision) => store
             .compact(revision)
             .map(|()| StoreReply::Committed(revision)),
-        StoreRequest::FindExpired(before) => find_expired(store, before),
+        StoreRequest::FindExpired(before) => find_expired(store, before).map(StoreReply::Expired),
         StoreRequest::MergeSizes {
             epoch,
             pack_before,
@@ -264,6 +261,8 @@ fn write_batch(
             let reason = describe_too_large(write, &encoded, limit, hint);
             Ok(StoreReply::Unencodable(reason))
         }
+        // A snapshot deletes each delta with an operation of its own, and their number is limited too.
+        Err(error @ StoreError::Invalid(_)) => Ok(StoreReply::Unencodable(error.to_string())),
         Err(error) => Err(error),
     }
 }
@@ -339,16 +338,22 @@ fn read_batch_time(
     Ok(row.and_then(|row| timestamp_in_key(SIZE_PREFIX, &row.key)))
 }
 
-fn find_expired(store: &dyn Metastorage, before: u64) -> Result<StoreReply, StoreError> {
-    let row = match sizes::read_last(store, before) {
-        Ok(row) => row,
-        Err(ReadError::Store(error)) => return Err(error),
-        // The next request finds a later row.
-        Err(_) => None,
-    };
-    let by_age = row.map(|row| row.revision.saturating_sub(1));
-    let by_size = quota::revision_to_compact(store, store.quota_usage())?;
-    Ok(StoreReply::Expired(by_age.max(by_size)))
+/// Replaces the cluster record, unless a command has made the cluster too large.
+fn replace_record(store: &dyn Metastorage, swap: RecordSwap) -> Result<StoreReply, StoreError> {
+    if let Some(old) = &swap.before_command
+        && let Err(error) = check_capacity(store, Some(old), &swap.new)
+    {
+        return Ok(StoreReply::Unencodable(error.to_string()));
+    }
+    // A transaction has the old record and the new one. The last third is kept for other changes, such as new nodes.
+    let max_record_bytes = store.max_write_bytes() / 3;
+    if swap.creates_tables() && swap.new.encoded().len() as u64 > max_record_bytes {
+        return Ok(StoreReply::Unencodable(format!(
+            "the cluster record would have more than {max_record_bytes} bytes: drop some tables"
+        )));
+    }
+    quota::prepare_swap(store, swap.creates_tables())?;
+    swap_record(store, swap.expected, &swap.new)
 }
 
 fn merge_sizes(

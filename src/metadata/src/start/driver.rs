@@ -24,24 +24,35 @@ pub fn start_driver(
     cluster_id: Option<ClusterId>,
     environment: &dyn Environment,
 ) -> Result<Started, StartError> {
-    let plan = || {
-        let stored = StoredRecord::read(store)?;
-        check_initialized(stored.catalog.as_ref())?;
-        Start::plan(store, stored, given, ClusterKind::Real, false, environment)
-    };
+    let plan = || plan_driver(store, given, cluster_id, environment);
     if is_shared && plan().is_ok_and(|start| start.changes_cluster()) {
         environment.sleep(RECORD_REPAIR_TIME);
     }
     loop {
-        let start = plan()?;
-        start.settings.check_snapshot_flag(&start.config)?;
-        let stored = start.record.identity.id;
-        if let Some(given) = cluster_id.filter(|id| *id != stored) {
-            return Err(StartError::WrongClusterId { stored, given });
-        }
-        if let Some(started) = start.commit(store, environment)? {
+        if let Some(started) = plan()?.commit(store, environment)? {
             return Ok(started);
         }
+    }
+}
+
+/// Plans what [`start_driver`] does, and stores nothing. May block.
+///
+/// # Errors
+/// Those of [`start_driver`].
+pub fn plan_driver(
+    store: &dyn Metastorage,
+    given: &Settings,
+    cluster_id: Option<ClusterId>,
+    environment: &dyn Environment,
+) -> Result<Start, StartError> {
+    let stored = StoredRecord::read(store)?;
+    check_initialized(stored.catalog.as_ref())?;
+    let start = Start::plan(store, stored, given, ClusterKind::Real, false, environment)?;
+    start.settings.check_snapshot_flag(&start.config)?;
+    let stored = start.record.identity.id;
+    match cluster_id {
+        Some(given) if given != stored => Err(StartError::WrongClusterId { stored, given }),
+        _ => Ok(start),
     }
 }
 

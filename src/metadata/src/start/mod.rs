@@ -18,7 +18,7 @@ mod plan;
 mod resize;
 mod restore;
 
-pub use crate::start::driver::{check_restore_finished, find_cluster, start_driver};
+pub use crate::start::driver::{check_restore_finished, find_cluster, plan_driver, start_driver};
 pub use crate::start::environment::Environment;
 pub use crate::start::error::{Refusal, StartError};
 pub use crate::start::init::{InitRequest, Initialized, LEASE_INTERVALS_MS, initialize};

@@ -7,7 +7,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::{LeaseUpdate, diff};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
-use leasehold_metastorage::store::{Bytes, Metastorage, Revision};
+use leasehold_metastorage::store::{Bytes, Metastorage, Revision, StoreError};
 
 use crate::catalog::Catalog;
 use crate::catalog::error::SettingError;
@@ -15,9 +15,11 @@ use crate::catalog::members::MemberStates;
 use crate::catalog::record::{ClusterKind, ClusterRecord};
 use crate::catalog::settings::StoredSettings;
 use crate::config::{ClusterConfig, ClusterShape, Origin, Settings, stored};
+use crate::records::capacity::check_capacity;
 use crate::records::cluster::{RECORD_KEY, swap_record};
 use crate::records::copy::{check_not_nested, confirm_not_nested};
 use crate::records::request::StoreReply;
+use crate::records::retention::expired_revision;
 use crate::records::{self, ReadError, RecordError, StoredState, outages, sizes};
 use crate::start::environment::Environment;
 use crate::start::error::StartError;
@@ -143,6 +145,11 @@ impl Start {
             }
         }
         set_kind(&mut record, kind, &config);
+        check_capacity(
+            store,
+            replaced.catalog.as_ref(),
+            &Catalog::new(record.clone()),
+        )?;
         Ok(Self {
             stored_settings,
             settings,
@@ -159,6 +166,19 @@ impl Start {
     pub(super) fn changes_cluster(&self) -> bool {
         let old = self.replaced.catalog.as_ref().map(Catalog::record);
         self.leases.state.is_some() && old != Some(&self.record)
+    }
+
+    /// The revision up to which the stored history has expired with the settings of this start. May block.
+    ///
+    /// # Errors
+    /// If the store can't be read.
+    pub fn expired_revision(
+        &self,
+        store: &dyn Metastorage,
+    ) -> Result<Option<Revision>, StoreError> {
+        let retention = Catalog::new(self.record.clone()).retention();
+        let time_ms = self.time / MICROS_PER_MILLI;
+        expired_revision(store, time_ms.saturating_sub(retention.batches_ms))
     }
 
     /// Stores the record. Returns `None` if another process has changed it since this start was planned. May block.

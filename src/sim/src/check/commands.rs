@@ -201,7 +201,7 @@ impl CommandCheck {
     }
 
     pub(crate) fn on_request(&mut self, call: &StoreCall) {
-        self.is_swap = matches!(call.request, StoreRequest::SwapRecord { .. });
+        self.is_swap = matches!(call.request, StoreRequest::SwapRecord(_));
     }
 
     pub(crate) fn on_reply(

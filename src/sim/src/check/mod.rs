@@ -44,7 +44,7 @@ use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::time::Micros;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::rules::Rules;
-use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+use leasehold_metadata::records::request::{RecordSwap, StoreReply, StoreRequest};
 use leasehold_metastorage::store::{Bytes, Metastorage, Revision};
 use leasehold_scenario::{Action, Process};
 
@@ -242,7 +242,7 @@ impl Observer for Checker {
         let result = self.waits.on_request(cluster, call, &self.counts);
         self.record(cluster, result);
         self.new_record = match &call.request {
-            StoreRequest::SwapRecord { new, .. } => Some(new.clone()),
+            StoreRequest::SwapRecord(RecordSwap { new, .. }) => Some(new.clone()),
             _ => None,
         };
         self.request = DriverRequest::of(call).map(|request| RunningRequest {

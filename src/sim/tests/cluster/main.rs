@@ -19,6 +19,7 @@ mod faults {
     mod drivers;
     mod handover;
     mod impaired;
+    mod large_batches;
     mod lost_writes;
     mod network;
     mod node_connections;

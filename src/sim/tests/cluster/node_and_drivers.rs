@@ -72,6 +72,7 @@ struct Harness {
     /// Of the drivers that are started next.
     timings: Timings,
     cluster: ClusterIdentity,
+    earlier_lease_ms: Option<u64>,
 }
 
 impl Harness {
@@ -85,6 +86,7 @@ impl Harness {
             store: MemoryStore::new(),
             timings: Timings::default(),
             cluster: ClusterIdentity::default(),
+            earlier_lease_ms: None,
         }
     }
 
@@ -113,6 +115,7 @@ impl Harness {
         };
         let record = ClusterRecord {
             identity: self.cluster,
+            earlier_lease_ms: self.earlier_lease_ms,
             ..scenario.catalog().record().clone()
         };
         let driver = Driver::new(Arc::new(Catalog::new(record)), config);
@@ -504,4 +507,23 @@ fn driver_refuses_all_nodes_only_while_one_of_a_later_generation_connects() {
     harness.run_for(9 * SECOND);
     assert_eq!(harness.served(), 0);
     harness.run_until(|harness| harness.served() == GROUPS);
+}
+
+#[test]
+fn wait_for_an_earlier_generation_continues_after_each_restart() {
+    let mut harness = Harness::new();
+    harness.cluster.generation = 7;
+    harness.earlier_lease_ms = Some(120_000);
+    let mut active_time = 0;
+    while harness.served() == 0 {
+        assert!(harness.now < 220 * SECOND, "the wait does not end");
+        if harness.now % (15 * SECOND) == SECOND {
+            harness.start_driver(0, START);
+        }
+        harness.run_for(10 * MILLI);
+        if harness.machine(0).driver.placement().role().is_active() {
+            active_time += 10 * MILLI;
+        }
+    }
+    assert!(active_time > 151 * SECOND, "{active_time}");
 }

@@ -13,7 +13,7 @@ use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Metastorage, Revision};
 use leasehold_scenario::Scenario;
 use leasehold_sim::Observer;
-use leasehold_sim::campaign::{self, RunResult};
+use leasehold_sim::campaign::{self, RunResult, StoreFactory};
 use leasehold_sim::cluster::Cluster;
 use leasehold_sim::cluster::event::ClusterEvent;
 use leasehold_sketch::statistics::KeySnapshot;
@@ -90,9 +90,14 @@ pub(crate) fn run_scenario(text: &str) -> RecordedRun {
 
 /// Runs a scenario that may violate an invariant.
 pub(crate) fn run_unchecked(text: &str) -> RecordedRun {
+    run_on(MemoryStore::new_crashable, text)
+}
+
+/// Runs a scenario that may violate an invariant, on any store.
+pub(crate) fn run_on(new_store: StoreFactory, text: &str) -> RecordedRun {
     let scenario = Scenario::parse(text).unwrap();
     let mut log = EventLog::default();
-    let result = run_with(&scenario, &mut log);
+    let result = campaign::run(&scenario, new_store, &AtomicBool::new(false), &mut log).unwrap();
     RecordedRun { result, log }
 }
 

@@ -70,21 +70,22 @@ impl EtcdClient {
     /// Checks that etcd replies, and finds out its limit for requests.
     pub(crate) async fn connect(&self) -> Result<(), StoreError> {
         self.revision().await?;
-        let endpoint = self.members.get(self.members.current()).endpoint();
-        let probe = probe_request_limit(&endpoint);
-        // Enough for a new connection and a reply. Some proxies never reply.
-        if let Ok(Some(limit)) = timeout(self.members.hedge_delay() * 4, probe).await {
+        if let Some(limit) = self.read_request_limit().await {
             let _ = self.request_limit.set(limit);
         }
         Ok(())
     }
 
-    /// Maximum size of a transaction in bytes: our own limit or etcd's, whichever is lower.
-    pub(crate) fn max_transaction_bytes(&self) -> usize {
-        let limit = Limits::default().max_transaction_bytes;
-        let request_limit = self.request_limit.get().copied();
-        let request_limit = request_limit.and_then(|bytes| usize::try_from(bytes).ok());
-        request_limit.map_or(limit, |request_limit| request_limit.min(limit))
+    async fn read_request_limit(&self) -> Option<u64> {
+        let endpoint = self.members.get(self.members.current()).endpoint();
+        let probe = probe_request_limit(&endpoint);
+        // Enough for a new connection and a reply. Some proxies never reply.
+        timeout(self.members.hedge_delay() * 4, probe).await.ok()?
+    }
+
+    /// etcd's limit for requests when this client connected, bytes. `None` if etcd has not shown it.
+    pub(crate) fn request_limit(&self) -> Option<u64> {
+        self.request_limit.get().copied()
     }
 
     /// The latest revision of any user.
@@ -167,8 +168,11 @@ impl EtcdClient {
                     reason,
                 )));
             }
-            Err(RequestError::TooLarge(limit)) => {
-                let limit = limit.or(self.request_limit.get().copied());
+            Err(RequestError::TooLarge(mut limit)) => {
+                // The member may have restarted with a lower limit.
+                if limit.is_none() && self.request_limit().is_some() {
+                    limit = self.read_request_limit().await;
+                }
                 let limit = limit.unwrap_or(transaction.size() as u64);
                 return Err(too_large_error(transaction, limit));
             }

@@ -25,6 +25,7 @@ use tower::{BoxError, ServiceExt};
 use crate::etcd::error::{RequestError, needs_login};
 use crate::etcd::transport::sleep;
 use crate::etcd_options::{EtcdOptions, User};
+use crate::files::read_small_file;
 
 /// Time for which a refused password is not tried again.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
@@ -175,7 +176,7 @@ impl Login {
         // A pipe can be read only once.
         let file = self.password_file.as_ref().filter(|file| file.is_file());
         let bytes = file
-            .and_then(|file| std::fs::read(file).ok())
+            .and_then(|file| read_small_file(file).ok())
             .unwrap_or_default();
         let text = str::from_utf8(strip_bom(&bytes)).unwrap_or_default();
         let password = text.lines().next().map_or(user.password, str::to_owned);

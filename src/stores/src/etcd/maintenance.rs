@@ -75,12 +75,10 @@ impl EtcdClient {
                 kv_client(&client).compact(to_signed(revision), None).await
             });
         match compacted.await {
-            Ok(_) => {
+            Ok(_) | Err(RequestError::Compacted) => {
                 self.known_compacted.fetch_max(revision, Ordering::Relaxed);
                 Ok(())
             }
-            // Already done.
-            Err(RequestError::Compacted) => Ok(()),
             Err(error) => Err(self.revision_error(error, revision).await),
         }
     }

@@ -12,6 +12,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 use crate::etcd::error::{RequestError, with_root_cause};
 use crate::etcd::login::Login;
 use crate::etcd_options::EtcdOptions;
+use crate::files::read_small_file;
 
 /// Time-out for a new connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -133,7 +134,7 @@ impl Connection {
             _ => {
                 return Err(Reason::new(
                     ReasonKind::BadOptions,
-                    "--cert and --key must be used together",
+                    "--etcd-cert and --etcd-key must be used together",
                 ));
             }
         };
@@ -178,7 +179,7 @@ pub(crate) fn read_files(options: &EtcdOptions) -> Result<PemFiles, StoreError> 
     let read = |path: &PathBuf| {
         let cannot_read =
             |kind, why: &str| Reason::new(kind, format!("can't read {}: {why}", path.display()));
-        let reason = match std::fs::read(path) {
+        let reason = match read_small_file(path) {
             Ok(bytes) if !bytes.is_empty() => return Ok(strip_bom(&bytes).to_vec()),
             Ok(_) => cannot_read(ReasonKind::BadOptions, "it is empty"),
             Err(error) => cannot_read(ReasonKind::Io, &error.to_string()).with_source(error),

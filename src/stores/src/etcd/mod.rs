@@ -2,6 +2,7 @@
 //! etcd's: they count the changes of all users, so there are gaps between ours.
 
 mod client;
+mod compaction;
 mod error;
 mod login;
 mod maintenance;
@@ -10,22 +11,27 @@ mod members;
 mod namespace;
 mod quota;
 mod read;
+mod retention;
 mod transaction;
 mod transport;
 mod watch;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use leasehold_metastorage::store::{
-    Entry, Metastorage, Outcome, QuotaUsage, Range, Revision, StoreError, Transaction, Watch,
+    Entry, MAX_VALUE_BYTES, Metastorage, Outcome, QuotaUsage, Range, Revision, StoreError,
+    Transaction, Watch,
 };
 
 use crate::etcd::client::EtcdClient;
+use crate::etcd::compaction::Compactor;
 pub use crate::etcd::error::RequestError;
 pub use crate::etcd::maintenance::should_defragment;
 use crate::etcd::quota::QuotaMonitor;
-use crate::etcd::transport::{block_on, runtime};
+use crate::etcd::retention::RetentionKeys;
+use crate::etcd::transport::block_on;
 use crate::etcd::watch::EtcdWatch;
 use crate::etcd_options::EtcdOptions;
 
@@ -35,6 +41,8 @@ use crate::etcd_options::EtcdOptions;
 pub struct EtcdStore {
     client: Arc<EtcdClient>,
     quota: QuotaMonitor,
+    compactor: Compactor,
+    retention: RetentionKeys,
 }
 
 impl EtcdStore {
@@ -48,13 +56,9 @@ impl EtcdStore {
         Ok(Self {
             client,
             quota: QuotaMonitor::default(),
+            compactor: Compactor::default(),
+            retention: RetentionKeys::new(&options.address.prefix),
         })
-    }
-
-    /// Maximum size of a transaction in bytes: etcd's limit for requests or our own, whichever is
-    /// lower.
-    pub fn request_limit(&self) -> usize {
-        self.client.max_transaction_bytes()
     }
 }
 
@@ -95,10 +99,19 @@ impl Metastorage for EtcdStore {
     }
 
     fn compact(&self, revision: Revision) -> Result<(), StoreError> {
-        block_on(self.client.compact(revision))?;
-        let client = Arc::clone(&self.client);
-        runtime()?.spawn(async move { client.defragment_if_due().await });
-        Ok(())
+        let quota_bytes = self.quota_usage().map(|usage| usage.quota_bytes);
+        block_on(self.compactor.compact(&self.client, revision, quota_bytes))
+    }
+
+    fn retain_history(&self, from: Revision, valid_for: Duration) -> Result<Revision, StoreError> {
+        block_on(self.retention.retain(&self.client, from, valid_for))
+    }
+
+    fn max_write_bytes(&self) -> u64 {
+        let own_limit = MAX_VALUE_BYTES as u64;
+        self.client
+            .request_limit()
+            .map_or(own_limit, |limit| limit.min(own_limit))
     }
 
     fn quota_usage(&self) -> Option<QuotaUsage> {

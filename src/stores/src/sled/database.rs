@@ -82,6 +82,8 @@ struct Writer {
     large_value_bytes: usize,
     /// The sum of the [`rows::version_bytes`] of all versions, with the changes in the overlay.
     version_bytes: u64,
+    /// The `version_bytes` for which sled's file is known to have room: see [`Database::make_room`].
+    room_bytes: u64,
     latest: LatestVersions,
     superseded: SupersededCache,
 }
@@ -93,6 +95,16 @@ impl Writer {
         for (key, version) in commit.versions.drain(..) {
             self.latest.record(key, version);
         }
+    }
+
+    /// Checks that the disk has space for a transaction, or that sled's file has.
+    fn check_space(&mut self, path: &Path, transaction: &Transaction) -> Result<(), StoreError> {
+        if self.version_bytes < self.room_bytes
+            && self.space.may_refill(path, transaction.size() as u64)
+        {
+            return Ok(());
+        }
+        self.space.check_write(path)
     }
 
     fn add_bytes_row(&self, batch: &mut Overlay) {
@@ -130,6 +142,7 @@ impl Database {
         let compacted = rows.read_number(rows::COMPACTED_ROW)?.unwrap_or(0);
         let last = rows.first_event(true)?.unwrap_or(0);
         let written_bytes = rows.read_number(rows::BYTES_ROW)?.unwrap_or(0);
+        let room_bytes = rows.read_number(rows::ROOM_ROW)?.unwrap_or(0);
         let mut position = Position {
             revision: last.max(compacted),
             compacted,
@@ -155,6 +168,7 @@ impl Database {
                 log,
                 has_deferred: false,
                 large_value_bytes: 0,
+                room_bytes,
                 latest: LatestVersions::new(highest_key),
                 superseded: SupersededCache::default(),
                 version_bytes: written_bytes.saturating_add(rows::inserted_version_bytes(&logged)?),
@@ -323,7 +337,7 @@ impl Database {
             return Ok(decision.outcome);
         }
         if !writer.has_deferred {
-            writer.space.check_write(&self.path)?;
+            writer.check_space(&self.path, transaction)?;
         }
         let revision = decision.outcome.revision;
         let superseded = self.with_rows(|rows| {
@@ -377,6 +391,27 @@ impl Database {
         self.position.lock()?.compacted = revision;
         self.position.notify();
         Ok(())
+    }
+
+    pub(crate) fn is_short_of_space(&self) -> Result<bool, StoreError> {
+        Ok(self.lock_writer()?.space.is_short(&self.path))
+    }
+
+    /// Compacts the history up to a revision, and lets later writes use its space although the disk is nearly full. sled reuses
+    /// that space, but does not return it to the disk. So this first stores how much the file has held.
+    pub(crate) fn make_room(&self, revision: Revision) -> Result<(), StoreError> {
+        let mut writer = self.lock_writer()?;
+        writer.space.check_compaction(&self.path)?;
+        writer.room_bytes = writer.room_bytes.max(writer.version_bytes);
+        let mut commit = Commit::default();
+        commit.rows.insert(
+            rows::ROOM_ROW,
+            rows::encode_number(rows::ROOM_ROW, writer.room_bytes),
+        );
+        self.write_deferred(&mut writer)?;
+        self.write_to_sled(&mut writer, commit)?;
+        drop(writer);
+        self.compact(revision)
     }
 
     /// Deletes the oldest compacted history: whole revisions, until [`ROWS_PER_SLICE`] rows are read or deleted. Returns

@@ -10,12 +10,14 @@ use std::{fs, io};
 use leasehold_metastorage::store::StoreError;
 use tracing::{info, warn};
 
+use crate::files::copy_access;
 use crate::sled::chunks::CHUNK_PREFIX;
 use crate::sled::database::Database;
 use crate::sled::durability::sync_directory;
 use crate::sled::error::read_error;
 use crate::sled::guarded::{GuardedDb, Row, SledError};
 use crate::sled::options::sled_config;
+use crate::sled::rows::ROOM_ROW;
 use crate::sled::space::STOP_COMPACTION_BELOW_BYTES;
 
 /// The directory in which the new file is written.
@@ -30,6 +32,22 @@ const MIN_FILE_BYTES: u64 = 8 << 20;
 /// Interval at which sled reclaims segments of the new file. Without that, two thirds of it would be free.
 const CLEANUP_INTERVAL: Duration = Duration::from_millis(10);
 
+/// Whether [`defragment_if_due`] has something to do.
+pub(crate) fn is_due(database: &Database) -> Result<bool, StoreError> {
+    Ok(file_bytes(database) > max_file_bytes(database)?
+        || database.path.join(COPY_DIRECTORY).exists())
+}
+
+fn file_bytes(database: &Database) -> u64 {
+    fs::metadata(database.path.join("db")).map_or(0, |file| file.len())
+}
+
+/// The size above which the file counts as mostly free.
+fn max_file_bytes(database: &Database) -> Result<u64, StoreError> {
+    let bytes = database.version_bytes()?.saturating_mul(MAX_SPACE_FACTOR);
+    Ok(bytes.saturating_add(MIN_FILE_BYTES))
+}
+
 /// Replaces sled's file if it is mostly free. Returns whether it has done so: the database must then be opened again. After
 /// a failure or a crash the store has the old file or the new one.
 pub(crate) fn defragment_if_due(database: &Database) -> Result<bool, StoreError> {
@@ -37,15 +55,18 @@ pub(crate) fn defragment_if_due(database: &Database) -> Result<bool, StoreError>
     let copy = path.join(COPY_DIRECTORY);
     // An interrupted attempt leaves the directory.
     let _ = fs::remove_dir_all(&copy);
-    let file_bytes = fs::metadata(path.join("db")).map_or(0, |file| file.len());
-    let max_bytes = database
-        .version_bytes()?
-        .saturating_mul(MAX_SPACE_FACTOR)
-        .saturating_add(MIN_FILE_BYTES);
+    let file_bytes = file_bytes(database);
+    let max_bytes = max_file_bytes(database)?;
     if file_bytes <= max_bytes {
         return Ok(false);
     }
     let megabytes = file_bytes / 1_000_000;
+    if path.join("db").is_symlink() {
+        warn!(
+            "the store's file of {megabytes} MB is mostly free, but it is a symbolic link and is not replaced: link the whole directory instead"
+        );
+        return Ok(false);
+    }
     let needed = max_bytes + STOP_COMPACTION_BELOW_BYTES;
     if !(database.options.free_space)(path).is_ok_and(|free| free >= needed) {
         warn!(
@@ -55,7 +76,7 @@ pub(crate) fn defragment_if_due(database: &Database) -> Result<bool, StoreError>
         return Ok(false);
     }
     info!("defragmenting the store: its file of {megabytes} MB is mostly free");
-    let result = copy_rows(&database.db, &copy).and_then(|()| Ok(replace_file(path, &copy)?));
+    let result = copy_rows(database, &copy).and_then(|()| Ok(replace_file(path, &copy)?));
     let _ = fs::remove_dir_all(&copy);
     let error = match result {
         Ok(()) => return Ok(true),
@@ -66,12 +87,21 @@ pub(crate) fn defragment_if_due(database: &Database) -> Result<bool, StoreError>
     Ok(false)
 }
 
-fn copy_rows(db: &GuardedDb, directory: &Path) -> Result<(), SledError> {
+fn copy_rows(database: &Database, directory: &Path) -> Result<(), SledError> {
+    let db = &database.db;
+    fs::create_dir(directory)?;
+    // The store's user must be able to remove the directory after a crash.
+    let _ = copy_access(&database.path, directory);
     let copy = GuardedDb::open(&sled_config(directory, CLEANUP_INTERVAL))?;
+    copy_access(&database.path.join("db"), &directory.join("db"))?;
     // A chunk is inserted after the spacers that follow it.
     let mut last_chunk: Option<Row> = None;
     for row in db.iter() {
         let (key, record) = row?;
+        // The new file has no room to spare.
+        if key == ROOM_ROW {
+            continue;
+        }
         let is_of_large_value = key.first() == Some(&CHUNK_PREFIX);
         if is_of_large_value {
             // This keeps sled's cache small, as in `ChunkedValue::read`.
@@ -107,7 +137,7 @@ fn replace_file(path: &Path, copy: &Path) -> io::Result<()> {
     }
     // sled's snapshots describe the old file. Without one, sled reads the whole file.
     for file in files_in(path)? {
-        if file.file_stem().is_some_and(|stem| stem == "snap") {
+        if is_snapshot(&file) {
             fs::remove_file(file)?;
         }
     }
@@ -115,7 +145,12 @@ fn replace_file(path: &Path, copy: &Path) -> io::Result<()> {
     fs::rename(copy.join("db"), path.join("db"))
 }
 
-fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
+/// Whether a file is a snapshot of sled's page table.
+pub(crate) fn is_snapshot(file: &Path) -> bool {
+    file.file_stem().is_some_and(|stem| stem == "snap")
+}
+
+pub(crate) fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let files = fs::read_dir(directory)?;
     files.map(|file| Ok(file?.path())).collect()
 }

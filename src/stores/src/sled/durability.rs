@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use leasehold_metastorage::store::{Reason, ReasonKind, Revision, StoreError};
 
+use crate::files;
 use crate::sled::error::file_error;
 use crate::sled::overlay::Overlay;
 use crate::sled::rows;
@@ -54,11 +55,13 @@ impl StoreMarker {
 
 /// Makes the creation and renaming of files in a directory durable.
 pub(crate) fn sync_directory(path: &Path) -> Result<(), StoreError> {
-    if cfg!(unix) {
-        let synced = File::open(path).and_then(|directory| directory.sync_all());
-        synced.map_err(|error| file_error("sync", path, error))?;
-    }
-    Ok(())
+    files::sync_directory(path).map_err(|error| file_error("sync", path, error))
+}
+
+/// Gives a file that was created in a store the owner and the mode of `db`, so that the store's user can still open it after
+/// a command of root. An error is ignored: only root may give a file away, and other users may share a store through its group.
+pub(crate) fn share_access_of_db(path: &Path) {
+    let _ = files::copy_access(&path.with_file_name("db"), path);
 }
 
 /// Name of the redo file. Its content is the record of an overlay in a row of this name.
@@ -76,7 +79,9 @@ impl RedoFile {
 
     pub(crate) fn write(&self, overlay: &Overlay) -> io::Result<()> {
         let record = rows::append_checksum(REDO_FILE.as_bytes(), overlay.encode());
-        fs::write(&self.0, record).inspect_err(|_| drop(self.remove()))
+        fs::write(&self.0, record).inspect_err(|_| drop(self.remove()))?;
+        share_access_of_db(&self.0);
+        Ok(())
     }
 
     /// Returns `None` if there is no such file.

@@ -58,7 +58,7 @@ pub struct SledStore {
 
 impl SledStore {
     /// Opens the store in a directory. Creates it if there is none and `options.create_if_missing`
-    /// is set. If sled's file is mostly free, it is first replaced with a smaller one.
+    /// is set. With `options.defragment`, a file that is mostly free is first replaced with a smaller one.
     ///
     /// # Errors
     /// * [`StoreError::Locked`] if another process uses the directory
@@ -154,6 +154,32 @@ impl SledStore {
     pub fn finish_compaction(&self) -> Result<(), StoreError> {
         while self.database.delete_slice()? {}
         Ok(())
+    }
+
+    /// Whether the disk is nearly full, but has enough space for [`make_room`](Self::make_room) to help.
+    ///
+    /// # Errors
+    /// After a failed write.
+    pub fn is_short_of_space(&self) -> Result<bool, StoreError> {
+        self.database.is_short_of_space()
+    }
+
+    /// Deletes the history up to a revision. From then on, writes can use its space although the disk is nearly full. May block.
+    ///
+    /// # Errors
+    /// Those of [`finish_compaction`](Self::finish_compaction).
+    pub fn make_room(&self, revision: Revision) -> Result<(), StoreError> {
+        self.database
+            .run_write(|| self.database.make_room(revision))?;
+        self.finish_compaction()
+    }
+
+    /// Whether opening the store again with [`SledOptions::defragment`] would return space to the disk.
+    ///
+    /// # Errors
+    /// After a failed write.
+    pub fn needs_defragmentation(&self) -> Result<bool, StoreError> {
+        defragment::is_due(&self.database)
     }
 
     /// The highest number of rows that the store has read, written or deleted at a time, while commits had to wait. It does

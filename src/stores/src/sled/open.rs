@@ -11,9 +11,10 @@ use fs2::FileExt;
 use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tempfile::TempDir;
 
+use crate::files::NewDirectories;
 use crate::sled::database::Database;
-use crate::sled::defragment::defragment_if_due;
-use crate::sled::durability::{StoreMarker, sync_directory};
+use crate::sled::defragment::{defragment_if_due, files_in, is_snapshot};
+use crate::sled::durability::{StoreMarker, share_access_of_db, sync_directory};
 use crate::sled::error::{describe_corruption, file_error, is_disk_full, read_error};
 use crate::sled::guarded::{GuardedDb, SledError};
 use crate::sled::options::{SledOptions, sled_config};
@@ -26,10 +27,10 @@ use crate::sled::space::{
 /// Interval between attempts to lock the directory.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Opens or creates a database, and defragments it if its file is mostly free.
+/// Opens or creates a database, and defragments it if its file is mostly free and the options allow it.
 pub(crate) fn open(path: &Path, options: SledOptions) -> Result<Database, StoreError> {
     let database = open_as_it_is(path, options.clone())?;
-    if !defragment_if_due(&database)? {
+    if !options.defragment || !defragment_if_due(&database)? {
         return Ok(database);
     }
     sync_directory(path)?;
@@ -38,11 +39,25 @@ pub(crate) fn open(path: &Path, options: SledOptions) -> Result<Database, StoreE
 }
 
 fn open_as_it_is(path: &Path, options: SledOptions) -> Result<Database, StoreError> {
-    let exists = StoreMarker::new(path).exists();
-    if !exists {
+    if !StoreMarker::new(path).exists() {
         check_can_create(path, options.create_if_missing)?;
-        create_directory(path)?;
+        let _directories =
+            NewDirectories::create(path).map_err(|error| file_error("create", path, error))?;
+        return open_files(path, options, false);
     }
+    let old_files = files_in(path).map_err(|error| file_error("read", path, error))?;
+    let result = open_files(path, options, true);
+    // sled replaces its snapshot, also if the store is then refused.
+    for file in files_in(path).unwrap_or_default() {
+        if file.is_file() && (is_snapshot(&file) || !old_files.contains(&file)) {
+            share_access_of_db(&file);
+        }
+    }
+    result
+}
+
+/// `exists` is false while the store is being created.
+fn open_files(path: &Path, options: SledOptions, exists: bool) -> Result<Database, StoreError> {
     let config = sled_config(path, options.cleanup_interval);
     let db = open_sled(&config, path, exists, &options)?;
     if exists {
@@ -127,14 +142,6 @@ fn check_can_create(path: &Path, create_if_missing: bool) -> Result<(), StoreErr
         }
     }
     Ok(())
-}
-
-fn create_directory(path: &Path) -> Result<(), StoreError> {
-    fs::create_dir_all(path).map_err(|error| file_error("create", path, error))?;
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => sync_directory(parent),
-        _ => Ok(()),
-    }
 }
 
 /// Opens sled as soon as no other process has the directory open. `exists` is false while the store

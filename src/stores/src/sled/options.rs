@@ -17,6 +17,8 @@ const CACHE_BYTES: u64 = 16 << 20;
 pub struct SledOptions {
     /// Creates the store if the directory contains none.
     pub create_if_missing: bool,
+    /// Replaces sled's file with a smaller one if it is mostly free.
+    pub defragment: bool,
     /// How long to wait for the lock of the directory. sled may release it only some time after a
     /// store was closed.
     pub lock_timeout: Duration,
@@ -41,6 +43,7 @@ impl Default for SledOptions {
     fn default() -> Self {
         Self {
             create_if_missing: false,
+            defragment: true,
             lock_timeout: Duration::from_secs(1),
             cleanup_interval: Duration::from_millis(250),
             free_space: |path| fs2::available_space(path),

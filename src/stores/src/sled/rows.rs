@@ -26,6 +26,8 @@ pub(crate) const FORMAT_ROW: &[u8] = b"mformat";
 pub(crate) const COMPACTED_ROW: &[u8] = b"mcompacted";
 /// Row of the sum of the [`version_bytes`] of all versions in sled.
 pub(crate) const BYTES_ROW: &[u8] = b"mbytes";
+/// Row of the value that [`BYTES_ROW`] had before history was deleted on a full disk. The file has room for that much.
+pub(crate) const ROOM_ROW: &[u8] = b"mroom";
 
 /// Maximum size of a value in the record of its version, and of a part of an event, bytes. A page of sled has up to 19
 /// rows, and must stay below 128 KiB.

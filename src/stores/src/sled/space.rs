@@ -14,6 +14,9 @@ const STOP_BELOW_BYTES: u64 = 64 << 20;
 /// Writes resume when this many bytes are free again.
 const RESUME_ABOVE_BYTES: u64 = 128 << 20;
 
+/// Writes that only refill the space of deleted history stop when fewer bytes are free. They hardly make the file grow.
+const STOP_REFILL_BELOW_BYTES: u64 = 32 << 20;
+
 /// Compactions, which free space later, stop when fewer bytes are free.
 pub(crate) const STOP_COMPACTION_BELOW_BYTES: u64 = 16 << 20;
 
@@ -54,6 +57,17 @@ impl SpaceChecker {
         Ok(())
     }
 
+    /// Whether a transaction of this size may be written into the space of deleted history, although other writes have stopped.
+    pub(crate) fn may_refill(&self, path: &Path, bytes: u64) -> bool {
+        (self.free_space)(path).is_ok_and(|free| free >= STOP_REFILL_BELOW_BYTES + bytes)
+    }
+
+    /// Whether writes have stopped or soon may, and could continue in the space of deleted history.
+    pub(crate) fn is_short(&self, path: &Path) -> bool {
+        (self.free_space)(path)
+            .is_ok_and(|free| (STOP_REFILL_BELOW_BYTES..RESUME_ABOVE_BYTES).contains(&free))
+    }
+
     /// Checks that a compaction may start.
     pub(crate) fn check_compaction(&self, path: &Path) -> Result<(), StoreError> {
         let free = free_bytes(self.free_space, path)?;
@@ -66,11 +80,15 @@ impl SpaceChecker {
 
 /// The error for a disk that has `free` bytes. `needed` is the number at which writing resumes.
 fn no_space(path: &Path, free: u64, needed: u64) -> StoreError {
+    let advice = if free >= STOP_REFILL_BELOW_BYTES {
+        ", or start again with a shorter --retain"
+    } else {
+        ""
+    };
     StoreError::Full(Reason::new(
         ReasonKind::Space,
         format!(
-            "the disk of {} has {} MB free, and writing needs {} MB: free some space there. After that, a \
-             shorter --retain keeps less history",
+            "the disk of {} has {} MB free, and writing needs {} MB: free some space there{advice}",
             path.display(),
             free / 1_000_000,
             needed.div_ceil(1_000_000)

@@ -1,7 +1,6 @@
 //! [`Subject`]: the batch that `compare` measures, and the flags that select it.
 
 use std::collections::BTreeSet;
-use std::io::Read;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -205,9 +204,8 @@ impl SubjectArgs {
 
 /// The latest batch of a running instance.
 fn fetch_batch(client: &Client) -> Result<LeaseBatch, CommandError> {
-    let mut response = client.stream("/v1/batches/latest?format=columnar")?;
-    let mut bytes = Vec::new();
-    response.read_to_end(&mut bytes).context(client.url())?;
+    let response = client.stream("/v1/batches/latest?format=columnar")?;
+    let bytes = client.read_body(response)?;
     Ok(codec::decode(&bytes).context(client.url())?.batch)
 }
 

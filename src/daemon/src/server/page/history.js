@@ -23,7 +23,7 @@ const MAX_BUCKETS = 200;
 /** Bounds of the pause between two requests for the same selection, milliseconds. */
 const MIN_PAUSE = 2_000;
 const MAX_PAUSE = 60_000;
-/** The pause is at least this multiple of the time that the last response took. */
+/** The pause is at least this multiple of the time that the last response took, up to `MAX_PAUSE`. */
 const PAUSE_PER_DURATION = 10;
 /** The most outages in a response, and in the page. */
 export const MAX_OUTAGES = 10_000;
@@ -76,7 +76,8 @@ function loadIfDue() {
   // A period that ends now is loaded again when it has moved by about one bucket.
   const length = to - Math.max(from, loaded.sizes?.summary.first_time ?? to);
   const moved = isZoomed() ? Infinity : Math.min(MAX_PAUSE, length / MAX_BUCKETS / (cluster.speed ?? 1));
-  const pause = Math.max(MIN_PAUSE, PAUSE_PER_DURATION * last.duration, isOutdated ? 0 : moved);
+  const afterLoad = Math.min(MAX_PAUSE, PAUSE_PER_DURATION * last.duration);
+  const pause = Math.max(MIN_PAUSE, afterLoad, isOutdated ? 0 : moved);
   if (isNew || performance.now() >= last.end + pause) load();
 }
 

@@ -8,6 +8,8 @@ import { notify } from './redraw.js';
 export const LOST = 0xfffe;
 /** Value of a partition that has had no holder since the page loaded it. */
 export const NO_HOLDER = 0xffff;
+/** Longest pause between two loads, in milliseconds. A load can take any time if the machine is suspended during it. */
+const MAX_PAUSE = 30_000;
 
 /**
  * @typedef {{ kind: string, object_id: number, partition_id: number }} Group
@@ -53,7 +55,7 @@ export function reload() {
       // The event stream reports lost connections. The page reloads everything with the next one.
     } finally {
       changes = null;
-      pause = Math.max(100, 3 * (performance.now() - start));
+      pause = Math.min(MAX_PAUSE, Math.max(100, 3 * (performance.now() - start)));
       if (isStale) reload();
     }
   }, pause);
@@ -68,6 +70,8 @@ async function load() {
   let [nodes, next, total, revision] = [/** @type {string[]} */ ([]), '', 0, Infinity];
   do {
     const page = await getJson(`v1/tables${next && `?after=${next}`}`);
+    // A proxy that drops the query would return the first page forever.
+    if (page.next === next) break;
     nodes = page.nodes;
     revision = Math.min(revision, page.revision);
     for (const { kind, id, holders } of page.tables) {

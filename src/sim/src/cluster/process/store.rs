@@ -124,7 +124,7 @@ impl StoreProcess {
                 call.request,
                 StoreRequest::Heartbeat { .. }
                     | StoreRequest::TakeEpoch { .. }
-                    | StoreRequest::SwapRecord { .. }
+                    | StoreRequest::SwapRecord(_)
                     | StoreRequest::WriteOutage { .. }
             );
         let store_us = ctx.scenario.network.store_us;

@@ -82,3 +82,23 @@ fn drift_is_safe_up_to_its_bound_only() {
         Invariant::RightToServe
     );
 }
+
+#[test]
+fn restart_of_the_only_driver_after_all_clocks_were_set_costs_no_lease() {
+    let cluster = CLUSTER.replace("drivers = 2", "drivers = 1");
+    for interval_ms in [5_000, 20_000] {
+        for step in ["2s", "-2s", "700ms", "1h"] {
+            // The restarts cover the time between two renewals.
+            for at_ms in (0..5).map(|fifth| 30_400 + fifth * interval_ms / 10) {
+                let run = run_scenario(&format!(
+                    "lease-interval = '{interval_ms}ms'\n{cluster}\
+                     [[operation]]\nat = '10s 10ms'\ndo = 'wrong-clock'\nstep = '{step}'\nfor = '1d'\n\
+                     [[operation]]\nat = '{at_ms}ms'\ndo = 'restart-driver'\ndown = '100ms'\n"
+                ));
+                run.assert_no_elections_after(10.0);
+                // The step itself can interrupt a node for a heartbeat interval.
+                run.assert_served_within(0.26);
+            }
+        }
+    }
+}

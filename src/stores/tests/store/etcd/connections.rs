@@ -98,7 +98,7 @@ fn tls_requires_ca_and_client_certificate() {
     let revision = put(&store, "a", b"").unwrap().revision;
     let event = watch.next(Duration::ZERO).unwrap();
     assert_eq!(event.map(|event| event.revision), Some(revision));
-    assert_eq!(store.request_limit(), 1_572_864);
+    assert_eq!(store.max_write_bytes(), 1_572_864);
     assert_eq!(store.quota_usage().unwrap().quota_bytes, 2 << 30);
     // etcd refuses a client without a certificate. The store refuses a server with an unknown authority.
     for (cacert, cert, key) in [

@@ -1,5 +1,7 @@
 //! The limits of etcd: request size, operations per transaction, and the size of the database.
 
+use std::time::Duration;
+
 use leasehold_metastorage::store::{Metastorage, Op, Range, StoreError};
 use leasehold_stores::etcd_options::EtcdOptions;
 use leasehold_test_util::etcd::{Etcd, put};
@@ -18,7 +20,7 @@ fn request_limit_is_detected() {
     ] {
         let etcd = Etcd::start(&arguments);
         let store = etcd.open("limit");
-        assert_eq!(store.request_limit() as u64, expected);
+        assert_eq!(store.max_write_bytes(), expected);
         put(&store, "a", &vec![1; expected as usize - 200]).unwrap();
         // With 0, the value is below the limit, but the whole request is not.
         for over in [1_000_000, 0, 3_000_000] {
@@ -114,7 +116,8 @@ fn quota_usage_rises_with_writes_and_falls_after_a_compaction() {
         put(&store, "a", &[7; 100_000]).unwrap();
     }
     wait_until("the usage rises", || usage().needs_compaction());
-    store.compact(store.revision().unwrap()).unwrap();
+    let revision = store.revision().unwrap();
+    eventually("all steps are done", || store.compact(revision));
     wait_until("the usage falls", || {
         put(&store, "b", b"").unwrap();
         !usage().needs_compaction()
@@ -149,4 +152,44 @@ fn members_are_defragmented_after_a_compaction() {
         put(&store, "b", b"").unwrap();
         sizes().iter().all(|size| *size < 8 << 20)
     });
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn compaction_between_large_values_of_another_user_stays_below_the_quota() {
+    let etcd = Etcd::start(&[
+        "--quota-backend-bytes",
+        "67108864",
+        "--backend-batch-limit",
+        "1",
+    ]);
+    let [ours, other] = ["ours", "other"].map(|prefix| etcd.open(prefix));
+    for number in 0..38 {
+        put(&other, &number.to_string(), &vec![7; 1_000_000]).unwrap();
+        put(&ours, "heartbeat", b"").unwrap();
+    }
+    let revision = ours.revision().unwrap();
+    eventually("the history is compacted", || ours.compact(revision));
+    assert_eq!(ours.compacted_revision(), Ok(revision));
+    // This returns only when etcd has finished the earlier compactions.
+    let next = put(&ours, "heartbeat", b"").unwrap().revision;
+    etcd.etcdctl(&["compaction", "--physical", &next.to_string()]);
+    put(&ours, "heartbeat", b"").unwrap();
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn history_that_another_cluster_needs_is_retained_until_its_key_expires() {
+    let etcd = Etcd::start(&[]);
+    let [production, drill] = ["production", "drill"].map(|prefix| etcd.open(prefix));
+    let hour = Duration::from_secs(3_600);
+    etcd.etcdctl(&["put", "leasehold-retention:other", "1 x"]);
+    assert_eq!(production.retain_history(5, hour), Ok(5));
+    assert_eq!(drill.retain_history(20, hour), Ok(5));
+    assert_eq!(production.retain_history(30, hour), Ok(20));
+    assert_eq!(drill.retain_history(20, Duration::from_secs(1)), Ok(20));
+    wait_until("the key expires", || {
+        production.retain_history(30, hour) == Ok(30)
+    });
+    assert_eq!(etcd.etcdctl(&["get", "leasehold-retention:drill"]), "");
 }

@@ -1,0 +1,193 @@
+//! How many partitions a cluster can have, with its settings and its store.
+//!
+//! A change that exceeds a limit is refused before it is stored. The limits are estimates, so a driver also handles a batch
+//! that is too large all the same (`writer.rs` of the driver).
+
+use leasehold_format::codec::{Format, naive_row_size};
+use leasehold_format::model::ids::GroupKind;
+use leasehold_metastorage::store::Metastorage;
+
+use crate::catalog::Catalog;
+use crate::catalog::duration::millis_text;
+use crate::catalog::error::SettingError;
+use crate::catalog::record::ClusterKind;
+use crate::catalog::settings::Layout;
+use crate::catalog::storage_policy::CHECK_INTERVAL_MS;
+use crate::catalog::tables::MAX_GROUPS;
+use crate::counted::count;
+
+/// The partitions that a driver process may have for each millisecond of the lease interval. Some of its steps handle all
+/// partitions at once, for example when a node fails, and a renewal must wait for such a step.
+const MAX_GROUPS_PER_MS: u64 = 200;
+
+/// The partitions that one table may have for each millisecond of the lease interval. Dropping a table takes the longest steps.
+const MAX_TABLE_GROUPS_PER_MS: u64 = 100;
+
+/// The partitions that a driver process may have with any lease interval. A longer interval does not make the time-outs of
+/// connections and standbys longer.
+const MAX_GROUPS_OF_PROCESS: u64 = 2_000_000;
+
+/// The size that a batch of a driver process may have for each millisecond of the lease interval, bytes.
+const MAX_BYTES_PER_MS: u64 = 8_000;
+
+/// The size of the conditions, the size row and the other small parts of a batch's transaction, bytes.
+const TRANSACTION_BYTES: u64 = 2_000;
+
+/// The size of the operation with which a snapshot deletes a delta, bytes.
+const DELETION_BYTES: u64 = 64;
+
+/// The size of a node in the dictionary of a batch, without its name, bytes.
+const NODE_BYTES: u64 = 20;
+
+/// Checks that the store and a driver can handle a cluster. `old` is its record before the change, if it has one. A cluster that
+/// is above a limit already can still start, and can be changed in any way that does not make that worse. May block.
+///
+/// # Errors
+/// With the lowest limit that is exceeded, and how to raise it.
+pub fn check_capacity(
+    store: &dyn Metastorage,
+    old: Option<&Catalog>,
+    new: &Catalog,
+) -> Result<(), SettingError> {
+    check_groups(store, old, new)?;
+    check_largest_table(old, new)
+}
+
+fn check_groups(
+    store: &dyn Metastorage,
+    old: Option<&Catalog>,
+    new: &Catalog,
+) -> Result<(), SettingError> {
+    let groups = new.tables().group_count();
+    if let Some(old) = old
+        && groups <= old.tables().group_count()
+    {
+        let has_same_settings =
+            old.settings() == new.settings() && old.record().kind == new.record().kind;
+        if has_same_settings || lowest_limit(store, old).groups <= lowest_limit(store, new).groups {
+            return Ok(());
+        }
+    }
+    let limit = lowest_limit(store, new);
+    if groups <= limit.groups {
+        return Ok(());
+    }
+    Err(SettingError(format!(
+        "the cluster would have {} partitions, but its limit is {}, because {}",
+        count(groups),
+        count(limit.groups),
+        limit.reason
+    )))
+}
+
+fn check_largest_table(old: Option<&Catalog>, new: &Catalog) -> Result<(), SettingError> {
+    let limit_of = |catalog: &Catalog| match catalog.record().kind {
+        ClusterKind::Real => MAX_TABLE_GROUPS_PER_MS * catalog.settings().timings.lease_interval_ms,
+        ClusterKind::Simulated | ClusterKind::Imported => MAX_GROUPS,
+    };
+    let limit = limit_of(new);
+    let partitions = new.tables().max_partitions();
+    let was_no_better =
+        |old: &Catalog| old.tables().max_partitions() >= partitions && limit_of(old) <= limit;
+    if u64::from(partitions) <= limit || old.is_some_and(was_no_better) {
+        return Ok(());
+    }
+    Err(SettingError(format!(
+        "a table would have {} partitions, but its limit is {}, because a driver would renew leases too late when it is \
+         dropped: use smaller tables, or a longer --lease-interval",
+        count(partitions.into()),
+        count(limit)
+    )))
+}
+
+/// A maximum number of partitions.
+struct Limit {
+    groups: u64,
+    /// What causes the limit, and how to raise it.
+    reason: String,
+}
+
+impl Limit {
+    fn lower_to(&mut self, groups: u64, reason: String) {
+        if groups < self.groups {
+            *self = Self { groups, reason };
+        }
+    }
+}
+
+fn lowest_limit(store: &dyn Metastorage, catalog: &Catalog) -> Limit {
+    let settings = catalog.settings();
+    let format = settings.store.format;
+    let write_bytes = store.max_write_bytes();
+    let advice = if format != Format::Columnar {
+        "use --format columnar"
+    } else if store.is_shared() {
+        "raise etcd's --max-request-bytes on each member, and restart the drivers"
+    } else {
+        "use fewer partitions"
+    };
+    let mut limit = Limit {
+        groups: groups_in(write_bytes, catalog),
+        reason: format!(
+            "a {format} batch must fit into the {write_bytes} bytes that the store takes at once: {advice}"
+        ),
+    };
+    if settings.store.layout == Layout::Full
+        && let Some(usage) = store.quota_usage()
+    {
+        let batches = CHECK_INTERVAL_MS.div_ceil(settings.timings.renewal_interval_ms());
+        limit.lower_to(
+            groups_in(usage.quota_bytes / 3 / batches, catalog),
+            format!(
+                "the batches of a minute must fit into a third of etcd's quota of {} bytes: use --layout delta",
+                usage.quota_bytes
+            ),
+        );
+    }
+    // Simulated time waits for a busy driver.
+    if catalog.record().kind == ClusterKind::Real {
+        let interval_ms = settings.timings.lease_interval_ms;
+        let too_late = format!(
+            "a driver would renew leases of {} too late",
+            millis_text(interval_ms)
+        );
+        limit.lower_to(
+            MAX_GROUPS_OF_PROCESS,
+            "a driver would answer its nodes too late: use fewer partitions".to_owned(),
+        );
+        limit.lower_to(
+            MAX_GROUPS_PER_MS * interval_ms,
+            format!(
+                "{too_late}: a longer --lease-interval allows up to {}",
+                count(MAX_GROUPS_OF_PROCESS)
+            ),
+        );
+        limit.lower_to(
+            groups_in(MAX_BYTES_PER_MS * interval_ms, catalog),
+            format!("{too_late} in the format {format}: use --format columnar"),
+        );
+    }
+    limit
+}
+
+/// The number of leases whose whole batch fits into a transaction of this size.
+///
+/// The sizes are those after a long run, when the leases have different starts. docs/BENCHMARKS.md has the measurements.
+fn groups_in(transaction_bytes: u64, catalog: &Catalog) -> u64 {
+    let settings = catalog.settings().store;
+    let names = catalog.nodes().iter().map(|name| name.len());
+    let longest_name = names.max().unwrap_or(0);
+    let tables = catalog.tables();
+    let has_small_tables = 4 * tables.count(GroupKind::Table) > tables.group_count();
+    let lease_bytes = match settings.format {
+        Format::Naive => naive_row_size(longest_name, None) as u64,
+        Format::Columnar => 2,
+        // Each table has an id and a number of partitions.
+        _ if has_small_tables => 10,
+        _ => 8,
+    };
+    let dictionary_bytes = catalog.nodes().len() as u64 * (NODE_BYTES + longest_name as u64);
+    let deletion_bytes = u64::from(settings.batches_per_snapshot()) * DELETION_BYTES;
+    transaction_bytes.saturating_sub(TRANSACTION_BYTES + dictionary_bytes + deletion_bytes)
+        / lease_bytes
+}

@@ -1,0 +1,121 @@
+//! [`RetentionKeys`]: how the clusters in one etcd keep each other from compacting history that they need.
+//!
+//! A compaction applies to all prefixes. So each cluster has one key outside its prefix, where all others can find it. The value
+//! is the oldest revision that the cluster needs, as text. The key has a lease of etcd, so that it expires whatever the clocks of
+//! the clusters show.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use etcd_client::{GetOptions, KeyValue, PutOptions};
+use leasehold_metastorage::store::{Revision, StoreError};
+use tracing::{info, warn};
+
+use crate::etcd::client::{EtcdClient, kv_client};
+use crate::etcd::error::RequestError;
+use crate::etcd::members::RetryPolicy;
+use crate::etcd::namespace::to_signed;
+
+/// The key of a cluster is this text and its prefix.
+const KEY_PREFIX: &str = "leasehold-retention:";
+
+/// Writes the key of one cluster, and reads those of the others.
+pub(crate) struct RetentionKeys {
+    own_key: String,
+    has_logged_refusal: AtomicBool,
+    has_logged_other_cluster: AtomicBool,
+}
+
+impl RetentionKeys {
+    pub(crate) fn new(prefix: &str) -> Self {
+        Self {
+            own_key: format!("{KEY_PREFIX}{prefix}"),
+            has_logged_refusal: AtomicBool::new(false),
+            has_logged_other_cluster: AtomicBool::new(false),
+        }
+    }
+
+    /// Stores that this cluster needs the history from a revision on. Returns the oldest revision that any cluster needs.
+    pub(crate) async fn retain(
+        &self,
+        client: &EtcdClient,
+        from: Revision,
+        valid_for: Duration,
+    ) -> Result<Revision, StoreError> {
+        let entries = match self.read_and_write(client, from, valid_for).await {
+            Ok(entries) => entries,
+            // Without any compaction, the history would fill etcd.
+            Err(RequestError::Rejected(error)) => {
+                if !self.has_logged_refusal.swap(true, Ordering::Relaxed) {
+                    warn!(
+                        "if this etcd has other clusters, each one compacts the history of all with its own --retain, because \
+                         this driver can't use the keys with the prefix `{KEY_PREFIX}`: {error}"
+                    );
+                }
+                return Ok(from);
+            }
+            Err(error) => return Err(client.read_error(error)),
+        };
+        let mut oldest = from;
+        for entry in &entries {
+            if entry.key() != self.own_key.as_bytes()
+                && let Some(revision) = parse_revision(entry)
+                && revision < oldest
+            {
+                oldest = revision;
+                if !self.has_logged_other_cluster.swap(true, Ordering::Relaxed) {
+                    let key = entry.key().escape_ascii();
+                    info!(%key, "history is kept for longer than --retain, because another cluster in this etcd needs it");
+                }
+            }
+        }
+        Ok(oldest)
+    }
+
+    /// Reads the keys of all clusters, and then replaces the own one.
+    async fn read_and_write(
+        &self,
+        client: &EtcdClient,
+        from: Revision,
+        valid_for: Duration,
+    ) -> Result<Vec<KeyValue>, RequestError> {
+        let members = &client.members;
+        let read = members.call(RetryPolicy::Repeatable, |client| async move {
+            kv_client(&client)
+                .get(KEY_PREFIX, Some(GetOptions::new().with_prefix()))
+                .await
+        });
+        let entries = read.await?.take_kvs();
+        let grant = members.call(RetryPolicy::Repeatable, |client| async move {
+            client
+                .lease_client()
+                .grant(to_signed(valid_for.as_secs()), None)
+                .await
+        });
+        let lease = grant.await?.id();
+        let write = members.call(RetryPolicy::Repeatable, |client| async move {
+            let options = PutOptions::new().with_lease(lease);
+            kv_client(&client)
+                .put(self.own_key.as_str(), from.to_string(), Some(options))
+                .await
+        });
+        write.await?;
+        if let Some(old) = entries
+            .iter()
+            .find(|entry| entry.key() == self.own_key.as_bytes())
+        {
+            let revoke = members.call(RetryPolicy::Repeatable, |client| async move {
+                // The lease may have just expired, and that error would be retried.
+                let _ = client.lease_client().revoke(old.lease()).await;
+                Ok(())
+            });
+            // The old lease has no key any more, and would also expire by itself.
+            let _ = revoke.await;
+        }
+        Ok(entries)
+    }
+}
+
+fn parse_revision(entry: &KeyValue) -> Option<Revision> {
+    entry.value_str().ok()?.parse().ok()
+}
