@@ -48,7 +48,7 @@ fn command_that_creates_no_cluster_leaves_no_directory() {
         (
             r#""$0" init --data a/b --tables 50000"#,
             2,
-            "its limit is 1,000,000",
+            "its limit is 625,000",
         ),
         (r#"ulimit -f 0; "$0" init --data a/b"#, 1, "too large"),
         (

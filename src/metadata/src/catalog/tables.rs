@@ -165,15 +165,6 @@ impl Tables {
             .fold(0, u64::saturating_add)
     }
 
-    /// Number of partitions of the largest table or zone.
-    pub(crate) fn max_partitions(&self) -> u32 {
-        self.ranges
-            .iter()
-            .map(|range| range.partitions)
-            .max()
-            .unwrap_or(0)
-    }
-
     /// Number of partitions of a table or zone; 0 if it does not exist.
     #[inline]
     pub fn partitions(&self, object: (GroupKind, i32)) -> u32 {

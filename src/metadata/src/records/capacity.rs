@@ -13,15 +13,11 @@ use crate::catalog::error::SettingError;
 use crate::catalog::record::ClusterKind;
 use crate::catalog::settings::Layout;
 use crate::catalog::storage_policy::CHECK_INTERVAL_MS;
-use crate::catalog::tables::MAX_GROUPS;
 use crate::counted::count;
 
 /// The partitions that a driver process may have for each millisecond of the lease interval. Some of its steps handle all
-/// partitions at once, for example when a node fails, and a renewal must wait for such a step.
-const MAX_GROUPS_PER_MS: u64 = 200;
-
-/// The partitions that one table may have for each millisecond of the lease interval. Dropping a table takes the longest steps.
-const MAX_TABLE_GROUPS_PER_MS: u64 = 100;
+/// partitions at once, for example when a node joins or a table is dropped, and a renewal must wait for such a step.
+const MAX_GROUPS_PER_MS: u64 = 125;
 
 /// The partitions that a driver process may have with any lease interval. A longer interval does not make the time-outs of
 /// connections and standbys longer.
@@ -49,15 +45,6 @@ pub fn check_capacity(
     old: Option<&Catalog>,
     new: &Catalog,
 ) -> Result<(), SettingError> {
-    check_groups(store, old, new)?;
-    check_largest_table(old, new)
-}
-
-fn check_groups(
-    store: &dyn Metastorage,
-    old: Option<&Catalog>,
-    new: &Catalog,
-) -> Result<(), SettingError> {
     let groups = new.tables().group_count();
     if let Some(old) = old
         && groups <= old.tables().group_count()
@@ -77,26 +64,6 @@ fn check_groups(
         count(groups),
         count(limit.groups),
         limit.reason
-    )))
-}
-
-fn check_largest_table(old: Option<&Catalog>, new: &Catalog) -> Result<(), SettingError> {
-    let limit_of = |catalog: &Catalog| match catalog.record().kind {
-        ClusterKind::Real => MAX_TABLE_GROUPS_PER_MS * catalog.settings().timings.lease_interval_ms,
-        ClusterKind::Simulated | ClusterKind::Imported => MAX_GROUPS,
-    };
-    let limit = limit_of(new);
-    let partitions = new.tables().max_partitions();
-    let was_no_better =
-        |old: &Catalog| old.tables().max_partitions() >= partitions && limit_of(old) <= limit;
-    if u64::from(partitions) <= limit || old.is_some_and(was_no_better) {
-        return Ok(());
-    }
-    Err(SettingError(format!(
-        "a table would have {} partitions, but its limit is {}, because a driver would renew leases too late when it is \
-         dropped: use smaller tables, or a longer --lease-interval",
-        count(partitions.into()),
-        count(limit)
     )))
 }
 

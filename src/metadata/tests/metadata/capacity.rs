@@ -26,7 +26,11 @@ fn request(settings: Value) -> InitRequest {
 #[test]
 fn cluster_above_a_limit_is_not_created() {
     for (store, settings, limit) in [
-        (small_store(), json!({"tables": 32_000}), "1572864 bytes"),
+        (
+            small_store(),
+            json!({"tables": 32_000, "lease-interval": "10s"}),
+            "1572864 bytes",
+        ),
         (
             small_store(),
             json!({"tables": 8_000, "format": "compact"}),
@@ -34,13 +38,13 @@ fn cluster_above_a_limit_is_not_created() {
         ),
         (
             MemoryStore::new(),
-            json!({"tables": 40_001}),
-            "limit is 1,000,000",
+            json!({"tables": 25_001}),
+            "limit is 625,000",
         ),
         (
             MemoryStore::new(),
-            json!({"tables": 1, "partitions": 500_001}),
-            "limit is 500,000",
+            json!({"tables": 1, "partitions": 625_001}),
+            "limit is 625,000",
         ),
         (
             MemoryStore::new(),
@@ -64,7 +68,11 @@ fn cluster_above_a_limit_is_not_created() {
 #[test]
 fn cluster_above_a_limit_starts_unless_a_setting_lowers_that_limit() {
     let large = MemoryStore::new();
-    init(&large, &request(json!({"tables": 40_000}))).unwrap();
+    init(
+        &large,
+        &request(json!({"tables": 40_000, "lease-interval": "10s"})),
+    )
+    .unwrap();
     let store = small_store();
     put(&store, RECORD_KEY, catalog(&large).encoded());
     let start = |settings| {
@@ -85,23 +93,4 @@ fn cluster_above_a_limit_starts_unless_a_setting_lowers_that_limit() {
     }
     assert!(start(json!({})).is_ok());
     assert!(start(json!({"retain": "1h"})).is_ok());
-}
-
-#[test]
-fn table_above_its_limit_is_refused_also_in_place_of_other_tables() {
-    let store = MemoryStore::new();
-    init(
-        &store,
-        &request(json!({"tables": 2, "partitions": 400_000})),
-    )
-    .unwrap();
-    let change = InitRequest {
-        change_cluster: true,
-        ..request(json!({"tables": 1, "partitions": 800_000}))
-    };
-    let error = refusal(&store, || init(&store, &change));
-    assert!(
-        error.to_string().starts_with("a table would have"),
-        "{error}"
-    );
 }
