@@ -113,7 +113,7 @@ pub fn create_directory(data: &Path) -> Result<NewDirectories, DaemonError> {
 /// because its command may still be refused. `store` must have no clones.
 ///
 /// # Errors
-/// Those of [`open`].
+/// If the store can't be opened again, for example because another process has opened it meanwhile.
 pub fn defragment(store: OpenStore, data: &Path, speed: Speed) -> Result<OpenStore, DaemonError> {
     drop(store);
     let options = SledOptions {

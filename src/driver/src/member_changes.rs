@@ -51,7 +51,7 @@ struct GenerationWait {
     generation: u64,
     /// The monotonic clock at the first tick of the wait.
     began_at: u64,
-    /// The [`ClusterRecord::earlier_lease_ms`] at that time.
+    /// The [`ClusterRecord::earlier_lease_ms`] at the start of the wait.
     lease_ms: u64,
 }
 

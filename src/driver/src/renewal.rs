@@ -43,7 +43,7 @@ pub(crate) struct RenewalPlanner<'a> {
     pub is_write_forced: bool,
     /// Whether groups without a lease get one. That happens once for each tick, to limit the number of batches.
     pub are_grants_due: bool,
-    /// Whether that includes the groups that have never had a lease.
+    /// Whether groups that have never had a lease may get one.
     pub may_add_groups: bool,
     /// The number of changes after which the others wait for a later batch, because a larger one did not fit into the store.
     pub max_changes: Option<u32>,

@@ -39,7 +39,7 @@ pub fn check_not_nested(store: &dyn Metastorage) -> Result<(), PrefixError> {
 /// processes that write to nested prefixes at once, at least one sees the key of the other. May block.
 ///
 /// # Errors
-/// As [`check_not_nested`]. If the store fails, the write may remain, so the error is an unknown outcome.
+/// If the prefix is nested, or the store fails. After such a failure the write may remain, so the error is an unknown outcome.
 pub fn confirm_not_nested(
     store: &dyn Metastorage,
     key: &[u8],

@@ -38,7 +38,7 @@ pub fn start_driver(
 /// Plans what [`start_driver`] does, and stores nothing. May block.
 ///
 /// # Errors
-/// Those of [`start_driver`].
+/// If the store can't be read or has no such cluster, or if the settings are invalid or have another size.
 pub fn plan_driver(
     store: &dyn Metastorage,
     given: &Settings,

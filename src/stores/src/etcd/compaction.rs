@@ -167,9 +167,9 @@ fn not_finished() -> StoreError {
 /// The database file of the current member.
 #[derive(Clone, Copy)]
 struct FileState {
-    /// The size of its pages that are in use.
+    /// The size of the pages that are in use.
     used_bytes: u64,
-    /// By how much it can grow until it reaches the quota.
+    /// By how much the file can grow until it reaches the quota.
     room_bytes: u64,
     revision: Revision,
 }

@@ -167,7 +167,7 @@ impl SledStore {
     /// Deletes the history up to a revision. From then on, writes can use its space although the disk is nearly full. May block.
     ///
     /// # Errors
-    /// Those of [`finish_compaction`](Self::finish_compaction).
+    /// If the history is damaged, the disk is full, or a write fails.
     pub fn make_room(&self, revision: Revision) -> Result<(), StoreError> {
         self.database
             .run_write(|| self.database.make_room(revision))?;
