@@ -172,7 +172,18 @@ fn violation_is_shrunk_and_can_be_replayed() {
         report.lines().all(|line| line.chars().count() <= 80),
         "{report}"
     );
-    let replay = report
+    for node in ["node1", "node3"] {
+        assert!(
+            report.contains(&format!("s  {node} gives a guard: token")),
+            "{report}"
+        );
+    }
+    let unwrapped = report.replace("\\\n", "");
+    assert!(
+        unwrapped.ends_with("--trace --group table/1/0 --from 20s\n"),
+        "{report}"
+    );
+    let replay = unwrapped
         .lines()
         .find_map(|line| line.strip_prefix("replay: leasehold "));
     assert!(report.contains("faults of seed 1, shortened"), "{report}");
@@ -180,6 +191,7 @@ fn violation_is_shrunk_and_can_be_replayed() {
     let replayed = stdout_of(folder.path(), 1, replay.expect("a command"));
     let (what, _) = report.split_once("\n\n").unwrap();
     assert!(replayed.contains(what), "{replayed}");
+    assert!(replayed.contains("node3     gives a guard"), "{replayed}");
     let found = json(folder.path(), 1, "check beyond-skew --json");
     assert_eq!(found["violation"]["what"]["invariant"], "one-server");
     assert!(found["violation"]["operations"].as_u64().unwrap() <= 4);
@@ -208,7 +220,7 @@ fn trace_can_be_filtered() {
     assert_eq!(all, trace(""));
     assert!(all.lines().last().unwrap().starts_with("trace "), "{all}");
     let group = trace(" --group table/1/0");
-    assert!(group.len() < all.len());
+    assert!(group.contains("gives a guard") && all.contains("table/1/1"));
     assert!(group.contains("table/1/0") && !group.contains("table/1/1"));
     let node = trace(" --node node2 --from 5s --until 20s");
     for line in node.lines().filter(|line| !line.starts_with("trace ")) {
@@ -378,7 +390,7 @@ fn invalid_arguments_are_refused() {
         ),
         ("check --trace", "--replay <SEED>"),
         ("check --trace --seeds 1", "cannot be used with"),
-        ("check --group table/1/0 --seeds 1", "cannot be used with"),
+        ("check --group table/1/0 --seeds 1", "--trace|--html"),
         ("check --max-skew 1h", "max-skew = 1h: set a lower max-skew"),
         (
             "check --replay 1 --trace --node node9",

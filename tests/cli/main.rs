@@ -13,6 +13,7 @@ mod backup;
 mod blocked_output;
 mod byte_order_mark;
 mod check;
+mod check_page;
 mod config_file;
 #[cfg(target_os = "linux")]
 mod documents;

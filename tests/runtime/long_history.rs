@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_daemon::clock::Speed;
-use leasehold_metadata::records::outages::MAX_OUTAGES;
+use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::verify::verify;
 use leasehold_metadata::records::{EPOCH_KEY, execute_request, sizes};
@@ -90,6 +90,7 @@ fn all_work_on_a_long_history_is_done_in_slices() {
             execute(
                 store,
                 StoreRequest::MergeSizes {
+                    limits: Box::default(),
                     epoch,
                     pack_before: before,
                     merge_before: before,
@@ -97,7 +98,8 @@ fn all_work_on_a_long_history_is_done_in_slices() {
             );
         }
     });
-    let outages = 2 * MAX_OUTAGES;
+    let max_outages = FixedLimits::default().kept_outages;
+    let outages = 2 * max_outages;
     let store = SledStore::open(path, options()).unwrap();
     for first in (0..outages).step_by(1_000) {
         let key = |number| format!("outage/ended/{number:016x}").into_bytes();
@@ -110,9 +112,9 @@ fn all_work_on_a_long_history_is_done_in_slices() {
     }
     drop(store);
     assert_bounded("old outages", path, |store| {
-        execute(store, StoreRequest::PruneOutages);
+        execute(store, StoreRequest::PruneOutages(max_outages));
         let kept = store.range(&Range::prefix(b"outage/ended/")).unwrap();
-        assert_eq!(kept.len(), MAX_OUTAGES);
+        assert_eq!(kept.len(), max_outages);
     });
     assert_bounded("compaction", path, |store| {
         execute(store, StoreRequest::Compact(store.revision().unwrap()));

@@ -1,4 +1,4 @@
-//! [`Page`]: a report as one HTML file without scripts, and the parts of its charts and tables.
+//! [`Page`]: a report as one HTML file, and the parts of its charts and tables.
 //!
 //! Positions in a chart are percentages, so that its text keeps its size on a narrow screen.
 

@@ -437,11 +437,7 @@ impl StateMachine for DriverRuntime {
         let reporting = members.values().filter(|member| {
             member.status.is_some() && (placement.role().is_active() || served(member) > 0)
         });
-        status.served = reporting
-            .clone()
-            .map(served)
-            .fold(0, u64::saturating_add)
-            .min(status.groups);
+        status.served = self.driver.served_count(time_ms).min(status.groups);
         let oldest_report = reporting
             .clone()
             .filter(|member| served(member) > 0)

@@ -474,7 +474,7 @@ fn is_optional(request: &StoreRequest) -> bool {
     matches!(
         request,
         StoreRequest::Compact(_)
-            | StoreRequest::PruneOutages
+            | StoreRequest::PruneOutages(_)
             | StoreRequest::FindExpired(_)
             | StoreRequest::MergeSizes { .. }
             | StoreRequest::Probe

@@ -81,6 +81,7 @@ impl DriverConfig {
             rules: settings.model.rules(),
             balance: settings.balance,
             retention: catalog.retention(),
+            limits: catalog.record().limits,
             detection_ms: settings.failures.detection_ms,
             nodes: catalog.members().count(),
             has_other_drivers: self.has_other_drivers,
@@ -253,6 +254,17 @@ impl Driver {
     /// The nodes that have connected.
     pub fn members(&self) -> &BTreeMap<NodeName, Member> {
         self.membership.members()
+    }
+
+    /// Number of groups that are served according to the last reports of the nodes. `time_ms` is cluster time.
+    pub fn served_count(&self, time_ms: u64) -> u64 {
+        let counts = self
+            .members()
+            .values()
+            .map(|member| member.served_count(time_ms));
+        counts
+            .fold(0, u64::saturating_add)
+            .min(self.catalog.tables().group_count())
     }
 
     /// The nodes that are up.

@@ -330,6 +330,7 @@ impl Election {
         step.in_force.on_read(stored.waits, step.now);
         step.update_timings(false);
         self.state = State::Standby;
+        step.recorder.deactivate();
         self.takeover.heartbeat = stored.heartbeat;
         self.takeover.follow(stored.epoch.revision, step.now);
     }
@@ -341,7 +342,11 @@ impl Election {
             self.last_known_expiration = self.last_known_expiration.max(last);
         }
         step.store.clear();
-        step.recorder.outages.deactivate();
+
+        // A driver that only reads the leases again keeps its outages, because their writes may still be on their way.
+        if self.role() != Role::Reading {
+            step.recorder.deactivate();
+        }
         step.emit(DriverEvent::SteppedDown);
     }
 }

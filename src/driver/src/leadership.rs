@@ -120,7 +120,7 @@ impl Leadership {
             tenure,
             leases: LeaseTable::new(ledger),
             writer: BatchWriter::default(),
-            offers: Offers::default(),
+            offers: Offers::new(step.limits.offers_in_flight),
             moves: Moves::default(),
             without_candidate: 0,
             wait_monitor: WaitMonitor::default(),
@@ -182,7 +182,7 @@ impl Leadership {
             step.recorder.outages.record_term(step.time_ms());
         }
         if !self.is_waiting() {
-            self.wait_monitor = WaitMonitor::default();
+            self.wait_monitor.on_no_wait();
         }
         result
     }
@@ -228,7 +228,10 @@ impl Leadership {
             let reached_nodes = self.reach_to_report(roster, step);
             self.tenure.send_heartbeat(epoch, time, reached_nodes, step);
         }
-        for request in step.recorder.expire_history(epoch, time.physical()) {
+        for request in step
+            .recorder
+            .expire_history(epoch, time.physical(), step.limits)
+        {
             step.send_once(request);
         }
     }
@@ -240,7 +243,7 @@ impl Leadership {
             .saturating_sub(step.timings.tick_ms);
         let max_age = step.timings.due_within_ms() + pause;
         let is_slow = !step.store.has_recent_success(step.now, max_age)
-            || self.wait_monitor.is_repeated(&step.timings);
+            || self.wait_monitor.is_repeated(step.now, &step.timings);
         if !step.trusts_store() && self.is_store_slow != is_slow {
             self.is_store_slow = is_slow;
             step.emit(DriverEvent::StoreSlow(is_slow));
@@ -389,8 +392,14 @@ impl Leadership {
         let was_waiting = self.is_waiting();
         let term = self.leases.ledger.lost().term;
         self.with_ledger(step, |ledger, env| ledger.confirm_epoch(sent_at, env));
-        if was_waiting && self.leases.ledger.lost().term != term {
-            self.wait_monitor.record_restart(step.now);
+        if self.leases.ledger.lost().term != term {
+            if was_waiting {
+                self.wait_monitor.record_restart(step.now);
+            }
+            let are_leases_delayed = !self.offers.negotiations.is_empty()
+                || self.leases.batch().common_expiration() <= step.time();
+            self.wait_monitor
+                .record_gap(step.now, are_leases_delayed, &step.timings);
         }
     }
 
@@ -480,7 +489,13 @@ impl Leadership {
     // Messages of nodes
 
     pub(crate) fn on_stop(&mut self, stop: StopProlongation, roster: &Roster, step: &mut Step<'_>) {
-        if stop.candidate.is_some() && stop.candidate.as_ref() == roster.up.name_of(stop.holder) {
+        // A repeated request can arrive when the holder has got its new lease.
+        let stored_start = self.leases.batch().get(stop.group).map(|row| row.start());
+        let is_current = stop.start.is_none() || stop.start == stored_start;
+        if is_current
+            && stop.candidate.is_some()
+            && stop.candidate.as_ref() == roster.up.name_of(stop.holder)
+        {
             step.recorder
                 .outages
                 .record_stale(stop.group, stop.holder, step.time_ms());

@@ -71,6 +71,9 @@ struct Downtime {
 
 impl Downtime {
     fn total(self) -> u64 {
+        if bug_enabled(Bug::DowntimeNotContinued) {
+            return self.counted;
+        }
         self.inherited.saturating_add(self.counted)
     }
 
@@ -283,7 +286,11 @@ impl MemberChanges {
             }
             for name in self.overdue(now, catalog) {
                 match old.of(name) {
-                    Replaced if placement.holds_no_lease(name) => members.to_mut().forget(name),
+                    Replaced if placement.holds_no_lease(name) => {
+                        members
+                            .to_mut()
+                            .forget(name, catalog.record().limits.forgotten_nodes);
+                    }
                     Replaced | Removing => {}
                     _ => members.to_mut().replace(name),
                 }
@@ -323,7 +330,10 @@ impl MemberChanges {
                     && !bug_enabled(Bug::DeadNodeKept)
             });
         self.downtimes.iter().filter_map(move |(name, downtime)| {
-            let down_ms = downtime.total().saturating_add(downtime.isolated);
+            let mut down_ms = downtime.total().saturating_add(downtime.isolated);
+            if bug_enabled(Bug::ReplacedTooEarly) {
+                down_ms *= 2;
+            }
             (downtime.is_down && down_ms >= limit?).then_some(name)
         })
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use leasehold_exchange::message::HeartbeatStatus;
 use leasehold_format::model::ids::{Incarnation, NodeId, NodeName};
+use leasehold_injected_bugs::{Bug, bug_enabled};
 
 /// The latest incarnation of a node that has connected.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +31,9 @@ pub struct Member {
 impl Member {
     /// Number of groups that it serves by its last report; 0 if the renewal in that report has expired. `time_ms` is cluster time.
     pub fn served_count(&self, time_ms: u64) -> u64 {
+        if self.is_leaving && bug_enabled(Bug::LeavingNodeNotCounted) {
+            return 0;
+        }
         let is_valid = |status: &HeartbeatStatus| {
             status
                 .leases

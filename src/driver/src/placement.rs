@@ -12,6 +12,7 @@ use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::{AppliedLeases, LeaseGrantedResponse, NodeReport};
 use leasehold_format::model::topology::{Assignment, Assignments};
 use leasehold_injected_bugs::{Bug, any_bug_enabled, bug_enabled};
+use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
 use leasehold_metadata::catalog::storage_policy::{RetentionConfig, StorageFormat};
@@ -44,6 +45,8 @@ pub struct PlacementConfig {
     pub balance: BalanceConfig,
     /// How long history is kept.
     pub retention: RetentionConfig,
+    /// How many leases are offered and moved at a time, and how many outages are kept.
+    pub limits: FixedLimits,
     /// Time until a silent node leaves the topology, milliseconds. The timelines of outages name it.
     pub detection_ms: u64,
     /// Number of nodes in the cluster record, whether they are up or not.
@@ -261,6 +264,7 @@ impl PlacementDriver {
             in_force: &mut self.in_force,
             rules: config.rules,
             balance: &config.balance,
+            limits: &config.limits,
             format: &mut self.format,
             processes: ClusterProcesses {
                 nodes: config.nodes,
@@ -413,16 +417,32 @@ impl Dispatcher<'_> {
             reply
         };
         let step = &mut self.step;
+        if let Some(StoreRequest::Heartbeat { .. } | StoreRequest::Write(_)) = step.store.get(id)
+            && let Some(leadership) = self.election.leadership()
+        {
+            for write in step
+                .recorder
+                .lost_writes(&reply, leadership.epoch(), step.time_ms())
+            {
+                step.send_once(write);
+            }
+        }
         let Some(StoreRequest::WriteOutage { record, .. }) = step.store.get(id) else {
             return self.election.on_reply(id, reply, self.roster, step);
         };
         // The end of an outage is reported when it is stored. After any other reply the request is repeated.
-        if matches!(reply, StoreReply::Committed(_)) {
+        if let StoreReply::Committed(revision) = reply {
             let record = record.clone();
             step.store.finish(id);
             if record.outage.to_ms.is_some() {
-                if record.outage.number.is_multiple_of(PRUNE_EVERY) {
-                    step.send_once(StoreRequest::PruneOutages);
+                step.recorder.on_end_stored(revision, record.clone());
+                let kept = step.limits.kept_outages;
+                if record
+                    .outage
+                    .number
+                    .is_multiple_of(PRUNE_EVERY.min(kept as u64))
+                {
+                    step.send_once(StoreRequest::PruneOutages(kept));
                 }
                 step.emit(DriverEvent::Outage(record));
             }

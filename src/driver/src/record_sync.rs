@@ -318,3 +318,70 @@ impl RecordSync {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use leasehold_metadata::catalog::record::RecordVersion;
+
+    use super::*;
+
+    /// A driver that has sent the record with one new table to the store.
+    fn with_sent_command() -> RecordSync {
+        let mut record = ClusterRecord {
+            history: [RecordVersion::default()].into(),
+            ..ClusterRecord::default()
+        };
+        record
+            .settings
+            .chosen
+            .insert("model".to_owned(), "leasehold".into());
+        let catalog = Arc::new(Catalog::new(record));
+        let mut sync = RecordSync::new(catalog.clone());
+        sync.submit(
+            0,
+            1,
+            RecordChange::CreateTables {
+                tables: 1,
+                partitions: 1,
+            },
+        );
+        reply_with(&mut sync, &catalog);
+        assert!(matches!(sync.pending, Some(StoreRequest::SwapRecord(_))));
+        sync
+    }
+
+    fn reply_with(sync: &mut RecordSync, stored: &Catalog) {
+        sync.outputs.clear();
+        let reply = StoreReply::Record(Some(stored.encoded().clone()));
+        sync.on_reply(0, sync.id, reply, &Topology::default(), |_| None);
+    }
+
+    #[test]
+    fn command_is_not_repeated_if_the_record_no_longer_lists_its_version() {
+        let mut sync = with_sent_command();
+        let mut record = sync.catalog.record().clone();
+        for command in 1..100 {
+            record.add_version(command, &[]);
+        }
+        reply_with(&mut sync, &Catalog::new(record));
+        assert!(
+            matches!(sync.outputs[..], [SyncOutput::Answer(1, Err(_))]),
+            "{:?}",
+            sync.outputs
+        );
+    }
+
+    #[test]
+    fn intact_record_that_is_not_understood_is_not_replaced() {
+        let mut sync = with_sent_command();
+        reply_with(&mut sync, &Catalog::new(ClusterRecord::default()));
+        assert!(
+            matches!(
+                sync.outputs[..],
+                [SyncOutput::Event(DriverEvent::RecordUnreadable(_))]
+            ),
+            "{:?}",
+            sync.outputs
+        );
+    }
+}

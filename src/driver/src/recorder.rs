@@ -1,9 +1,13 @@
 //! [`Recorder`]: a driver's record of outages, and the expiry of its history. No lease depends on either.
 
+use std::sync::Arc;
+
+use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::storage_policy::{Retention, RetentionConfig};
 use leasehold_metadata::catalog::timings::Timings;
-use leasehold_metadata::outages::{DriverState, OutageDetector};
-use leasehold_metadata::records::request::{Epoch, StoreRequest};
+use leasehold_metadata::outages::{DriverState, OutageDetector, OutageRecord};
+use leasehold_metadata::records::request::{Epoch, StoreReply, StoreRequest};
+use leasehold_metastorage::store::Revision;
 
 use crate::store_link::StoreLink;
 
@@ -15,6 +19,9 @@ pub(crate) struct Recorder {
     pub retention: Retention,
     /// `now` of the last tick.
     pub ticked_at: Option<u64>,
+    /// The ends of outages that were stored after the last batch, each with its revision. If a restore loses only these, the
+    /// driver stays active and does not read the outages again.
+    ended_since_batch: Vec<(Revision, Arc<OutageRecord>)>,
 }
 
 impl Recorder {
@@ -23,6 +30,7 @@ impl Recorder {
             outages: OutageDetector::new(timings),
             retention: Retention::new(retention),
             ticked_at: None,
+            ended_since_batch: Vec::new(),
         }
     }
 
@@ -65,8 +73,54 @@ impl Recorder {
         })
     }
 
+    /// Records that the end of an outage is stored.
+    pub(crate) fn on_end_stored(&mut self, revision: Revision, record: Arc<OutageRecord>) {
+        self.ended_since_batch.push((revision, record));
+    }
+
+    /// Takes the reply to a heartbeat or a batch. If it shows that the store may have lost ends of outages, returns their
+    /// writes. Repeating such a write changes nothing.
+    pub(crate) fn lost_writes(
+        &mut self,
+        reply: &StoreReply,
+        epoch: Epoch,
+        time: u64,
+    ) -> Vec<StoreRequest> {
+        let lost_from = match reply {
+            StoreReply::Committed(revision) | StoreReply::Written { revision, .. } => *revision,
+            StoreReply::Conflict(_) => 0,
+            _ => return Vec::new(),
+        };
+        let progress = self.outages.progress(time);
+        let lost = self
+            .ended_since_batch
+            .extract_if(.., |(revision, _)| *revision >= lost_from);
+        let writes = lost
+            .map(|(_, record)| StoreRequest::WriteOutage {
+                epoch,
+                record,
+                progress,
+            })
+            .collect();
+        if matches!(reply, StoreReply::Written { .. }) {
+            self.ended_since_batch.clear();
+        }
+        writes
+    }
+
+    /// Drops what only the active driver needs.
+    pub(crate) fn deactivate(&mut self) {
+        self.outages.deactivate();
+        self.ended_since_batch.clear();
+    }
+
     /// The requests that delete expired history.
-    pub(crate) fn expire_history(&mut self, epoch: Epoch, time: u64) -> Vec<StoreRequest> {
+    pub(crate) fn expire_history(
+        &mut self,
+        epoch: Epoch,
+        time: u64,
+        limits: &FixedLimits,
+    ) -> Vec<StoreRequest> {
         let Some(expired) = self.retention.take_expired(time) else {
             return Vec::new();
         };
@@ -76,6 +130,7 @@ impl Recorder {
             epoch,
             pack_before: expired.size_keys,
             merge_before,
+            limits: Box::new(*limits),
         });
         [find].into_iter().chain(merge).collect()
     }

@@ -113,9 +113,10 @@ impl RenewalPlanner<'_> {
         self.plan_stops(&mut plan);
         self.plan_moves(&mut plan);
         plan.cause.confirmation = plan.is_held_back && self.is_term_batch_due;
-        plan.cause.renewal = self.is_renewal_due(&plan, &prolongable);
+
         let has_new = plan.cause.published + plan.cause.handed_over > 0;
-        if plan.cause.renewal {
+        if self.is_renewal_due(&plan, &prolongable) {
+            plan.cause.renewal = !self.are_all_denied(&plan);
             let limited = self.max_changes.map(|max| self.first_exceptions(max));
             self.draft
                 .prolong(&prolongable, limited.as_ref().unwrap_or(&self.leases.dirty));
@@ -125,6 +126,24 @@ impl RenewalPlanner<'_> {
         }
         plan.changes = self.draft.finish();
         plan
+    }
+
+    /// Whether a lease is denied already, in favour of this candidate. A repeated request then needs no write.
+    fn is_fulfilled(&self, row: &Row, candidate: Option<&NodeName>) -> bool {
+        let dictionary = self.leases.batch().dictionary();
+        !row.is_prolongable() && row.candidate().map(|name| dictionary.name(name)) == candidate
+    }
+
+    /// Whether the batch denies all leases that a renewal would prolong.
+    fn are_all_denied(&self, plan: &RenewalPlan) -> bool {
+        let common = self.leases.batch().common_expiration();
+        let mut rows = self.leases.batch().rows().iter();
+        plan.cause.denied > 0
+            && rows.all(|row| {
+                self.draft.is_changed(row)
+                    || !self.may_be_prolonged(row)
+                    || row.expiration(common) >= self.renewed_expiration()
+            })
     }
 
     fn has_room(&self, plan: &RenewalPlan) -> bool {
@@ -377,6 +396,7 @@ impl RenewalPlanner<'_> {
                 && (stop.start.is_none_or(|start| start == row.start())
                     || bug_enabled(Bug::StopWithoutStart))
                 && self.leases.holder(row) == stop.holder
+                && !self.is_fulfilled(row, stop.candidate.as_ref())
                 && self.has_room(plan)
                 && self.draft.deny(row, stop.candidate.clone())
             {

@@ -1,6 +1,7 @@
 //! [`Step`]: what the parts of a placement driver share while they handle one input.
 
 use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
+use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::settings::BalanceConfig;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
@@ -42,6 +43,7 @@ pub(crate) struct Step<'a> {
     pub in_force: &'a mut TimingsInForce,
     pub rules: Rules,
     pub balance: &'a BalanceConfig,
+    pub limits: &'a FixedLimits,
     /// Whether leases go to the nodes that have less than their share.
     pub has_even_shares: bool,
     pub format: &'a mut StorageFormat,

@@ -181,6 +181,7 @@ impl BatchWriter {
             if let Some(row) = old.get(*group) {
                 let candidate = row
                     .candidate()
+                    .filter(|_| !bug_enabled(Bug::NaiveSizeKeepsCandidate))
                     .map(|candidate| old.dictionary().name(candidate));
                 bytes -= row_size(old.dictionary().node(row.holder()).1, candidate);
             }
@@ -210,7 +211,7 @@ impl BatchWriter {
         self.naive_bytes = write.naive_bytes;
         self.has_stored_waits |= write.waits.is_some();
         self.changed_since_snapshot = match stored.delta_index() {
-            0 => 0,
+            0 if !bug_enabled(Bug::SnapshotKeepsChanges) => 0,
             _ => self.changed_since_snapshot + write.changed.len(),
         };
         if write.record_kind != RecordKind::Delta {

@@ -4,6 +4,7 @@ use leasehold_format::model::identity::ClusterIdentity;
 use thiserror::Error;
 
 use crate::compression::CompressionLevel;
+use crate::message::MAX_ROWS_PER_PACKET;
 use crate::packet::VersionRange;
 
 /// Rows that fill a packet if `min_rows` is −1.
@@ -57,6 +58,8 @@ pub struct BatchingConfig {
     /// Maximum number of bytes in flight to a receiver; at least [`MIN_QUEUE_BYTES`]. The owner of the
     /// connections applies it.
     pub queue_bytes: u64,
+    /// Maximum number of rows in a packet, from 1 to [`MAX_ROWS_PER_PACKET`]. Only simulations lower it.
+    pub max_rows: usize,
 }
 
 impl Default for BatchingConfig {
@@ -67,6 +70,7 @@ impl Default for BatchingConfig {
             min_bytes: -1,
             flush_ms: 5,
             queue_bytes: 4 << 20,
+            max_rows: MAX_ROWS_PER_PACKET,
         }
     }
 }

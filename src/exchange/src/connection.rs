@@ -6,9 +6,7 @@ use thiserror::Error;
 
 use crate::compression::{Compression, CompressionLevel, Locality};
 use crate::config::BatchingConfig;
-use crate::message::{
-    Body, Dismissal, Heartbeat, MAX_ROWS_PER_PACKET, PacketEncoding, write_close,
-};
+use crate::message::{Body, Dismissal, Heartbeat, PacketEncoding, write_close};
 use crate::packet::{
     HEADER_SIZE, MAX_BODY, PacketError, PacketKind, PacketReader, Version, VersionRange,
 };
@@ -342,6 +340,7 @@ pub(crate) struct Batcher<T> {
     /// When the oldest row was added, microseconds.
     since: u64,
     rows_per_packet: u64,
+    max_rows: usize,
     /// Microseconds.
     max_delay: u64,
 }
@@ -352,6 +351,7 @@ impl<T> Batcher<T> {
             rows: Vec::new(),
             since: 0,
             rows_per_packet: config.rows_per_packet(),
+            max_rows: config.max_rows,
             max_delay: config.flush_ms * 1_000,
         }
     }
@@ -377,9 +377,7 @@ impl<T> Batcher<T> {
         if self.due_at()? > now {
             return None;
         }
-        let rest = self
-            .rows
-            .split_off(self.rows.len().min(MAX_ROWS_PER_PACKET));
+        let rest = self.rows.split_off(self.rows.len().min(self.max_rows));
         Some(std::mem::replace(&mut self.rows, rest))
     }
 }

@@ -20,8 +20,7 @@ use crate::compression::Locality;
 use crate::config::ConnectionConfig;
 use crate::connection::{Batcher, CloseReason, Connection};
 use crate::message::{
-    Heartbeat, Hello, LeasesMessage, MAX_ROWS_PER_PACKET, NodeMessage, Offer, Welcome,
-    write_offers, write_prepare,
+    Heartbeat, Hello, LeasesMessage, NodeMessage, Offer, Welcome, write_offers, write_prepare,
 };
 use crate::packet::{HANDOVER_VERSION, PacketKind, Version, negotiate};
 use crate::stats::{Peer, PeerState};
@@ -42,6 +41,8 @@ pub(crate) struct DriverConnection {
     pub last_sent: Option<StoredLeases>,
     unsent: Option<UnsentUpdate>,
     offers: Batcher<Offer>,
+    /// Maximum number of leases in a packet.
+    max_rows: usize,
     /// The latest Prepare, while it is not sent. It has all leases that the node is not ready for.
     prepare: Option<Prepare>,
     /// `requested_at` of a heartbeat that needs a reply, or 0.
@@ -70,6 +71,7 @@ impl DriverConnection {
             last_sent: None,
             unsent: None,
             offers: Batcher::new(batching),
+            max_rows: batching.max_rows,
             prepare: None,
             pending_time_request: 0,
         }
@@ -202,7 +204,7 @@ impl DriverConnection {
             });
         }
         if let Some(Prepare { leases, sent }) = self.prepare.take() {
-            for leases in leases.chunks(MAX_ROWS_PER_PACKET) {
+            for leases in leases.chunks(self.max_rows) {
                 self.inner
                     .send(PacketKind::Prepare, |out| write_prepare(sent, leases, out));
             }
@@ -222,7 +224,7 @@ impl DriverConnection {
             self.last_sent = Some(latest.stored.clone());
         }
         if let Some(UnsentUpdate { message, changes }) = &mut self.unsent {
-            message.changes = changes.take(MAX_ROWS_PER_PACKET).collect();
+            message.changes = changes.take(self.max_rows).collect();
             message.more = changes.len() > 0;
             let write = |out: &mut Vec<u8>| message.write(version, out);
             self.inner.send(PacketKind::Leases, write);
@@ -338,7 +340,10 @@ impl PublishedLeases {
     /// The changes of a node's leases since `last_sent`, or all its leases.
     fn changes_for(&self, node: NodeId, last_sent: Option<&StoredLeases>) -> Vec<HeldLeaseChange> {
         let nothing = LeaseBatch::default();
-        let sent = last_sent.map_or(&nothing, |last_sent| &last_sent.batch);
+        let mut sent = last_sent.map_or(&nothing, |last_sent| &last_sent.batch);
+        if bug_enabled(Bug::OnlyLastChangesSent) && last_sent.is_some() {
+            sent = self.previous.as_ref().unwrap_or(sent);
+        }
         let new = &self.stored.batch;
         if sent.shares_rows_with(new) {
             return Vec::new();

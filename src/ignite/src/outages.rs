@@ -10,9 +10,10 @@ use std::sync::Arc;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupSet;
 use leasehold_format::model::topology::Assignments;
+use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::outages::{DriverState, GroupState, Groups, OutageDetector, OutageRecord};
-use leasehold_metadata::records::outages::{self, MAX_OUTAGES};
+use leasehold_metadata::records::outages;
 use leasehold_metastorage::store::{Metastorage, StoreError};
 
 /// The outages of a dump. Times are milliseconds since the Unix epoch.
@@ -143,7 +144,7 @@ impl DumpOutages {
         self.detector.take_open_changes();
         while let Some(record) = self.detector.take_unstored() {
             self.records.insert(record.outage.number, record);
-            if self.records.len() > MAX_OUTAGES {
+            if self.records.len() > FixedLimits::default().kept_outages {
                 self.records.pop_first();
             }
         }

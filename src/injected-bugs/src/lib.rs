@@ -95,6 +95,17 @@ bugs! {
     ReplacedNodeNotRestored "a node that has lost its replicas does not get them back when it returns",
     EarlierGenerationIgnored "a new generation of a cluster waits only for leases as long as its own",
     LongGapConfirmed "after a long gap in the store's replies, a driver waits only for the holders that it knows",
+    SizeRowNotCompared "a batch is stored although another one has got the revision of its predecessor",
+    OnlyLastChangesSent "a node that has skipped batches gets only the changes of the last one",
+    NaiveSizeKeepsCandidate "the naive size still counts the candidate of a replaced lease",
+    MergeOverwritesBucket "merged size rows replace their bucket instead of being added to it",
+    SnapshotKeepsChanges "a snapshot does not reset the count of changes, so that all later batches are snapshots",
+    HistoryNotCompacted "expired history is never compacted",
+    VerifyIgnoresDone "`verify` takes each handover for an overlap of leases",
+    SilentTooEarly "a holder counts as not serving after a second without a report",
+    LeavingNodeNotCounted "the partitions of a stopping node are missing in the number of served ones",
+    DowntimeNotContinued "a driver that takes over counts the downtime of a node from zero",
+    ReplacedTooEarly "a node is replaced after half of replace-after",
 }
 
 impl Bug {

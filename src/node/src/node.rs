@@ -557,6 +557,13 @@ impl Node {
         }
         if let Some(held) = &mut self.held {
             held.clock.add_unmeasured(step);
+            if let Some(time) = held.time(now) {
+                self.pauses.on_wall_clock_step(
+                    now / MICROS_PER_MILLI,
+                    time,
+                    step / MICROS_PER_MILLI,
+                );
+            }
         }
     }
 
@@ -581,15 +588,6 @@ impl Node {
             match sample {
                 SampleResult::Stepped(step) if step / MICROS_PER_MILLI > welcome.max_skew_ms => {
                     held.driver = None;
-                }
-                _ if held.clock.unmeasured() > 0 => {
-                    let before = held.time(now);
-                    held.clock = *clock;
-                    let frozen_ms = match (before, held.time(now)) {
-                        (Some(before), Some(after)) => after.saturating_sub(before),
-                        _ => 0,
-                    };
-                    self.pauses.on_frozen(now / MICROS_PER_MILLI, frozen_ms);
                 }
                 _ => held.clock = *clock,
             }
@@ -798,6 +796,12 @@ impl Node {
             held.welcome.heartbeat_ms.saturating_mul(2).max(min_ms)
         });
         self.pauses.on_run(now / MICROS_PER_MILLI, max_gap_ms);
+        if self.pauses.is_freeze_suspected()
+            && let Some(held) = followed.filter(|held| held.clock.unmeasured() == 0)
+            && let Some(time) = held.time(now)
+        {
+            self.pauses.on_time_measured(now / MICROS_PER_MILLI, time);
+        }
     }
 
     /// When [`tick`](Self::tick) or [`poll_connect`](Self::poll_connect) has something to do.

@@ -1,6 +1,7 @@
 //! The cluster record and the options of processes that follow from a scenario.
 
 use leasehold_driver::DriverConfig;
+use leasehold_exchange::config::BatchingConfig;
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::record::RecordVersion;
@@ -50,10 +51,18 @@ impl Scenario {
             lowest_max_skew_ms: self.timings.max_skew_ms,
             ..StoredSettings::default()
         };
+        record.limits = self.limits;
         record.history = [RecordVersion::default()].into();
         match initial {
             Some(initial) => initial.with_record(record),
             None => Catalog::new(record),
+        }
+    }
+
+    fn batching_config(&self) -> BatchingConfig {
+        BatchingConfig {
+            max_rows: self.limits.packet_rows,
+            ..self.exchange.batching_config()
         }
     }
 
@@ -66,7 +75,7 @@ impl Scenario {
                 min: self.exchange.min_version,
                 max: exchange_version.min(self.exchange.max_version),
             },
-            batching: self.exchange.batching_config(),
+            batching: self.batching_config(),
             has_other_drivers: self.cluster.drivers > 1,
             nonce: 100 * index as u16,
         }
@@ -82,7 +91,7 @@ impl Scenario {
                 max: exchange_version,
                 ..SUPPORTED_VERSIONS
             },
-            batching: self.exchange.batching_config(),
+            batching: self.batching_config(),
             service: ServiceConfig {
                 readiness: Readiness::Simulated,
                 ..ServiceConfig::default()

@@ -25,6 +25,10 @@ impl Generator {
         choices.get(index).copied()
     }
 
+    pub(crate) fn count(&mut self, range: RangeInclusive<usize>) -> usize {
+        self.rng.random_range(range)
+    }
+
     pub(crate) fn millis(&mut self, range: RangeInclusive<u64>) -> Duration {
         Duration::from_millis(self.log_uniform(range))
     }

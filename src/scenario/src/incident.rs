@@ -90,6 +90,115 @@ impl<'a> Incident<'a> {
         }
     }
 
+    /// An incident that leads to a state which other faults rarely do.
+    pub(crate) fn rare(&mut self) {
+        match self.generator.rng.random_range(0..4) {
+            0 => self.missed_batches(),
+            1 => self.reused_revisions(),
+            2 => self.uneven_tables(),
+            _ => self.moved_replicas(),
+        }
+    }
+
+    /// Nothing reaches a node, while several batches change its leases.
+    fn missed_batches(&mut self) {
+        let node = self.nodes[0].clone();
+        let mut at = BEGIN;
+        for _ in 0..3 {
+            let length = self.time(30..=90);
+            self.link(Clog, ["drivers", &node], at, length);
+            for part in 1..4 {
+                self.add(Resign, at + length / 5 * part, BEGIN).node = Some(node.clone());
+            }
+            at += length + self.time(50..=150);
+        }
+    }
+
+    /// Several times, a restore undoes the last batch, and the batch of another writer gets its revision.
+    fn reused_revisions(&mut self) {
+        let acknowledged = Duration::from_micros(
+            self.scenario
+                .network
+                .max_request_us()
+                .next_multiple_of(10_000),
+        );
+        let down = Duration::from_millis(1);
+        let mut at = BEGIN;
+        for _ in 0..4 {
+            let restore = self.add(RestoreStore, at, down);
+            restore.on = Some(Trigger::Write);
+            restore.after = Some(acknowledged);
+            restore.age = Some(acknowledged + down);
+            let write = self.add(ConcurrentWrite, at, BEGIN);
+            write.on = Some(Trigger::Write);
+            write.after = Some(acknowledged + 2 * down);
+            at += self.time(200..=400);
+        }
+    }
+
+    /// Tables of other sizes are created, and others than the oldest are dropped. The cluster record gets many ranges of ids.
+    fn uneven_tables(&mut self) {
+        let mut at = BEGIN;
+        for _ in 0..4 {
+            let count = self.one_of(&[1, 2, 3]);
+            let partitions = self.one_of(&[1, 2]);
+            let create = self.add(CreateTables, at, BEGIN);
+            create.count = Some(count);
+            create.partitions = Some(partitions);
+            at += self.time(0..=100);
+            self.add(Action::DropTables, at, BEGIN).table =
+                Some(self.generator.rng.random_range(2..=6));
+        }
+    }
+
+    /// Replicas are moved away from the nodes that their hash chooses. Then a node is removed and added again.
+    fn moved_replicas(&mut self) {
+        let node = self.nodes.first().cloned();
+        let length = self.time(20..=200);
+        let removed_at = self.time(20..=300);
+        let added_at = removed_at + self.time(300..=500);
+        self.add(Action::MoveAssignments, BEGIN, length).count = Some(20);
+        self.add(RemoveNode, removed_at, BEGIN).node = node.clone();
+        self.add(Action::AddNode, added_at, BEGIN).node = node;
+    }
+
+    /// Nodes are down for about `replace-after`, or for a minute if that is longer. Meanwhile the active driver changes.
+    pub(crate) fn long_downtime(&mut self) {
+        let limit_ms = self
+            .scenario
+            .failures
+            .replace_after_ms
+            .map_or(60_000, |limit| limit.clamp(20_000, 60_000));
+        let mut at = BEGIN;
+        for _ in 0..2 {
+            let node = self.nodes[self.generator.rng.random_range(0..self.nodes.len())].clone();
+            let action = self.one_of(&[RestartNode, RestartNode, Action::StopNode]);
+            let down = self.generator.millis(limit_ms * 2 / 3..=2 * limit_ms);
+            let restart = self.time(2..=40);
+            self.add(action, at, down).node = Some(node);
+            self.add(RestartDriver, at + down / 5 * 3, restart);
+            at += down / 2 + self.generator.millis(1_000..=limit_ms);
+        }
+    }
+
+    /// A node without leases gets some from a single holder. It is then cut off, while a gap in the store's replies makes the
+    /// driver wait for all holders, and other leases are to be published.
+    pub(crate) fn new_holder(&mut self) {
+        let nodes = self.nodes.clone();
+        let takeover = Duration::from_millis(self.scenario.timings.takeover_ms);
+        for node in nodes.iter().rev().skip(1) {
+            self.add(DrainNode, BEGIN, BEGIN).node = Some(node.clone());
+        }
+        let resumed_at = self.time(300..=400);
+        let gap_at = resumed_at + self.time(200..=300);
+        let gap = takeover + self.time(2..=10);
+        let cut = self.time(100..=200);
+        self.add(Action::ResumeNode, resumed_at, BEGIN).node = nodes.first().cloned();
+        self.add(StallStore, gap_at, gap);
+        self.link(Partition, [&nodes[0], "drivers"], gap_at, cut);
+        self.add(CreateTables, gap_at + gap, BEGIN);
+    }
+
     /// One everyday event. Alone in a seed, it has the smallest budgets, and the shares have time to become even.
     pub(crate) fn routine(&mut self) {
         let action = self.one_of(&[
@@ -170,6 +279,10 @@ impl<'a> Incident<'a> {
         self.add(Action::RecreateCluster, lost_at, down);
         let restart_at = lost_at + self.time(40..=150);
         self.add(RestartDriver, restart_at, down);
+        // After the wait, the usual budgets apply again.
+        let later = restart_at + self.time(1_200..=1_500);
+        let action = self.one_of(&[RestartDriver, RestartNode]);
+        self.add(action, later, down);
     }
 
     /// The active driver is cut off from the store for long. Meanwhile a node joins that only the other drivers reach, and gets

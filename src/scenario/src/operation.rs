@@ -125,6 +125,12 @@ pub struct Operation {
     /// Prefix of keys of the store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
+    /// Number of partitions of each new table. By default it has as many as the first tables.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partitions: Option<u32>,
+    /// The lowest id of the tables to drop. By default the oldest tables are dropped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table: Option<i32>,
 }
 
 impl Operation {
@@ -167,6 +173,8 @@ impl Operation {
             version: None,
             age: None,
             prefix: None,
+            partitions: None,
+            table: None,
         }
     }
 
@@ -255,6 +263,7 @@ impl Operation {
             );
         }
         check_range("operation.count", self.count(), 1..=MAX_COUNT)?;
+        check_range("operation.table", self.table.unwrap_or(1), 1..=i32::MAX)?;
         // The clocks and delays of a scenario may not fit shorter timings.
         let percentages = match action {
             Action::ScaleTimings => 100..=10_000,
@@ -320,7 +329,7 @@ impl Operation {
     }
 
     /// Names and values of all settings except `at` and `every`, as in a scenario file.
-    fn given_settings(&self) -> [(&'static str, Option<String>); 15] {
+    fn given_settings(&self) -> [(&'static str, Option<String>); 17] {
         fn text<T: ToString>(value: &Option<T>) -> Option<String> {
             value.as_ref().map(T::to_string)
         }
@@ -343,6 +352,8 @@ impl Operation {
             ("version", text(&self.version)),
             ("age", time(self.age)),
             ("prefix", self.prefix.clone()),
+            ("partitions", text(&self.partitions)),
+            ("table", text(&self.table)),
         ]
     }
 }
@@ -393,7 +404,9 @@ impl FromStr for Operation {
                 }
             };
             let number = value.parse::<i64>().ok();
-            let number = number.filter(|_| ["count", "percent", "ppm", "version"].contains(&name));
+            let number = number.filter(|_| {
+                ["count", "percent", "ppm", "version", "partitions", "table"].contains(&name)
+            });
             let value = number.map_or(value.into(), Into::into);
             if table.insert(name.to_owned(), value).is_some() {
                 return Err(ScenarioError::Invalid(match name {
@@ -583,9 +596,9 @@ actions! {
     /// A driver is paused.
     PauseDriver "pause-driver" ["target", "for"],
     /// Tables are created.
-    CreateTables "create-tables" ["count", "target"],
+    CreateTables "create-tables" ["count", "partitions", "target"],
     /// The oldest tables are dropped.
-    DropTables "drop-tables" ["count", "target"],
+    DropTables "drop-tables" ["count", "table", "target"],
     /// The replicas of `count` groups move to other nodes. The move takes `for`.
     MoveAssignments "move-assignments" ["count", "for"],
     /// A node gives up `count` of the groups that it serves.

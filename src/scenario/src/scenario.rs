@@ -12,6 +12,7 @@ use leasehold_format::model::time::MICROS_PER_MILLI;
 use leasehold_metadata::catalog::duration::{
     MAX_DURATION, duration_text, millis_text, optional_text,
 };
+use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::node_names::UnknownNode;
 use leasehold_metadata::catalog::rules::{Model, Rules};
 use leasehold_metadata::catalog::setting::{Key, check_ranges};
@@ -43,6 +44,7 @@ pub fn keys() -> impl Iterator<Item = &'static Key> + Clone {
         Exchange::KEYS,
         Load::KEYS,
         BalanceConfig::KEYS,
+        FixedLimits::KEYS,
         Swarm::KEYS,
     ]
     .into_iter()
@@ -102,6 +104,9 @@ settings! {
         clocks: Clocks = Clocks::default();
         /// Times that follow a failure.
         failures: Failures = Failures::default();
+        /// Limits that are lower than those of a real cluster.
+        #[serde(skip_serializing_if = "FixedLimits::are_default")]
+        limits: FixedLimits = FixedLimits::default();
         /// Faults and settings that each seed draws for itself.
         #[serde(skip_serializing_if = "Option::is_none")]
         swarm: Option<Swarm> = None;

@@ -3,8 +3,8 @@
 //! written to a file, replayed and shortened.
 //!
 //! Most bugs need several faults within seconds. So most operations belong to a **burst**, which begins at a time or at an
-//! event of the protocol. Each seed also has one or two [`Incident`]s. Some seeds have only an everyday fault, only small
-//! faults, or only a new generation. In one seed of three, a node joins before most faults.
+//! event of the protocol. Each seed also has one or two [`Incident`]s. Some seeds have only one incident, such as
+//! an everyday fault or a new generation. In one seed of three, a node joins before most faults.
 //!
 //! See Groce et al., "Swarm Testing" (ISSTA 2012): tests that each leave out some features find more than tests
 //! that have them all.
@@ -16,6 +16,7 @@ use leasehold_exchange::config::MIN_QUEUE_BYTES;
 use leasehold_exchange::packet::SUPPORTED_VERSIONS;
 use leasehold_format::codec::Format;
 use leasehold_format::model::time::MAX_DRIFT_PPM;
+use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::settings::{BalancePolicy, Layout, has_tables_only};
 use leasehold_metadata::catalog::timings::Timings;
 use rand::RngExt;
@@ -127,6 +128,7 @@ drawn_settings! {
     "layout": store.layout;
     "snapshot-every": store.snapshot_every;
     "retain": store.retain;
+    "retain-sizes": store.retain_sizes;
     "network-delay": network.min_us, network.max_us;
     "store-latency": network.store_us, network.store_p99_us, network.store_max_us;
     "store-timeout": network.timeout_ms;
@@ -137,6 +139,17 @@ drawn_settings! {
     "exchange-queue": exchange.queue_bytes;
     "balance": balance.by;
     "balance-max-latency": balance.max_latency_ms;
+    "packet-rows": limits.packet_rows;
+    "blocked-packets": limits.blocked_packets;
+    "offers-in-flight": limits.offers_in_flight;
+    "wave-moves": limits.wave_moves;
+    "cleanup-interval": limits.cleanup_interval_ms;
+    "pack-period": limits.pack_period_ms;
+    "packed-rows": limits.packed_rows;
+    "merged-packs": limits.merged_packs;
+    "kept-outages": limits.kept_outages;
+    "record-versions": limits.record_versions;
+    "forgotten-nodes": limits.forgotten_nodes;
 }
 
 impl Swarm {
@@ -193,18 +206,25 @@ impl Scenario {
                 scenario.balance.max_latency_ms = 600_000;
             }
             Generator::new(seed ^ 0x5265_706C_6163_6500).draw_replacement(&mut scenario);
+            Generator::new(seed ^ 0x4C69_6D69_7473_0000).draw_limits(&mut scenario);
+            if scenario.store.format.is_compact()
+                && Generator::new(seed ^ 0x5661_7269_616E_7400).is_one_in(4)
+            {
+                scenario.store.format = Format::Compact;
+            }
             shorten_drawn_times(&mut scenario);
             swarm.restore_fixed(self, &mut scenario);
             swarm.fit_detection_and_delay(&mut scenario);
         }
+        let joins = Generator::new(seed ^ 0x4A6F_696E_7300_0000).draw_join(&scenario, &swarm);
+        scenario.operations.extend(joins);
         if swarm.settings
             && scenario.availability_zones.is_empty()
             && scenario.initial_state.is_none()
         {
             Generator::new(seed ^ 0x5A6F_6E65_7300_0000).draw_availability_zones(&mut scenario);
         }
-        let joins = Generator::new(seed ^ 0x4A6F_696E_7300_0000).draw_join(&scenario, &swarm);
-        scenario.operations.extend(joins);
+
         let percent = generator.rng.random_range(3..=21);
         let bursts: Vec<_> = (0..generator.rng.random_range(1..=swarm.max_per_kind))
             .map(|_| generator.draw_burst(&swarm))
@@ -306,6 +326,16 @@ impl Scenario {
                         &scenario,
                         whole_millis((swarm.from + at) / 2),
                         Incident::operator_work,
+                    ));
+                }
+                let mut generator = Generator::new(seed ^ 0x5261_7265_0000_0000);
+                if generator.is_one_in(4) {
+                    let (at, _) = generator.draw_burst(&swarm);
+                    drawn.extend(Incident::draw(
+                        &mut generator,
+                        &scenario,
+                        whole_millis((swarm.from + at) / 2),
+                        Incident::rare,
                     ));
                 }
                 for action in MISTAKES
@@ -415,7 +445,7 @@ impl Generator {
     /// In one of four seeds, the nodes are in two availability zones.
     fn draw_availability_zones(&mut self, scenario: &mut Scenario) {
         if self.is_one_in(4) && scenario.rules().spreads_replicas {
-            for (index, node) in scenario.process_names().nodes().iter().enumerate() {
+            for (index, node) in scenario.all_process_names().nodes().iter().enumerate() {
                 let zone = if index % 2 == 0 { "east" } else { "west" };
                 scenario
                     .availability_zones
@@ -460,6 +490,8 @@ impl Generator {
         let kind = match self.rng.random_range(0..40) {
             0 => Incident::new_generation,
             1..8 => Incident::small_faults,
+            8..10 => Incident::long_downtime,
+            10 => Incident::new_holder,
             _ => return Vec::new(),
         };
         let mut operations = Incident::draw(self, scenario, at, kind);
@@ -611,6 +643,55 @@ impl Generator {
             if self.is_one_in(4) {
                 scenario.cluster.replicas = 1;
             }
+        }
+    }
+
+    /// Lowers some of the limits that a small cluster would not reach. Each group of limits is drawn by itself.
+    fn draw_limits(&mut self, scenario: &mut Scenario) {
+        let groups = scenario
+            .objects()
+            .values()
+            .map(|partitions| *partitions as usize)
+            .sum::<usize>()
+            .max(12);
+        let interval_ms = scenario.timings.lease_interval_ms;
+        let default = FixedLimits::default();
+        let limits = &mut scenario.limits;
+        if self.is_one_in(3) {
+            limits.blocked_packets = Some(self.count(1..=3));
+        }
+        // Most seeds with small packets also have small queues, so that an update can be interrupted.
+        let odds = if limits.blocked_packets.is_some() {
+            3
+        } else {
+            16
+        };
+        if self.is_one_in(odds) {
+            limits.packet_rows = self
+                .count(groups / 10..=groups / 4)
+                .min(default.packet_rows);
+        }
+        // Grants and moves take more rounds with these limits, so most seeds keep the tighter budgets of a single round.
+        if self.is_one_in(16) {
+            limits.offers_in_flight = self
+                .count(groups / 3..=groups / 2)
+                .min(default.offers_in_flight);
+        }
+        if self.is_one_in(16) {
+            limits.wave_moves = self.count(groups / 6..=groups / 4).min(default.wave_moves);
+        }
+        if self.is_one_in(4) {
+            limits.kept_outages = self.count(1..=3);
+            limits.record_versions = self.count(4..=8);
+            limits.forgotten_nodes = 1;
+        }
+        if self.is_one_in(4) {
+            limits.cleanup_interval_ms = self.log_uniform(2_000..=10_000);
+            limits.pack_period_ms = self.log_uniform(2_000..=30_000);
+            limits.packed_rows = self.count(4..=40);
+            limits.merged_packs = self.count(1..=3);
+            scenario.store.retain = self.millis(3 * interval_ms..=8 * interval_ms);
+            scenario.store.retain_sizes = self.millis(interval_ms..=16 * interval_ms);
         }
     }
 
@@ -826,6 +907,15 @@ mod tests {
             assert_eq!(drawn, swarm.for_seed(seed));
             let written = drawn.to_toml().unwrap();
             assert_eq!(Scenario::parse(&written).unwrap(), drawn, "{written}");
+            // A command can also be given with `--do`.
+            for operation in drawn
+                .operations
+                .iter()
+                .filter(|operation| operation.action.is_command())
+            {
+                let text = operation.to_string();
+                assert_eq!(text.parse::<Operation>().unwrap().to_string(), text);
+            }
         }
         assert_ne!(swarm.for_seed(1).operations, swarm.for_seed(2).operations);
     }
@@ -844,7 +934,7 @@ mod tests {
                 operations.any(|operation| operation.action == *action)
             };
             let count = drawn.iter().filter(with_action).count();
-            assert!((20..=700).contains(&count), "{action}: {count}");
+            assert!((15..=700).contains(&count), "{action}: {count}");
             let operations = drawn.iter().flat_map(|scenario| &scenario.operations);
             let texts = operations
                 .filter(|operation| operation.action == *action)

@@ -14,6 +14,7 @@ use leasehold_metastorage::store::{CrashableStore, StoreError};
 use leasehold_scenario::{Action, Scenario};
 
 use crate::check::{Budgets, Checker, Invariant, Omission, PartitionTime, Violation};
+use crate::cluster::Cluster;
 use crate::measure::{MetricsCollector, RunMetrics};
 use crate::observer::Observer;
 use crate::simulation::{Simulation, SimulationError};
@@ -103,7 +104,32 @@ pub fn run(
     scenario: &Scenario,
     store_factory: StoreFactory,
     stop: &AtomicBool,
-    observer: &mut dyn Observer,
+    mut observer: &mut dyn Observer,
+) -> Result<RunResult, StoreError> {
+    run_observed(scenario, store_factory, stop, &mut observer)
+}
+
+/// An observer that may also read the state of the checker.
+pub(crate) trait CheckObserver {
+    /// The receiver of the events.
+    fn observer(&mut self) -> &mut dyn Observer;
+
+    /// The checker has judged an event.
+    fn after_checks(&mut self, _cluster: &Cluster, _checker: &Checker) {}
+}
+
+impl CheckObserver for &mut dyn Observer {
+    fn observer(&mut self) -> &mut dyn Observer {
+        *self
+    }
+}
+
+/// Like [`run`], with an observer that reads the checker.
+pub(crate) fn run_observed(
+    scenario: &Scenario,
+    store_factory: StoreFactory,
+    stop: &AtomicBool,
+    observer: &mut impl CheckObserver,
 ) -> Result<RunResult, StoreError> {
     let mut simulation = Simulation::new(scenario.clone(), store_factory()?)?;
     let mut checker = Checker::new(simulation.cluster());
@@ -120,8 +146,12 @@ pub fn run(
             && checker.violation().is_none()
             && !stop.load(Ordering::Relaxed)
         {
-            simulation.step(&mut [&mut checker, &mut metrics, observer])?;
+            simulation.step(&mut [&mut checker, &mut metrics, observer.observer()])?;
+            observer.after_checks(simulation.cluster(), &checker);
             events += 1;
+        }
+        if has_ended(&simulation) {
+            checker.audit(simulation.cluster(), simulation.store());
         }
         Ok::<_, SimulationError>(())
     }));

@@ -1,6 +1,6 @@
 //! [`Explanation`]: the operations of a run, the assumptions that they break, and the timeline of one partition.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::diff::LeaseUpdate;
@@ -13,15 +13,19 @@ use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::{Action, Process};
 use serde::Serialize;
 
-use crate::check::Budgets;
+use crate::check::{Budgets, Violation};
 use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
 use crate::cluster::network::FaultKind;
+use crate::guard_watch::GuardWatch;
 use crate::observer::Observer;
-use crate::transcript::format_time;
+use crate::transcript::{describe_guard, format_time};
 
 /// Number of entries of the timeline that are kept.
 const MAX_ENTRIES: usize = 25;
+
+/// At least this much time before a violation counts as relevant to it.
+const MIN_RELEVANT: Micros = 10_000_000;
 
 /// Something that has happened.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -30,6 +34,16 @@ pub struct TimelineEntry {
     pub elapsed_us: Micros,
     /// What has happened.
     pub text: String,
+    #[serde(skip)]
+    kind: EntryKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum EntryKind {
+    Renewal,
+    /// The node with this index gives a guard with this token.
+    Guard(usize, HybridTimestamp),
+    Other,
 }
 
 /// An observer that collects what explains a violation at the end of its run.
@@ -41,10 +55,7 @@ pub struct Explanation {
     pub timeline: VecDeque<TimelineEntry>,
     group: Option<GroupId>,
     lease: Option<Lease>,
-    /// Whether the last entry is a renewal.
-    is_renewal_last: bool,
-    /// The token under which each node serves the group.
-    servers: BTreeMap<usize, HybridTimestamp>,
+    guards: GuardWatch,
     /// The offsets of the clocks on which leases have expired.
     offsets: Option<OffsetRange>,
     max_skew_ms: u64,
@@ -106,12 +117,57 @@ impl Explanation {
             .collect()
     }
 
+    /// The last `count` entries of the timeline. The last two guards are always among them, because a violation can be about
+    /// a guard that was given long before it.
+    pub fn last_entries(&self, count: usize) -> VecDeque<TimelineEntry> {
+        let mut entries = self.timeline.clone();
+        shorten(&mut entries, count);
+        entries
+    }
+
+    /// The simulated time from which a transcript shows what has led to a violation: it includes the last two guards.
+    pub fn relevant_from(&self, violation: &Violation) -> Micros {
+        let guards = self.last_entries(0);
+        let recent = violation.elapsed_us.saturating_sub(MIN_RELEVANT);
+        guards
+            .front()
+            .map_or(recent, |guard| guard.elapsed_us.min(recent))
+    }
+
     fn add(&mut self, cluster: &Cluster, text: String) {
-        if self.timeline.len() == MAX_ENTRIES {
-            self.timeline.pop_front();
+        self.add_kind(cluster, text, EntryKind::Other);
+    }
+
+    /// Adds an entry. It replaces one of its kind, if there have been only renewals and guards since.
+    fn add_kind(&mut self, cluster: &Cluster, text: String, kind: EntryKind) {
+        let mut routine = self
+            .timeline
+            .iter()
+            .rev()
+            .take_while(|entry| entry.kind != EntryKind::Other);
+        if let Some(from_end) = routine.position(|entry| entry.kind == kind) {
+            self.timeline.remove(self.timeline.len() - 1 - from_end);
         }
-        self.timeline.push_back(entry(cluster, text));
-        self.is_renewal_last = false;
+        self.timeline.push_back(TimelineEntry {
+            kind,
+            ..entry(cluster, text)
+        });
+        shorten(&mut self.timeline, MAX_ENTRIES);
+    }
+}
+
+/// Removes the oldest entries above `count`, but not the last two guards.
+fn shorten(entries: &mut VecDeque<TimelineEntry>, count: usize) {
+    let is_guard = |entry: &TimelineEntry| matches!(entry.kind, EntryKind::Guard(..));
+    while entries.len() > count {
+        let guards = entries.iter().filter(|entry| is_guard(entry)).count();
+        let Some(oldest) = entries
+            .iter()
+            .position(|entry| guards > 2 || !is_guard(entry))
+        else {
+            return;
+        };
+        entries.remove(oldest);
     }
 }
 
@@ -135,7 +191,11 @@ fn may_hide_takeover(cluster: &Cluster, downtime: Micros) -> bool {
 
 fn entry(cluster: &Cluster, text: String) -> TimelineEntry {
     let elapsed_us = cluster.now() - cluster.started_at();
-    TimelineEntry { elapsed_us, text }
+    TimelineEntry {
+        elapsed_us,
+        text,
+        kind: EntryKind::Other,
+    }
 }
 
 impl Observer for Explanation {
@@ -202,37 +262,34 @@ impl Observer for Explanation {
             (true, _) => "accepted",
             (false, _) => "offered",
         };
-        if is_renewal && self.is_renewal_last {
-            self.timeline.pop_back();
-        }
-        self.add(
-            cluster,
-            format!(
-                "stored: lease of {}, {state}, until {}",
-                new.holder_name,
-                format_time(new.expiration)
-            ),
+        let text = format!(
+            "stored: lease of {}, {state}, until {}",
+            new.holder_name,
+            format_time(new.expiration)
         );
-        self.is_renewal_last = is_renewal;
+        let kind = if is_renewal {
+            EntryKind::Renewal
+        } else {
+            EntryKind::Other
+        };
+        self.add_kind(cluster, text, kind);
     }
 
     fn send_requests(&mut self, cluster: &mut Cluster) {
         let Some(group) = self.group else { return };
-        for index in 0..cluster.nodes().len() {
-            let token = cluster.request(index, group).map(|guard| guard.token);
-            let old = match token {
-                Some(token) => self.servers.insert(index, token),
-                None => self.servers.remove(&index),
-            };
-            if old != token {
-                let what = token.map_or("gives no new guards".to_owned(), |token| {
-                    format!("serves with token {}", format_time(token))
-                });
-                self.add(
-                    cluster,
-                    format!("{} {what}", cluster.name_of(Process::Node(index))),
-                );
-            }
+        for (node, guard) in self.guards.changes(cluster, group) {
+            let text = format!(
+                "{} {}",
+                cluster.name_of(Process::Node(node)),
+                describe_guard(guard)
+            );
+            self.add_kind(
+                cluster,
+                text,
+                guard.map_or(EntryKind::Other, |guard| {
+                    EntryKind::Guard(node, guard.token)
+                }),
+            );
         }
     }
 

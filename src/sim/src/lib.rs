@@ -18,6 +18,7 @@
 //! | [`expectations`] | compares measured values with the scenario's limits |
 //! | [`shrink`] | shortens the schedule of a failed run |
 //! | [`explanation`] | collects the faults and the timeline of a failed run |
+//! | [`seed_chart`] | collects what the page of `check --html` draws |
 //! | [`plan`] | forecasts outages and stored bytes from many short simulations |
 
 #![forbid(unsafe_code)]
@@ -28,10 +29,12 @@ pub mod check;
 pub mod cluster;
 pub mod expectations;
 pub mod explanation;
+mod guard_watch;
 pub mod measure;
 mod observer;
 pub mod outages;
 pub mod plan;
+pub mod seed_chart;
 pub mod shrink;
 mod simulation;
 pub mod transcript;

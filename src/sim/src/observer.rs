@@ -3,8 +3,8 @@
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_metadata::records::RecordError;
-use leasehold_metadata::records::request::StoreReply;
-use leasehold_metastorage::store::{Bytes, Metastorage, Revision};
+use leasehold_metadata::records::request::{BatchWrite, StoreReply};
+use leasehold_metastorage::store::{Bytes, Metastorage, Revision, WatchEvent};
 use leasehold_sketch::statistics::KeySnapshot;
 
 use crate::cluster::Cluster;
@@ -31,7 +31,21 @@ pub trait Observer {
 
     /// A writer other than the drivers has stored a batch.
     #[doc(hidden)]
-    fn on_concurrent_write(&mut self, _cluster: &Cluster, _store: &dyn Metastorage) {}
+    fn on_concurrent_write(
+        &mut self,
+        _cluster: &Cluster,
+        _store: &dyn Metastorage,
+        _write: &BatchWrite,
+    ) {
+    }
+
+    /// The store has a new revision. The event has the changes of all keys.
+    #[doc(hidden)]
+    fn on_revision(&mut self, _cluster: &Cluster, _event: &WatchEvent) {}
+
+    /// The store has lost all revisions after `kept`, by a crash or by a restore.
+    #[doc(hidden)]
+    fn on_truncated(&mut self, _cluster: &Cluster, _kept: Revision) {}
 
     /// The store has crashed and has lost all revisions after `kept`.
     #[doc(hidden)]

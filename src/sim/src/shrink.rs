@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use leasehold_scenario::{Operation, Scenario};
 
-use crate::campaign::{RunResult, StoreFactory, run};
+use crate::campaign::{RunResult, StoreFactory, run, run_duration};
 use crate::check::{Invariant, Violation};
 
 /// A candidate runs this much longer than the best schedule needed for its violation.
@@ -47,6 +47,7 @@ pub fn shrink(
         max_runs,
         invariant: violation.invariant,
         violation_time: Duration::ZERO,
+        max_duration: run_duration(scenario),
         best: scenario.clone(),
         outcome: outcome.clone(),
     };
@@ -77,6 +78,8 @@ struct Search<'a> {
     invariant: Invariant,
     /// Simulated time from the start of the best run to its violation.
     violation_time: Duration,
+    /// The duration of the first run. Some checks run at the end, so without this limit each candidate would be longer.
+    max_duration: Duration,
     best: Scenario,
     /// The result of the best run.
     outcome: RunResult,
@@ -91,7 +94,8 @@ impl Search<'_> {
     fn set_best(&mut self, mut scenario: Scenario, outcome: RunResult, violation: &Violation) {
         self.violation_time = Duration::from_micros(violation.elapsed_us);
         // Whole seconds are easier to read in a scenario file.
-        let end = Duration::from_secs(self.violation_time.as_secs() + 1);
+        let end =
+            Duration::from_secs(self.violation_time.as_secs() + 1).min(run_duration(&scenario));
         scenario.duration = Some(end);
         scenario.heal = scenario.heal.filter(|heal| *heal < end);
         self.best = scenario;
@@ -105,7 +109,7 @@ impl Search<'_> {
             return false;
         }
         self.runs += 1;
-        candidate.duration = Some(self.violation_time + EXTRA_DURATION);
+        candidate.duration = Some(self.max_duration.min(self.violation_time + EXTRA_DURATION));
         let Ok(outcome) = run(&candidate, self.store_factory, self.stop, &mut ()) else {
             return false;
         };
@@ -153,7 +157,8 @@ impl Search<'_> {
     /// Resets groups of settings to their defaults.
     fn reset_settings(&mut self) {
         let default = Scenario::default();
-        let changes: [fn(&mut Scenario, &Scenario); 8] = [
+        let changes: [fn(&mut Scenario, &Scenario); 9] = [
+            |scenario, default| scenario.limits = default.limits,
             |scenario, _| scenario.clocks.drift_ppm = 0,
             |scenario, _| scenario.crash_at_heal = false,
             |scenario, default| scenario.network = default.network,

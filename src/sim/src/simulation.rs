@@ -100,7 +100,7 @@ impl Simulation {
         {
             return Err(failed(reason));
         }
-        while let Some(event) = self.next_lease_event()? {
+        while let Some(event) = self.next_lease_event(&mut [])? {
             let event = self.decoder.decode(&*self.store, &event);
             self.cluster
                 .on_initial_leases(&event.map_err(|error| failed(error.to_string()))?);
@@ -157,7 +157,7 @@ impl Simulation {
     ) -> Result<(), SimulationError> {
         match output {
             ClusterOutput::RestoreStore(revision) => {
-                self.truncate_store(revision)?;
+                self.truncate_store(revision, observers)?;
                 // Watchers read the leases again.
                 let event = WatchDecoder::default().catch_up(&*self.store)?;
                 self.cluster
@@ -254,8 +254,14 @@ impl Simulation {
     }
 
     /// The next event of the watch that changes keys of the leases.
-    fn next_lease_event(&mut self) -> Result<Option<WatchEvent>, StoreError> {
+    fn next_lease_event(
+        &mut self,
+        observers: &mut [&mut dyn Observer],
+    ) -> Result<Option<WatchEvent>, StoreError> {
         while let Some(event) = self.watch.next(Duration::ZERO)? {
+            for observer in observers.iter_mut() {
+                observer.on_revision(&self.cluster, &event);
+            }
             if let Some(event) = self.unrecorded.count(event) {
                 return Ok(Some(event));
             }
@@ -271,7 +277,7 @@ impl Simulation {
         corruption_seed: Option<u64>,
         observers: &mut [&mut dyn Observer],
     ) -> Result<(), SimulationError> {
-        while let Some(mut event) = self.next_lease_event()? {
+        while let Some(mut event) = self.next_lease_event(observers)? {
             if let Some(seed) = corruption_seed {
                 corrupt_event(&mut event, seed);
             }
@@ -298,7 +304,7 @@ impl Simulation {
         kept: Revision,
         observers: &mut [&mut dyn Observer],
     ) -> Result<(), SimulationError> {
-        let kept = self.truncate_store(kept)?;
+        let kept = self.truncate_store(kept, observers)?;
         for observer in observers.iter_mut() {
             observer.on_store_crash(&self.cluster, &*self.store, kept);
         }
@@ -306,7 +312,11 @@ impl Simulation {
     }
 
     /// Discards all revisions after `kept`, and restarts the watch. Returns the last revision that is left.
-    fn truncate_store(&mut self, kept: Revision) -> Result<Revision, SimulationError> {
+    fn truncate_store(
+        &mut self,
+        kept: Revision,
+        observers: &mut [&mut dyn Observer],
+    ) -> Result<Revision, SimulationError> {
         // A compaction may have been executed whose reply was never sent.
         let kept = kept.max(self.store.compacted_revision()?);
         self.store.truncate_to(kept)?;
@@ -317,6 +327,9 @@ impl Simulation {
             .as_ref()
             .map(WatchDecoder::from_state)
             .unwrap_or_default();
+        for observer in observers.iter_mut() {
+            observer.on_truncated(&self.cluster, kept);
+        }
         Ok(kept)
     }
 
@@ -404,11 +417,11 @@ impl Simulation {
             cause: WriteCause::default(),
         };
         let latency = scenario.network.store_us;
-        let request = StoreRequest::Write(Box::new(write));
+        let request = StoreRequest::Write(Box::new(write.clone()));
         let reply = records::execute_request(&*self.store, request, None);
         if let StoreReply::Written { revision, .. } = reply {
             for observer in observers.iter_mut() {
-                observer.on_concurrent_write(&self.cluster, &*self.store);
+                observer.on_concurrent_write(&self.cluster, &*self.store, &write);
             }
             let completed_at = self.cluster.complete_concurrent_write(latency, revision);
             self.deliver_watch_events(completed_at, None, observers)?;

@@ -22,6 +22,8 @@ use leasehold_scenario::{Process, ProcessSelector};
 
 use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
+use crate::cluster::serving::Guard;
+use crate::guard_watch::GuardWatch;
 use crate::observer::Observer;
 use crate::simulation::START_TIME_US;
 
@@ -29,7 +31,7 @@ use crate::simulation::START_TIME_US;
 /// selected.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Filter {
-    /// Only events that concern this group.
+    /// Only events that concern this group. The transcript then also has the guards that nodes give for it.
     pub group: Option<GroupId>,
     /// Only events of these processes.
     pub target: Option<ProcessSelector>,
@@ -45,12 +47,17 @@ pub struct Filter {
 pub struct Transcript<'a> {
     filter: Filter,
     write_line: &'a mut dyn FnMut(&str),
+    guards: GuardWatch,
 }
 
 impl<'a> Transcript<'a> {
     /// Creates a transcript that passes each line, without a line break, to `write_line`.
     pub fn new(filter: Filter, write_line: &'a mut dyn FnMut(&str)) -> Self {
-        Self { filter, write_line }
+        Self {
+            filter,
+            write_line,
+            guards: GuardWatch::default(),
+        }
     }
 
     /// Prints an event of true time `at` if the filter selects it.
@@ -95,6 +102,19 @@ impl Observer for Transcript<'_> {
             _ => Entry::at(Process::Store, text),
         };
         self.write(cluster, cluster.now(), &entry);
+    }
+
+    fn send_requests(&mut self, cluster: &mut Cluster) {
+        let Some(group) = self.filter.group else {
+            return;
+        };
+        for (node, guard) in self.guards.changes(cluster, group) {
+            self.write(
+                cluster,
+                cluster.now(),
+                &Entry::at(Process::Node(node), describe_guard(guard)),
+            );
+        }
     }
 
     fn on_decode_error(&mut self, cluster: &Cluster, reason: &RecordError) {
@@ -392,7 +412,7 @@ fn request_entry(call: &StoreCall) -> Entry {
         StoreRequest::WriteOutage { record, .. } => {
             format!("store outage {}", record.outage.number)
         }
-        StoreRequest::PruneOutages => "delete old outages".to_owned(),
+        StoreRequest::PruneOutages(_) => "delete old outages".to_owned(),
         StoreRequest::Compact(revision) => format!("compact history up to revision {revision}"),
         StoreRequest::FindExpired(_) => "find expired history".to_owned(),
         StoreRequest::MergeSizes { .. } => "merge old size rows".to_owned(),
@@ -645,6 +665,18 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
             return None;
         }
     })
+}
+
+/// Describes a node's answer to a request.
+pub(crate) fn describe_guard(guard: Option<Guard>) -> String {
+    match guard {
+        Some(guard) => format!(
+            "gives a guard: token {}, valid until {}",
+            format_time(guard.token),
+            format_clock(guard.deadline / MICROS_PER_MILLI)
+        ),
+        None => "gives no new guards".to_owned(),
+    }
 }
 
 /// Formats a clock value as seconds since the start of the simulation: `31.502 s`. A logical part

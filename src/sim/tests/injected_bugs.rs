@@ -283,6 +283,44 @@ fn a_bug_in_each_safety_rule_is_found() {
 }
 
 #[test]
+fn a_bug_in_each_stored_or_reported_number_is_found_by_its_rule() {
+    let swarm = parse(DEFAULT_SWARM);
+    for (bug, invariant) in [
+        (Bug::NaiveSizeKeepsCandidate, Invariant::ExactSizes),
+        (Bug::MergeOverwritesBucket, Invariant::ExactSizes),
+        (Bug::SnapshotKeepsChanges, Invariant::SnapshotsWhenDue),
+        (Bug::HistoryNotCompacted, Invariant::HistoryRetained),
+        (Bug::VerifyIgnoresDone, Invariant::StoreVerified),
+        (Bug::SilentTooEarly, Invariant::OutagesRecorded),
+        (Bug::LeavingNodeNotCounted, Invariant::ServedCounted),
+        (Bug::ReplacedTooEarly, Invariant::ReplicasKept),
+    ] {
+        enable_bug(Some(bug));
+        let found = (0..DEFAULT_SEEDS).find_map(|seed| run_seed(&swarm, seed).1.violation);
+        enable_bug(None);
+        assert_eq!(
+            found.map(|violation| violation.invariant),
+            Some(invariant),
+            "{bug:?}"
+        );
+    }
+}
+
+#[test]
+fn scenario_of_a_reused_revision_needs_the_condition_on_the_size_row() {
+    let scenario = parse(include_str!(
+        "data/checker/revision-of-another-writer-reused.toml"
+    ));
+    enable_bug(Some(Bug::SizeRowNotCompared));
+    let seed = (0..20).find(|seed| run_seed(&scenario, *seed).1.violation.is_some());
+    enable_bug(None);
+    assert_eq!(
+        run_seed(&scenario, seed.expect("a violation")).1.violation,
+        None
+    );
+}
+
+#[test]
 fn bugs_in_safety_are_also_found_with_the_rules_of_ignite() {
     let swarm = parse(&format!("model = 'ignite-3'\n{DEFAULT_SWARM}"));
     for bug in [

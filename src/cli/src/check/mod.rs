@@ -3,6 +3,7 @@
 mod expectations;
 mod metrics;
 mod outages;
+mod page;
 mod progress;
 mod report;
 mod stores;
@@ -15,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::available_parallelism;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::Micros;
 use leasehold_metadata::catalog::duration::duration_text;
@@ -27,11 +28,13 @@ use leasehold_sim::campaign::{
 use leasehold_sim::check::Budgets;
 use leasehold_sim::expectations::evaluate;
 use leasehold_sim::first_renewal_ms;
+use leasehold_sim::seed_chart::{BarKind, SeedChart};
 use leasehold_sim::shrink::shrink;
 use leasehold_sim::transcript::Filter;
 
 use crate::args::given::Given;
 use crate::basis::{Basis, ClusterArgs, SIMULATED};
+use crate::check::page::SeedPage;
 use crate::check::progress::{Progress, explain, print_transcript};
 use crate::check::report::{CampaignInfo, ViolationReport};
 use crate::check::stores::SimulatedStore;
@@ -49,6 +52,8 @@ use crate::{live, scenarios};
 /// The exit code is also 1 if a measured value is outside the limits of an `[[expect]]` table in the
 /// scenario.
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("view").args(["trace", "html"]).multiple(true)))]
+#[command(group(ArgGroup::new("file").args(["save", "html"]).multiple(true)))]
 #[command(after_help = "Examples:
   leasehold check                              600 seeds of the scenario swarm
   leasehold check --seeds 10000 --jobs 2       10,000 of them, on two threads
@@ -56,6 +61,7 @@ use crate::{live, scenarios};
   leasehold check --time-limit 10m             as many seeds as fit in that time
   leasehold check day                          a scenario with a fixed schedule
   leasehold check failover --histograms        how long partitions were unserved
+  leasehold check beyond-skew --html v.html    draws two servers of one partition
   leasehold check --store sled                 on disk instead of in memory
   leasehold check --replay 17 --save 17.toml   saves the faults of seed 17
   leasehold check --replay 17 --trace --group table/1/0 --from 90s
@@ -77,7 +83,7 @@ pub(crate) struct Check {
     /// Seeds to run: N for the first N seeds, from 0; A..B (without B) or A..=B [default: 600, or the
     /// scenario's seed if its faults are not random]
     #[arg(long, value_name = "N|A..B", value_parser = parse_seeds,
-        conflicts_with_all = ["replay", "trace", "group", "node", "from", "until", "all", "save", "force"])]
+        conflicts_with_all = ["replay", "trace", "save"])]
     seeds: Option<Range<u64>>,
     /// Simulate this cluster time in each run, for example 90s or 1h. The scenario's faults end
     /// shortly before the run [default: the scenario's, or 10m]
@@ -101,26 +107,30 @@ pub(crate) struct Check {
     /// Print a transcript, one line per event
     #[arg(long, requires = "replay", conflicts_with = "json")]
     trace: bool,
-    /// Limit the transcript to this group, for example table/7/3 or zone/1/0
-    #[arg(long, hide_short_help = true, value_name = "GROUP", requires = "trace")]
+    /// Also write a page that draws the violating seed on a time axis. If only one seed runs, it is drawn in any case
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+    /// Limit the transcript to this partition, for example table/7/3 or zone/1/0. The page shows its leases and guards
+    /// [default for the page: that of the violation, or the first]
+    #[arg(long, hide_short_help = true, value_name = "GROUP", requires = "view")]
     group: Option<GroupId>,
     /// Limit the transcript to this process, for example node2, driver1 or store
-    #[arg(long, hide_short_help = true, value_name = "NODE", requires = "trace")]
+    #[arg(long, hide_short_help = true, value_name = "NODE", requires = "view")]
     node: Option<String>,
-    /// Start the transcript at this cluster time, for example 90s
-    #[arg(long, hide_short_help = true, value_name = "TIME", requires = "trace", value_parser = humantime::parse_duration)]
+    /// Start the transcript or the page at this cluster time, for example 90s
+    #[arg(long, hide_short_help = true, value_name = "TIME", requires = "view", value_parser = humantime::parse_duration)]
     from: Option<Duration>,
-    /// End the transcript before this cluster time
-    #[arg(long, hide_short_help = true, value_name = "TIME", requires = "trace", value_parser = humantime::parse_duration)]
+    /// End the transcript or the page before this cluster time
+    #[arg(long, hide_short_help = true, value_name = "TIME", requires = "view", value_parser = humantime::parse_duration)]
     until: Option<Duration>,
     /// Include routine events in the transcript: ticks, heartbeats, idle progress
-    #[arg(long, hide_short_help = true, requires = "trace")]
+    #[arg(long, hide_short_help = true, requires = "view")]
     all: bool,
     /// Save the schedule of the replayed seed as a scenario file
     #[arg(long, value_name = "FILE", requires = "replay")]
     save: Option<PathBuf>,
-    /// Let --save replace an existing file
-    #[arg(long, hide_short_help = true, requires = "save")]
+    /// Let --save or --html replace an existing file
+    #[arg(long, hide_short_help = true, requires = "file")]
     force: bool,
     /// Maximum number of runs to shorten the schedule of a violation. 0 disables shortening
     #[arg(long, hide_short_help = true, value_name = "N", default_value_t = 2000)]
@@ -145,6 +155,7 @@ impl Check {
     pub(crate) fn run(mut self, given: Given) -> Result<(), CommandError> {
         self.given = given;
         let basis = self.basis()?;
+        self.validate_page(&basis.scenario)?;
         match self.replay {
             Some(seed) => self.replay(&basis, seed),
             None => self.run_campaign(&basis),
@@ -276,6 +287,7 @@ impl Check {
             )));
         }
         let seed_count = seeds.end - seeds.start;
+        let only_seed = (seed_count == 1).then_some(seeds.start);
         let cores = || available_parallelism().map_or(1, NonZeroUsize::get);
         let max_jobs = usize::try_from(seed_count).unwrap_or(usize::MAX);
         let jobs = self.jobs.map_or_else(cores, usize::from).min(max_jobs);
@@ -296,7 +308,13 @@ impl Check {
         let info = self.campaign_info(scenario, &summary, jobs, elapsed, &interrupt);
         let failed = summary.failed.clone();
         let violation = failed.map(|result| self.investigate(scenario, result, &interrupt.is_set));
-        self.print(basis, &info, &summary, violation.as_ref())?;
+        let printed = self.print(basis, &info, &summary, violation.as_ref());
+        let seed = violation
+            .as_ref()
+            .map(|report| report.result.seed)
+            .or(only_seed);
+        self.write_page(scenario, seed, &info, violation.as_ref(), &interrupt)?;
+        printed?;
         exit_result(&info, &interrupt, violation.as_ref())
     }
 
@@ -427,10 +445,109 @@ impl Check {
             shrunk: None,
             scenario_file: None,
         });
-        if !self.trace {
-            self.print(basis, &info, &summary, violation.as_ref())?;
-        }
+        let printed = if self.trace {
+            Ok(())
+        } else {
+            self.print(basis, &info, &summary, violation.as_ref())
+        };
+        self.write_page(scenario, Some(seed), &info, violation.as_ref(), &interrupt)?;
+        printed?;
         exit_result(&info, &interrupt, violation.as_ref())
+    }
+
+    /// Finds the mistakes in the flags of the page before the runs, which can take long.
+    fn validate_page(&self, scenario: &Scenario) -> Result<(), CommandError> {
+        let Some(file) = &self.html else {
+            return Ok(());
+        };
+        if self.save == self.html {
+            return Err(CommandError::Usage(
+                "--html and --save name the same file: choose two".to_owned(),
+            ));
+        }
+        let first = scenario.for_seed(self.replay.unwrap_or(self.seeds(scenario).start));
+        self.filter(&first)?;
+        if self.from.is_some_and(|from| from >= run_duration(&first)) {
+            return Err(CommandError::Usage(format!(
+                "--from must be before the end of the run, at {}",
+                output::short_duration(run_duration(&first))
+            )));
+        }
+        if file.is_file() && !self.force {
+            return Err(output::already_exists(file));
+        }
+        let folder = file
+            .parent()
+            .filter(|folder| !folder.as_os_str().is_empty());
+        if file.is_dir() || folder.is_some_and(|folder| !folder.is_dir()) {
+            return Err(CommandError::with_context(
+                file.display(),
+                "can't write the page there: name a file in a directory that exists",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Runs a seed again, and writes its page if --html is given. For a violation that is the run which the report shows.
+    fn write_page(
+        &self,
+        scenario: &Scenario,
+        seed: Option<u64>,
+        info: &CampaignInfo<'_>,
+        report: Option<&ViolationReport>,
+        interrupt: &Interrupt,
+    ) -> Result<(), CommandError> {
+        let Some(file) = &self.html else {
+            return Ok(());
+        };
+        let Some(seed) = seed else {
+            warn(
+                "no page is written, because no seed has a violation: choose one with --replay"
+                    .to_owned(),
+            );
+            return Ok(());
+        };
+        let drawn = scenario.for_seed(seed);
+        let mut filter = self.filter(&drawn)?;
+        filter.group = filter
+            .group
+            .or_else(|| report?.violation()?.group)
+            .or_else(|| drawn.catalog().groups().next());
+        let shrunk = report.and_then(|report| report.shrunk.as_ref());
+        let scenario = shrunk.map_or(&drawn, |shrunk| &shrunk.scenario);
+        if interrupt.signal().is_none() {
+            print_message(&format!("running seed {seed} again to draw it"));
+        }
+        let Some(chart) = SeedChart::record(
+            scenario,
+            self.store.factory(),
+            filter.clone(),
+            &interrupt.is_set,
+        )?
+        else {
+            warn("no page is written, because the run was interrupted".to_owned());
+            return Ok(());
+        };
+        if let Some(group) = self.group
+            && !chart
+                .bars
+                .iter()
+                .any(|bar| matches!(bar.kind, BarKind::Lease | BarKind::GroupOutage))
+        {
+            warn(format!(
+                "{group} does not exist in the time that the page shows"
+            ));
+        }
+        let page = SeedPage {
+            info,
+            scenario,
+            filter: &filter,
+            chart: &chart,
+            report,
+        };
+        output::write_file(file, page.to_html().as_bytes(), self.force)?;
+        print_message(&format!("wrote {}", file.display()));
+        Ok(())
     }
 
     /// The filter for the transcript.
@@ -438,9 +555,10 @@ impl Check {
         let target = self
             .node
             .as_ref()
-            .map(|name| scenario.process_names().select(name));
-        if let (Some(from), Some(until)) = (self.from, self.until)
-            && from >= until
+            .map(|name| scenario.all_process_names().select(name));
+        if self
+            .until
+            .is_some_and(|until| self.from.unwrap_or_default() >= until)
         {
             return Err(CommandError::Usage(
                 "--from must be before --until".to_owned(),

@@ -71,7 +71,7 @@ const MIN_TIMELINE_LINES: usize = 5;
 
 impl ViolationReport {
     /// The violation in the run that the report shows and that its command replays.
-    fn violation(&self) -> Option<&Violation> {
+    pub(crate) fn violation(&self) -> Option<&Violation> {
         self.shrunk
             .as_ref()
             .map_or(&self.result, |shrunk| &shrunk.outcome)
@@ -123,13 +123,11 @@ impl ViolationReport {
         let faults = last_lines(
             self.explanation.operations.iter(),
             room.saturating_sub(MIN_TIMELINE_LINES),
-            true,
         );
-        let timeline = last_lines(
-            self.explanation.timeline.iter(),
-            room.saturating_sub(faults.lines().count()),
-            false,
-        );
+        let entries = self
+            .explanation
+            .last_entries(room.saturating_sub(faults.lines().count()));
+        let timeline = last_lines(entries.iter(), entries.len());
         [head, faults, middle, timeline, tail].concat()
     }
 
@@ -138,40 +136,53 @@ impl ViolationReport {
         CommandError::Failed(format!("seed {} violates {invariant}", self.result.seed))
     }
 
-    /// The command that replays the violation: the shortened file if there is one, else the seed.
-    fn replay_command(&self, info: &CampaignInfo<'_>) -> String {
+    /// The command that prints the events which lead to the violation. It runs the shortened file if there is one, else the seed.
+    pub(crate) fn replay_command(&self, info: &CampaignInfo<'_>) -> String {
         let seed = self.result.seed;
-        match &self.scenario_file {
-            Some(Ok(file)) => {
-                let file = file.display();
-                let store = info.store_flag;
-                format!(
-                    "leasehold check {file}{}{store} --replay {seed} --trace",
-                    info.data_flags
-                )
+        let mut command = match &self.scenario_file {
+            Some(Ok(file)) => format!(
+                "leasehold check {}{}{} --replay {seed} --trace",
+                file.display(),
+                info.data_flags,
+                info.store_flag
+            ),
+            // The times of the shortened run don't apply to the seed.
+            Some(Err(_)) => return info.replay_command(seed),
+            None => info.replay_command(seed),
+        };
+        if let Some(violation) = self.violation() {
+            if let Some(group) = violation.group {
+                let _ = write!(command, " --group {group}");
             }
-            _ => {
-                let arguments = &info.arguments;
-                let store = info.store_flag;
-                format!("leasehold check{arguments}{store} --replay {seed} --trace")
-            }
+            let _ = write!(
+                command,
+                " --from {}s",
+                self.explanation.relevant_from(violation) / 1_000_000
+            );
         }
+        command
+    }
+}
+
+impl CampaignInfo<'_> {
+    /// The command that prints all events of a seed.
+    pub(crate) fn replay_command(&self, seed: u64) -> String {
+        format!(
+            "leasehold check{}{} --replay {seed} --trace",
+            self.arguments, self.store_flag
+        )
     }
 }
 
 /// The last entries in at most `max` lines of 80 columns.
-fn last_lines<'a>(
-    entries: impl ExactSizeIterator<Item = &'a TimelineEntry>,
-    max: usize,
-    counts_omitted: bool,
-) -> String {
+fn last_lines<'a>(entries: impl ExactSizeIterator<Item = &'a TimelineEntry>, max: usize) -> String {
     let (mut text, omitted) = match entries.len().saturating_sub(max) {
         _ if entries.len() == 0 => ("  none\n".to_owned(), 0),
-        omitted @ 1.. if counts_omitted => (
+        omitted @ 1.. => (
             format!("  {} earlier ones: see --json\n", omitted + 1),
             omitted + 1,
         ),
-        omitted => (String::new(), omitted),
+        0 => (String::new(), 0),
     };
     for entry in entries.skip(omitted) {
         let millis = entry.elapsed_us / 1_000;
@@ -402,6 +413,16 @@ fn unchecked_invariants(summary: &CampaignSummary) -> Vec<&'static str> {
     unchecked.map(|(invariant, _)| invariant.name()).collect()
 }
 
+/// The violated invariant, with the group and the time.
+pub(crate) fn violation_title(violation: &Violation) -> String {
+    let seconds = (violation.elapsed_us / 1_000) as f64 / 1e3;
+    let group = violation
+        .group
+        .map(|group| format!(" in {group}"))
+        .unwrap_or_default();
+    format!("{}{group} at {seconds:.3} s", violation.invariant)
+}
+
 /// The violated invariant, and the two events that contradict each other.
 pub(crate) fn describe_violation(violation: &Violation) -> String {
     let Violation {
@@ -410,13 +431,9 @@ pub(crate) fn describe_violation(violation: &Violation) -> String {
         second,
         ..
     } = violation;
-    let seconds = (violation.elapsed_us / 1_000) as f64 / 1e3;
-    let group = violation
-        .group
-        .map(|group| format!(" in {group}"))
-        .unwrap_or_default();
     format!(
-        "VIOLATION of {invariant}{group} at {seconds:.3} s\n{}\n{}\n",
+        "VIOLATION of {}\n{}\n{}\n",
+        violation_title(violation),
         wrapped_text(&format!("{first}, but {second}.")),
         wrapped_text(&format!("Rule: {}.", invariant.rule()))
     )

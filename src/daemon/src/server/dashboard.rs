@@ -63,6 +63,12 @@ const FILES: &[(&str, &str)] = include_files![
     "vendor/" ["uPlot.iife.min.js" "uPlot.min.css" "uPlot.LICENSE"]
 ];
 
+/// The content of a file of the dashboard. The page of `check --html` includes the chart library from here.
+pub fn content_of(name: &str) -> Option<&'static str> {
+    let (_, content) = FILES.iter().find(|(known, _)| *known == name)?;
+    Some(content)
+}
+
 /// `GET /`
 pub(crate) async fn index() -> Result<impl IntoResponse, ApiError> {
     file("index.html")
@@ -74,8 +80,8 @@ pub(crate) async fn asset(Path(name): Path<String>) -> Result<impl IntoResponse,
 }
 
 fn file(name: &str) -> Result<impl IntoResponse + use<>, ApiError> {
-    let file = FILES.iter().find(|(known, _)| *known == name);
-    let (_, content) = file.ok_or_else(|| ApiError::not_found("the page has no such file"))?;
+    let content =
+        content_of(name).ok_or_else(|| ApiError::not_found("the page has no such file"))?;
     let content_type = match name.rsplit('.').next() {
         Some("html") => "text/html; charset=utf-8",
         Some("js") => "text/javascript; charset=utf-8",
@@ -89,5 +95,5 @@ fn file(name: &str) -> Result<impl IntoResponse + use<>, ApiError> {
         // Another release has other files under the same names.
         (CACHE_CONTROL, "no-cache"),
     ];
-    Ok((Extension(Accounted), headers, *content))
+    Ok((Extension(Accounted), headers, content))
 }

@@ -8,7 +8,7 @@ pub mod api;
 mod app;
 pub mod auth;
 mod connections;
-mod dashboard;
+pub mod dashboard;
 pub mod extract;
 mod memory;
 pub mod metrics;

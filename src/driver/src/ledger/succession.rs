@@ -245,7 +245,8 @@ impl Draft<'_> {
             <= self.time
     }
 
-    fn is_changed(&self, row: &Row) -> bool {
+    /// Whether the draft changes the lease of this row.
+    pub(crate) fn is_changed(&self, row: &Row) -> bool {
         self.changes.leases.contains_key(&row.group())
     }
 

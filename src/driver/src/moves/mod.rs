@@ -123,6 +123,7 @@ impl Moves {
             handovers: &self.handovers,
             trusted: &trusted,
             old_until: HybridTimestamp::MIN.plus_millis(old_until),
+            max_moves: step.limits.wave_moves,
         })
     }
 }

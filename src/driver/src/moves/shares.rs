@@ -21,9 +21,6 @@ use crate::moves::handover::Handovers;
 use crate::offers::negotiation::{Preference, Shares, choose_holder};
 use crate::roster::{Roster, candidates};
 
-/// Maximum number of leases in a wave. They are replaced in one write, whose time grows with their number.
-const MAX_WAVE: usize = 25_000;
-
 /// Shares are even while they differ by at most one lease, or by this percentage of their average.
 const TOLERANCE_PERCENT: usize = 2;
 
@@ -67,6 +64,8 @@ pub(crate) struct WaveInput<'a> {
     pub trusted: &'a [NodeId],
     /// Leases with a later start move last.
     pub old_until: HybridTimestamp,
+    /// Maximum number of leases in the wave.
+    pub max_moves: usize,
 }
 
 impl ShareBalancer {
@@ -187,7 +186,7 @@ impl ShareBalancer {
                 });
             match successor {
                 None => self.kept.entry(name.clone()).or_default().push(row.group()),
-                Some(_) if moves.len() == MAX_WAVE => {}
+                Some(_) if moves.len() == input.max_moves => {}
                 Some(successor) => {
                     shares.transfer(Some(holder), Some(successor.id));
                     moves.push((row.id(), successor));
@@ -330,7 +329,7 @@ impl<'a> Wave<'a> {
     /// Plans the moves that make one table even, if it is not.
     fn even_table(&mut self, rows: &[Row]) {
         let is_uneven = |from, to: usize| from > to + TABLE_TOLERANCE.max(to / 4);
-        if !is_uneven(rows.len(), 0) || self.moves.len() == MAX_WAVE {
+        if !is_uneven(rows.len(), 0) || self.moves.len() == self.input.max_moves {
             return;
         }
         let shares = self.count(rows);
@@ -355,7 +354,7 @@ impl<'a> Wave<'a> {
         for row in scattered(rows) {
             let group = row.group();
             let from = input.leases.holder(row);
-            if self.moves.len() == MAX_WAVE {
+            if self.moves.len() == self.input.max_moves {
                 return;
             }
             if (only_old && row.start() > input.old_until)

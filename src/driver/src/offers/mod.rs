@@ -24,9 +24,11 @@ use crate::offers::negotiation::Negotiation;
 use crate::step::Step;
 use crate::store_link::ResendTimer;
 
+/// Late ticks don't lower the limit below this number of offers.
 const MIN_LIMIT: usize = 1_000;
-const INITIAL_LIMIT: usize = 25_000;
-const MAX_LIMIT: usize = 100_000;
+
+/// The limit grows to at most this multiple of its initial value.
+const MAX_GROWTH: usize = 4;
 
 /// Unanswered offers that were sent this many times are no longer in flight.
 const MAX_SENT_IN_FLIGHT: u32 = 3;
@@ -38,6 +40,7 @@ pub struct Offers {
     pub negotiations: GroupMap<Negotiation>,
     /// Maximum number of offers in flight.
     limit: usize,
+    initial_limit: usize,
     /// The unanswered offers of each stored batch.
     batches: Vec<OfferBatch>,
     /// Number of offers in flight.
@@ -56,19 +59,18 @@ struct OfferBatch {
     timer: ResendTimer,
 }
 
-impl Default for Offers {
-    fn default() -> Self {
+impl Offers {
+    pub(crate) fn new(limit: usize) -> Self {
         Self {
             negotiations: GroupMap::new(),
-            limit: INITIAL_LIMIT,
+            limit,
+            initial_limit: limit,
             batches: Vec::new(),
             in_flight: 0,
             is_full: false,
         }
     }
-}
 
-impl Offers {
     /// Offers the unaccepted leases of a batch that was read from the store.
     pub(crate) fn load(&mut self, batch: &LeaseBatch, time: HybridTimestamp, step: &mut Step<'_>) {
         self.negotiations.retain(|group, negotiation| {
@@ -138,9 +140,9 @@ impl Offers {
         // A short tick is often a few milliseconds late without any overload.
         let late_ms = (tick_ms / 10).max(timings.due_within_ms().min(1_000) / 20);
         if delay_ms > late_ms && had_offers {
-            self.limit = (self.limit / 2).max(MIN_LIMIT);
+            self.limit = (self.limit / 2).max(MIN_LIMIT.min(self.initial_limit));
         } else if delay_ms <= late_ms / 5 && self.is_full {
-            self.limit = (self.limit + self.limit / 4).min(MAX_LIMIT);
+            self.limit = (self.limit + self.limit / 4).min(MAX_GROWTH * self.initial_limit);
         }
         self.is_full = false;
         let batches = self.batches.iter();

@@ -13,6 +13,7 @@ use leasehold_format::model::lease::{
     Ready,
 };
 use leasehold_format::model::topology::{Assignment, Assignments, Topology};
+use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use leasehold_metadata::records::encode;
@@ -34,6 +35,7 @@ pub(crate) fn default_config() -> PlacementConfig {
         timings: settings.timings,
         rules: settings.model.rules(),
         balance: settings.balance,
+        limits: FixedLimits::default(),
         retention: RetentionConfig::default(),
         detection_ms: settings.failures.detection_ms,
         nodes: 3,
@@ -326,7 +328,7 @@ impl FakeStore {
             | StoreRequest::ReadRecord
             | StoreRequest::SwapRecord(_)
             | StoreRequest::WriteOutage { .. }
-            | StoreRequest::PruneOutages
+            | StoreRequest::PruneOutages(_)
             | StoreRequest::Compact(_)
             | StoreRequest::MergeSizes { .. } => {
                 return StoreReply::Committed(self.revision);

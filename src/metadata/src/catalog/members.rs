@@ -25,8 +25,6 @@ use crate::catalog::command::{AdminError, NodeCommand};
 /// Maximum number of nodes of a cluster.
 pub const MAX_NODES: usize = 1_000;
 
-/// Number of forgotten nodes at which their entries are deleted.
-const MAX_FORGOTTEN: usize = 256;
 /// Maximum number of groups that a message names.
 const MAX_LISTED_GROUPS: usize = 4;
 
@@ -290,9 +288,9 @@ impl MemberStates {
         }
     }
 
-    /// Forgets a node that holds no lease.
-    pub fn forget(&mut self, name: &NodeName) {
-        if self.with_state(MemberState::Forgotten).count() >= MAX_FORGOTTEN {
+    /// Forgets a node that holds no lease. If `max_forgotten` others are forgotten already, their entries are deleted.
+    pub fn forget(&mut self, name: &NodeName, max_forgotten: usize) {
+        if self.with_state(MemberState::Forgotten).count() >= max_forgotten {
             self.nodes.retain(|_, member| !member.is_forgotten());
             self.deletions = self.deletions.saturating_add(1);
         }
@@ -414,4 +412,35 @@ fn natural_key(name: &str) -> Vec<(usize, &[u8])> {
         .chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
     let digits = |part: &[u8]| part.iter().filter(|byte| byte.is_ascii_digit()).count();
     parts.map(|part| (digits(part), part)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merge_keeps_a_join_that_only_the_other_version_has() {
+        let name = NodeName::from("node1");
+        for (before, after) in [
+            (MemberState::Joining, MemberState::Member),
+            (MemberState::Removed, MemberState::Removing),
+        ] {
+            let mut members = MemberStates::default();
+            members.set(&name, before);
+            members.merge(&MemberStates::new(std::slice::from_ref(&name)), false);
+            assert_eq!(members.get(&name), Some(after));
+        }
+    }
+
+    #[test]
+    fn merge_keeps_the_later_replacement_in_either_order() {
+        let names = [NodeName::from("node1")];
+        let old = MemberStates::new(&names);
+        let mut new = old.clone();
+        new.replace(&names[0]);
+        for (mut merged, other) in [(old.clone(), &new), (new.clone(), &old)] {
+            merged.merge(other, true);
+            assert_eq!(merged, new);
+        }
+    }
 }

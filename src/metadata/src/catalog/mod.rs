@@ -8,6 +8,7 @@ pub mod command;
 pub mod duration;
 pub mod error;
 pub mod ignite;
+pub mod limits;
 pub mod members;
 pub mod node_names;
 mod placement;
@@ -132,6 +133,7 @@ impl Catalog {
         RetentionConfig {
             batches_ms: millis(batches),
             sizes_ms: millis(store.retain_sizes),
+            cleanup_interval_ms: self.record.limits.cleanup_interval_ms,
         }
     }
 
@@ -228,16 +230,8 @@ impl Catalog {
 
     /// The record with other members.
     pub fn with_members(&self, members: MemberStates) -> ClusterRecord {
-        let mut record = ClusterRecord {
-            members,
-            ..self.record.clone()
-        };
-        let placement = record.placement();
-        Arc::make_mut(&mut record.pinned).retain(|group, assignment| {
-            placement.refit(*group, &mut assignment.stable, &self.placement);
-            placement.refit(*group, &mut assignment.pending, &self.placement);
-            true
-        });
+        let mut record = self.record.clone();
+        record.set_members(members);
         record
     }
 
@@ -409,7 +403,9 @@ mod tests {
         match state {
             MemberState::Member => members.join(&name.into()),
             MemberState::Replaced => members.replace(&name.into()),
-            MemberState::Forgotten => members.forget(&name.into()),
+            MemberState::Forgotten => {
+                members.forget(&name.into(), limits::FixedLimits::default().forgotten_nodes)
+            }
             _ => members.set(&name.into(), state),
         }
         catalog.with_record(catalog.with_members(members))

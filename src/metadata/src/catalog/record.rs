@@ -15,14 +15,13 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::catalog::command::CommandId;
 use crate::catalog::error::InvalidRecord;
 use crate::catalog::ignite::IgniteCluster;
+use crate::catalog::limits::FixedLimits;
 use crate::catalog::members::{MAX_NODES, MemberStates};
 use crate::catalog::placement::Placement;
 use crate::catalog::rules::Model;
+use crate::catalog::setting::check_ranges;
 use crate::catalog::settings::StoredSettings;
 use crate::catalog::tables::Tables;
-
-/// Number of versions that a record lists.
-const MAX_HISTORY: usize = 64;
 
 /// Everything that the drivers of a cluster share, except the leases. It is stored as JSON.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -53,6 +52,9 @@ pub struct ClusterRecord {
     pub is_unused_copy: bool,
     /// The settings.
     pub settings: StoredSettings,
+    /// The limits. They are stored only if a simulation has lowered them.
+    #[serde(default, skip_serializing_if = "FixedLimits::are_default")]
+    pub limits: FixedLimits,
     /// The groups whose replicas are not placed by hash, because they were imported or moved.
     #[serde(serialize_with = "pack", deserialize_with = "unpack")]
     pub pinned: Arc<Assignments>,
@@ -142,7 +144,7 @@ impl ClusterRecord {
             parent: crc32fast::hash(parent),
             last_table: self.tables.last_id,
         });
-        if self.history.len() > MAX_HISTORY {
+        if self.history.len() > self.limits.record_versions {
             self.history.pop_front();
         }
     }
@@ -159,6 +161,12 @@ impl ClusterRecord {
         if self.earlier_lease_ms > Some(MAX_LEASE_INTERVAL_MS) {
             return Err(InvalidRecord("`earlier_lease_ms` is not valid".to_owned()));
         }
+        if !self.limits.are_default() {
+            check_ranges(
+                FixedLimits::KEYS.iter(),
+                &serde_json::json!({ "limits": self.limits }),
+            )?;
+        }
         // The batches of an imported cluster can be read although it can't be simulated.
         if self.kind != ClusterKind::Real {
             return Ok(());
@@ -168,6 +176,8 @@ impl ClusterRecord {
             "model"
         } else if !(1..=MAX_NODES).contains(&(self.replicas as usize)) {
             "replicas"
+        } else if !self.limits.are_default() {
+            "limits"
         } else if !self.members.has_valid_names() {
             "members"
         } else {
@@ -205,10 +215,26 @@ impl ClusterRecord {
         };
         merged.tables.last_id = merged.tables.last_id.max(other.tables.last_id);
         merged.earlier_lease_ms = merged.earlier_lease_ms.min(other.earlier_lease_ms);
+        let mut members = merged.members.clone();
+        members.merge(&other.members, self.version() == stored.version());
+        merged.set_members(members);
         merged
-            .members
-            .merge(&other.members, self.version() == stored.version());
-        merged
+    }
+
+    /// Replaces the members, and fits the pinned replicas to them. A group that loses all of these is placed by hash again.
+    pub(super) fn set_members(&mut self, members: MemberStates) {
+        if self.pinned.is_empty() || self.members == members {
+            self.members = members;
+            return;
+        }
+        let before = self.placement();
+        self.members = members;
+        let placement = self.placement();
+        Arc::make_mut(&mut self.pinned).retain(|group, assignment| {
+            placement.refit(*group, &mut assignment.stable, &before);
+            placement.refit(*group, &mut assignment.pending, &before);
+            !assignment.stable.is_empty()
+        });
     }
 
     pub(super) fn placement(&self) -> Placement {

@@ -2,6 +2,8 @@
 
 use leasehold_format::codec::Format;
 
+use crate::catalog::limits::FixedLimits;
+
 /// How batches are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StorageFormat {
@@ -39,6 +41,8 @@ pub struct RetentionConfig {
     pub batches_ms: u64,
     /// Single size rows, before they are merged. They are kept at least as long as their batches.
     pub sizes_ms: u64,
+    /// Interval at which expired history is deleted.
+    pub cleanup_interval_ms: u64,
 }
 
 impl Default for RetentionConfig {
@@ -47,12 +51,10 @@ impl Default for RetentionConfig {
         Self {
             batches_ms: 10 * 60 * 1000,
             sizes_ms: 24 * 60 * 60 * 1000,
+            cleanup_interval_ms: FixedLimits::default().cleanup_interval_ms,
         }
     }
 }
-
-/// Interval at which expired history is deleted, milliseconds.
-pub(crate) const CHECK_INTERVAL_MS: u64 = 60_000;
 
 /// Decides when history expires. Times are milliseconds since the Unix epoch.
 #[derive(Debug)]
@@ -82,14 +84,15 @@ impl Retention {
         }
     }
 
-    /// Returns the history that has expired, once a minute.
+    /// Returns the history that has expired, once in each cleanup interval.
     pub fn take_expired(&mut self, time: u64) -> Option<ExpiredHistory> {
         if time < self.next_check {
             return None;
         }
-        self.next_check = time + CHECK_INTERVAL_MS;
+        let interval_ms = self.config.cleanup_interval_ms;
+        self.next_check = time + interval_ms;
         // The revision of a batch is found by its size row, also to delete it at the next check.
-        let rows_ms = self.config.batches_ms.saturating_add(CHECK_INTERVAL_MS);
+        let rows_ms = self.config.batches_ms.saturating_add(interval_ms);
         Some(ExpiredHistory {
             batches: time.saturating_sub(self.config.batches_ms),
             size_keys: time.saturating_sub(rows_ms),
@@ -108,6 +111,7 @@ mod tests {
             let mut retention = Retention::new(RetentionConfig {
                 batches_ms: 100_000,
                 sizes_ms,
+                cleanup_interval_ms: 60_000,
             });
             let expired = retention.take_expired(1_000_000).unwrap();
             assert_eq!(expired.batches, 900_000);

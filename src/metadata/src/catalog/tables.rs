@@ -12,9 +12,6 @@ use crate::catalog::error::InvalidRecord;
 /// Maximum number of groups: the limit of the readers of batches.
 pub const MAX_GROUPS: u64 = 16 * 1024 * 1024;
 
-/// Number of ranges that the cluster record has with the names of their fields.
-const NAMED_RANGES: usize = 64;
-
 /// Tables and zones by kind and id, each with its number of partitions.
 pub type Objects = BTreeMap<(GroupKind, i32), u32>;
 
@@ -50,8 +47,8 @@ struct StoredTables {
     last_id: i32,
 }
 
-/// Each command stores the whole record, and a cluster can have thousands of ranges. So only the first [`NAMED_RANGES`] have a
-/// form that is easy to read. The others take an eighth of that.
+/// Each command stores the whole record, and a cluster can have thousands of ranges. So only the first range of
+/// each kind has the names of its fields. The others take an eighth of that.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 enum StoredRange {
@@ -66,7 +63,7 @@ impl From<Tables> for StoredTables {
         let mut previous: Option<IdRange> = None;
         for range in tables.ranges {
             ranges.push(match previous {
-                Some(previous) if ranges.len() >= NAMED_RANGES && previous.kind == range.kind => {
+                Some(previous) if previous.kind == range.kind => {
                     let gap = range.first.abs_diff(previous.last) - 1;
                     StoredRange::Short(gap, range.len() as u32, range.partitions)
                 }
@@ -310,7 +307,7 @@ mod tests {
         tables.create(1_000, 25).unwrap();
         tables.remove(&(75..=94)).unwrap();
         let json = serde_json::to_string(&tables).unwrap();
-        let end = r#""first":64,"last":64,"partitions":2},[0,10,25],[20,970,25]],"last_id":1064}"#;
+        let end = r#"[0,1,2],[0,10,25],[20,970,25]],"last_id":1064}"#;
         assert!(json.ends_with(end), "{json}");
         assert_eq!(decode(&json), Ok(tables));
     }

@@ -104,6 +104,7 @@ impl Exchange {
             min_bytes: self.min_bytes,
             flush_ms: self.flush_ms,
             queue_bytes: self.queue_bytes,
+            ..BatchingConfig::default()
         }
     }
 

@@ -6,7 +6,7 @@
 //!
 //! All times are cluster time in milliseconds since the Unix epoch. A renewal of unchanged leases takes constant time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use leasehold_format::model::batch::LeaseBatch;
@@ -33,6 +33,9 @@ const MIN_REPORTED_MS: u64 = 500;
 
 /// Maximum number of changed outages that wait to be stored. The oldest one is dropped.
 const MAX_UNSTORED: usize = 1_024;
+
+/// Number of ended outages that a new one is compared with.
+const MAX_LAST_ENDED: usize = 8;
 
 /// Why a group has no valid lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -102,9 +105,13 @@ pub struct OutageDetector {
     expirations: Option<ServedExpirations>,
     /// If the store has lost the last renewals: the latest expiration that a node has reported.
     lost_until: Option<u64>,
+    /// The groups whose accepted lease the store has lost. Their holders stop serving at the next batch.
+    undone: Vec<GroupId>,
     /// The start of each lease that its holder has reported as stale, and the time of that report.
     stale: GroupMap<(HybridTimestamp, u64)>,
     open: Vec<OpenOutage>,
+    /// The outages that have ended last, newest first.
+    last_ended: VecDeque<Arc<OutageRecord>>,
     last_number: u64,
     last_end_ms: u64,
     /// The latest end of an outage that another driver has recorded.
@@ -134,8 +141,10 @@ impl OutageDetector {
             written_at: 0,
             expirations: None,
             lost_until: None,
+            undone: Vec::new(),
             stale: GroupMap::new(),
             open: Vec::new(),
+            last_ended: VecDeque::new(),
             last_number: 0,
             last_end_ms: 0,
             recorded_until: 0,
@@ -399,13 +408,34 @@ impl OutageDetector {
 
     // Batches
 
-    /// The driver has become active, and continues the outages that an earlier one has stored.
+    /// The driver has become active, and continues the outages that an earlier one has stored. If it was not
+    /// [deactivated](Self::deactivate) since the last call, it also keeps its own outages, and stores the lost ones again.
     pub fn activate(&mut self, stored: StoredOutages, now: u64) {
         self.evidence.activated_at = Some(now);
-        self.last_number = stored.progress.number;
+        self.last_number = self.last_number.max(stored.progress.number);
+        for ended in self.last_ended.clone() {
+            let number = ended.outage.number;
+            if number > stored.progress.number
+                || stored.open.iter().any(|open| open.outage.number == number)
+            {
+                self.enqueue(ended);
+            }
+        }
+        for outage in &mut self.open {
+            outage.is_changed = true;
+        }
         self.last_end_ms = stored.progress.end_ms;
         self.recorded_until = stored.progress.end_ms;
         for mut record in stored.open {
+            let number = record.outage.number;
+            if self.unstored.contains_key(&number)
+                || self
+                    .open
+                    .iter()
+                    .any(|open| open.record.outage.number == number)
+            {
+                continue;
+            }
             if std::mem::take(&mut record.is_preview) {
                 self.evidence.diagnose_preview(&mut record, now);
             }
@@ -415,7 +445,7 @@ impl OutageDetector {
                 self.evidence
                     .step(now, StepKind::DriverActive, text, setting),
             );
-            self.last_number = self.last_number.max(record.outage.number);
+            self.last_number = self.last_number.max(number);
             self.open_changes.push(Arc::new(record.clone()));
             self.open.push(OpenOutage::from_record(record));
         }
@@ -425,10 +455,24 @@ impl OutageDetector {
     pub fn deactivate(&mut self) {
         self.open.clear();
         self.unstored.clear();
+        self.last_ended.clear();
+        self.last_number = 0;
     }
 
     /// Takes leases that do not follow the previous ones: those that the driver has read from the store.
     pub fn load(&mut self, batch: &LeaseBatch, now: u64) {
+        let is_undone = |old: &&Row| {
+            batch
+                .get(old.group())
+                .is_none_or(|new| !new.is_accepted() && new.start() <= old.start())
+        };
+        let is_valid = |expiration: HybridTimestamp| expiration.physical() > now;
+        self.undone = self
+            .batch
+            .accepted_expiring(is_valid)
+            .filter(is_undone)
+            .map(Row::group)
+            .collect();
         self.batch = batch.clone();
         self.expirations = None;
         let stored = self.latest_expirations().into_values().max();
@@ -452,6 +496,13 @@ impl OutageDetector {
     pub fn on_batch(&mut self, batch: &LeaseBatch, written_at: u64, now: u64, groups: Groups<'_>) {
         if let Some(until) = self.lost_until {
             self.interrupt_lost(until.min(now), groups);
+        }
+        if !self.undone.is_empty() {
+            let undone = std::mem::take(&mut self.undone).into_iter();
+            self.open_for_lost_writes(
+                now,
+                undone.filter(|group| groups.assignments.contains_key(group)),
+            );
         }
         self.find_expired(now, groups);
         if !self.batch.shares_rows_with(batch) {
@@ -524,8 +575,8 @@ impl OutageDetector {
             .filter(|row| !self.is_waiting(row.group()))
     }
 
-    /// The expiration of a lease. Its holder knows a later one if it has a batch that this driver has not seen stored,
-    /// and that was written in time to renew the lease.
+    /// The expiration of a lease. Its holder knows a later one if it has batches that this driver has not seen stored,
+    /// and that were written in time to renew the lease.
     fn expiration(&self, row: &Row) -> u64 {
         if let Some(&(start, at)) = self.stale.get(&row.group())
             && start == row.start()
@@ -535,7 +586,7 @@ impl OutageDetector {
         let stored = row.expiration(self.batch.common_expiration()).physical();
         let applied = || self.evidence.node(self.batch.holder_id(row)).applied;
         match row.own_expiration().is_none().then(applied).flatten() {
-            Some(batch) if batch.time > self.written_at && batch.time <= stored => {
+            Some(batch) if batch.time > self.written_at && batch.renewed_since <= stored => {
                 stored.max(batch.expiration)
             }
             _ => stored,
@@ -655,7 +706,18 @@ impl OutageDetector {
 
     fn interrupt_lapsed(&mut self, lapses: BTreeMap<Lapse, Vec<GroupId>>, now: u64) {
         for (lapse, groups) in lapses {
-            let diagnosis = self.evidence.diagnose(&lapse, now);
+            let mut diagnosis = self.evidence.diagnose(&lapse, now);
+            // A node can get leases after its crash, until that is detected. Other nodes have served those groups meanwhile.
+            let starts = groups
+                .iter()
+                .filter_map(|group| Some(self.batch.get(*group)?.start().physical()));
+            diagnosis.from = diagnosis.from.max(starts.min().unwrap_or(0).min(lapse.at));
+            // An outage can seem to have ended, for example at the renewal of a stale lease. Its time must not count twice.
+            for ended in &self.last_ended {
+                if groups.iter().all(|group| ended.groups.contains(group)) {
+                    diagnosis.from = diagnosis.from.max(ended.outage.to_ms.unwrap_or(0));
+                }
+            }
             self.interrupt(diagnosis, lapse.at, lapse.holder, groups);
         }
     }
@@ -663,6 +725,10 @@ impl OutageDetector {
     /// Opens an outage of all groups, because the store has lost their renewals.
     fn interrupt_lost(&mut self, from: u64, groups: Groups<'_>) {
         self.lost_until = None;
+        self.open_for_lost_writes(from, groups.assignments.keys().copied());
+    }
+
+    fn open_for_lost_writes(&mut self, from: u64, groups: impl Iterator<Item = GroupId>) {
         self.expirations = None;
         let text = "the nodes' leases ended, and the store had lost their last renewals";
         let diagnosis = Diagnosis {
@@ -672,8 +738,7 @@ impl OutageDetector {
             steps: vec![self.evidence.step(from, StepKind::LeaseExpired, text, None)],
         };
         let mut outage = OpenOutage::new(&diagnosis, false);
-        let all = groups.assignments.keys().copied();
-        outage.add_groups(all.filter(|group| !self.is_waiting(*group)).collect());
+        outage.add_groups(groups.filter(|group| !self.is_waiting(*group)).collect());
         if !outage.waiting.is_empty() {
             self.open.push(outage);
         }
@@ -835,8 +900,19 @@ impl OutageDetector {
     fn end(&mut self, mut outage: OpenOutage, now: u64) {
         let to = now.max(outage.record.outage.from_ms);
         for holder in &outage.holders {
-            let node = self.evidence.node_mut(*holder);
-            node.recorded_until = node.recorded_until.max(to);
+            // If the holder has kept other leases meanwhile, what it reports about that time still counts for those.
+            let is_kept = |row: &Row| {
+                self.batch.holder_id(row) == *holder
+                    && row.start().physical() < outage.record.outage.from_ms
+                    && !outage.record.groups.contains(&row.group())
+            };
+            if !self
+                .served_rows(|expiration| expiration.physical() > to)
+                .any(is_kept)
+            {
+                let node = self.evidence.node_mut(*holder);
+                node.recorded_until = node.recorded_until.max(to);
+            }
         }
         if !outage.assign_number(&mut self.last_number, to) {
             return;
@@ -848,7 +924,10 @@ impl OutageDetector {
         record.outage.to_ms = Some(to);
         record.outage.unserved = 0;
         self.last_end_ms = self.last_end_ms.max(to);
-        self.enqueue(Arc::new(record));
+        let record = Arc::new(record);
+        self.last_ended.truncate(MAX_LAST_ENDED - 1);
+        self.last_ended.push_front(record.clone());
+        self.enqueue(record);
     }
 
     // Results

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use leasehold_format::model::ids::{Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::NodeReport;
 use leasehold_format::model::topology::Topology;
+use leasehold_injected_bugs::{Bug, bug_enabled};
 
 use crate::catalog::duration::millis_text;
 use crate::catalog::rules::Model;
@@ -102,6 +103,8 @@ pub(crate) struct ServiceDowntime {
 pub(crate) struct AppliedBatch {
     pub time: u64,
     pub expiration: u64,
+    /// The time of the earliest reported batch from which each later one was written before the leases had expired.
+    pub renewed_since: u64,
 }
 
 /// The cause of an outage, and the observations that show it.
@@ -173,12 +176,17 @@ impl Evidence {
         // The expiration of a batch without accepted leases is far in the future.
         let max_ms = 2 * self.timings.lease_interval_ms;
         let renewals = applied.filter(|batch| batch.expiration < batch.time + max_ms);
-        renewals.map(|batch| batch.expiration).max()
+        // A batch without any lease has no expiration, and has ended the leases of its nodes.
+        renewals.map(|batch| batch.expiration.max(batch.time)).max()
     }
 
     /// The nodes that are up, and have sent no report for so long that they count as unreachable. With each, the time from which it
     /// has no confirmed lease that is in no outage. Nodes with a missed renewal are left out.
     pub(crate) fn silent_nodes(&self, now: u64) -> Vec<(NodeId, u64)> {
+        let mut silent_ms = self.timings.unreachable_after_ms() + MAX_REPORT_INTERVAL_MS;
+        if bug_enabled(Bug::SilentTooEarly) {
+            silent_ms = MAX_REPORT_INTERVAL_MS;
+        }
         let silent = self.nodes.iter().filter_map(|(id, node)| {
             let reported_at = node
                 .reported_at
@@ -187,8 +195,7 @@ impl Evidence {
             let confirmed_until = applied
                 .expiration
                 .min(applied.time + self.timings.lease_interval_ms);
-            let is_silent =
-                now > reported_at + self.timings.unreachable_after_ms() + MAX_REPORT_INTERVAL_MS;
+            let is_silent = now > reported_at + silent_ms;
             is_silent.then(|| {
                 (
                     *id,
@@ -213,6 +220,12 @@ impl Evidence {
         node.applied = applied.map(|(time, until)| AppliedBatch {
             time: time.physical(),
             expiration: until.physical(),
+            renewed_since: match node.applied {
+                Some(last) if (last.time..=last.expiration).contains(&time.physical()) => {
+                    last.renewed_since
+                }
+                _ => time.physical(),
+            },
         });
         Some(previous)
     }
@@ -338,6 +351,9 @@ impl Evidence {
         } else if lapse.is_left_out || !self.blame_driver(lapse.expiration, now, &mut diagnosis) {
             self.blame_holder(lapse, renewed_at, &mut diagnosis);
         }
+        if diagnosis.cause.is_planned() {
+            self.find_crash_before_end(lapse, &mut diagnosis);
+        }
         if let Some(time) = self.activated_at.filter(|time| *time > renewed_at) {
             if diagnosis.cause.is_planned() && time > lapse.at {
                 diagnosis.cause = OutageCause::NoDriver;
@@ -349,6 +365,26 @@ impl Evidence {
                 .push(self.step(time, StepKind::DriverActive, text, setting));
         }
         diagnosis
+    }
+
+    /// A holder serves and reports until its lease ends as planned. If its reports have stopped before, it has crashed, and
+    /// the outage has started then.
+    fn find_crash_before_end(&self, lapse: &Lapse, diagnosis: &mut Diagnosis) {
+        let node = self.node(lapse.holder.id);
+        let Some(time) = node
+            .reported_at
+            .filter(|time| time + node.report_interval + MAX_REPORT_INTERVAL_MS < lapse.at)
+        else {
+            return;
+        };
+        let text = format!("last report of {}", lapse.holder.name);
+        diagnosis
+            .steps
+            .push(self.step(time, StepKind::LastReport, text, None));
+        diagnosis.from = time + node.report_interval / 2;
+        if diagnosis.cause == OutageCause::LeaseMoved {
+            diagnosis.cause = OutageCause::NodeLost;
+        }
     }
 
     /// Decides why all leases have expired, for an outage that was stored while no driver was active.

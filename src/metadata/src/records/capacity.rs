@@ -12,7 +12,6 @@ use crate::catalog::duration::millis_text;
 use crate::catalog::error::SettingError;
 use crate::catalog::record::ClusterKind;
 use crate::catalog::settings::Layout;
-use crate::catalog::storage_policy::CHECK_INTERVAL_MS;
 use crate::counted::count;
 
 /// The partitions that a driver process may have for each millisecond of the lease interval. Some of its steps handle all
@@ -102,7 +101,11 @@ fn lowest_limit(store: &dyn Metastorage, catalog: &Catalog) -> Limit {
     if settings.store.layout == Layout::Full
         && let Some(usage) = store.quota_usage()
     {
-        let batches = CHECK_INTERVAL_MS.div_ceil(settings.timings.renewal_interval_ms());
+        let batches = catalog
+            .record()
+            .limits
+            .cleanup_interval_ms
+            .div_ceil(settings.timings.renewal_interval_ms());
         limit.lower_to(
             groups_in(usage.quota_bytes / 3 / batches, catalog),
             format!(

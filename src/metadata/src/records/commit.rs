@@ -61,7 +61,9 @@ pub(super) fn batch_conditions(write: &BatchWrite) -> Vec<Condition> {
 
     // Each batch is stored with a size row, whose key has the time of the batch. A restored store uses revisions again, but
     // that key belongs to one batch only. The driver knows the previous time from the reply to one of its writes.
-    if let Some(time) = write.previous_time {
+    if let Some(time) = write.previous_time
+        && !bug_enabled(Bug::SizeRowNotCompared)
+    {
         conditions.push(Condition::ModRevision(
             size_key(time),
             write.previous_revision,

@@ -9,6 +9,7 @@ use leasehold_metastorage::store::{
 use thiserror::Error;
 
 use crate::catalog::Catalog;
+use crate::catalog::limits::FixedLimits;
 use crate::records::cluster::RECORD_KEY;
 use crate::records::keys::{HEARTBEAT_KEY, LEASE_PREFIX, WAITS_KEY, decode_time};
 use crate::records::read::read;
@@ -127,7 +128,8 @@ pub fn copy_cluster(
         )?;
     }
 
-    while let Some(merge) = merge_transaction(source, u64::MAX, u64::MAX)? {
+    while let Some(merge) = merge_transaction(source, u64::MAX, u64::MAX, &FixedLimits::default())?
+    {
         source.invoke(merge)?;
     }
     let (mut puts, mut bytes) = (Vec::new(), 0);

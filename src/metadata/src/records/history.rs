@@ -15,6 +15,8 @@ use leasehold_format::model::row::Row;
 pub(crate) struct HistoryChecker {
     max_skew: u64,
     last: LeaseBatch,
+    /// Whether a denied lease of `last` has the common expiration, so that a renewal would prolong it.
+    is_common_denied: bool,
     ended_leases: GroupMap<EndedLeases>,
     /// The latest stored Done of each node.
     done_until: BTreeMap<NodeId, HybridTimestamp>,
@@ -41,6 +43,7 @@ impl HistoryChecker {
         Self {
             max_skew,
             last: LeaseBatch::default(),
+            is_common_denied: false,
             ended_leases: GroupMap::new(),
             done_until: BTreeMap::new(),
         }
@@ -56,6 +59,17 @@ impl HistoryChecker {
     pub(crate) fn check(&mut self, batch: &LeaseBatch, is_done_known: bool) -> Vec<String> {
         let mut violations = Vec::new();
         let last = std::mem::replace(&mut self.last, batch.clone());
+        // Most batches only renew, and need no look at each lease.
+        if last.shares_rows_with(batch)
+            && last.common_expiration() <= batch.common_expiration()
+            && !self.is_common_denied
+        {
+            return violations;
+        }
+        self.is_common_denied = batch
+            .rows()
+            .iter()
+            .any(|row| !row.is_prolongable() && row.own_expiration().is_none());
         let mut old_rows = last.rows().iter().peekable();
         for row in batch.rows() {
             while let Some(removed) = old_rows.next_if(|old| old.group() < row.group()) {

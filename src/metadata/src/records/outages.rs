@@ -17,6 +17,7 @@ use leasehold_metastorage::store::{
     Bytes, Condition, Entry, Metastorage, Op, Range, StoreError, Transaction,
 };
 
+use crate::catalog::limits::FixedLimits;
 use crate::catalog::record::ClusterKind;
 use crate::outages::{Outage, OutageProgress, OutageRecord, StoredOutages};
 use crate::records::checksum::with_checksum;
@@ -31,10 +32,7 @@ const ENDED_PREFIX: &[u8] = b"outage/ended/";
 /// Key of the [`OutageProgress`]: three big-endian u64.
 const LAST_KEY: &[u8] = b"outage/last";
 
-/// Maximum number of ended outages that are kept.
-pub const MAX_OUTAGES: usize = 10_000;
-
-/// Maximum size of their values, bytes.
+/// Maximum size of the values of all ended outages, bytes.
 const MAX_BYTES: usize = 16 << 20;
 
 /// The oldest outages are deleted after this number of new ones.
@@ -184,7 +182,7 @@ pub fn write_all(
             ..Transaction::default()
         })?;
     }
-    prune(store).map(drop)
+    prune(store, FixedLimits::default().kept_outages).map(drop)
 }
 
 /// Stores an outage if the conditions hold. Returns the store's revision, or `None` if they don't. An outage that has ended
@@ -207,12 +205,12 @@ pub fn write(
 }
 
 /// Deletes the oldest ended outages above the limits of their number and their size. Returns the store's revision.
-pub(super) fn prune(store: &dyn Metastorage) -> Result<u64, StoreError> {
+pub(super) fn prune(store: &dyn Metastorage, kept: usize) -> Result<u64, StoreError> {
     let (mut count, mut bytes, mut surplus) = (0, 0, Vec::new());
     scan_ended::<StoreError>(store, |entry| {
         count += 1;
         bytes += entry.value.len();
-        if count > MAX_OUTAGES || (count > 1 && bytes > MAX_BYTES) {
+        if count > kept || (count > 1 && bytes > MAX_BYTES) {
             surplus.push(Op::Delete(entry.key.clone()));
         }
         Ok(())
@@ -494,9 +492,25 @@ mod tests {
     }
 
     #[test]
+    fn damaged_progress_is_taken_from_the_last_outage() {
+        let store = MemoryStore::new();
+        let ended = Arc::new(record(7, Some(2_000), GroupSet::default()));
+        write(&store, Vec::new(), ended, OutageProgress::default()).unwrap();
+        let success = vec![Op::Put(LAST_KEY.into(), b"damaged".as_slice().into())];
+        store
+            .invoke(Transaction {
+                success,
+                ..Transaction::default()
+            })
+            .unwrap();
+        let progress = read_stored(&store).unwrap().progress;
+        assert_eq!((progress.number, progress.end_ms), (7, 2_000));
+    }
+
+    #[test]
     fn only_the_newest_outages_are_kept() {
         let store = MemoryStore::new();
-        let count = MAX_OUTAGES as u64 + 200;
+        let count = FixedLimits::default().kept_outages as u64 + 200;
         let records =
             (1..=count).map(|number| Arc::new(record(number, Some(2_000), GroupSet::default())));
         write_all(
@@ -507,6 +521,6 @@ mod tests {
         .unwrap();
         let listed = list(&store, &OutageFilter::default(), &[]).unwrap();
         assert_eq!((listed.deleted, listed.outages[0].number), (200, 201));
-        assert_eq!(listed.outages.len(), MAX_OUTAGES);
+        assert_eq!(listed.outages.len(), FixedLimits::default().kept_outages);
     }
 }

@@ -12,6 +12,7 @@ use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_metastorage::store::{Bytes, Revision};
 
 use crate::catalog::Catalog;
+use crate::catalog::limits::FixedLimits;
 use crate::catalog::storage_policy::StorageFormat;
 use crate::catalog::timings::Waits;
 use crate::outages::{OutageProgress, OutageRecord, StoredOutages};
@@ -60,8 +61,8 @@ pub enum StoreRequest {
         /// What is stored with it.
         progress: OutageProgress,
     },
-    /// Delete the oldest outages, if there are too many.
-    PruneOutages,
+    /// Delete the oldest outages, if more than this number have ended.
+    PruneOutages(usize),
     /// Delete the store's history up to a revision.
     Compact(Revision),
     /// Find the history to compact: that before the last batch before this time, milliseconds since the Unix epoch. Newer
@@ -75,6 +76,8 @@ pub enum StoreRequest {
         pack_before: u64,
         /// Rows of this time and later are not merged. It is not after `pack_before`.
         merge_before: u64,
+        /// How many rows are packed and merged at a time. Boxed, because every event of a simulation is as large as a request.
+        limits: Box<FixedLimits>,
     },
 }
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
 
 use crate::catalog::Catalog;
-use crate::catalog::storage_policy::CHECK_INTERVAL_MS;
 use crate::records::cluster::RECORD_KEY;
 use crate::records::read::ReadError;
 use crate::records::{quota, sizes};
@@ -28,6 +28,9 @@ pub(super) fn find_expired(
             Err(_) if by_size.is_some() => None,
             Err(error) => return Err(error),
         };
+    }
+    if bug_enabled(Bug::HistoryNotCompacted) {
+        by_age = None;
     }
     Ok(by_age.max(by_size))
 }
@@ -58,7 +61,8 @@ fn retain_history(
         return Ok(None);
     };
     // If the drivers stop now, all history has expired after the retention time.
-    let valid_ms = catalog.retention().batches_ms.min(MAX_RETAINED_MS) + 2 * CHECK_INTERVAL_MS;
+    let valid_ms = catalog.retention().batches_ms.min(MAX_RETAINED_MS)
+        + 2 * catalog.record().limits.cleanup_interval_ms;
     let from = expired.unwrap_or(record.create_revision);
     store
         .retain_history(from, Duration::from_millis(valid_ms))

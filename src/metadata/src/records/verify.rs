@@ -9,6 +9,7 @@ use leasehold_format::codec::delta::DeltaFrame;
 use leasehold_format::codec::naive_size;
 use leasehold_format::codec::record::decode_record;
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Revision, StoreError, WatchEvent};
 use serde::Serialize;
 
@@ -74,6 +75,7 @@ pub fn verify(store: &dyn Metastorage, max_skew: u64) -> Result<VerifyReport, St
         history_checker: HistoryChecker::new(max_skew),
         done_known_from: 0,
         state: None,
+        sized: None,
         report: VerifyReport {
             revision: store.revision()?,
             compacted: store.compacted_revision()?,
@@ -94,6 +96,8 @@ struct Verifier<'a> {
     done_known_from: Revision,
     /// The leases after the last batch; `None` if they are unknown because of damage.
     state: Option<StoredState>,
+    /// The last batch whose naive size was computed, and that size. A renewal does not change it.
+    sized: Option<(LeaseBatch, usize)>,
     report: VerifyReport,
 }
 
@@ -265,7 +269,7 @@ impl Verifier<'_> {
             if let Some(error) = find_damage(entry) {
                 self.add_finding(revision, Some(key), error.to_string());
             }
-            if key == DONE_KEY {
+            if key == DONE_KEY && !bug_enabled(Bug::VerifyIgnoresDone) {
                 self.history_checker
                     .record_done(decode_done(entry).unwrap_or_default());
             }
@@ -319,6 +323,11 @@ impl Verifier<'_> {
             Ok(record) => record.format.name(),
             Err(_) => DELTA_FORMAT,
         };
+        self.sized
+            .take_if(|(sized, _)| !sized.shares_rows_with(batch));
+        let (_, naive_bytes) = self
+            .sized
+            .get_or_insert_with(|| (batch.clone(), naive_size(batch)));
         let fields = [
             ("leases", row.leases.to_string(), batch.len().to_string()),
             (
@@ -329,7 +338,7 @@ impl Verifier<'_> {
             (
                 "naive_bytes",
                 row.naive_bytes.to_string(),
-                naive_size(batch).to_string(),
+                naive_bytes.to_string(),
             ),
             ("format", row.format, format.to_owned()),
         ];

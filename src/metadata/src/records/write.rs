@@ -10,6 +10,7 @@ use leasehold_metastorage::store::{
     Bytes, Condition, Entry, Metastorage, Op, Range, Revision, StoreError, Transaction,
 };
 
+use crate::catalog::limits::FixedLimits;
 use crate::records::capacity::check_capacity;
 use crate::records::checksum::with_checksum;
 use crate::records::cluster::{RECORD_KEY, swap_record};
@@ -94,7 +95,7 @@ pub fn execute_request(
             let refused = || StoreReply::Unavailable("another driver is active".to_owned());
             revision.map_or_else(refused, StoreReply::Committed)
         }),
-        StoreRequest::PruneOutages => outages::prune(store).map(StoreReply::Committed),
+        StoreRequest::PruneOutages(kept) => outages::prune(store, kept).map(StoreReply::Committed),
         StoreRequest::Compact(revision) => store
             .compact(revision)
             .map(|()| StoreReply::Committed(revision)),
@@ -103,11 +104,13 @@ pub fn execute_request(
             epoch,
             pack_before,
             merge_before,
+            limits,
         } => merge_sizes(
             store,
             unchanged(EPOCH_KEY, epoch),
             pack_before,
             merge_before,
+            &limits,
         ),
     };
     result.unwrap_or_else(|error| match error {
@@ -361,8 +364,10 @@ fn merge_sizes(
     is_own_epoch: Condition,
     pack_before: u64,
     merge_before: u64,
+    limits: &FixedLimits,
 ) -> Result<StoreReply, StoreError> {
-    let Some(mut transaction) = sizes::merge_transaction(store, pack_before, merge_before)? else {
+    let Some(mut transaction) = sizes::merge_transaction(store, pack_before, merge_before, limits)?
+    else {
         return store.revision().map(StoreReply::Committed);
     };
     transaction.conditions.push(is_own_epoch);

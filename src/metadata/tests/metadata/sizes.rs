@@ -65,6 +65,7 @@ fn merge(store: &MemoryStore, before: u64) {
 
 fn pack_and_merge(store: &MemoryStore, pack_before: u64, merge_before: u64) {
     let request = StoreRequest::MergeSizes {
+        limits: Box::default(),
         epoch: 0,
         pack_before,
         merge_before,

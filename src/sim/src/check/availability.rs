@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 use std::mem;
 
+use leasehold_driver::messages::DriverEvent;
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::GroupId;
@@ -34,7 +35,7 @@ use crate::check::violation::{
 use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::network::FaultKind;
-use crate::cluster::serving::LastServer;
+use crate::cluster::serving::{LastServer, ServingStart};
 
 /// Time of all partitions between the first fault and the end of all faults, milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
@@ -57,6 +58,8 @@ pub(crate) struct AvailabilityCheck {
     /// Index of the driver that has last written to the store. The others count as standbys.
     pub active: usize,
     pub partition_time: PartitionTime,
+    /// Whether the driver `active` runs and has the active role.
+    is_active_working: bool,
     allowances: Allowances,
     history: FaultHistory,
     /// The groups whose holder has lost its replica, and when their lease ends at the latest. The replica may return too late.
@@ -84,6 +87,20 @@ struct FaultHistory {
     reconnected_at: Micros,
     /// The paused nodes that may have a broken connection. Its time-out starts only when the node continues.
     paused_while_cut_off: BTreeSet<usize>,
+    /// Until this time, a fault may have kept the active driver from using the store, or another driver was active.
+    driver_disturbed_until: Micros,
+    /// Until this time, a fault may have kept the reports of a running node from the active driver, or made their times wrong.
+    reports_disturbed_until: Micros,
+    /// `None` until the cluster is brought back in a new generation.
+    generation_wait: Option<GenerationWait>,
+}
+
+/// The part of the wait for an earlier generation that exceeds the usual wait for lost leases.
+#[derive(Clone, Copy, Debug)]
+struct GenerationWait {
+    total: Micros,
+    /// It decreases only while the active driver and the store work.
+    left: Micros,
 }
 
 /// The timings that `scale-timings` has set, as a percentage of those at the start.
@@ -119,11 +136,52 @@ struct PendingWork {
 
 /// A time in which no node serves a group. It lasts until now.
 #[derive(Clone, Copy, Debug)]
-struct GroupOutage {
-    group: GroupId,
-    since: Micros,
+pub(crate) struct GroupOutage {
+    pub group: GroupId,
+    pub since: Micros,
     /// `None` if the group has never been served.
-    last_server: Option<LastServer>,
+    pub last_server: Option<LastServer>,
+}
+
+impl GroupOutage {
+    /// The outage that ends now, because a node starts to serve.
+    pub(crate) fn ended_by(start: &ServingStart, now: Micros) -> Self {
+        Self {
+            group: start.group,
+            since: now - start.unserved_for,
+            last_server: start.last_server,
+        }
+    }
+
+    /// The outages that last.
+    pub(crate) fn lasting(cluster: &Cluster) -> impl Iterator<Item = Self> {
+        cluster.serving().unserved().map(|(group, unserved)| Self {
+            group,
+            since: unserved.since,
+            last_server: unserved.last_server,
+        })
+    }
+
+    /// Whether the group has lost its server other than as planned.
+    pub(crate) fn is_interruption(self) -> bool {
+        self.last_server.is_some_and(|server| !server.is_planned)
+    }
+
+    /// The index of the last server.
+    fn server(self) -> Option<usize> {
+        self.last_server.map(|server| server.node.into())
+    }
+}
+
+/// What the faults so far allow for an outage.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum OutageBudget {
+    /// No fault explains its start.
+    Unexplained,
+    /// It must end by this time.
+    Until(Micros),
+    /// Its deadline has passed, but the faults leave no working driver, store and replica.
+    Suspended,
 }
 
 /// Successive outages of one group that count as one.
@@ -155,6 +213,125 @@ impl AvailabilityCheck {
             return None;
         }
         Some(self.allowances.end())
+    }
+
+    /// Since when the same driver has been active, and has reached the store and all running nodes. Nodes may have stopped
+    /// and started meanwhile. `None` while that is not so.
+    pub(crate) fn undisturbed_since(&self) -> Option<Micros> {
+        if self.is_driver_disturbed() || self.are_reports_disturbed() {
+            return None;
+        }
+        Some(
+            self.history
+                .driver_disturbed_until
+                .max(self.history.reports_disturbed_until),
+        )
+    }
+
+    /// Whether the driver has been [undisturbed](Self::undisturbed_since) since the last renewal before a time.
+    pub(crate) fn was_undisturbed(&self, at: Micros) -> bool {
+        self.undisturbed_since()
+            .is_some_and(|since| since + self.budgets.last_expiry < at)
+    }
+
+    /// Whether the reports of all running nodes have reached the active driver since the last renewal before a time.
+    pub(crate) fn were_reports_reliable(&self, at: Micros) -> bool {
+        !self.are_reports_disturbed()
+            && self.history.reports_disturbed_until + self.budgets.last_expiry < at
+    }
+
+    /// Since when the same driver has been active, and has reached the store. `None` while that is not so.
+    pub(crate) fn driver_undisturbed_since(&self) -> Option<Micros> {
+        (!self.is_driver_disturbed()).then_some(self.history.driver_disturbed_until)
+    }
+
+    /// Whether the current event may have started or ended a fault.
+    pub(crate) fn may_faults_have_changed(&self) -> bool {
+        self.pending.may_faults_have_changed
+    }
+
+    fn is_driver_disturbed(&self) -> bool {
+        !self.is_active_working
+            || self.faults.is_store_down
+            || !self.budgets.can_renew
+            || self.faults.driver(self.active) != DriverFaults::default()
+    }
+
+    /// Whether a fault lasts that can keep the reports of a running node from a driver, or make their times wrong.
+    pub(crate) fn are_reports_disturbed(&self) -> bool {
+        self.faults.nodes.iter().any(|node| {
+            !node.links.is_empty()
+                || matches!(node.health, Unreliable | Blocked)
+                || node.has_wrong_clock
+        })
+    }
+
+    /// Records the disturbances that last, or have lasted until now.
+    fn record_disturbances(&mut self, now: Micros) {
+        if self.is_driver_disturbed() {
+            // Requests without a reply are repeated after half a lease interval at the latest.
+            let until = now + self.lease_interval() / 2 + self.budgets.request;
+            self.disturb_driver(until);
+        }
+        if self.are_reports_disturbed() {
+            self.disturb_reports(now + self.budgets.reconnect);
+        }
+    }
+
+    fn disturb_driver(&mut self, until: Micros) {
+        self.history.driver_disturbed_until = self.history.driver_disturbed_until.max(until);
+    }
+
+    fn disturb_reports(&mut self, until: Micros) {
+        self.history.reports_disturbed_until = self.history.reports_disturbed_until.max(until);
+    }
+
+    /// Lets the wait for an earlier generation delay all partitions. Call it at the periodic event.
+    fn allow_generation_wait(&mut self, cluster: &Cluster) {
+        let is_counted = !self.is_driver_disturbed();
+        let Some(wait) = self
+            .history
+            .generation_wait
+            .as_mut()
+            .filter(|wait| wait.left > 0)
+        else {
+            return;
+        };
+        if is_counted {
+            wait.left = wait
+                .left
+                .saturating_sub(cluster.scenario().timings.safe_time_ms * MICROS_PER_MILLI);
+        }
+        self.allowances
+            .cluster
+            .extend(cluster.now() + self.budgets.recovery, Effect::Delays);
+    }
+
+    /// Handles the start of a new generation, which has the first timings. Only its wait and the nodes that are still cut
+    /// off have to do with the longer ones.
+    fn on_new_generation(&mut self, cluster: &Cluster) {
+        let now = cluster.now();
+        let longest = cluster.longest_lease_ms() * MICROS_PER_MILLI;
+        self.allowances
+            .cluster
+            .extend(now + self.budgets.last_expiry, Effect::Interrupts);
+        if self.faults.has_partial_faults() || now < self.history.reconnected_at {
+            self.allowances
+                .cluster
+                .extend(now + self.budgets.reconnect, Effect::Delays);
+            self.disturb_reports(now + self.budgets.reconnect);
+        }
+        if let Some(scale) = &mut self.history.scale {
+            *scale = Scale {
+                percent: 100,
+                changed_at: now,
+                highest: 100,
+            };
+        }
+        self.update_budgets(cluster);
+        // The earlier maximum skew is not known, and can be a quarter of the lease interval.
+        let total = (longest + longest / 4).saturating_sub(self.lease_interval());
+        self.history.generation_wait = Some(GenerationWait { total, left: total });
     }
 
     // Step 1: from the events of the simulation to fault events.
@@ -213,6 +390,10 @@ impl AvailabilityCheck {
         }
         self.active = driver;
         let now = cluster.now();
+        self.is_active_working = false;
+        self.record_disturbances(now);
+        // After a restore, the store can accept the writes of an earlier driver again.
+        self.is_active_working = cluster.drivers()[driver].is_active();
         // Broken connections can make a takeover necessary although the links work again.
         let is_cut_off = |index: usize, _: &NodeFaults| {
             now < self.history.reconnected_at && now < self.allowances.of_node(index).delays_until
@@ -230,12 +411,21 @@ impl AvailabilityCheck {
         let have_replicas_moved = self.history.have_replicas_moved;
         match event {
             ClusterEvent::OperationExecuted(operation) => self.on_operation(cluster, operation),
+            ClusterEvent::NewGeneration => self.on_new_generation(cluster),
+            ClusterEvent::Driver(driver, DriverEvent::Active { .. }) if *driver == self.active => {
+                self.record_disturbances(now);
+                self.is_active_working = true;
+            }
+            ClusterEvent::Driver(driver, DriverEvent::SteppedDown) if *driver == self.active => {
+                self.is_active_working = false
+            }
             ClusterEvent::NodeUp(_) | ClusterEvent::NodeDown(_) | ClusterEvent::DriverUp(_) => {
                 self.pending.may_faults_have_changed = true;
                 // A pending replica holds a lease only while no stable one is up.
                 self.pending.may_replicas_have_moved |= have_replicas_moved;
             }
             ClusterEvent::DriverDown(driver) => {
+                self.is_active_working &= *driver != self.active;
                 self.pending.may_faults_have_changed = true;
                 // A driver that has started again within the same event does not appear as down in `Faults`.
                 let is_running = cluster.driver_roles().nth(*driver).flatten().is_some();
@@ -264,11 +454,7 @@ impl AvailabilityCheck {
                     now < self.allowances.cluster.delays_until && have_replicas_moved;
                 self.pending
                     .ended
-                    .extend(starts.iter().map(|start| GroupOutage {
-                        group: start.group,
-                        since: now - start.unserved_for,
-                        last_server: start.last_server,
-                    }));
+                    .extend(starts.iter().map(|start| GroupOutage::ended_by(start, now)));
             }
             _ => {}
         }
@@ -280,15 +466,8 @@ impl AvailabilityCheck {
         let scenario = cluster.first_scenario();
         self.history.has_faults |= operation.action.is_fault();
         match operation.action {
-            Action::RestoreStore => self.allow(now, None, FaultEvent::WritesLost),
-            Action::RecreateCluster => {
-                // The new generation waits for the longest leases so far.
-                let percent =
-                    (100 * cluster.longest_lease_ms()).div_ceil(scenario.timings.lease_interval_ms);
-                if percent > 100 {
-                    self.on_scale(cluster, percent as u32);
-                }
-                self.allow(now, None, FaultEvent::WritesLost);
+            Action::RestoreStore | Action::RecreateCluster => {
+                self.allow(now, None, FaultEvent::WritesLost)
             }
             Action::ScaleTimings => self.on_scale(cluster, operation.percent()),
             Action::ConcurrentWrite => self.allow_repeated_write(now),
@@ -302,6 +481,7 @@ impl AvailabilityCheck {
                 self.history.drift_ppm = self.history.drift_ppm.max(ppm);
             }
             Action::StepClock => {
+                self.disturb_reports(now + self.budgets.clock_step);
                 let names = scenario.all_process_names();
                 let target = names.select_or_all(operation.target.as_deref());
                 for (index, allowance) in self.allowances.nodes.iter_mut().enumerate() {
@@ -352,8 +532,9 @@ impl AvailabilityCheck {
     }
 
     /// Opens the allowances of the faults that have started or ended, and extends those of the faults that last.
-    fn update_faults(&mut self, cluster: &Cluster) {
+    pub(crate) fn update_faults(&mut self, cluster: &Cluster) {
         let now = cluster.now();
+        self.record_disturbances(now);
         let old = mem::replace(&mut self.faults, Faults::of(cluster, &self.timings));
         self.update_budgets(cluster);
         self.allowances
@@ -432,6 +613,7 @@ impl AvailabilityCheck {
             }
             let event = node_event(old, new, self.active, must_reconnect, was_any_up);
             if event == FaultEvent::NodeClockChanged {
+                self.disturb_reports(now + self.budgets.clock_step);
                 self.allowances.nodes[index]
                     .extend(now + self.budgets.clock_step, Effect::Interrupts);
             }
@@ -461,6 +643,13 @@ impl AvailabilityCheck {
 
     /// Opens the allowance for a fault of a node, or of the cluster if `node` is `None`.
     fn allow(&mut self, now: Micros, node: Option<usize>, event: FaultEvent) {
+        if matches!(event, FaultEvent::WritesLost | FaultEvent::BookkeepingLost) {
+            self.disturb_driver(now + self.budgets.recovery);
+            // The store may have lost the progress of the wait.
+            if let Some(wait) = &mut self.history.generation_wait {
+                wait.left = wait.total;
+            }
+        }
         let tolerance = event.tolerance(&self.budgets);
         let has_partial_faults = self.faults.has_partial_faults();
         self.allowances
@@ -594,6 +783,7 @@ impl AvailabilityCheck {
         if !mem::take(&mut self.pending.is_sample_due) {
             return Ok(());
         }
+        self.allow_generation_wait(cluster);
         let demanded = self.demanded_groups(cluster);
         if demanded > 0 {
             counts.count(Invariant::ServedInTime);
@@ -603,15 +793,7 @@ impl AvailabilityCheck {
             self.partition_time.total_ms += cluster.group_count() * interval_ms;
             self.partition_time.demanded_ms += demanded * interval_ms;
         }
-        let lasting = cluster
-            .serving()
-            .unserved()
-            .map(|(group, unserved)| GroupOutage {
-                group,
-                since: unserved.since,
-                last_server: unserved.last_server,
-            });
-        self.check_outages(cluster, lasting)
+        self.check_outages(cluster, GroupOutage::lasting(cluster))
     }
 
     /// Records the groups whose server has no replica of them any more.
@@ -670,51 +852,27 @@ impl AvailabilityCheck {
         outage: GroupOutage,
         has_partial_faults: bool,
     ) -> CheckResult {
-        let GroupOutage {
-            group,
-            since,
-            last_server,
-        } = outage;
+        let GroupOutage { group, since, .. } = outage;
         let now = cluster.now();
-        let server = last_server.map(|server| usize::from(server.node));
-        let of_server = server
-            .map(|node| self.allowances.of_node(node))
-            .unwrap_or_default();
-
-        let is_interruption = last_server.is_some_and(|server| !server.is_planned);
-        let may_start_until = of_server
-            .interrupts_until
-            .max(self.allowances.cluster.interrupts_until);
-        let is_explained = !is_interruption
-            || self.unassigned.get(&group) >= Some(&since)
-            || since <= may_start_until;
-
-        let first = if is_interruption && has_partial_faults {
+        let first = if outage.is_interruption() && has_partial_faults {
             self.merge_repeated(group, since, now)
         } else {
             since
         };
-        let mut deadline = (first + self.own_budget(outage, has_partial_faults))
-            .max(of_server.delays_until)
-            .max(self.allowances.cluster.delays_until);
-        if is_explained && now <= deadline {
+        // Finding the replicas is slow, and most outages are within their budget without the faults of those.
+        if self.is_explained(outage) && now <= self.deadline(outage, first, has_partial_faults, &[])
+        {
             return Ok(());
         }
-
-        // The fault of any replica may delay the next lease. Finding the replicas is slow, so it comes last.
-        let replicas = replicas_of(cluster, group);
-        for replica in &replicas {
-            deadline = deadline.max(self.allowances.of_node(*replica).delays_until);
-        }
-        let why = if !is_explained && server.is_some_and(|node| replicas.contains(&node)) {
-            "no injected fault explains an interruption at that time".to_owned()
-        } else if now > deadline && self.can_serve(cluster, &replicas) {
-            format!(
+        let why = match self.budget(cluster, outage) {
+            OutageBudget::Unexplained => {
+                "no injected fault explains an interruption at that time".to_owned()
+            }
+            OutageBudget::Until(deadline) if now > deadline => format!(
                 "a driver, the store and a replica work, and its budget ended at {}",
                 format_true_time(deadline)
-            )
-        } else {
-            return Ok(());
+            ),
+            _ => return Ok(()),
         };
         let from = format_true_time(first);
         let to = format_true_time(now);
@@ -724,6 +882,51 @@ impl AvailabilityCheck {
             format!("no node has served {group} from {from} to {to}")
         };
         check_failed(Invariant::ServedInTime, Some(group), what, why)
+    }
+
+    /// The budget of an outage that lasts, or has just ended.
+    pub(crate) fn budget(&self, cluster: &Cluster, outage: GroupOutage) -> OutageBudget {
+        let replicas = replicas_of(cluster, outage.group);
+        if !self.is_explained(outage)
+            && outage.server().is_some_and(|node| replicas.contains(&node))
+        {
+            return OutageBudget::Unexplained;
+        }
+        let has_partial_faults = self.faults.has_partial_faults();
+        let repeated = self.repeated.get(&outage.group).filter(|repeated| {
+            outage.is_interruption() && has_partial_faults && repeated.to >= outage.since
+        });
+        let first = repeated.map_or(outage.since, |repeated| repeated.from);
+        let deadline = self.deadline(outage, first, has_partial_faults, &replicas);
+        if cluster.now() <= deadline || self.can_serve(cluster, &replicas) {
+            OutageBudget::Until(deadline)
+        } else {
+            OutageBudget::Suspended
+        }
+    }
+
+    fn is_explained(&self, outage: GroupOutage) -> bool {
+        let of_server = outage
+            .server()
+            .map_or(0, |node| self.allowances.of_node(node).interrupts_until);
+        !outage.is_interruption()
+            || self.unassigned.get(&outage.group) >= Some(&outage.since)
+            || outage.since <= of_server.max(self.allowances.cluster.interrupts_until)
+    }
+
+    /// The end of the budget of an outage that counts from `first`. The fault of any of `replicas` may delay the next lease.
+    fn deadline(
+        &self,
+        outage: GroupOutage,
+        first: Micros,
+        has_partial_faults: bool,
+        replicas: &[usize],
+    ) -> Micros {
+        let own = first + self.own_budget(outage, has_partial_faults);
+        let nodes = replicas.iter().copied().chain(outage.server());
+        nodes
+            .map(|node| self.allowances.of_node(node).delays_until)
+            .fold(own.max(self.allowances.cluster.delays_until), Micros::max)
     }
 
     /// Joins an outage with the previous one of its group, if less than half a lease interval lies between them. Returns the
@@ -834,6 +1037,12 @@ fn recorded_percent(cluster: &Cluster) -> u32 {
         .iter()
         .filter_map(|process| process.running.as_ref());
     let intervals = drivers.map(|driver| driver.catalog().settings().timings.lease_interval_ms);
-    let longest = intervals.fold(cluster.scenario().timings.lease_interval_ms, u64::max);
+    // Until a driver of a new generation is active, the scenario still has the timings of the earlier one.
+    let scenario = if cluster.is_catalog_outdated() {
+        cluster.first_scenario()
+    } else {
+        cluster.scenario()
+    };
+    let longest = intervals.fold(scenario.timings.lease_interval_ms, u64::max);
     (100 * longest).div_ceil(cluster.first_scenario().timings.lease_interval_ms) as u32
 }

@@ -1,10 +1,9 @@
 //! [`Budgets`]: for how long a partition may be unserved. They follow from the settings alone.
 
+use crate::cluster::process::report_interval;
+
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_scenario::{Action, ROUNDING, Scenario};
-
-/// Number of leases that a driver must grant in one round.
-const GRANTS_PER_ROUND: u64 = 25_000;
 
 /// Number of heartbeat intervals after which a silent connection must be replaced.
 const IDLE_HEARTBEATS: u64 = 20;
@@ -37,6 +36,12 @@ pub struct Budgets {
     pub recovery: Micros,
     /// The budget after a fault that only time-outs show, such as that of a link, and after faults that overlap.
     pub slow_recovery: Micros,
+    /// From the start or the crash of a node until a driver knows of it.
+    pub detection: Micros,
+    /// The time without a report after which a driver must take a node that is still connected for unreachable.
+    pub silence: Micros,
+    /// By how much the times that a driver derives from reports and from replies of the store can differ from true time.
+    pub observation: Micros,
     /// Whether the store and the network are fast enough to renew leases before they expire.
     pub can_renew: bool,
     /// Whether the store and the network are fast enough to renew leases in time although a takeover happens in between.
@@ -114,7 +119,9 @@ impl Budgets {
         let write = 2 * request + 4 * message + ROUNDING;
         // One round of offers: from the grant until the holder serves.
         let mut round = skew + 2 * tick + catch_up + 2 * flush + 2 * write;
-        let mut rounds = groups.div_ceil(GRANTS_PER_ROUND).max(1);
+        let mut rounds = groups
+            .div_ceil(scenario.limits.offers_in_flight as u64)
+            .max(1);
         let preparation = 2 * tick + catch_up + write;
         let mut membership = 0;
         if world.nodes_watch_store {
@@ -154,6 +161,11 @@ impl Budgets {
         // The driver dies before a renewal, or after storing one that it has not sent. A standby acts only at its ticks.
         let replacement =
             takeover + late_tick + (early_stop + 2 * write).max(tick + request + write);
+        let report = if world.nodes_watch_store {
+            report_interval(scenario)
+        } else {
+            heartbeat
+        };
         let jitter = network.store_max_us() - network.store_us + 2 * (message - network.min_us);
         Self {
             request,
@@ -168,6 +180,19 @@ impl Budgets {
             last_expiry: lease + detection.max(takeover) + write,
             crash,
             recovery,
+            detection: detection
+                + 2 * heartbeat
+                + tick
+                + 6 * message
+                + micros(failures.join_ms)
+                + ROUNDING,
+            silence: lease.max(timings.scaled(UNREACHABLE)),
+            observation: report
+                + clocks
+                + request
+                + 2 * message
+                + micros(timings.safe_time_ms)
+                + ROUNDING,
             slow_recovery: recovery + timeouts + lost_offer,
             can_renew: request + 2 * message + tick + early_stop.max(skew / 2) <= left_at_renewal
                 && (message <= detection || world.nodes_watch_store),

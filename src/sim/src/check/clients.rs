@@ -55,7 +55,7 @@ pub(crate) struct ClientCheck {
     /// Whether the event is the periodic one, after which the cluster knows which groups are served.
     is_sample: bool,
     /// Whether cluster time may fall behind true time, because drivers have only wrong clocks to go by.
-    may_time_lag: bool,
+    pub may_time_lag: bool,
 }
 
 /// The simulated storage of a group. It refuses a write with a token below the highest one that it has seen.

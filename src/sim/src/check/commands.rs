@@ -33,16 +33,26 @@ pub(crate) struct CommandCheck {
     /// Each version of the cluster record that was ever stored, with the version that it replaced.
     versions: BTreeMap<RecordVersion, (Option<RecordVersion>, Effects)>,
     stored: Option<RecordVersion>,
-    /// The newest version that each generation of a driver has followed.
-    known: BTreeMap<usize, (u64, RecordVersion)>,
+    /// The record that each driver followed at the last check.
+    known: BTreeMap<usize, KnownRecord>,
     /// The generation of the stored record.
     generation: u64,
     /// The last table id of the stored record.
     last_table: i32,
+    /// The highest number of nodes in a stored record.
+    most_members: usize,
     /// Whether the store is executing a swap of the record.
     is_swap: bool,
     /// When all drivers last had the stored version, or a command arrived.
     agreed_at: Micros,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct KnownRecord {
+    /// The generation of the driver's process.
+    generation: u64,
+    version: RecordVersion,
+    last_table: i32,
 }
 
 /// What the commands so far have done.
@@ -156,26 +166,39 @@ impl CommandCheck {
     ) -> CheckResult {
         let mut differing = None;
         for (index, driver) in cluster.drivers().iter().enumerate() {
-            let Some(version) = driver
+            let Some(record) = driver
                 .running
                 .as_ref()
-                .map(|driver| driver.catalog().record().version())
+                .map(|driver| driver.catalog().record())
             else {
                 continue;
             };
-            if let Some((generation, known)) =
-                self.known.insert(index, (driver.generation, version))
-                && generation == driver.generation
-                && self.is_after(known, version)
+            let version = record.version();
+            let last_table = record.tables.last_id;
+            let known = KnownRecord {
+                generation: driver.generation,
+                version,
+                last_table,
+            };
+            if let Some(known) = self.known.insert(index, known)
+                && known.generation == driver.generation
             {
-                return failed(
-                    format!(
-                        "{} had version {} of the record",
-                        Process::Driver(index),
-                        known.number
-                    ),
-                    format!("it went back to version {}", version.number),
-                );
+                let name = Process::Driver(index);
+                if self.is_after(known.version, version) {
+                    return failed(
+                        format!("{name} had version {} of the record", known.version.number),
+                        format!("it went back to version {}", version.number),
+                    );
+                }
+                if last_table < known.last_table {
+                    return failed(
+                        format!(
+                            "{name} knew that table {} had been created",
+                            known.last_table
+                        ),
+                        format!("its next table would get the id {}", last_table + 1),
+                    );
+                }
             }
             if Some(version) != self.stored
                 && availability.faults.driver(index).health == Health::Working
@@ -250,6 +273,15 @@ impl CommandCheck {
         {
             return failed(replaced, "one without its command has replaced it");
         }
+        // The record drops the entries of forgotten nodes at its limit, and with them what commands have set.
+        if record.limits.forgotten_nodes < self.most_members
+            && let Some((_, effects)) = self.versions.get_mut(&version)
+        {
+            effects
+                .nodes
+                .retain(|name, _| record.members.get(name).is_some());
+        }
+        self.most_members = self.most_members.max(record.members.iter().count());
         let last_table = std::mem::replace(&mut self.last_table, record.tables.last_id);
         if last_table <= self.last_table
             && self

@@ -10,27 +10,37 @@
 //! | `single_fault` | the tighter limits of a fault that is alone, such as one within the margin of a renewal |
 //! | `lost_leases` | the wait for leases that the store may have lost |
 //! | `quiet` | drains, moves, takeovers and renewals in a cluster without faults |
-//! | `replicas` | which nodes have replicas |
+//! | `replicas` | which nodes have replicas; `downtime` checks when a node loses them |
 //! | `stored` | each stored batch, and the leases that drivers send to nodes; contains the model of the store |
 //! | `transitions` | the change of each lease from one batch to the next |
 //! | `messages` | answers to offers; records Ready, Done and requests not to prolong a lease |
 //! | `commands` | each stored cluster record, and the answers to commands |
 //! | `tracker` | the order in which nodes see leases begin and end |
 //! | `leadership` | takeovers and heartbeats |
+//! | `batch_log` | each size row, and the choice between a snapshot and a delta |
+//! | `history` | compaction, the merging of size rows, and `verify`; `size_queries` checks the answers of `sizes` |
+//! | `outage_log` | the stored outages |
+//! | `served_count` | the number of served partitions that a driver reports |
 
 mod allowances;
 mod availability;
+mod batch_log;
 mod budgets;
 mod clients;
 mod commands;
+mod downtime;
 mod fault_table;
 mod faults;
+mod history;
 mod leadership;
 mod lost_leases;
 mod messages;
+mod outage_log;
 mod quiet;
 mod replicas;
+mod served_count;
 mod single_fault;
+mod size_queries;
 mod stored;
 mod tracker;
 mod transitions;
@@ -44,20 +54,25 @@ use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::time::Micros;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::rules::Rules;
-use leasehold_metadata::records::request::{RecordSwap, StoreReply, StoreRequest};
-use leasehold_metastorage::store::{Bytes, Metastorage, Revision};
+use leasehold_metadata::records::request::{BatchWrite, RecordSwap, StoreReply, StoreRequest};
+use leasehold_metastorage::store::{Bytes, Metastorage, Revision, WatchEvent};
 use leasehold_scenario::{Action, Process};
 
 use crate::check::availability::AvailabilityCheck;
 pub use crate::check::availability::PartitionTime;
+pub(crate) use crate::check::availability::{GroupOutage, OutageBudget};
+use crate::check::batch_log::BatchLog;
 pub use crate::check::budgets::Budgets;
 use crate::check::clients::ClientCheck;
 use crate::check::commands::CommandCheck;
+use crate::check::history::HistoryCheck;
 use crate::check::leadership::{DriverRequest, LeadershipCheck};
 use crate::check::lost_leases::WaitCheck;
 use crate::check::messages::MessageLog;
+use crate::check::outage_log::OutageLogCheck;
 use crate::check::quiet::QuietCheck;
 use crate::check::replicas::ReplicaCheck;
+use crate::check::served_count::ServedCountCheck;
 use crate::check::single_fault::SingleFaultCheck;
 use crate::check::stored::StoreModel;
 use crate::check::tracker::TrackerLog;
@@ -66,6 +81,9 @@ pub use crate::check::violation::{Invariant, Violation};
 use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::observer::Observer;
+
+/// Simulated time of the first [audit](Checker::audit). An audit reads the whole store, so each one doubles that time.
+const FIRST_AUDIT: Micros = 120_000_000;
 
 /// What a run has not checked, although a user would expect it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize)]
@@ -112,10 +130,25 @@ pub struct Checker {
     availability: AvailabilityCheck,
     single_fault: SingleFaultCheck,
     waits: WaitCheck,
-    /// The cluster record that the store is about to write.
-    new_record: Option<Arc<Catalog>>,
+    batch_log: BatchLog,
+    history: HistoryCheck,
+    outage_log: OutageLogCheck,
+    served_count: ServedCountCheck,
+    /// Simulated time of the next audit. `None` before the first event.
+    next_audit: Option<Micros>,
+    /// Whether the current event is the periodic one.
+    is_sample: bool,
+    new_record: Option<NewRecord>,
     counts: CheckCounts,
     violation: Option<Violation>,
+}
+
+/// The cluster record that the store is about to write.
+#[derive(Debug)]
+struct NewRecord {
+    /// Index of the driver that has sent it.
+    driver: usize,
+    catalog: Arc<Catalog>,
 }
 
 /// The request that the store is executing.
@@ -129,13 +162,16 @@ struct RunningRequest {
 impl Checker {
     /// The checker of a simulation that has not begun. It accepts the leases of the initial state.
     pub fn new(cluster: &Cluster) -> Self {
+        let clients = ClientCheck::new(cluster);
         Self {
+            history: HistoryCheck::new(clients.may_time_lag),
+            outage_log: OutageLogCheck::new(cluster, clients.may_time_lag),
             rules: cluster.scenario().rules(),
             store_model: cluster
                 .watched_batch()
                 .map(StoreModel::with_snapshot)
                 .unwrap_or_default(),
-            clients: ClientCheck::new(cluster),
+            clients,
             commands: CommandCheck::new(cluster),
             availability: AvailabilityCheck::new(cluster),
             ..Self::default()
@@ -164,6 +200,11 @@ impl Checker {
         self.availability.partition_time
     }
 
+    /// The budget of an outage that lasts, or that the last event has ended.
+    pub(crate) fn budget(&self, cluster: &Cluster, outage: GroupOutage) -> OutageBudget {
+        self.availability.budget(cluster, outage)
+    }
+
     /// What the run has not checked. Call it at the end.
     pub(crate) fn omissions(&self, cluster: &Cluster) -> Vec<Omission> {
         let all = [
@@ -188,6 +229,31 @@ impl Checker {
         });
     }
 
+    /// Reads the store as `sizes`, `outages` and `verify` do, and checks the results. The checker does that by itself at growing
+    /// intervals. Call it once more at the end of a run.
+    pub fn audit(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
+        let result = self.history.audit(
+            cluster,
+            store,
+            self.batch_log.batches(),
+            &self.availability,
+            &self.counts,
+        );
+        self.record(cluster, result);
+        let result = self.outage_log.audit(cluster, store, &self.availability);
+        self.record(cluster, result);
+    }
+
+    /// The checks that run at the periodic event, when the cluster knows which groups are served.
+    fn check_sample(&mut self, cluster: &Cluster, store: &dyn Metastorage) -> CheckResult {
+        let availability = &self.availability;
+        self.replicas.downtimes.check_due(cluster, availability)?;
+        self.history
+            .check_compacted(cluster, store, self.batch_log.batches(), availability)?;
+        self.outage_log.check_complete(cluster, availability)?;
+        self.served_count.check(cluster, availability, &self.counts)
+    }
+
     fn record(&mut self, cluster: &Cluster, result: CheckResult) {
         if let Err(failure) = result
             && failure.invariant.exemption(self.rules).is_none()
@@ -205,6 +271,7 @@ impl Checker {
 
 impl Observer for Checker {
     fn before_event(&mut self, cluster: &Cluster, event: &Event) {
+        self.is_sample = matches!(event, Event::SafeTime);
         self.message_log.before_event(event);
         let result = self
             .commands
@@ -227,6 +294,10 @@ impl Observer for Checker {
                 self.waits
                     .on_reply(cluster, *index, *id, reply, &self.availability.timings);
             }
+            Event::Driver {
+                input: Input::KeysDeleted,
+                ..
+            } => self.batch_log.on_deletion_seen(),
             Event::WatchSent { event, .. } => {
                 self.acknowledged = self.acknowledged.max(event.revision);
                 self.store_model.on_durable(self.acknowledged);
@@ -242,14 +313,29 @@ impl Observer for Checker {
         let result = self.waits.on_request(cluster, call, &self.counts);
         self.record(cluster, result);
         self.new_record = match &call.request {
-            StoreRequest::SwapRecord(RecordSwap { new, .. }) => Some(new.clone()),
+            StoreRequest::SwapRecord(RecordSwap { new, .. }) => Some(NewRecord {
+                driver: call.driver,
+                catalog: new.clone(),
+            }),
             _ => None,
         };
         self.request = DriverRequest::of(call).map(|request| RunningRequest {
             driver: call.driver,
             request,
         });
+        self.outage_log.on_request(&call.request);
+        if let StoreRequest::Compact(revision) = call.request {
+            let result = self.history.on_compact(
+                cluster,
+                revision,
+                self.batch_log.batches(),
+                &self.availability,
+                &self.counts,
+            );
+            self.record(cluster, result);
+        }
         if let StoreRequest::Write(write) = &call.request {
+            self.batch_log.on_write(write, true);
             let result = self.quiet.on_write(
                 cluster,
                 write,
@@ -262,8 +348,13 @@ impl Observer for Checker {
     }
 
     fn on_reply(&mut self, cluster: &Cluster, store: &dyn Metastorage, reply: &StoreReply) {
+        if !matches!(reply, StoreReply::Written { .. }) {
+            self.batch_log.on_refused();
+        }
         if let (Some(new), StoreReply::Committed(_)) = (self.new_record.take(), reply) {
-            let result = self.replicas.on_record(cluster, &new, &self.availability);
+            let result =
+                self.replicas
+                    .on_record(cluster, new.driver, &new.catalog, &self.availability);
             self.record(cluster, result);
         }
         let result = self.commands.on_reply(store, reply, &self.counts);
@@ -283,6 +374,8 @@ impl Observer for Checker {
                 &self.counts,
             );
             if matches!(request, DriverRequest::Takeover(_)) {
+                // The end of a pause can cause a takeover before the next periodic event shows it.
+                self.availability.update_faults(cluster);
                 result = result.and(self.quiet.on_takeover(
                     cluster,
                     driver,
@@ -311,10 +404,32 @@ impl Observer for Checker {
         self.record(cluster, result);
     }
 
-    fn on_concurrent_write(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
+    fn on_revision(&mut self, cluster: &Cluster, event: &WatchEvent) {
+        self.history.on_revision(cluster.now(), event);
+        let result = self.batch_log.on_revision(cluster, event, &self.counts);
+        self.record(cluster, result);
+        let result = self
+            .outage_log
+            .on_revision(cluster, event, &self.availability, &self.counts);
+        self.record(cluster, result);
+    }
+
+    fn on_concurrent_write(
+        &mut self,
+        cluster: &Cluster,
+        store: &dyn Metastorage,
+        write: &BatchWrite,
+    ) {
+        self.batch_log.on_write(write, false);
         self.leadership.on_revision(store.revision().unwrap_or(0));
         let result = self.store_model.on_concurrent_write(store);
         self.record(cluster, result);
+    }
+
+    fn on_truncated(&mut self, cluster: &Cluster, kept: Revision) {
+        self.batch_log.truncate(kept);
+        self.history.truncate(kept);
+        self.outage_log.truncate(cluster.now(), kept);
     }
 
     fn on_store_crash(&mut self, cluster: &Cluster, store: &dyn Metastorage, kept: Revision) {
@@ -341,11 +456,15 @@ impl Observer for Checker {
         self.store_model.on_writes_lost(cluster, store);
         self.tracker_log.on_writes_lost(cluster);
         self.commands.on_writes_lost(store);
-        self.replicas.on_writes_lost(cluster.now());
+        self.replicas.on_writes_lost();
     }
 
     fn on_values_lost(&mut self, cluster: &Cluster, store: &dyn Metastorage, keys: &[Bytes]) {
         self.availability.on_values_lost(cluster.now(), store, keys);
+        let revision = store.revision().unwrap_or(0);
+        self.batch_log.on_values_lost(revision, keys);
+        self.history.on_values_lost(store, revision, keys);
+        self.outage_log.on_values_lost(keys);
     }
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
@@ -367,12 +486,11 @@ impl Observer for Checker {
                 self.quiet.on_operation(cluster.now(), operation);
             }
             ClusterEvent::NodeDown(name) => {
-                self.replicas.on_node_down(cluster, name);
+                self.replicas.downtimes.update(cluster, &self.availability);
                 self.quiet.on_node_down(cluster, name, &self.availability);
             }
             ClusterEvent::Driver(driver, DriverEvent::Active { .. }) => {
                 self.waits.on_active(cluster, *driver);
-                self.replicas.on_active(cluster.now());
             }
             ClusterEvent::TermChanged(node) => self.clients.on_term_changed(cluster, *node),
             ClusterEvent::NewGeneration => self.waits.on_new_generation(cluster),
@@ -387,6 +505,12 @@ impl Observer for Checker {
             _ => {}
         }
         self.availability.on_cluster_event(cluster, event);
+        self.outage_log
+            .on_cluster_event(cluster, event, &self.availability);
+        self.served_count.on_cluster_event(cluster.now(), event);
+        if let ClusterEvent::Driver(_, event) = event {
+            self.batch_log.on_driver_event(event);
+        }
         let result = match event {
             ClusterEvent::LeasesApplied(index, id, update, changes) => {
                 let node = (*index, *id);
@@ -443,10 +567,29 @@ impl Observer for Checker {
         self.record(cluster, result);
     }
 
-    fn after_step(&mut self, cluster: &Cluster, _store: &dyn Metastorage) {
+    fn after_step(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
         self.counts.count(Invariant::NoFailure);
+        let next_audit = *self.next_audit.get_or_insert_with(|| {
+            self.batch_log.add_initial(cluster, store);
+            FIRST_AUDIT
+        });
+        let is_sample = std::mem::take(&mut self.is_sample);
+        let may_faults_have_changed = self.availability.may_faults_have_changed();
         let result = self.availability.after_step(cluster, &self.counts);
         self.record(cluster, result);
+        if is_sample || may_faults_have_changed {
+            self.outage_log
+                .follow_faults(cluster.now(), &self.availability);
+            self.replicas.downtimes.update(cluster, &self.availability);
+        }
+        if is_sample {
+            let result = self.check_sample(cluster, store);
+            self.record(cluster, result);
+            if cluster.now() - cluster.started_at() >= next_audit {
+                self.next_audit = Some(2 * next_audit);
+                self.audit(cluster, store);
+            }
+        }
         let result = self
             .replicas
             .check(cluster, &self.availability, &self.counts);

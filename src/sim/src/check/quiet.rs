@@ -23,9 +23,6 @@ use crate::cluster::Cluster;
 /// No lease may move for even shares to a node for this time after its crash.
 const DISTRUST: Micros = 60_000_000;
 
-/// Number of leases that a driver must move in one wave.
-const MOVES_PER_WAVE: u64 = 25_000;
-
 #[derive(Debug, Default)]
 pub(crate) struct QuietCheck {
     /// Time of the last operation or command.
@@ -266,7 +263,10 @@ impl QuietCheck {
             budgets.recovery
         };
         // Another wave may have begun just before.
-        let budget = wave * (1 + cluster.group_count().div_ceil(MOVES_PER_WAVE));
+        let budget = wave
+            * (1 + cluster
+                .group_count()
+                .div_ceil(cluster.scenario().limits.wave_moves as u64));
         let Some(quiet_since) = availability.quiet_since() else {
             return Ok(());
         };

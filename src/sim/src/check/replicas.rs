@@ -13,6 +13,7 @@ use leasehold_scenario::Operation;
 
 use crate::check::Invariant;
 use crate::check::availability::{AvailabilityCheck, replicas_of};
+use crate::check::downtime::DowntimeCheck;
 use crate::check::faults::{DriverFaults, Faults};
 use crate::check::violation::{CheckCounts, CheckResult, check_failed, format_true_time};
 use crate::cluster::Cluster;
@@ -26,10 +27,7 @@ pub(crate) struct ReplicaCheck {
     /// The last start of a driver, or the end of the last fault. A driver may not know of an earlier stop of a node.
     connected_since: Micros,
     checked_at: Micros,
-    /// When a driver or the store last had a fault, or another driver became active.
-    unsettled_at: Micros,
-    /// When each node last did not work with the active driver.
-    impaired_at: BTreeMap<usize, Micros>,
+    pub downtimes: DowntimeCheck,
     has_lost_writes: bool,
     /// The last record that a driver has stored.
     stored: Option<Arc<Catalog>>,
@@ -47,23 +45,10 @@ impl ReplicaCheck {
 
     pub(crate) fn on_driver_up(&mut self, now: Micros) {
         self.connected_since = self.connected_since.max(now);
-        self.unsettled_at = now;
     }
 
-    /// Records the stop of a node. A planned restart can be over before the faults are compared.
-    pub(crate) fn on_node_down(&mut self, cluster: &Cluster, name: &NodeName) {
-        if let Some(node) = cluster.node(name) {
-            self.impaired_at.insert(node.index, cluster.now());
-        }
-    }
-
-    /// Records that a driver has become active.
-    pub(crate) fn on_active(&mut self, now: Micros) {
-        self.unsettled_at = now;
-    }
-
-    pub(crate) fn on_writes_lost(&mut self, now: Micros) {
-        self.unsettled_at = now;
+    pub(crate) fn on_writes_lost(&mut self) {
+        self.downtimes.on_writes_lost();
         self.has_lost_writes = true;
     }
 
@@ -71,83 +56,48 @@ impl ReplicaCheck {
     pub(crate) fn on_record(
         &mut self,
         cluster: &Cluster,
+        driver: usize,
         new: &Arc<Catalog>,
         availability: &AvailabilityCheck,
     ) -> CheckResult {
         let old = self.stored.replace(new.clone());
-        self.record_faults(cluster.now(), availability);
-        let old = old.as_ref().unwrap_or(cluster.catalog()).members();
-        for node in cluster.nodes() {
-            let state = new
-                .members()
-                .get(&node.name)
-                .filter(|state| Some(*state) != old.get(&node.name));
-            let since = self
-                .impaired_at
-                .get(&node.index)
-                .copied()
-                .unwrap_or(0)
-                .max(self.unsettled_at);
-            let is_working = cluster.now() > since + availability.budgets.slow_recovery;
-            let has_lease = || {
-                cluster.watched_batch().is_some_and(|stored| {
-                    let batch = &stored.update.batch;
-                    batch
-                        .lease_counts()
-                        .any(|(holder, _)| *batch.dictionary().name(holder.name) == node.name)
-                })
-            };
-            let (first, second) = match state {
-                Some(MemberState::Replaced) if is_working => (
-                    format!(
-                        "{} has worked with the active driver since {}",
-                        node.name,
-                        format_true_time(since)
-                    ),
-                    "it is replaced",
-                ),
-                Some(MemberState::Forgotten) if !self.has_lost_writes && has_lease() => (
-                    format!("{} has a stored lease", node.name),
+        // After a restore, the driver's own record is another one than the last that was stored.
+        let own = cluster.drivers()[driver]
+            .running
+            .as_ref()
+            .filter(|_| self.has_lost_writes)
+            .map(|driver| driver.catalog());
+        let old = own.or(old.as_ref()).unwrap_or(cluster.catalog());
+        self.downtimes.update(cluster, availability);
+        self.downtimes.on_record(cluster, old, new)?;
+        let Some(stored) = cluster.watched_batch().filter(|_| !self.has_lost_writes) else {
+            return Ok(());
+        };
+        let batch = &stored.update.batch;
+        for (holder, _) in batch.lease_counts() {
+            let name = batch.dictionary().name(holder.name);
+            let is_forgotten =
+                |catalog: &Catalog| catalog.members().of(name) == MemberState::Forgotten;
+            if is_forgotten(new) && !is_forgotten(old) {
+                return check_failed(
+                    Invariant::ReplicasKept,
+                    None,
+                    format!("{name} has a stored lease"),
                     "it is forgotten",
-                ),
-                _ => continue,
-            };
-            return check_failed(Invariant::ReplicasKept, None, first, second);
+                );
+            }
         }
         Ok(())
     }
 
-    /// Records when the faults last gave a driver a reason to replace a node.
-    fn record_faults(&mut self, now: Micros, availability: &AvailabilityCheck) {
-        let faults = &availability.faults;
-        let budgets = &availability.budgets;
-        if faults.is_store_down
-            || !budgets.can_renew
-            || faults
-                .drivers
-                .iter()
-                .any(|driver| *driver != DriverFaults::default())
-        {
-            self.unsettled_at = now;
-        }
-        for (index, node) in faults.nodes.iter().enumerate() {
-            let has_stopped = self
-                .faults
-                .nodes
-                .get(index)
-                .is_none_or(|before| before.stops != node.stops);
-            if has_stopped || !node.works_with(availability.active) {
-                self.impaired_at.insert(index, now);
-            }
-        }
-    }
-
-    /// Checks that the replicas which a hash places are in as many availability zones as possible.
+    /// Checks that each group has all its replicas, on members in as many availability zones as possible. Only the replicas
+    /// of an imported cluster may be elsewhere.
     fn check_spread(&mut self, cluster: &Cluster) -> CheckResult {
         let scenario = cluster.scenario();
         let catalog = cluster.catalog();
         let checked = self.spread.replace(catalog.clone());
-        if scenario.availability_zones.is_empty()
+        if (scenario.availability_zones.is_empty() && catalog.record().pinned.is_empty())
+            || !scenario.rules().spreads_replicas
             || checked.is_some_and(|checked| Arc::ptr_eq(&checked, catalog))
         {
             return Ok(());
@@ -160,11 +110,28 @@ impl ReplicaCheck {
             .map(|node| (node, zone_of(node)))
             .collect();
         let available = zones.values().collect::<BTreeSet<_>>().len();
-        for group in catalog
-            .groups()
-            .filter(|group| !catalog.record().pinned.contains_key(group))
-        {
+        for group in catalog.groups().filter(|group| {
+            scenario.initial_state.is_none() || !catalog.record().pinned.contains_key(group)
+        }) {
             let replicas = catalog.assignment(group).stable;
+            let members: BTreeSet<_> = replicas
+                .iter()
+                .map(|replica| &replica.name)
+                .filter(|name| zones.contains_key(name))
+                .collect();
+            let expected = zones.len().min(catalog.record().replicas as usize);
+            if members.len() != expected || replicas.len() != expected {
+                return check_failed(
+                    Invariant::ReplicasKept,
+                    Some(group),
+                    format!("each partition must have {expected} replicas"),
+                    format!(
+                        "{group} has {}, on {} members",
+                        replicas.len(),
+                        members.len()
+                    ),
+                );
+            }
             let used: BTreeSet<_> = replicas
                 .iter()
                 .map(|replica| zones.get(&replica.name))
@@ -198,7 +165,7 @@ impl ReplicaCheck {
             return Ok(());
         }
         self.checked_at = now;
-        self.record_faults(now, availability);
+        self.check_spread(cluster)?;
         let is_impaired = availability.quiet_since().is_none()
             || faults.is_store_down
             || !budgets.can_renew
@@ -223,7 +190,6 @@ impl ReplicaCheck {
             return Ok(());
         };
         counts.count(Invariant::ReplicasKept);
-        self.check_spread(cluster)?;
         let is_overdue = cluster
             .scenario()
             .failures

@@ -508,6 +508,9 @@ impl StoreModel {
             return Ok(());
         }
         counts.count(Invariant::NodeViewMatchesStore);
+        if compared_rows(&stored.batch, id).eq(compared_rows(&update.batch, id)) {
+            return Ok(());
+        }
         let stored = leases_of(&stored.batch, id);
         let received = leases_of(&update.batch, id);
         let mut groups = stored.keys().chain(received.keys());
@@ -527,10 +530,31 @@ impl StoreModel {
 }
 
 /// Whether to check all leases of the write with this number.
-fn is_exhaustive(writes: u64, leases: usize) -> bool {
+pub(super) fn is_exhaustive(writes: u64, leases: usize) -> bool {
     leases <= MAX_EXHAUSTIVE_LEASES
         || writes.is_power_of_two()
         || writes.is_multiple_of(leases as u64 / LEASES_PER_WRITE)
+}
+
+/// The fields of a node's leases. Comparing these is much faster than building each [`Lease`].
+fn compared_rows(batch: &LeaseBatch, holder: NodeId) -> impl Iterator<Item = impl PartialEq> {
+    let dictionary = batch.dictionary();
+    let rows = batch
+        .rows()
+        .iter()
+        .filter(move |row| batch.holder_id(row) == holder);
+    rows.map(move |row| {
+        let (_, name) = dictionary.node(row.holder());
+        let candidate = row.candidate().map(|candidate| dictionary.name(candidate));
+        (
+            row.id(),
+            row.expiration(batch.common_expiration()),
+            row.is_accepted(),
+            row.is_prolongable(),
+            name,
+            candidate,
+        )
+    })
 }
 
 fn leases_of(batch: &LeaseBatch, holder: NodeId) -> GroupMap<Lease> {

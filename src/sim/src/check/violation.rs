@@ -53,9 +53,9 @@ invariants! {
     OneCluster "one-cluster"
         "a node follows no driver of another cluster, or of an earlier generation",
     ReplicasKept "replicas-kept"
-        "a node that the active driver reaches keeps its replicas, and none is forgotten while it has a lease. Without faults, \
-         each running member has replicas, these are spread over the availability zones, no node has any after it is down \
-         for replace-after, and a stopped node is not the last replica of a partition",
+        "a node is replaced and forgotten when it has been down for replace-after, neither earlier nor much later, or replaced \
+         at once if its stop would leave a partition without a replica. Each running member has replicas, and these are spread \
+         over the availability zones",
     DrainsEnd "drains-end"
         "without faults, a draining or stopping node gives up all leases that another node can take",
     EvenShares "even-shares"
@@ -116,6 +116,19 @@ invariants! {
     HealthyDriverKept "healthy-driver-kept"
         "a driver takes over only if no heartbeat was stored for the takeover time, or if it \
          reaches more nodes",
+    ExactSizes "exact-sizes"
+        "each size row, and each sum that `sizes` shows, has the bytes and the changes that were really stored",
+    SnapshotsWhenDue "snapshots-when-due"
+        "a batch is stored whole, in the chosen format, exactly if the layout, snapshot-every or the number of changes \
+         requires that, or a snapshot was requested",
+    HistoryRetained "history-retained"
+        "batches and size rows are kept for their retention time, and without faults they are compacted and merged soon after it",
+    StoreVerified "store-verified"
+        "`verify` finds damage exactly if a fault has damaged the store",
+    ServedCounted "served-counted"
+        "the number of served partitions that a driver reports follows what the nodes serve",
+    OutagesRecorded "outages-recorded"
+        "the outage log lists the partitions and the times that were not served, as far as a driver can observe them, and no others",
     NoFailure "no-failure"
         "the code does not panic and can read everything that is stored",
 }
@@ -135,6 +148,7 @@ impl Invariant {
             Self::OneCluster | Self::ReplicasKept if !rules.hands_over_leases => {
                 Some("the members are fixed")
             }
+            Self::ServedCounted if !rules.tracks_node_health => Some("nodes report no such number"),
             _ => None,
         }
     }

@@ -89,7 +89,9 @@ impl Cluster {
         Some(match operation.action {
             Action::CreateTables => RecordChange::CreateTables {
                 tables: count,
-                partitions: self.ctx.scenario.cluster.partitions,
+                partitions: operation
+                    .partitions
+                    .unwrap_or(self.ctx.scenario.cluster.partitions),
             },
             Action::ScaleTimings => {
                 let scaled = |percent| self.ctx.first_scenario.scaled(percent).cluster_settings();
@@ -101,9 +103,11 @@ impl Cluster {
                     .catalog
                     .tables()
                     .of_kind(GroupKind::Table)
+                    .filter(|(id, _)| operation.table.is_none_or(|first| *id >= first))
                     .take(count as usize)
                     .map(|(id, _)| id);
-                let first = oldest.next()?;
+                // The driver refuses an id that does not exist.
+                let first = oldest.next().or(operation.table)?;
                 RecordChange::DropTables(first..=oldest.last().unwrap_or(first))
             }
             Action::MoveAssignments => {

@@ -42,8 +42,21 @@ struct Channel {
     in_flight: usize,
     /// Packets that wait until the link works.
     waiting: VecDeque<Vec<u8>>,
+    /// Whether the sender has had no room while the link was blocked. It continues when the next packet arrives.
+    was_full_while_blocked: bool,
     /// Whether the receiver has closed the connection.
     is_closed: bool,
+}
+
+impl Channel {
+    fn has_room(&self, ctx: &Context) -> bool {
+        let scenario = &ctx.scenario;
+        self.in_flight < scenario.exchange.queue_bytes as usize
+            && scenario
+                .limits
+                .blocked_packets
+                .is_none_or(|max| self.waiting.len() < max)
+    }
 }
 
 impl Connections {
@@ -108,7 +121,9 @@ impl Connections {
 
     /// Whether a connection takes more bytes from one end.
     pub(crate) fn has_room(&self, ctx: &Context, id: ConnectionId, from: Process) -> bool {
-        self.in_flight(id, from) < ctx.scenario.exchange.queue_bytes as usize
+        self.connections
+            .get(&id)
+            .is_none_or(|connection| connection.channel(connection.peer(from)).has_room(ctx))
     }
 
     pub(crate) fn send(
@@ -141,7 +156,8 @@ impl Connections {
     ) -> Option<Process> {
         let connection = self.connections.get_mut(&id)?;
         let channel = connection.channel_mut(at);
-        let was_full = channel.in_flight >= ctx.scenario.exchange.queue_bytes as usize;
+        let was_full =
+            std::mem::take(&mut channel.was_full_while_blocked) || !channel.has_room(ctx);
         channel.in_flight = channel.in_flight.saturating_sub(bytes);
         was_full.then(|| connection.peer(at))
     }
@@ -157,6 +173,8 @@ impl Connections {
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
         };
+        let channel = connection.channel_mut(to);
+        channel.was_full_while_blocked |= !channel.has_room(ctx);
         while let Some(bytes) = connection.channel_mut(to).waiting.pop_front() {
             if !connection.transmit(ctx, network, id, connection.peer(to), bytes) {
                 return;

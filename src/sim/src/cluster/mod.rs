@@ -700,6 +700,11 @@ impl Cluster {
         &self.catalog
     }
 
+    /// Whether the [catalog](Self::catalog) is still that of an earlier generation.
+    pub(crate) fn is_catalog_outdated(&self) -> bool {
+        self.catalog.record().identity.generation < self.first_catalog.record().identity.generation
+    }
+
     /// Which groups are served by a node.
     pub fn serving(&self) -> &ServingState {
         &self.serving

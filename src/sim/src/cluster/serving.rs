@@ -355,6 +355,11 @@ impl ServingState {
         self.unserved.contains_key(&group)
     }
 
+    /// Since when no node has served a group. `None` if one does.
+    pub(crate) fn unserved_since(&self, group: GroupId) -> Option<Micros> {
+        Some(self.unserved.get(&group)?.since)
+    }
+
     /// Number of times that a running node has stopped serving a group because no renewal had arrived.
     pub(crate) fn expiries(&self) -> u64 {
         self.expiries

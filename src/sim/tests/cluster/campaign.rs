@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
+use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::{Action, Scenario};
 use leasehold_sim::campaign::{Campaign, CampaignSummary};
@@ -153,4 +154,35 @@ fn assert_tight_limits_are_met(seeds: u64) {
             scenario.description
         );
     }
+}
+
+/// Without the rule for repeated gaps in the driver's `wait_monitor.rs`, seed 5 exceeds its budget.
+#[test]
+fn driver_that_loses_most_replies_is_replaced_in_time() {
+    let scenario = Scenario::parse(include_str!("../data/checker/most-replies-lost.toml")).unwrap();
+    assert_eq!(run_campaign(&scenario, 30, 2).failed, None);
+}
+
+#[test]
+fn seeds_lower_each_limit_unless_the_scenario_sets_it() {
+    let mut swarm = swarm();
+    let drawn: Vec<_> = (0..100).map(|seed| swarm.for_seed(seed)).collect();
+    for key in FixedLimits::KEYS {
+        let values: BTreeSet<_> = drawn
+            .iter()
+            .filter(|scenario| !scenario.limits.are_default())
+            .map(|scenario| key.text(scenario))
+            .collect();
+        assert!(values.len() > 1, "{}", key.name);
+    }
+    for scenario in &drawn {
+        assert_eq!(
+            Scenario::parse(&scenario.to_toml().unwrap())
+                .unwrap()
+                .limits,
+            scenario.limits
+        );
+    }
+    swarm = Scenario::parse("heal = '1m'\nlimits.packed-rows = 77\nswarm.until = '50s'").unwrap();
+    assert!((0..20).all(|seed| swarm.for_seed(seed).limits.packed_rows == 77));
 }

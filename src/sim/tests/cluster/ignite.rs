@@ -303,7 +303,8 @@ fn random_faults_violate_no_invariant_that_the_rules_keep() {
             Invariant::LostLeasesAwaited,
             Invariant::FinalDone,
             Invariant::RequestedDenial,
-            Invariant::NodeViewMatchesStore
+            Invariant::NodeViewMatchesStore,
+            Invariant::ServedCounted
         ]
     );
 }

@@ -314,3 +314,25 @@ fn open_outage_counts_the_partitions_that_are_still_not_served() {
         "{outage:?}"
     );
 }
+
+#[test]
+fn crash_during_a_planned_stop_is_recorded_from_the_crash_on() {
+    let operations = [
+        "at = '21100ms'\ndo = 'stop-node'\nnode = 'node1'",
+        "at = '21500ms'\ndo = 'crash-node'\nnode = 'node1'",
+    ];
+    assert_outage(&run_with("", &operations), NodeStopped);
+}
+
+/// The checker fails each of these runs in which the outage stays open in the store.
+#[test]
+fn end_of_an_outage_is_stored_again_if_a_restore_loses_only_that() {
+    let crash = "at = '20s'\ndo = 'crash-node'";
+    for age_ms in 5..=10 {
+        let restore = format!(
+            "at = '21s'\non = 'publish'\nafter = '10ms'\ndo = 'restore-store'\ndown = '1ms'\nage = '{age_ms}ms'"
+        );
+        let run = run_with("", &[crash, &restore]);
+        assert_eq!(run.result.violation, None, "{age_ms}");
+    }
+}

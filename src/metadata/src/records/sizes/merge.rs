@@ -2,22 +2,21 @@
 
 use std::collections::BTreeMap;
 
+use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metastorage::store::{Condition, Entry, Metastorage, Op, StoreError, Transaction};
 
+use crate::catalog::limits::FixedLimits;
 use crate::records::checksum::with_checksum;
 use crate::records::keys::{
     RecordError, SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, checked, size_bucket_key,
     size_pack_key, time_in_key, time_range,
 };
-use crate::records::sizes::pack::{self, MAX_PACKED_ROWS, PackedRow};
+use crate::records::sizes::pack::{self, PackedRow};
 use crate::records::sizes::row::{SizeRow, check_not_earlier};
 use crate::records::sizes::sums::SizeSums;
 
 /// Width of a stored bucket, milliseconds. Buckets begin at its multiples.
 pub const MERGED_BUCKET_MS: u64 = 10 * 60 * 1000;
-
-/// Maximum number of packs that one transaction writes, and that it merges. Each bucket needs a condition, and etcd allows 128.
-const MAX_PACKS: usize = 50;
 
 /// How far back [`last_key_time`] searches, milliseconds.
 const RECENT_MS: u64 = 6 * MERGED_BUCKET_MS;
@@ -45,7 +44,7 @@ pub(crate) fn decode_bucket(entry: &Entry) -> Result<SizeSums, RecordError> {
 }
 
 /// Returns the transaction that packs the oldest rows and merges the oldest packs, or `None` if nothing is due. Rows are due
-/// when their 10 minutes end at `pack_before` or earlier, and packs at `merge_before`. So a bucket is usually written once.
+/// when their period ends at `pack_before` or earlier, and packs at `merge_before`. So a bucket is usually written once.
 /// May block.
 ///
 /// The transaction fails if the oldest row or pack is gone. So repeated or concurrent merges count no row twice. Values that
@@ -54,10 +53,11 @@ pub(crate) fn merge_transaction(
     store: &dyn Metastorage,
     pack_before: u64,
     merge_before: u64,
+    limits: &FixedLimits,
 ) -> Result<Option<Transaction>, StoreError> {
     let mut transaction = Transaction::default();
-    let merge_until = bucket_start(merge_before);
-    let mut pack_until = bucket_start(pack_before);
+    let merge_until = merge_before - merge_before % limits.pack_period_ms;
+    let mut pack_until = pack_before - pack_before % limits.pack_period_ms;
     // The next write of a batch has the newest row as a condition, so that row keeps its key for as long as possible.
     let mut later_rows = time_range(SIZE_PREFIX, pack_until, None);
     later_rows.limit = Some(1);
@@ -68,8 +68,8 @@ pub(crate) fn merge_transaction(
     let merged_until = last_key_time(store, SIZE_BUCKET_PREFIX, merge_until)?.unwrap_or(0);
     let packed_until = last_key_time(store, SIZE_PACK_PREFIX, pack_until)?.unwrap_or(merged_until);
     // Packs are read first. Otherwise a concurrent request could write a pack in between that this one writes and deletes.
-    merge_packs(store, merged_until, merge_until, &mut transaction)?;
-    pack_rows(store, packed_until, pack_until, &mut transaction)?;
+    merge_packs(store, merged_until, merge_until, limits, &mut transaction)?;
+    pack_rows(store, packed_until, pack_until, limits, &mut transaction)?;
     Ok((!transaction.success.is_empty()).then_some(transaction))
 }
 
@@ -78,10 +78,11 @@ fn pack_rows(
     store: &dyn Metastorage,
     since: u64,
     until: u64,
+    limits: &FixedLimits,
     transaction: &mut Transaction,
 ) -> Result<(), StoreError> {
     let mut range = time_range(SIZE_PREFIX, since, Some(until));
-    range.limit = Some(MAX_PACKED_ROWS);
+    range.limit = Some(limits.packed_rows);
     let entries = store.range(&range)?;
     if let Some(first) = entries.first() {
         transaction
@@ -92,7 +93,7 @@ fn pack_rows(
     for entry in entries {
         if let Some(row) = PackedRow::from_entry(&entry) {
             let start = bucket_start(row.time.physical());
-            if packs.len() == MAX_PACKS && !packs.contains_key(&start) {
+            if packs.len() == limits.merged_packs && !packs.contains_key(&start) {
                 break;
             }
             packs.entry(start).or_default().push(row);
@@ -115,10 +116,11 @@ fn merge_packs(
     store: &dyn Metastorage,
     since: u64,
     until: u64,
+    limits: &FixedLimits,
     transaction: &mut Transaction,
 ) -> Result<(), StoreError> {
     let mut range = time_range(SIZE_PACK_PREFIX, since, Some(until));
-    range.limit = Some(MAX_PACKS);
+    range.limit = Some(limits.merged_packs);
     let packs = store.range(&range)?;
     if let Some(first) = packs.first() {
         transaction
@@ -143,6 +145,9 @@ fn merge_packs(
         let revision = stored.as_ref().map_or(0, |entry| entry.mod_revision);
         let stored = stored.and_then(|entry| decode_bucket(&entry).ok());
         let mut sums = stored.unwrap_or_default();
+        if bug_enabled(Bug::MergeOverwritesBucket) {
+            sums = SizeSums::default();
+        }
         sums.append(&rows);
         transaction
             .conditions

@@ -12,8 +12,8 @@ use crate::records::keys::{RecordError, SIZE_PREFIX, checked, size_key, timestam
 /// First byte of a pack.
 const TAG: u8 = 1;
 
-/// Maximum number of rows in a pack. One transaction deletes their keys, and stores allow 4,096 operations.
-pub(super) const MAX_PACKED_ROWS: usize = 2_000;
+/// Maximum number of rows in a pack.
+const MAX_PACKED_ROWS: usize = 2_000;
 
 /// No valid size row has more bytes.
 const MAX_ROW_BYTES: usize = 126;

@@ -315,6 +315,7 @@ fn only_the_active_driver_merges_old_size_rows() {
         execute(
             &store,
             StoreRequest::MergeSizes {
+                limits: Box::default(),
                 epoch,
                 pack_before: before,
                 merge_before: before,

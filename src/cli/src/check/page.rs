@@ -1,0 +1,169 @@
+//! The page of `check --html`: one seed on a time axis. `page.js` draws the chart.
+
+use std::fmt::Write;
+
+use leasehold_daemon::server::dashboard;
+use leasehold_metadata::catalog::duration::millis_text;
+use leasehold_scenario::Scenario;
+use leasehold_sim::seed_chart::SeedChart;
+use leasehold_sim::transcript::Filter;
+use serde_json::json;
+
+use crate::check::report::{CampaignInfo, ViolationReport, violation_title};
+use crate::output::{count, counted};
+use crate::page::{Page, escape};
+
+/// The run that a page shows.
+pub(crate) struct SeedPage<'a> {
+    pub info: &'a CampaignInfo<'a>,
+    /// The scenario with the faults of the seed.
+    pub scenario: &'a Scenario,
+    pub filter: &'a Filter,
+    pub chart: &'a SeedChart,
+    pub report: Option<&'a ViolationReport>,
+}
+
+impl SeedPage<'_> {
+    pub(crate) fn to_html(&self) -> String {
+        let violation = self.report.and_then(ViolationReport::violation);
+        let title = match violation {
+            Some(violation) => format!("Violation of {}", violation_title(violation)),
+            None => format!(
+                "{}, seed {}: no violation",
+                self.info.scenario, self.scenario.seed
+            ),
+        };
+        let data = json!({
+            "chart": self.chart,
+            "group": self.filter.group.map(|group| group.to_string()),
+            "from": self.filter.from,
+            "until": self.filter.until,
+            "is_violated": violation.is_some(),
+            "lease_interval": self.scenario.timings.lease_interval_ms * 1_000,
+            "max_skew": self.scenario.timings.max_skew_ms * 1_000,
+        });
+        let library = |name| dashboard::content_of(name).unwrap_or_default();
+        let sections = format!(
+            include_str!("page.html"),
+            verdict = self.verdict(),
+            omissions = self.omissions(),
+            // A name could otherwise end the script element.
+            data = data.to_string().replace('<', "\\u003c"),
+            licence = library("uPlot.LICENSE"),
+            library = library("uPlot.iife.min.js"),
+            script = include_str!("page.js"),
+        );
+        let page = Page {
+            title: &title,
+            lines: &[self.describe_run()],
+            style: &[library("uPlot.min.css"), include_str!("page.css")].join("\n"),
+            sections: &sections,
+        };
+        page.to_html()
+    }
+
+    fn describe_run(&self) -> String {
+        let scenario = self.scenario;
+        let partitions = scenario.objects().into_values().map(u64::from).sum();
+        let is_shortened = self.report.is_some_and(|report| report.shrunk.is_some());
+        format!(
+            "Seed {} of {} in the model {}{}. The cluster starts with {}, {} and {}. Leases last {}, and clocks may differ by max-skew = {}.",
+            scenario.seed,
+            self.info.scenario,
+            scenario.model.name(),
+            if is_shortened {
+                ", with a shortened schedule of faults"
+            } else {
+                ""
+            },
+            counted(partitions, "partition"),
+            counted(scenario.cluster.nodes.into(), "node"),
+            counted(scenario.cluster.drivers.into(), "driver"),
+            millis_text(scenario.timings.lease_interval_ms),
+            millis_text(scenario.timings.max_skew_ms),
+        )
+    }
+
+    /// The items of the list at the top.
+    fn verdict(&self) -> String {
+        let mut items = String::new();
+        let mut add = |class: &str, term: &str, text: &str| {
+            let _ = writeln!(
+                items,
+                "<dt>{term}</dt><dd class='{class}'>{}</dd>",
+                escape(text)
+            );
+        };
+        if let Some(report) = self.report
+            && let Some(violation) = report.violation()
+        {
+            add(
+                "strong",
+                "What happened",
+                &format!("{}, but {}.", violation.first, violation.second),
+            );
+            add(
+                "sentence",
+                "Rule",
+                &format!("{}.", violation.invariant.rule()),
+            );
+            let broken = report.explanation.broken_assumptions();
+            if broken.is_empty() {
+                add(
+                    "",
+                    "Assumptions",
+                    "No assumption about clocks or restores is broken.",
+                );
+            } else {
+                add(
+                    "sentence bad",
+                    "Broken assumption",
+                    &format!("{}.", broken.join("; ")),
+                );
+            }
+            add("command", "Replay", &report.replay_command(self.info));
+        } else {
+            if self
+                .info
+                .expectations
+                .iter()
+                .any(|expectation| !expectation.is_met)
+            {
+                add(
+                    "bad",
+                    "Expectations",
+                    "An expectation of the scenario is not met. The report of the command has its values.",
+                );
+            }
+            add(
+                "command",
+                "Replay",
+                &self.info.replay_command(self.scenario.seed),
+            );
+        }
+        items
+    }
+
+    /// Says what the chart leaves out. Empty if it is complete.
+    fn omissions(&self) -> String {
+        let mut text = String::new();
+        if self.chart.omitted_events > 0 {
+            let _ = write!(
+                text,
+                "To keep this page small, it leaves out {} events, first those far from faults and outages. ",
+                count(self.chart.omitted_events)
+            );
+        }
+        if self.chart.bars_complete_from > 0 {
+            let _ = write!(
+                text,
+                "Bars before {} s are left out. ",
+                self.chart.bars_complete_from.div_ceil(1_000_000)
+            );
+        }
+        if !text.is_empty() {
+            text.push_str("For all details of a shorter time, add --from and --until.");
+        }
+        text
+    }
+}

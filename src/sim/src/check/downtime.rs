@@ -1,0 +1,276 @@
+//! [`DowntimeCheck`]: a node is replaced and forgotten when it has been down for `replace-after`, not earlier and not later.
+//!
+//! Drivers count the downtime only while they are active, and can't tell a node that is down from one that is cut off. So
+//! the check follows two bounds for each node: what drivers must have counted, and what they can have counted.
+
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::catalog::Catalog;
+use leasehold_metadata::catalog::duration::millis_text;
+use leasehold_metadata::catalog::members::MemberState;
+
+use crate::check::availability::AvailabilityCheck;
+
+use crate::check::violation::{CheckResult, Invariant, check_failed};
+use crate::cluster::Cluster;
+use crate::cluster::process::NodeProcess;
+
+/// Drivers store a downtime in steps of at most this length, or of a twentieth of that downtime.
+const STORED_STEP: Micros = 10_000_000;
+
+/// A driver may wait this long for further nodes, after the first one has connected.
+const RECONNECT: Micros = 10_000_000;
+
+/// The part of the invariant `replicas-kept` that concerns nodes which are down. All times are true time.
+#[derive(Debug, Default)]
+pub(crate) struct DowntimeCheck {
+    /// By the index of a node.
+    nodes: Vec<Downtime>,
+    updated_at: Micros,
+    /// Since when some member has worked with an undisturbed driver.
+    counting_since: Option<Micros>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Downtime {
+    /// The time that the drivers must have counted.
+    at_least: Micros,
+    /// The time that they can have counted. It is 0 if the active driver must know that the node is up.
+    at_most: Micros,
+    /// The highest `at_most` so far. A restore can bring it back.
+    highest: Micros,
+    /// From this time on, the active driver must know that the node is up.
+    known_up_at: Micros,
+    /// When the node was last running.
+    up_at: Micros,
+    /// Whether it has announced its end, or its service has been down, since it was last known to be up.
+    is_stopping: bool,
+    has_ever_stopped: bool,
+}
+
+impl DowntimeCheck {
+    /// Records that a driver may continue from an older cluster record.
+    pub(crate) fn on_writes_lost(&mut self) {
+        for downtime in &mut self.nodes {
+            downtime.at_least = 0;
+            downtime.at_most = downtime.highest;
+            downtime.is_stopping = downtime.has_ever_stopped;
+        }
+    }
+
+    /// Adds the time since the last call. Call it at the periodic event, and whenever a fault may have started or ended.
+    pub(crate) fn update(&mut self, cluster: &Cluster, availability: &AvailabilityCheck) {
+        let now = cluster.now();
+        let elapsed = now - std::mem::replace(&mut self.updated_at, now).max(cluster.started_at());
+        let faults = &availability.faults;
+        let budgets = &availability.budgets;
+        let is_driver_settled = availability
+            .driver_undisturbed_since()
+            .is_some_and(|since| now > since);
+        let nodes = || cluster.nodes().iter().zip(&faults.nodes);
+        let is_counting = availability
+            .undisturbed_since()
+            .is_some_and(|since| now > since)
+            && nodes().any(|(node, faults)| {
+                faults.works_with(availability.active)
+                    && cluster.catalog().nodes().contains(&node.name)
+            });
+        let has_stopped_counting = self.counting_since.is_some() && !is_counting;
+        self.counting_since = is_counting.then(|| self.counting_since.unwrap_or(now));
+        // The heartbeats of a node can reach a paused driver long after its crash.
+        let is_driver_paused = cluster
+            .drivers()
+            .iter()
+            .any(|driver| driver.mailbox.is_paused());
+        self.nodes
+            .resize_with(cluster.nodes().len(), Downtime::default);
+        for ((node, faults), downtime) in nodes().zip(&mut self.nodes) {
+            let is_stopping = node.leaving_since.is_some() || faults.is_service_down;
+            downtime.is_stopping |= is_stopping;
+            downtime.has_ever_stopped |= is_stopping;
+            if faults.links.iter().any(|(driver, _)| {
+                *driver == availability.active || cluster.drivers()[*driver].is_active()
+            }) || faults.is_paused
+                || !is_driver_settled
+            {
+                downtime.known_up_at = downtime
+                    .known_up_at
+                    .max(now + budgets.reconnect + budgets.detection);
+            } else if node.id().is_none() || !faults.works_with(availability.active) {
+                downtime.known_up_at = downtime
+                    .known_up_at
+                    .max(now + budgets.detection + 4 * budgets.request);
+            }
+            if now <= downtime.known_up_at {
+                downtime.at_most += elapsed.max(1);
+                downtime.highest = downtime.highest.max(downtime.at_most);
+            } else {
+                downtime.at_most = 0;
+                downtime.is_stopping = false;
+            }
+            if node.id().is_some()
+                || !faults.links.is_empty()
+                || is_driver_paused
+                || !cluster
+                    .member_states()
+                    .get(&node.name)
+                    .is_some_and(MemberState::is_in_cluster)
+            {
+                downtime.at_least = 0;
+                downtime.up_at = now;
+            } else if has_stopped_counting {
+                downtime.at_least = downtime.stored_at_least(cluster, availability);
+            } else if self
+                .counting_since
+                .is_some_and(|since| now > since.max(downtime.up_at) + budgets.detection)
+            {
+                downtime.at_least += elapsed;
+            }
+        }
+    }
+
+    /// Checks that a new cluster record counts, replaces and forgets no node too early.
+    pub(crate) fn on_record(&self, cluster: &Cluster, old: &Catalog, new: &Catalog) -> CheckResult {
+        let limit = replace_after(cluster);
+        for (node, downtime) in cluster.nodes().iter().zip(&self.nodes) {
+            let name = &node.name;
+            let stored_ms = new.members().down_ms(name);
+            let is_overdue = limit.is_some_and(|limit| downtime.at_most >= limit);
+            let what =
+                match new.members().get(name).filter(|state| {
+                    ![*state, MemberState::Removing].contains(&old.members().of(name))
+                }) {
+                    Some(MemberState::Replaced)
+                        if !is_overdue && !self.is_needed_for_stop(cluster, old, downtime) =>
+                    {
+                        "it is replaced".to_owned()
+                    }
+                    Some(MemberState::Forgotten) if !is_overdue => "it is forgotten".to_owned(),
+                    _ if stored_ms > old.members().down_ms(name)
+                        && stored_ms * MICROS_PER_MILLI > downtime.at_most =>
+                    {
+                        format!("the cluster record has {}", millis_text(stored_ms))
+                    }
+                    _ => continue,
+                };
+            return failed(node, "at most", downtime.at_most, what);
+        }
+        Ok(())
+    }
+
+    /// Whether a node may be replaced at once: it may be down, and a stop may leave some group without a replica.
+    fn is_needed_for_stop(
+        &self,
+        cluster: &Cluster,
+        catalog: &Catalog,
+        downtime: &Downtime,
+    ) -> bool {
+        // The other nodes that are down are replaced too, but only if a group could otherwise get all its replicas on them.
+        let members = catalog
+            .nodes()
+            .iter()
+            .filter_map(|name| self.nodes.get(cluster.node(name)?.index));
+        let down = members.filter(|downtime| downtime.at_most > 0).count();
+        let is_affected = downtime.is_stopping
+            || down > catalog.record().replicas as usize
+            || cluster.scenario().initial_state.is_some();
+        downtime.at_most > 0
+            && is_affected
+            && catalog.groups().any(|group| {
+                let assignment = catalog.assignment(group);
+                let of = |name| {
+                    cluster
+                        .node(name)
+                        .and_then(|node| self.nodes.get(node.index))
+                };
+                let mut voters = assignment
+                    .stable
+                    .iter()
+                    .filter(|replica| replica.is_voter)
+                    .filter_map(|replica| of(&replica.name));
+                let mut all = assignment
+                    .stable
+                    .iter()
+                    .chain(assignment.pending.iter())
+                    .filter_map(|replica| of(&replica.name));
+                voters.all(|downtime| downtime.at_most > 0)
+                    && all.any(|downtime| downtime.is_stopping)
+            })
+    }
+
+    /// Checks that no node is counted, replaced or forgotten too late.
+    pub(crate) fn check_due(
+        &self,
+        cluster: &Cluster,
+        availability: &AvailabilityCheck,
+    ) -> CheckResult {
+        let (Some(limit), Some(since)) = (replace_after(cluster), self.counting_since) else {
+            return Ok(());
+        };
+        let budgets = &availability.budgets;
+        let members = cluster.member_states();
+        let counted_for =
+            (cluster.now() - since).saturating_sub(RECONNECT.min(limit) + budgets.detection);
+        if counted_for <= write_time(availability) {
+            return Ok(());
+        }
+        for (node, downtime) in cluster.nodes().iter().zip(&self.nodes) {
+            let stored_ms = members.down_ms(&node.name);
+            let stored = || format!("the cluster record has {}", millis_text(stored_ms));
+            let overdue_for = downtime.at_least.saturating_sub(limit).min(counted_for);
+            let what = match members.of(&node.name) {
+                MemberState::Member | MemberState::Draining
+                    if downtime.at_most == 0 && stored_ms > 0 =>
+                {
+                    return failed(node, "at most", 0, stored());
+                }
+                MemberState::Member | MemberState::Draining
+                    if overdue_for > write_time(availability) =>
+                {
+                    "it still has replicas".to_owned()
+                }
+                MemberState::Replaced
+                    if overdue_for > budgets.recovery && cluster.unserved_count() == 0 =>
+                {
+                    "it is not forgotten".to_owned()
+                }
+                _ if stored_ms * MICROS_PER_MILLI
+                    < downtime.stored_at_least(cluster, availability) =>
+                {
+                    stored()
+                }
+                _ => continue,
+            };
+            return failed(node, "at least", downtime.at_least, what);
+        }
+        Ok(())
+    }
+}
+
+impl Downtime {
+    /// The part of `at_least` that must be in the cluster record, from where the next driver continues.
+    fn stored_at_least(&self, cluster: &Cluster, availability: &AvailabilityCheck) -> Micros {
+        let limit = replace_after(cluster).unwrap_or(0);
+        let step = STORED_STEP.min(limit / 4).max(self.at_most / 20);
+        self.at_least
+            .saturating_sub(step + write_time(availability))
+            .min(limit)
+    }
+}
+
+fn replace_after(cluster: &Cluster) -> Option<Micros> {
+    Some(cluster.scenario().failures.replace_after_ms? * MICROS_PER_MILLI)
+}
+
+/// The time in which a change of the members must be stored: a driver reads and writes the record, after an earlier change.
+fn write_time(availability: &AvailabilityCheck) -> Micros {
+    2 * availability.timings.tick_ms * MICROS_PER_MILLI + 4 * availability.budgets.request
+}
+
+fn failed(node: &NodeProcess, bound: &str, downtime: Micros, what: String) -> CheckResult {
+    let first = format!(
+        "{} has been down or unreachable for {bound} {}",
+        node.name,
+        millis_text(downtime / MICROS_PER_MILLI)
+    );
+    check_failed(Invariant::ReplicasKept, None, first, what)
+}

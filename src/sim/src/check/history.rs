@@ -1,0 +1,287 @@
+//! [`HistoryCheck`]: the store keeps its history for the retention time and not much longer, and `verify` judges it rightly.
+
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_metadata::records::verify::verify;
+use leasehold_metadata::records::{SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX};
+use leasehold_metastorage::store::{Bytes, Metastorage, Range, Revision, WatchEvent};
+
+use crate::check::availability::AvailabilityCheck;
+use crate::check::batch_log::LoggedBatch;
+use crate::check::size_queries;
+use crate::check::violation::{
+    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
+};
+use crate::cluster::Cluster;
+
+/// Checks the invariants `history-retained` and `store-verified`. All times are true time.
+#[derive(Debug, Default)]
+pub(crate) struct HistoryCheck {
+    /// The highest revision so far.
+    highest_revision: Revision,
+    /// Up to this revision, a driver's request may be about a revision that the store has lost and used again.
+    reused_until: Revision,
+    /// When a pack of size rows was last written.
+    packed_at: Micros,
+    /// When a bucket of merged size rows was last written.
+    merged_at: Micros,
+    /// The revisions at which faults have deleted or damaged values.
+    losses: Vec<Loss>,
+    /// Whether cluster time may fall behind true time, so that history expires later.
+    may_time_lag: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Loss {
+    revision: Revision,
+    is_damage: bool,
+}
+
+impl HistoryCheck {
+    pub(crate) fn new(may_time_lag: bool) -> Self {
+        Self {
+            may_time_lag,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn on_revision(&mut self, now: Micros, event: &WatchEvent) {
+        self.highest_revision = self.highest_revision.max(event.revision);
+        for change in event.changes.iter().filter(|change| change.entry.is_some()) {
+            if change.key.starts_with(SIZE_PACK_PREFIX) {
+                self.packed_at = now;
+            } else if change.key.starts_with(SIZE_BUCKET_PREFIX) {
+                self.merged_at = now;
+            }
+        }
+    }
+
+    /// Records that a fault has deleted or damaged these keys at a revision.
+    pub(crate) fn on_values_lost(
+        &mut self,
+        store: &dyn Metastorage,
+        revision: Revision,
+        keys: &[Bytes],
+    ) {
+        let is_damage = keys
+            .iter()
+            .any(|key| matches!(store.get(key, None), Ok(Some(_))));
+        self.losses.push(Loss {
+            revision,
+            is_damage,
+        });
+    }
+
+    /// Records that the store has lost all revisions after `kept`.
+    pub(crate) fn truncate(&mut self, kept: Revision) {
+        self.reused_until = self.highest_revision;
+        self.losses.retain(|loss| loss.revision <= kept);
+    }
+
+    /// Checks that a driver's compaction up to a revision deletes no batch that was replaced within the retention time.
+    pub(crate) fn on_compact(
+        &self,
+        cluster: &Cluster,
+        revision: Revision,
+        batches: &[LoggedBatch],
+        availability: &AvailabilityCheck,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let oldest_kept = batches.iter().rfind(|batch| batch.revision <= revision + 1);
+        let Some(batch) = oldest_kept.filter(|_| revision > self.reused_until) else {
+            return Ok(());
+        };
+        counts.count(Invariant::HistoryRetained);
+        if max_age(cluster, batch, availability) >= micros(cluster.scenario().store.retain) {
+            return Ok(());
+        }
+        retention_failed(batch, "the history before it is compacted already")
+    }
+
+    /// Checks that expired history is compacted, if the active driver has had the time for that.
+    pub(crate) fn check_compacted(
+        &self,
+        cluster: &Cluster,
+        store: &dyn Metastorage,
+        batches: &[LoggedBatch],
+        availability: &AvailabilityCheck,
+    ) -> CheckResult {
+        let Some(since) = availability
+            .driver_undisturbed_since()
+            .filter(|_| !self.may_time_lag)
+        else {
+            return Ok(());
+        };
+        let retain = micros(cluster.scenario().store.retain);
+        let expired_until = cluster
+            .now()
+            .saturating_sub(retain.saturating_add(cleanup_time(cluster, availability)));
+        let (expired, later) =
+            batches.split_at(batches.partition_point(|batch| batch.stored_at < expired_until));
+        let Some(batch) = expired.last() else {
+            return Ok(());
+        };
+        let is_compacted = store.compacted_revision().unwrap_or(0) + 1 >= batch.revision;
+        // A driver finds the revision in a size row. If that one is damaged, it waits for the next cleanup.
+        if is_compacted
+            || batch.time * MICROS_PER_MILLI + retain < since + clock_error(cluster, availability)
+            || later
+                .iter()
+                .chain([batch])
+                .any(|batch| batch.lost_at.is_some())
+        {
+            return Ok(());
+        }
+        retention_failed(batch, "the history before it is still not compacted")
+    }
+
+    /// Runs the queries of `sizes` and `verify`, and checks which size rows are packed and merged.
+    pub(crate) fn audit(
+        &self,
+        cluster: &Cluster,
+        store: &dyn Metastorage,
+        batches: &[LoggedBatch],
+        availability: &AvailabilityCheck,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let mut intact: Vec<_> = batches
+            .iter()
+            .filter(|batch| batch.lost_at.is_none())
+            .collect();
+        intact.sort_by_key(|batch| batch.time);
+        let (merged, single) = intact.split_at(size_queries::check(store, &intact)?);
+        let settings = &cluster.scenario().store;
+        let retain_sizes = micros(settings.retain_sizes.max(settings.retain));
+        if let Some(batch) = merged.last()
+            && max_age(cluster, batch, availability) < retain_sizes
+        {
+            return retention_failed(batch, "its size row is merged already");
+        }
+        self.check_merged(cluster, store, single, availability)?;
+        counts.count(Invariant::StoreVerified);
+        self.check_verify(cluster, store, single.len() as u64)
+    }
+
+    /// Checks that each cleanup packs and merges some size rows, as long as any are due. `single` are not merged.
+    fn check_merged(
+        &self,
+        cluster: &Cluster,
+        store: &dyn Metastorage,
+        single: &[&LoggedBatch],
+        availability: &AvailabilityCheck,
+    ) -> CheckResult {
+        let scenario = cluster.scenario();
+        // One cleanup packs a row, and the next one merges it.
+        let start = cluster
+            .now()
+            .saturating_sub(2 * cleanup_time(cluster, availability));
+        if self.may_time_lag
+            || availability
+                .driver_undisturbed_since()
+                .is_none_or(|since| since > start)
+        {
+            return Ok(());
+        }
+        // A pack is due with its last row, and a driver that is behind puts many periods into one.
+        let period = scenario.limits.pack_period_ms * MICROS_PER_MILLI;
+        let pack_after = micros(scenario.store.retain)
+            .saturating_add(scenario.limits.cleanup_interval_ms * MICROS_PER_MILLI);
+        let merge_after = pack_after.max(micros(scenario.store.retain_sizes));
+        let is_due = |batch: &LoggedBatch, after: Micros| {
+            after.saturating_add(batch.stored_at + period) < start
+        };
+        if let Some(batch) = single.get(scenario.limits.packed_rows - 1)
+            && is_due(batch, merge_after)
+            && self.merged_at < start
+        {
+            return retention_failed(batch, "its size row is still not merged");
+        }
+        let keys = store
+            .range(&Range {
+                limit: Some(1),
+                ..Range::prefix(SIZE_PREFIX)
+            })
+            .unwrap_or_default();
+        let oldest = keys.first().and_then(|key| {
+            single
+                .iter()
+                .find(|batch| batch.revision == key.mod_revision)
+        });
+        // The newest rows keep their keys until a later batch is stored.
+        let has_later_batch = single.iter().any(|batch| {
+            (start.saturating_sub(micros(scenario.store.retain) / 2)..start)
+                .contains(&batch.stored_at)
+        });
+        match oldest {
+            Some(batch)
+                if is_due(batch, pack_after) && has_later_batch && self.packed_at < start =>
+            {
+                retention_failed(batch, "its size row is still not packed")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_verify(
+        &self,
+        cluster: &Cluster,
+        store: &dyn Metastorage,
+        size_rows: u64,
+    ) -> CheckResult {
+        let fail =
+            |first: &str, second| check_failed(Invariant::StoreVerified, None, first, second);
+        let report = match verify(store, cluster.first_scenario().timings.max_skew_ms) {
+            Ok(report) => report,
+            Err(error) => return fail("the store can be read", format!("`verify` fails: {error}")),
+        };
+        let damage = self
+            .losses
+            .iter()
+            .find(|loss| loss.is_damage && loss.revision > report.compacted);
+        match (report.damage.first(), damage) {
+            (None, Some(loss)) => fail(
+                &format!("a value was damaged at revision {}", loss.revision),
+                "`verify` finds nothing".to_owned(),
+            ),
+            // Whether a deletion leaves a trace depends on the key and on the writes after it.
+            _ if !self.losses.is_empty() => Ok(()),
+            (Some(finding), _) => fail(
+                "no value was damaged or deleted",
+                format!("`verify` says: {}", finding.what),
+            ),
+            _ if report.size_rows != size_rows => fail(
+                &format!("{size_rows} size rows are stored"),
+                format!("`verify` has read {}", report.size_rows),
+            ),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// By how much a driver's clock can be ahead of true time.
+fn clock_error(cluster: &Cluster, availability: &AvailabilityCheck) -> Micros {
+    (cluster.first_scenario().clock_bound_ms() + availability.timings.max_skew_ms)
+        * MICROS_PER_MILLI
+}
+
+/// The age of a batch on the clock that is furthest ahead.
+fn max_age(cluster: &Cluster, batch: &LoggedBatch, availability: &AvailabilityCheck) -> Micros {
+    (cluster.now() + clock_error(cluster, availability))
+        .saturating_sub(batch.time * MICROS_PER_MILLI)
+}
+
+/// The time within which a driver without faults completes its next cleanup.
+fn cleanup_time(cluster: &Cluster, availability: &AvailabilityCheck) -> Micros {
+    (cluster.scenario().limits.cleanup_interval_ms + availability.timings.tick_ms)
+        * MICROS_PER_MILLI
+        + clock_error(cluster, availability)
+        + 2 * availability.budgets.request
+}
+
+fn retention_failed(batch: &LoggedBatch, what: &str) -> CheckResult {
+    let first = format!(
+        "the batch of revision {} was stored at {}",
+        batch.revision,
+        format_true_time(batch.stored_at)
+    );
+    check_failed(Invariant::HistoryRetained, None, first, what)
+}

@@ -1,0 +1,518 @@
+//! [`OutageLogCheck`]: compares the stored outages with the times in which partitions were really not served.
+//!
+//! A driver knows only the stored leases and the reports that reach it. So the limits depend on whether a fault has disturbed
+//! these. docs/SIMULATION.md states them for users.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use leasehold_driver::messages::DriverEvent;
+use leasehold_format::model::group_map::GroupMap;
+use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::outages::{OutageCause, OutageRecord};
+use leasehold_metadata::records::outages::{self, OutageFilter, PRUNE_EVERY};
+use leasehold_metadata::records::request::StoreRequest;
+use leasehold_metastorage::store::{Bytes, Metastorage, Revision, WatchEvent};
+use leasehold_scenario::Action;
+
+use crate::check::availability::AvailabilityCheck;
+use crate::check::violation::{
+    CheckCounts, CheckResult, Invariant, MAX_EXHAUSTIVE_LEASES, check_failed, format_true_time,
+};
+use crate::cluster::Cluster;
+use crate::cluster::event::ClusterEvent;
+
+/// Shorter outages need not be recorded.
+const MIN_RECORDED: Micros = 1_000_000;
+
+/// A new outage must not repeat any of this many outages before it.
+const COMPARED_OUTAGES: usize = 16;
+
+/// Checks the invariant `outages-recorded`. All times are true time.
+#[derive(Debug, Default)]
+pub(crate) struct OutageLogCheck {
+    /// One of this many groups is followed.
+    sample_every: u64,
+    /// The lease interval at the start. No later one is shorter.
+    shortest_lease: Micros,
+    /// The past periods in which each of the followed groups was not served.
+    periods: GroupMap<Vec<Period>>,
+    /// The periods that the log must list, once its driver has had the time to store them.
+    expected: VecDeque<(GroupId, Period)>,
+    /// The outage that the store is about to write.
+    pending: Option<Arc<OutageRecord>>,
+    /// Each version of each outage that the store has written, by the outage's number.
+    written: BTreeMap<u64, Vec<WrittenOutage>>,
+    /// When a driver has last become active, or the store has lost writes. Outages before that may be lost.
+    recorded_since: Micros,
+    /// When a partition has last got a server, or was dropped.
+    served_at: Micros,
+    /// When operations ran.
+    operations: Vec<Micros>,
+    /// The times in which faults have disturbed the reports of nodes, or have shortly before.
+    unreliable_reports: Vec<Period>,
+    /// When the store has lost revisions.
+    truncations: Vec<Micros>,
+    /// Whether a fault has deleted or damaged stored outages.
+    is_damaged: bool,
+    /// Whether the times of drivers can't be compared with true time.
+    may_time_lag: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Period {
+    from: Micros,
+    to: Micros,
+}
+
+#[derive(Debug)]
+struct WrittenOutage {
+    revision: Revision,
+    at: Micros,
+    record: Arc<OutageRecord>,
+}
+
+impl Period {
+    fn of(record: &OutageRecord, now: Micros) -> Self {
+        Self {
+            from: record.outage.from_ms * MICROS_PER_MILLI,
+            to: record.outage.to_ms.map_or(now, |to| to * MICROS_PER_MILLI),
+        }
+    }
+
+    fn is_near(self, other: Self, distance: Micros) -> bool {
+        self.from <= other.to + distance && other.from <= self.to + distance
+    }
+}
+
+impl std::fmt::Display for Period {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "from {} to {}",
+            format_true_time(self.from),
+            format_true_time(self.to)
+        )
+    }
+}
+
+impl OutageLogCheck {
+    pub(crate) fn new(cluster: &Cluster, may_time_lag: bool) -> Self {
+        Self {
+            // An odd number selects other partitions in each table.
+            sample_every: (cluster.group_count() / MAX_EXHAUSTIVE_LEASES as u64) | 1,
+            may_time_lag,
+            shortest_lease: cluster.scenario().timings.lease_interval_ms * MICROS_PER_MILLI,
+            ..Self::default()
+        }
+    }
+
+    fn follows(&self, group: GroupId) -> bool {
+        group.packed().is_multiple_of(self.sample_every) && !self.may_time_lag
+    }
+
+    pub(crate) fn on_cluster_event(
+        &mut self,
+        cluster: &Cluster,
+        event: &ClusterEvent,
+        availability: &AvailabilityCheck,
+    ) {
+        let now = cluster.now();
+        match event {
+            ClusterEvent::Driver(_, DriverEvent::Active { .. }) => self.on_memory_lost(now),
+            ClusterEvent::OperationExecuted(operation)
+                if operation.action != Action::TimedRequests =>
+            {
+                self.operations.push(now)
+            }
+            ClusterEvent::Healed => self.operations.push(now),
+            ClusterEvent::TablesDropped(_) => self.served_at = now,
+            ClusterEvent::ServingStarted(starts) => {
+                self.served_at = now;
+                for start in starts {
+                    if !self.follows(start.group) {
+                        continue;
+                    }
+                    let period = Period {
+                        from: now - start.unserved_for,
+                        to: now,
+                    };
+                    self.periods.get_or_default(start.group).push(period);
+                    // Nodes of Ignite don't answer during an election, although their leases are valid.
+                    let is_election = cluster.scenario().world_rules().store_runs_on_nodes
+                        && period.from <= self.recorded_since;
+                    if start.last_server.is_some()
+                        && !is_election
+                        && self.is_observable(period, availability)
+                    {
+                        self.expected.push_back((start.group, period));
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether the active driver must have noticed an outage.
+    fn is_observable(&self, period: Period, availability: &AvailabilityCheck) -> bool {
+        let budgets = &availability.budgets;
+        let length = period.to - period.from;
+        if self.has_single_cause(period, availability)
+            && availability.were_reports_reliable(period.from)
+        {
+            length > MIN_RECORDED + 2 * budgets.observation
+        } else {
+            period.from > self.recorded_since + budgets.last_expiry
+                && length > budgets.silence + budgets.last_expiry + 2 * budgets.observation
+        }
+    }
+
+    /// Whether at most one operation has run during an outage, or within a recovery before it.
+    fn has_single_cause(&self, period: Period, availability: &AvailabilityCheck) -> bool {
+        let count_until = |time: Micros| self.operations.partition_point(|at| *at <= time);
+        count_until(period.to)
+            <= count_until(period.from.saturating_sub(availability.budgets.recovery)) + 1
+    }
+
+    /// Whether the recorded times of an outage must be the true ones.
+    fn is_exact(&self, period: Period, availability: &AvailabilityCheck) -> bool {
+        self.has_single_cause(period, availability) && availability.was_undisturbed(period.from)
+    }
+
+    /// By how much the recorded times of an outage can differ from the true ones. For example, a node with a slow link takes
+    /// the driver's clock to be ahead by up to half a lease interval.
+    fn max_shift(&self, period: Period, availability: &AvailabilityCheck) -> Micros {
+        let observation = availability.budgets.observation;
+        if self.is_exact(period, availability) {
+            observation
+        } else {
+            observation + availability.timings.lease_interval_ms * MICROS_PER_MILLI / 2
+        }
+    }
+
+    /// Whether a driver could not know that partitions were served:
+    ///
+    /// * their leases were expired on its clock for no longer than clocks may differ;
+    /// * or the reports of nodes have been disturbed for so long that the confirmed leases may have expired;
+    /// * or another driver may have renewed them, whose takeover the store has lost.
+    fn is_unverifiable(
+        &self,
+        record: &OutageRecord,
+        recorded: Period,
+        availability: &AvailabilityCheck,
+    ) -> bool {
+        let first = self
+            .written
+            .get(&record.outage.number)
+            .and_then(|versions| versions.first());
+        let noticed_at = first.map_or(recorded.to, |written| written.at);
+        let is_long = |period: &Period| {
+            period.is_near(recorded, 0) && period.from + self.shortest_lease / 2 <= noticed_at
+        };
+        let is_near = |at: &Micros| {
+            (recorded
+                .from
+                .saturating_sub(availability.budgets.last_expiry)..=noticed_at)
+                .contains(at)
+        };
+        let is_within_skew = !record.outage.at_least
+            && recorded.to <= recorded.from + availability.timings.max_skew_ms * MICROS_PER_MILLI;
+        is_within_skew
+            || self.unreliable_reports.iter().any(is_long)
+            || self.truncations.iter().any(is_near)
+    }
+
+    /// Records whether the reports of nodes are disturbed. Call it at the periodic event, and whenever a fault may have started.
+    pub(crate) fn follow_faults(&mut self, now: Micros, availability: &AvailabilityCheck) {
+        if !availability.are_reports_disturbed() {
+            return;
+        }
+        let to = now + availability.budgets.reconnect + availability.budgets.last_expiry;
+        match self.unreliable_reports.last_mut() {
+            Some(last) if last.to >= now => last.to = last.to.max(to),
+            _ => self.unreliable_reports.push(Period { from: now, to }),
+        }
+    }
+
+    fn on_memory_lost(&mut self, now: Micros) {
+        self.recorded_since = now;
+        self.expected.clear();
+    }
+
+    pub(crate) fn on_values_lost(&mut self, keys: &[Bytes]) {
+        self.is_damaged |= keys.iter().any(|key| key.starts_with(b"outage/"));
+        self.pending = None;
+    }
+
+    /// Records that the store has lost all revisions after `kept`.
+    pub(crate) fn truncate(&mut self, now: Micros, kept: Revision) {
+        self.on_memory_lost(now);
+        self.truncations.push(now);
+        self.written.retain(|_, versions| {
+            versions.retain(|version| version.revision <= kept);
+            !versions.is_empty()
+        });
+    }
+
+    /// Records the outage of the request that the store is about to execute, if it has one.
+    pub(crate) fn on_request(&mut self, request: &StoreRequest) {
+        self.pending = match request {
+            StoreRequest::WriteOutage { record, .. } => Some(record.clone()),
+            _ => None,
+        };
+    }
+
+    /// Checks an outage that the store has written.
+    pub(crate) fn on_revision(
+        &mut self,
+        cluster: &Cluster,
+        event: &WatchEvent,
+        availability: &AvailabilityCheck,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let is_written = |_: &_| {
+            event
+                .changes
+                .iter()
+                .any(|change| change.key.starts_with(b"outage/"))
+        };
+        let Some(record) = self.pending.take().filter(is_written) else {
+            return Ok(());
+        };
+        self.written
+            .entry(record.outage.number)
+            .or_default()
+            .push(WrittenOutage {
+                revision: event.revision,
+                at: cluster.now(),
+                record: record.clone(),
+            });
+        if record.outage.to_ms.is_none() {
+            return Ok(());
+        }
+        counts.count(Invariant::OutagesRecorded);
+        self.check_ended(cluster, &record, availability)
+    }
+
+    /// Checks that each partition of an ended outage was not served, and that the outage is not longer than the true one.
+    fn check_ended(
+        &self,
+        cluster: &Cluster,
+        record: &OutageRecord,
+        availability: &AvailabilityCheck,
+    ) -> CheckResult {
+        let now = cluster.now();
+        let recorded = Period::of(record, now);
+        let budgets = &availability.budgets;
+        let outage = &record.outage;
+        let fail = |group, truth: String| {
+            let listed = format!(
+                "outage {} ({}) lists {} partitions {recorded}",
+                outage.number, outage.cause, outage.partitions
+            );
+            check_failed(Invariant::OutagesRecorded, group, listed, truth)
+        };
+        if outage.partitions != record.groups.len() as u64 {
+            return fail(None, format!("it has {}", record.groups.len()));
+        }
+        if recorded.from < cluster.started_at() && cluster.scenario().initial_state.is_none() {
+            return fail(None, "the cluster has started later".to_owned());
+        }
+        let is_repeated = |other: &&OutageRecord| {
+            let period = Period::of(other, now);
+            other.outage.number != outage.number
+                && other.outage.cause == outage.cause
+                && other.outage.to_ms.is_some()
+                && other.groups == record.groups
+                && period.to.min(recorded.to)
+                    > period.from.max(recorded.from) + MIN_RECORDED.max(budgets.observation)
+        };
+        if let Some(other) = self
+            .latest()
+            .rev()
+            .take(COMPARED_OUTAGES)
+            .map(|written| &*written.record)
+            .find(is_repeated)
+            && !self.is_unverifiable(record, recorded, availability)
+        {
+            return fail(
+                None,
+                format!("outage {} lists them already", other.outage.number),
+            );
+        }
+        let distance = self.max_shift(recorded, availability);
+        let mut actual: Option<Period> = None;
+        let mut has_all_groups = true;
+        for &group in record.groups.iter() {
+            if !self.follows(group) || !cluster.catalog().contains(group) {
+                has_all_groups = false;
+                continue;
+            }
+            let present = cluster
+                .serving()
+                .unserved_since(group)
+                .map(|from| Period { from, to: now });
+            let past = self.periods.get(&group).into_iter().flatten().copied();
+            let mut near = past
+                .chain(present)
+                .filter(|period| period.is_near(recorded, distance));
+            let Some(first) = near.next() else {
+                if self.is_unverifiable(record, recorded, availability) {
+                    return Ok(());
+                }
+                return fail(Some(group), format!("{group} was served all that time"));
+            };
+            let all = actual.get_or_insert(first);
+            all.from = all.from.min(first.from);
+            all.to = all.to.max(near.last().unwrap_or(first).to);
+        }
+        // The simulator counts a node whose service is down as serving, and the log does not.
+        match actual.filter(|_| {
+            has_all_groups
+                && outage.cause != OutageCause::ServiceDown
+                && self.is_exact(recorded, availability)
+        }) {
+            Some(actual)
+                if recorded.from + budgets.observation < actual.from
+                    || recorded.to > actual.to + budgets.observation =>
+            {
+                fail(None, format!("they were not served only {actual}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the true outages are stored, and that the stored ones end, when the driver has had the time for that.
+    pub(crate) fn check_complete(
+        &mut self,
+        cluster: &Cluster,
+        availability: &AvailabilityCheck,
+    ) -> CheckResult {
+        let now = cluster.now();
+        let budgets = &availability.budgets;
+        let Some(since) = availability.undisturbed_since() else {
+            return Ok(());
+        };
+        while let Some(&(group, period)) = self.expected.front()
+            && now > since.max(period.to) + budgets.recovery
+        {
+            self.expected.pop_front();
+            let records = self.latest().map(|written| &written.record);
+            let mut listed = records
+                .filter(|record| {
+                    Period::of(record, now).is_near(period, self.max_shift(period, availability))
+                        && record.groups.contains(&group)
+                })
+                .map(|record| (Period::of(record, now), record.outage.at_least));
+            let is_exact = self.is_exact(period, availability);
+            let what = if listed.clone().next().is_none() {
+                "no stored outage lists that"
+            } else if is_exact
+                && listed.clone().all(|(listed, at_least)| {
+                    listed.from > period.from + budgets.observation && !at_least
+                })
+            {
+                "the stored outage starts later"
+            } else if is_exact
+                && listed.all(|(listed, _)| listed.to + budgets.observation < period.to)
+            {
+                "the stored outage ends earlier"
+            } else {
+                continue;
+            };
+            if cluster.catalog().contains(group) && !self.is_damaged {
+                return check_failed(
+                    Invariant::OutagesRecorded,
+                    Some(group),
+                    format!("no node has served {group} {period}"),
+                    what,
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// The last stored version of each outage, ascending by number.
+    fn latest(&self) -> impl DoubleEndedIterator<Item = &WrittenOutage> + Clone {
+        self.written.values().filter_map(|versions| versions.last())
+    }
+
+    /// Checks that `outages` lists what was written, except the oldest outages above the limit, and that none stays open.
+    pub(crate) fn audit(
+        &self,
+        cluster: &Cluster,
+        store: &dyn Metastorage,
+        availability: &AvailabilityCheck,
+    ) -> CheckResult {
+        if self.is_damaged {
+            return Ok(());
+        }
+        let fail = |first: String, second: &str| {
+            check_failed(Invariant::OutagesRecorded, None, first, second)
+        };
+        let list = outages::list(store, &OutageFilter::default(), &[]).unwrap_or_default();
+        let listed: BTreeMap<_, _> = list
+            .outages
+            .iter()
+            .map(|outage| (outage.number, outage))
+            .collect();
+        let kept = cluster.scenario().limits.kept_outages;
+        let is_settled = |at: Micros| {
+            availability
+                .undisturbed_since()
+                .is_some_and(|since| cluster.now() > since.max(at) + availability.budgets.recovery)
+        };
+        // Number of newer outages that have ended, and of those that have ended without a fault since.
+        let mut newer = 0;
+        let mut newer_undisturbed = 0;
+        for WrittenOutage { record, at, .. } in self.latest().rev() {
+            let number = record.outage.number;
+            let written = || format!("outage {number} was stored at {}", format_true_time(*at));
+            let is_open = record.outage.to_ms.is_none();
+            match listed.get(&number) {
+                None if is_open || newer < kept => {
+                    return fail(written(), "`outages` does not list it");
+                }
+                None => {}
+                Some(outage)
+                    if **outage != record.outage
+                        || outages::get(store, number, &[]).ok().flatten().as_ref()
+                            != Some(record) =>
+                {
+                    return fail(
+                        written(),
+                        "`outages` shows other times, steps or partitions",
+                    );
+                }
+                Some(_)
+                    if is_open && cluster.unserved_count() == 0 && is_settled(self.served_at) =>
+                {
+                    return fail(
+                        format!(
+                            "all partitions have been served since {}",
+                            format_true_time(self.served_at)
+                        ),
+                        &format!("outage {number} has not ended"),
+                    );
+                }
+                Some(_)
+                    if !is_open && newer_undisturbed >= kept + kept.min(PRUNE_EVERY as usize) =>
+                {
+                    return fail(
+                        written(),
+                        "it is still kept, although it is above the limit",
+                    );
+                }
+                Some(_) => {}
+            }
+            if !is_open {
+                newer += 1;
+                if is_settled(*at) && availability.was_undisturbed(*at) {
+                    newer_undisturbed += 1;
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,109 @@
+//! [`ServedCountCheck`]: the number of served partitions in a driver's status follows what the nodes serve.
+
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_scenario::Process;
+
+use crate::check::availability::AvailabilityCheck;
+use crate::check::faults::Health;
+use crate::check::violation::{
+    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
+};
+use crate::cluster::Cluster;
+use crate::cluster::event::ClusterEvent;
+
+/// Checks the invariant `served-counted`. All times are true time.
+#[derive(Debug, Default)]
+pub(crate) struct ServedCountCheck {
+    served: u64,
+    /// When a partition has last got or lost its server.
+    changed_at: Micros,
+    /// When a process has last started or stopped.
+    restarted_at: Micros,
+    /// When the count was last acceptable. A lease can expire on the clock of the driver a little earlier than on its holder's.
+    agreed_at: Micros,
+}
+
+impl ServedCountCheck {
+    pub(crate) fn on_cluster_event(&mut self, now: Micros, event: &ClusterEvent) {
+        match event {
+            ClusterEvent::ServingStarted(_) => self.changed_at = now,
+            ClusterEvent::NodeUp(_) | ClusterEvent::NodeDown(_) | ClusterEvent::DriverUp(_) => {
+                self.restarted_at = now
+            }
+            _ => {}
+        }
+    }
+
+    /// Without faults, the count must be exact as soon as the reports have arrived. With faults it may be lower, but it
+    /// must not be higher for longer than the reported leases last.
+    pub(crate) fn check(
+        &mut self,
+        cluster: &Cluster,
+        availability: &AvailabilityCheck,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let now = cluster.now();
+        let agreed_at = std::mem::replace(&mut self.agreed_at, now);
+        let served = cluster
+            .group_count()
+            .saturating_sub(cluster.unserved_count() as u64);
+        if std::mem::replace(&mut self.served, served) != served {
+            self.changed_at = now;
+        }
+        let budgets = &availability.budgets;
+        let process = &cluster.drivers()[availability.active];
+        let Some(driver) = process
+            .running
+            .as_ref()
+            .filter(|_| availability.faults.driver(availability.active).health == Health::Working)
+        else {
+            return Ok(());
+        };
+        let is_exact = availability.undisturbed_since().is_some_and(|since| {
+            now > since.max(self.changed_at).max(self.restarted_at) + budgets.detection
+        });
+        if !is_exact && now <= self.changed_at + budgets.last_expiry {
+            return Ok(());
+        }
+        counts.count(Invariant::ServedCounted);
+        let reported = driver
+            .served_count(driver.cluster_time(process.clocks(now).physical) / MICROS_PER_MILLI);
+        if reported == served
+            || (reported < served && !is_exact)
+            || (reported > served && has_leases_of_dropped_tables(cluster))
+        {
+            return Ok(());
+        }
+        self.agreed_at = agreed_at;
+        if now <= agreed_at + budgets.observation {
+            return Ok(());
+        }
+        check_failed(
+            Invariant::ServedCounted,
+            None,
+            format!(
+                "{served} partitions have been served since {}",
+                format_true_time(self.changed_at)
+            ),
+            format!(
+                "{} reports {reported}",
+                Process::Driver(availability.active)
+            ),
+        )
+    }
+}
+
+/// Whether a node has a lease of a dropped table. Nodes don't know the tables, so they count it until it expires.
+fn has_leases_of_dropped_tables(cluster: &Cluster) -> bool {
+    let mut replicas = cluster
+        .nodes()
+        .iter()
+        .filter_map(|node| node.replica(cluster.now()));
+    replicas.any(|(replica, _)| {
+        replica
+            .batch()
+            .rows()
+            .iter()
+            .any(|row| !cluster.catalog().contains(row.group()))
+    })
+}

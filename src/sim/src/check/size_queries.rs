@@ -1,0 +1,280 @@
+//! Checks the answers of `sizes` against the checker's own list of batches.
+//!
+//! The store has single rows, packs and merged buckets, and adds them up step by step. The sums here are taken directly
+//! from the list, by the definitions of the fields.
+
+use leasehold_format::codec::Format;
+use leasehold_metadata::records::SizeRow;
+use leasehold_metadata::records::sizes::{self, BucketWidth, SizeReport};
+use leasehold_metastorage::store::Metastorage;
+use serde_json::{Value, json};
+
+use crate::check::batch_log::{LoggedBatch, compare};
+use crate::check::violation::{CheckFailure, CheckResult, Invariant, check_failed};
+use crate::transcript::format_clock;
+
+/// Number of buckets or pages into which a query divides its range.
+const PARTS: usize = 5;
+
+/// Checks the rows and the sums of all time, and of a part of it. `batches` are those with an intact size row, ascending by
+/// time. Returns how many of them are merged.
+pub(crate) fn check(
+    store: &dyn Metastorage,
+    batches: &[&LoggedBatch],
+) -> Result<usize, CheckFailure> {
+    let report = SizeReport::read(store, 0, None, BucketWidth::ForCount(PARTS as u64))
+        .map_err(unreadable)?;
+    check_report(&report, batches)?;
+    let merged = report
+        .merged
+        .map_or(0, |range| range.batches as usize)
+        .min(batches.len());
+    let single = &batches[merged..];
+    check_rows(&read_in_pages(store, single.len() / PARTS + 1)?, single)?;
+    // A range must not begin among merged rows, because those can't be divided.
+    if let [first, .., last] = single[..single.len() * 3 / 4] {
+        let since = first.time + 1 + (last.time - first.time) / 8;
+        let until = last.time.max(since);
+        let part = between(single, since, until);
+        let width = BucketWidth::Millis(1_000 + (until - since) / PARTS as u64);
+        check_report(
+            &SizeReport::read(store, since, Some(until), width).map_err(unreadable)?,
+            part,
+        )?;
+        check_rows(
+            &sizes::read(store, since, Some(until), None).map_err(unreadable)?,
+            part,
+        )?;
+    }
+    Ok(merged)
+}
+
+fn read_in_pages(store: &dyn Metastorage, limit: usize) -> Result<Vec<SizeRow>, CheckFailure> {
+    let mut rows = Vec::new();
+    let mut next = Some(0);
+    while let Some(since) = next {
+        let (page, after) = sizes::read_page(store, since, None, limit).map_err(unreadable)?;
+        rows.extend(page);
+        next = after.filter(|after| *after > since);
+    }
+    Ok(rows)
+}
+
+fn between<'a>(batches: &'a [&'a LoggedBatch], since: u64, until: u64) -> &'a [&'a LoggedBatch] {
+    let later = &batches[batches.partition_point(|batch| batch.time < since)..];
+    &later[..later.partition_point(|batch| batch.time < until)]
+}
+
+fn check_rows(rows: &[SizeRow], batches: &[&LoggedBatch]) -> CheckResult {
+    check_fields("rows", batches, &json!(batches.len()), &json!(rows.len()))?;
+    for (row, batch) in rows.iter().zip(batches) {
+        compare(batch.revision, "revision", batch.revision, row.revision)?;
+        compare(batch.revision, "time", batch.time, row.time)?;
+        compare(
+            batch.revision,
+            "stored_bytes",
+            batch.stored_bytes,
+            row.stored_bytes,
+        )?;
+        compare(
+            batch.revision,
+            "naive_bytes",
+            batch.naive_bytes,
+            row.naive_bytes,
+        )?;
+    }
+    Ok(())
+}
+
+fn check_report(report: &SizeReport, batches: &[&LoggedBatch]) -> CheckResult {
+    check_fields(
+        "summary",
+        batches,
+        &summary(batches),
+        &json!(report.summary),
+    )?;
+    let in_buckets: u64 = report.buckets.iter().map(|bucket| bucket.batches).sum();
+    check_fields(
+        "batches",
+        batches,
+        &json!(batches.len()),
+        &json!(in_buckets),
+    )?;
+    for bucket in &report.buckets {
+        let batches = between(batches, bucket.from_ms, bucket.to_ms);
+        let expected = json!({
+            "batches": batches.len(),
+            "leases": batches.iter().map(|batch| batch.leases).max(),
+            "largest_bytes": batches.iter().map(|batch| batch.record_bytes).max(),
+            "stored_bytes": sum(batches, |batch| batch.stored_bytes),
+            "record_bytes": sum(batches, |batch| batch.record_bytes),
+            "bookkeeping_bytes": sum(batches, |batch| batch.stored_bytes - batch.record_bytes),
+            "naive_bytes": sum(batches, |batch| batch.naive_bytes),
+        });
+        check_fields("bucket", batches, &expected, &json!(bucket))?;
+    }
+    Ok(())
+}
+
+/// The `summary` that `sizes --json` must print for these batches.
+fn summary(batches: &[&LoggedBatch]) -> Value {
+    let (Some(first), Some(last)) = (batches.first(), batches.last()) else {
+        return json!({ "rows": 0, "stored_bytes": 0 });
+    };
+    let whole = select(batches, |batch| batch.whole.is_some());
+    let deltas = select(batches, |batch| batch.whole.is_none());
+    let renewals = select(batches, |batch| batch.is_renewal);
+    let stored_bytes = sum(batches, |batch| batch.stored_bytes);
+    let naive_bytes = sum(batches, |batch| batch.naive_bytes);
+    let record_bytes = |batches| sum(batches, |batch| batch.record_bytes);
+    let period_ms = Some(last.time - first.time).filter(|period| *period >= 60_000);
+    let per_day =
+        |field| ratio(sum(&batches[1..], field), period_ms?).map(|per_ms| per_ms * 86_400_000.0);
+    let end = |batch: &LoggedBatch, whole: Option<&&LoggedBatch>| {
+        json!({
+            "leases": batch.leases,
+            "bytes_per_lease": whole.and_then(|whole| ratio(whole.record_bytes, whole.leases)),
+            "naive_bytes_per_lease": ratio(batch.naive_bytes, batch.leases),
+        })
+    };
+    let forms = ["naive", "compact", "columnar", "delta"].into_iter();
+    let stored_as: Vec<_> = forms
+        .filter(|form| batches.iter().any(|batch| form_of(batch) == *form))
+        .collect();
+    json!({
+        "rows": batches.len(),
+        "renewals": renewals.len(),
+        "first_time": first.time,
+        "last_time": last.time,
+        "longest_renewal_gap_ms": renewals.windows(2).map(|pair| pair[1].time - pair[0].time).max(),
+        "stored_bytes": stored_bytes,
+        "record_bytes": record_bytes(batches),
+        "stored_as": stored_as,
+        "snapshots": whole.len(),
+        "snapshot_bytes": record_bytes(&whole),
+        "deltas": deltas.len(),
+        "delta_bytes": record_bytes(&deltas),
+        "bookkeeping_bytes": stored_bytes - record_bytes(batches),
+        "naive_bytes": naive_bytes,
+        "formats": {
+            "naive": { "bytes": naive_bytes, "is_estimate": false },
+            "compact": size_in_form(batches, "compact"),
+            "columnar": size_in_form(batches, "columnar"),
+        },
+        "mean_renewal_bytes": ratio(record_bytes(&renewals), renewals.len() as u64),
+        "mean_stored_bytes": ratio(stored_bytes, batches.len() as u64),
+        "ratio": ratio(naive_bytes, stored_bytes),
+        "rate_period_ms": period_ms,
+        "batches_per_day": per_day(|_| 1),
+        "stored_bytes_per_day": per_day(|batch| batch.stored_bytes),
+        "naive_bytes_per_day": per_day(|batch| batch.naive_bytes),
+        "bytes_by_purpose": bytes_by_purpose(batches),
+        "first": end(first, whole.first()),
+        "last": end(last, whole.last()),
+    })
+}
+
+fn form_of(batch: &LoggedBatch) -> &'static str {
+    match batch.whole.map(|whole| whole.format) {
+        None => "delta",
+        Some(Format::Naive) => "naive",
+        Some(Format::Columnar) => "columnar",
+        Some(_) => "compact",
+    }
+}
+
+/// The size of all batches in one format. Those that were not stored in it are assumed to save as much as the others.
+fn size_in_form(batches: &[&LoggedBatch], form: &str) -> Value {
+    let stored = select(batches, |batch| form_of(batch) == form);
+    let bytes = u128::from(sum(&stored, |batch| {
+        batch.whole.map_or(0, |whole| whole.bytes)
+    }));
+    let naive_bytes = |batches| u128::from(sum(batches, |batch| batch.naive_bytes));
+    let total = (bytes * naive_bytes(batches)).checked_div(naive_bytes(&stored));
+    json!({ "bytes": total, "is_estimate": total.is_some() && stored.len() < batches.len() })
+}
+
+fn bytes_by_purpose(batches: &[&LoggedBatch]) -> Value {
+    let mut renewals = 0;
+    let mut snapshots = 0;
+    let mut changes = 0;
+    let mut tables = 0;
+    for batch in batches {
+        if batch.is_snapshot || (batch.whole.is_some() && batch.changed == 0 && !batch.is_renewal) {
+            snapshots += batch.record_bytes;
+        } else if let Some(share) =
+            (batch.record_bytes * batch.changed_for_tables).checked_div(batch.changed)
+        {
+            changes += batch.record_bytes;
+            tables += share;
+        } else {
+            renewals += batch.record_bytes;
+        }
+    }
+    json!({
+        "renewals": renewals,
+        "snapshots": snapshots,
+        "holder_changes": changes - tables,
+        "tables": tables,
+        "bookkeeping": sum(batches, |batch| batch.stored_bytes - batch.record_bytes),
+    })
+}
+
+fn select<'a>(
+    batches: &[&'a LoggedBatch],
+    matches: impl Fn(&LoggedBatch) -> bool,
+) -> Vec<&'a LoggedBatch> {
+    batches
+        .iter()
+        .copied()
+        .filter(|batch| matches(batch))
+        .collect()
+}
+
+fn sum(batches: &[&LoggedBatch], field: fn(&LoggedBatch) -> u64) -> u64 {
+    batches.iter().map(|batch| field(batch)).sum()
+}
+
+fn ratio(dividend: u64, divisor: u64) -> Option<f64> {
+    (divisor > 0).then(|| dividend as f64 / divisor as f64)
+}
+
+/// Checks that `shown` has each field of `expected`, with the same value.
+fn check_fields(
+    name: &str,
+    batches: &[&LoggedBatch],
+    expected: &Value,
+    shown: &Value,
+) -> CheckResult {
+    if expected == shown {
+        return Ok(());
+    }
+    if let Value::Object(fields) = expected {
+        let mut differing = fields
+            .iter()
+            .filter(|(field, value)| **value != shown[field]);
+        return differing.try_for_each(|(field, value)| {
+            check_fields(&format!("{name}.{field}"), batches, value, &shown[field])
+        });
+    }
+    let time = |batch: Option<&&LoggedBatch>| format_clock(batch.map_or(0, |batch| batch.time));
+    check_failed(
+        Invariant::ExactSizes,
+        None,
+        format!(
+            "the batches from {} to {} have {name} = {expected}",
+            time(batches.first()),
+            time(batches.last())
+        ),
+        format!("`sizes` shows {shown}"),
+    )
+}
+
+fn unreadable(error: impl std::fmt::Display) -> CheckFailure {
+    CheckFailure {
+        invariant: Invariant::ExactSizes,
+        group: None,
+        first: "size rows were stored".to_owned(),
+        second: format!("`sizes` fails: {error}"),
+    }
+}

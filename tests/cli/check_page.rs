@@ -1,0 +1,181 @@
+//! The page of `leasehold check --html`.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::check::{folder, leasehold, stdout_of, text};
+use crate::support::browser::Browser;
+
+/// One partition, whose holder crashes at some time.
+const CRASHES: &str = "check --tables 1 --partitions 1 --drivers 2 --for 2m --do restart-node+at+20s+every+30s \
+                       --do partition+from+driver2+to+store+for+3s+at+110s";
+
+/// The data that `page.html` draws.
+fn data_of(folder: &Path) -> Value {
+    let page = std::fs::read_to_string(folder.join("page.html")).unwrap();
+    let (_, rest) = page.split_once(r#"type="application/json">"#).unwrap();
+    serde_json::from_str(rest.split_once("</script>").unwrap().0).unwrap()
+}
+
+fn bars<'a>(data: &'a Value, kind: &str) -> Vec<&'a Value> {
+    let all = data["chart"]["bars"].as_array().unwrap();
+    all.iter().filter(|bar| bar["kind"] == kind).collect()
+}
+
+fn time(bar: &Value, field: &str) -> u64 {
+    bar[field].as_u64().unwrap()
+}
+
+#[test]
+fn two_servers_are_two_bars_that_overlap() {
+    let folder = folder();
+    stdout_of(folder.path(), 1, "check beyond-skew --html page.html");
+    let data = data_of(folder.path());
+    assert_eq!(data["group"], "table/1/0");
+    let [first, second] = bars(&data, "guard")[..] else {
+        panic!("{data}")
+    };
+    assert_ne!(first["process"], second["process"]);
+    assert_eq!(second["from"], data["chart"]["end"]);
+    assert!(time(first, "to") > time(second, "from") + 3_000_000);
+}
+
+#[test]
+fn clean_run_has_its_roles_faults_and_outages_within_their_budgets() {
+    let folder = folder();
+    stdout_of(folder.path(), 0, &format!("{CRASHES} --html page.html"));
+    let data = data_of(folder.path());
+    assert_eq!(
+        data["chart"]["processes"],
+        json!(["store", "driver1", "driver2", "node1", "node2", "node3"])
+    );
+    let down = json!({ "kind": "role", "process": "node1", "from": 20_000_000, "to": 30_000_000, "text": "down" });
+    assert!(bars(&data, "role").contains(&&down), "{data}");
+    let cut = json!({ "kind": "fault", "process": "driver2", "from": 110_000_000, "to": 113_000_000, "text": "cut off from store" });
+    assert_eq!(bars(&data, "fault"), [&cut]);
+    // The first outage is the wait for the first lease. Each later one lies between two guards.
+    let guards = bars(&data, "guard");
+    let outages = bars(&data, "group-outage");
+    assert!(guards.len() > 1, "{data}");
+    for (pair, outage) in guards.windows(2).zip(&outages[1..]) {
+        assert_eq!(
+            [&pair[0]["to"], &pair[1]["from"]],
+            [&outage["from"], &outage["to"]]
+        );
+        assert!(time(outage, "to") < time(outage, "budget"));
+    }
+    assert_eq!(
+        (time(outages[1], "budget") - time(outages[1], "from")) / 100_000,
+        72
+    );
+}
+
+#[test]
+fn page_has_the_lines_of_the_transcript() {
+    let folder = folder();
+    let trace = stdout_of(
+        folder.path(),
+        0,
+        "check small.toml --replay 3 --trace --group table/2/1 --from 10s --until 40s --html page.html",
+    );
+    let mut lines: Vec<_> = trace.lines().map(str::trim_start).collect();
+    lines.pop();
+    assert!(lines.len() > 20, "{trace}");
+    assert_eq!(data_of(folder.path())["chart"]["events"], json!(lines));
+}
+
+#[test]
+fn mistakes_are_found_before_the_run_and_no_file_is_replaced() {
+    let folder = folder();
+    for (arguments, code, message) in [
+        ("--html small.toml", 1, "replace it with --force"),
+        ("--html missing/page.html", 1, "a directory that exists"),
+        ("--html page.html --group zone/9/0", 2, "no zone/9/0"),
+        ("--html page.html --from 9h", 2, "before the end of the run"),
+        (
+            "--html page.html --replay 1 --save page.html",
+            2,
+            "the same file",
+        ),
+    ] {
+        let output = leasehold(folder.path(), &format!("check failover {arguments}"));
+        assert_eq!(output.status.code(), Some(code), "{arguments}");
+        assert!(
+            output.stdout.is_empty() && text(&output.stderr).contains(message),
+            "{output:?}"
+        );
+    }
+    let output = leasehold(folder.path(), "check small.toml --seeds 2 --html page.html");
+    assert!(
+        output.status.success() && text(&output.stderr).contains("no page is written"),
+        "{output:?}"
+    );
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+}
+
+#[test]
+#[ignore = "needs chromium and chromedriver"]
+fn page_opens_at_the_violation_zooms_and_shows_events() {
+    let folder = folder();
+    stdout_of(folder.path(), 1, "check beyond-skew --html page.html");
+    let browser = Browser::open();
+    let url = format!("file://{}", folder.path().join("page.html").display());
+    let text_of = |id| format!("document.getElementById('{id}').textContent");
+    browser.visit(&url);
+    browser.wait(&format!("/^2\\d.* to 3\\d/.test({})", text_of("range")));
+    for part in [
+        "never valid together",
+        "more than max-skew",
+        "--group table/1/0",
+    ] {
+        browser.wait(&format!("{}.includes('{part}')", text_of("verdict")));
+    }
+    browser
+        .wait("document.getElementById('chart').ariaLabel.includes('node1 and node3 both serve')");
+    assert_eq!(
+        browser.value("performance.getEntriesByType('resource').length"),
+        0
+    );
+
+    // The last event is the dot at the violation, in the lowest lane.
+    browser.value(&format!(
+        "(() => {{
+            const over = document.querySelector('.u-over');
+            const box = over.getBoundingClientRect();
+            const [from, to] = {}.match(/[\\d.]+/g);
+            const end = JSON.parse({}).chart.end / 1e6;
+            const clientX = box.left + box.width * (end - from) / (to - from);
+            over.dispatchEvent(new PointerEvent('pointermove', {{ clientX, clientY: box.bottom - 6 }}));
+        }})()",
+        text_of("range"),
+        text_of("data"),
+    ));
+    browser.wait(&format!(
+        "/node3 +gives a guard/.test({})",
+        text_of("details")
+    ));
+
+    browser.value("document.getElementById('whole').click()");
+    browser.wait(&format!("{}.startsWith('0.000 s')", text_of("range")));
+    browser.drag(".u-over", 100);
+    browser.wait(&format!("/^1\\d.* to 2\\d/.test({})", text_of("range")));
+    browser.wait(&format!("/^1\\d\\./.test({})", text_of("events")));
+    browser.emulate_phone(360);
+    browser.wait("document.querySelector('canvas').clientWidth < 360 && document.documentElement.scrollWidth <= 360");
+
+    // A name is text, whatever it contains.
+    let scenario = "node_names = ['</script><img src=x>']\nduration = '20s'\ntables = 1";
+    std::fs::write(folder.path().join("names.toml"), scenario).unwrap();
+    stdout_of(
+        folder.path(),
+        0,
+        "check names.toml --html page.html --force",
+    );
+    browser.visit(&url);
+    browser.wait(&format!(
+        "{}.includes('</script><img src=x>')",
+        text_of("events")
+    ));
+    assert_eq!(browser.errors(), Vec::<String>::new());
+}
