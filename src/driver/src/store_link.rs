@@ -173,6 +173,12 @@ impl StoreLink {
             .is_some_and(|sent_at| now < sent_at + max_age)
     }
 
+    /// Whether a recent probe has no reply, although a later request has succeeded.
+    pub(crate) fn has_lost_probe(&self) -> bool {
+        let oldest = self.oldest_sent_at(|request| matches!(request, StoreRequest::Probe));
+        oldest.is_some() && oldest < self.last_success_sent_at
+    }
+
     /// Removes a request that has its reply.
     pub(crate) fn finish(&mut self, id: RequestId) -> Option<StoreRequest> {
         self.pending.remove(&id).map(|pending| pending.request)

@@ -129,12 +129,17 @@ impl Takeover {
         let reported_until = self
             .reached_by_active
             .map_or(0, |report| now.min(report.seen_at + timings.tick_ms));
+        // A standby that loses replies too may do no better, so it waits longer for the fault to end.
+        let mut wait_ms = 2 * timings.takeover_ms;
+        if fewer == Some(0) && step.store.has_lost_probe() {
+            wait_ms += 2 * timings.lease_interval_ms;
+        }
         let heartbeat = match fewer.zip(self.reaches_more_since) {
             _ if !self.is_allowed || step.store.undecided_since().is_some() => return,
             _ if self.is_silent(now, &timings) && self.has_store_worked(step) => {
                 Some(self.heartbeat)
             }
-            Some((active, since)) if reported_until >= since + 2 * timings.takeover_ms => {
+            Some((active, since)) if reported_until >= since + wait_ms => {
                 step.emit(DriverEvent::ReachesMoreNodes { own, active });
                 None
             }

@@ -181,6 +181,13 @@ impl<'a> Incident<'a> {
         }
     }
 
+    /// A node stays connected, but its service is down for longer than the handover of its leases may take.
+    pub(crate) fn long_service_failure(&mut self) {
+        let node = self.nodes[0].clone();
+        let length = self.time(1_000..=1_400);
+        self.add(Action::FailService, BEGIN, length).node = Some(node);
+    }
+
     /// A node without leases gets some from a single holder. It is then cut off, while a gap in the store's replies makes the
     /// driver wait for all holders, and other leases are to be published.
     pub(crate) fn new_holder(&mut self) {

@@ -492,6 +492,7 @@ impl Generator {
             1..8 => Incident::small_faults,
             8..10 => Incident::long_downtime,
             10 => Incident::new_holder,
+            12 => Incident::long_service_failure,
             _ => return Vec::new(),
         };
         let mut operations = Incident::draw(self, scenario, at, kind);

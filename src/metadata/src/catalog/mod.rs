@@ -404,7 +404,7 @@ mod tests {
             MemberState::Member => members.join(&name.into()),
             MemberState::Replaced => members.replace(&name.into()),
             MemberState::Forgotten => {
-                members.forget(&name.into(), limits::FixedLimits::default().forgotten_nodes)
+                members.forget(&name.into(), limits::FixedLimits::default().forgotten_nodes);
             }
             _ => members.set(&name.into(), state),
         }

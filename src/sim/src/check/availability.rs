@@ -417,7 +417,7 @@ impl AvailabilityCheck {
                 self.is_active_working = true;
             }
             ClusterEvent::Driver(driver, DriverEvent::SteppedDown) if *driver == self.active => {
-                self.is_active_working = false
+                self.is_active_working = false;
             }
             ClusterEvent::NodeUp(_) | ClusterEvent::NodeDown(_) | ClusterEvent::DriverUp(_) => {
                 self.pending.may_faults_have_changed = true;
@@ -467,7 +467,7 @@ impl AvailabilityCheck {
         self.history.has_faults |= operation.action.is_fault();
         match operation.action {
             Action::RestoreStore | Action::RecreateCluster => {
-                self.allow(now, None, FaultEvent::WritesLost)
+                self.allow(now, None, FaultEvent::WritesLost);
             }
             Action::ScaleTimings => self.on_scale(cluster, operation.percent()),
             Action::ConcurrentWrite => self.allow_repeated_write(now),

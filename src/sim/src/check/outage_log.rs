@@ -124,7 +124,7 @@ impl OutageLogCheck {
             ClusterEvent::OperationExecuted(operation)
                 if operation.action != Action::TimedRequests =>
             {
-                self.operations.push(now)
+                self.operations.push(now);
             }
             ClusterEvent::Healed => self.operations.push(now),
             ClusterEvent::TablesDropped(_) => self.served_at = now,
@@ -139,13 +139,16 @@ impl OutageLogCheck {
                         to: now,
                     };
                     self.periods.get_or_default(start.group).push(period);
+                    let spans_takeover = period.from <= self.recorded_since;
                     // Nodes of Ignite don't answer during an election, although their leases are valid.
-                    let is_election = cluster.scenario().world_rules().store_runs_on_nodes
-                        && period.from <= self.recorded_since;
-                    if start.last_server.is_some()
-                        && !is_election
-                        && self.is_observable(period, availability)
-                    {
+
+                    let is_election =
+                        spans_takeover && cluster.scenario().world_rules().store_runs_on_nodes;
+                    // A planned move is stored only when it is late, and the next driver can't tell its offer from a first one.
+                    let is_known = start
+                        .last_server
+                        .is_some_and(|server| !(server.is_planned && spans_takeover));
+                    if is_known && !is_election && self.is_observable(period, availability) {
                         self.expected.push_back((start.group, period));
                     }
                 }
@@ -365,7 +368,7 @@ impl OutageLogCheck {
             };
             let all = actual.get_or_insert(first);
             all.from = all.from.min(first.from);
-            all.to = all.to.max(near.last().unwrap_or(first).to);
+            all.to = all.to.max(near.next_back().unwrap_or(first).to);
         }
         // The simulator counts a node whose service is down as serving, and the log does not.
         match actual.filter(|_| {

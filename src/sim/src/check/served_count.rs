@@ -28,7 +28,7 @@ impl ServedCountCheck {
         match event {
             ClusterEvent::ServingStarted(_) => self.changed_at = now,
             ClusterEvent::NodeUp(_) | ClusterEvent::NodeDown(_) | ClusterEvent::DriverUp(_) => {
-                self.restarted_at = now
+                self.restarted_at = now;
             }
             _ => {}
         }

@@ -308,7 +308,7 @@ impl Observer for ChartRecorder<'_> {
             ClusterEvent::OperationExecuted(operation)
                 if operation.action != Action::TimedRequests =>
             {
-                self.add_operation(cluster, operation)
+                self.add_operation(cluster, operation);
             }
             ClusterEvent::Healed => {
                 let text = if cluster.scenario().crash_at_heal {
@@ -329,10 +329,10 @@ impl Observer for ChartRecorder<'_> {
                     .map(|start| GroupOutage::ended_by(start, cluster.now())),
             ),
             ClusterEvent::LongRequests(node, guards, end) => {
-                self.keep_guards(cluster, *node, guards, Some(*end))
+                self.keep_guards(cluster, *node, guards, Some(*end));
             }
             ClusterEvent::TimedRequests(node, guards) => {
-                self.keep_guards(cluster, *node, guards, None)
+                self.keep_guards(cluster, *node, guards, None);
             }
             // As for the checker, a guard ends with its node, and with a Done unless a request keeps it.
             ClusterEvent::NodeDown(name) => {
