@@ -448,3 +448,19 @@ fn input_without_an_effect_is_refused() {
     let valid = "--do corrupt-packets+node1 --do cut-watch+drivers --do restart-node+down+0s";
     stdout_of(folder.path(), 0, &format!("check --tables 1 {valid}"));
 }
+
+#[test]
+fn only_check_accepts_lowered_limits() {
+    let folder = folder();
+    let scenario = "duration = '20s'\ntables = 1\n[limits]\npacket-rows = 3";
+    std::fs::write(folder.path().join("low.toml"), scenario).unwrap();
+    stdout_of(folder.path(), 0, "check low.toml");
+    for command in ["run", "plan"] {
+        let output = leasehold(folder.path(), &format!("{command} low.toml"));
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        assert!(
+            text(&output.stderr).contains("low.toml:4: only `leasehold check`"),
+            "{output:?}"
+        );
+    }
+}

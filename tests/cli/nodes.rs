@@ -252,7 +252,7 @@ fn availability_zones_of_the_nodes_are_listed_and_planned_for() {
     use crate::queries::{run, text};
 
     let instance = Instance::start(&["--replicas", "2"]);
-    let _nodes = [("a", "east"), ("b", "east"), ("c", "west")]
+    let mut nodes = [("a", "east"), ("b", "east"), ("c", "west")]
         .map(|(name, zone)| Node::start(&instance, name, &["--availability-zone", zone]));
     instance.until("all have joined", |status| {
         are_leases_held(status)
@@ -263,14 +263,27 @@ fn availability_zones_of_the_nodes_are_listed_and_planned_for() {
                 .count()
                 == 3
     });
-    let nodes = text(&run(&["nodes", "--url", &instance.url]));
+    let table = text(&run(&["nodes", "--url", &instance.url]));
     assert!(
-        nodes.contains("availability zone") && nodes.contains("west"),
-        "{nodes}"
+        table.contains("availability zone") && table.contains("west"),
+        "{table}"
     );
     let plan = String::from_utf8(run(&["plan", "--url", &instance.url]).stdout).unwrap();
     assert!(
         plan.contains("availability zone east") && !plan.contains("without any replica"),
         "{plan}"
+    );
+
+    nodes[0].signal("KILL");
+    nodes[0].wait();
+    nodes[0] = Node::start(&instance, "a", &["--availability-zone", "north"]);
+    instance.until(
+        "the restarted node has its new availability zone",
+        |status| {
+            status
+                .nodes
+                .iter()
+                .any(|node| node.availability_zone.as_deref() == Some("north"))
+        },
     );
 }

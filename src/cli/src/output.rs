@@ -250,6 +250,28 @@ pub(crate) fn write_file(path: &Path, bytes: &[u8], force: bool) -> Result<(), C
     write_atomically(path, bytes).context(path.display())
 }
 
+/// Checks that the page of `--html` can be written, before the work that fills it.
+pub(crate) fn check_page_path(file: &Path, force: bool) -> Result<(), CommandError> {
+    if file == Path::new("-") {
+        return Err(CommandError::Usage(
+            "--html can't write to standard output, which has the report: name a file".to_owned(),
+        ));
+    }
+    if file.is_file() && !force {
+        return Err(already_exists(file));
+    }
+    let folder = file
+        .parent()
+        .filter(|folder| !folder.as_os_str().is_empty());
+    if file.is_dir() || folder.is_some_and(|folder| !folder.is_dir()) {
+        return Err(CommandError::with_context(
+            file.display(),
+            "can't write the page there: name a file in a directory that exists",
+        ));
+    }
+    Ok(())
+}
+
 /// The error of a command that would replace a file without `--force`.
 pub(crate) fn already_exists(file: &Path) -> CommandError {
     CommandError::with_context(

@@ -132,6 +132,14 @@ impl Leadership {
         term.moves.by_load = Balancer::new(*step.balance);
         term.leases.removed.extend(removed);
         term.on_loaded(&stored, time, roster, step);
+        if step.unknown_leases.earlier_lease_ms.is_some() {
+            step.recorder
+                .outages
+                .record_earlier_generation(time.physical());
+        }
+        step.recorder
+            .outages
+            .record_inherited_offers(&roster.assignments, time.physical());
         term
     }
 

@@ -202,3 +202,32 @@ impl Membership {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use leasehold_format::model::hlc::HybridTimestamp;
+
+    use super::*;
+
+    /// The status of a silent node outlasts its leases if the detection time is long.
+    #[test]
+    fn reported_groups_count_as_served_until_their_leases_expire() {
+        let expiration = HybridTimestamp::MIN.plus_millis(5_000);
+        let mut status = HeartbeatStatus {
+            served: 7,
+            ..HeartbeatStatus::default()
+        };
+        status.leases.expiration = Some(expiration);
+        let member = Member {
+            id: NodeId::from_halves(0, 1),
+            is_up: true,
+            is_leaving: false,
+            predecessor: None,
+            status: Some(status),
+            heard_at: 0,
+            is_status_outdated: false,
+        };
+        assert_eq!(member.served_count(expiration.physical() - 1), 7);
+        assert_eq!(member.served_count(expiration.physical()), 0);
+    }
+}

@@ -112,6 +112,12 @@ impl<'a> Incident<'a> {
             }
             at += length + self.time(50..=150);
         }
+        // The link is blocked just as an update of several packets is sent.
+        let length = self.time(60..=90);
+        let resign = self.add(Resign, at, BEGIN);
+        resign.node = Some(node.clone());
+        resign.count = Some(20);
+        self.link(Clog, ["drivers", &node], at, length).on = Some(Trigger::Write);
     }
 
     /// Several times, a restore undoes the last batch, and the batch of another writer gets its revision.

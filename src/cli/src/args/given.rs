@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, Command};
 use leasehold_metadata::catalog::error::SettingError;
+use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_metadata::start::StartError;
 use leasehold_scenario::{FileError, OtherKey, ScenarioError, SettingsFile};
@@ -69,7 +70,20 @@ impl Given {
             files.push((path.display().to_string(), file));
         }
         if let Some(name) = &given.scenario {
-            files.insert(0, (name.clone(), scenarios::load(name, &flags)?));
+            let file = scenarios::load(name, &flags)?;
+            // Other commands skip the random faults and the expectations of a scenario. Its limits would change their results.
+            if command != "check"
+                && let Some((key, line)) = file
+                    .lines
+                    .iter()
+                    .find(|(key, _)| FixedLimits::KEYS.iter().any(|limit| limit.name == key.name))
+            {
+                return Err(CommandError::Usage(format!(
+                    "{name}:{line}: only `leasehold check` can change the limit `{}`: remove the section [limits]",
+                    key.name
+                )));
+            }
+            files.insert(0, (name.clone(), file));
         }
         for (name, file) in files {
             given.settings.add_layer(&file.settings)?;

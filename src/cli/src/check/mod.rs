@@ -473,19 +473,7 @@ impl Check {
                 output::short_duration(run_duration(&first))
             )));
         }
-        if file.is_file() && !self.force {
-            return Err(output::already_exists(file));
-        }
-        let folder = file
-            .parent()
-            .filter(|folder| !folder.as_os_str().is_empty());
-        if file.is_dir() || folder.is_some_and(|folder| !folder.is_dir()) {
-            return Err(CommandError::with_context(
-                file.display(),
-                "can't write the page there: name a file in a directory that exists",
-            ));
-        }
-        Ok(())
+        output::check_page_path(file, self.force)
     }
 
     /// Runs a seed again, and writes its page if --html is given. For a violation that is the run which the report shows.

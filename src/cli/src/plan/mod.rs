@@ -118,12 +118,8 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
-        if let Some(file) = self
-            .html
-            .as_ref()
-            .filter(|file| file.is_file() && !self.force)
-        {
-            return Err(output::already_exists(file));
+        if let Some(file) = &self.html {
+            output::check_page_path(file, self.force)?;
         }
         let stored = self.cluster.load()?;
         let models = given.for_each_model()?;

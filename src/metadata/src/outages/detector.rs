@@ -2,7 +2,7 @@
 //!
 //! An outage is opened when an accepted lease has expired, when a node reports that it did not serve, or when a holder has long
 //! confirmed no renewal. Its start can be earlier than that. It ends when each of its groups has a valid lease again, or is dropped. Groups that
-//! never had a lease are in no outage.
+//! never had a lease are in no outage, unless the driver that offers their first lease fails.
 //!
 //! All times are cluster time in milliseconds since the Unix epoch. A renewal of unchanged leases takes constant time.
 
@@ -480,16 +480,71 @@ impl OutageDetector {
         self.written_at =
             (stored.unwrap_or(0) + timings.tick_ms).saturating_sub(timings.lease_interval_ms);
         // Nodes that know later expirations have received batches that the store has lost.
-        let is_known = self
-            .evidence
-            .writes_lost_at
-            .is_some_and(|at| at + timings.lease_interval_ms > now);
+        let is_known = self.has_just_lost_writes(now);
         let is_lost = |reported: &u64| match stored {
             Some(stored) => stored < now.min(*reported),
             None => batch.is_empty() || is_known || *reported > now,
         };
         self.lost_until = self.evidence.reported_expiration().filter(is_lost);
         self.recheck();
+    }
+
+    /// Opens an outage of the groups whose new lease the previous driver has offered, but not published. That driver may have
+    /// ended before it stored their outage, or while their move was still on time. Call it after the first
+    /// [`load`](Self::load) of an active driver.
+    pub fn record_inherited_offers(&mut self, assignments: &Assignments, now: u64) {
+        // The store may have lost the batch that has published these leases.
+        if self.lost_until.is_some() || self.has_just_lost_writes(now) {
+            return;
+        }
+        let offers: Vec<_> = self
+            .batch
+            .rows()
+            .iter()
+            .filter(|row| {
+                !row.is_accepted()
+                    && assignments.contains_key(&row.group())
+                    && !self.is_waiting(row.group())
+            })
+            .collect();
+        let Some(offered_at) = offers.iter().map(|row| row.start().physical()).min() else {
+            return;
+        };
+        let from = offered_at.min(now);
+        let diagnosis = Diagnosis {
+            cause: OutageCause::NoDriver,
+            from,
+            at_least: true,
+            steps: vec![
+                self.evidence.step(
+                    from,
+                    StepKind::Offered,
+                    "the previous driver offered new leases",
+                    None,
+                ),
+                self.evidence.step(
+                    now,
+                    StepKind::DriverActive,
+                    "a driver became active",
+                    Some(StepSetting::Takeover),
+                ),
+            ],
+        };
+        self.open_without_holder(diagnosis, offers.into_iter().map(Row::group).collect());
+    }
+
+    /// Records that the cluster had an earlier generation. If the store has none of its leases, all groups are in an outage, also
+    /// if no node has reported such a lease yet. Call it after [`load`](Self::load).
+    pub fn record_earlier_generation(&mut self, now: u64) {
+        if self.batch.is_empty() {
+            self.lost_until.get_or_insert(now);
+        }
+    }
+
+    fn has_just_lost_writes(&self, now: u64) -> bool {
+        self.evidence
+            .writes_lost_at
+            .is_some_and(|at| at + self.evidence.timings.lease_interval_ms > now)
     }
 
     /// Takes a batch that was written at `written_at`, and is known to be stored at `now`.
@@ -737,11 +792,21 @@ impl OutageDetector {
             at_least: false,
             steps: vec![self.evidence.step(from, StepKind::LeaseExpired, text, None)],
         };
-        let mut outage = OpenOutage::new(&diagnosis, false);
-        outage.add_groups(groups.filter(|group| !self.is_waiting(*group)).collect());
-        if !outage.waiting.is_empty() {
-            self.open.push(outage);
+        self.open_without_holder(
+            diagnosis,
+            groups.filter(|group| !self.is_waiting(*group)).collect(),
+        );
+    }
+
+    /// Opens an outage of groups whose last holders are not known, if there are any.
+    fn open_without_holder(&mut self, diagnosis: Diagnosis, groups: Vec<GroupId>) {
+        if groups.is_empty() {
+            return;
         }
+        let mut outage = OpenOutage::new(&diagnosis, false);
+        outage.add_diagnosis(diagnosis);
+        outage.add_groups(groups);
+        self.open.push(outage);
     }
 
     /// Adds groups to the outage with their cause that has begun at about their time, or opens one.
@@ -1020,18 +1085,23 @@ impl OpenOutage {
 
     /// Adds groups of one holder, which have lost their server at `at` or before.
     fn add(&mut self, diagnosis: Diagnosis, at: u64, holder: Incarnation, groups: Vec<GroupId>) {
-        let outage = &mut self.record.outage;
-        outage.from_ms = outage.from_ms.min(diagnosis.from);
-        outage.at_least |= diagnosis.at_least;
-        if let Err(index) = outage.nodes.binary_search(&holder.name) {
-            outage.nodes.insert(index, holder.name);
-        }
-        for step in diagnosis.steps {
-            self.record.add_step(step);
+        self.add_diagnosis(diagnosis);
+        let nodes = &mut self.record.outage.nodes;
+        if let Err(index) = nodes.binary_search(&holder.name) {
+            nodes.insert(index, holder.name);
         }
         self.holders.insert(holder.id);
         self.last_lapse = at;
         self.add_groups(groups);
+    }
+
+    fn add_diagnosis(&mut self, diagnosis: Diagnosis) {
+        let outage = &mut self.record.outage;
+        outage.from_ms = outage.from_ms.min(diagnosis.from);
+        outage.at_least |= diagnosis.at_least;
+        for step in diagnosis.steps {
+            self.record.add_step(step);
+        }
     }
 
     fn add_groups(&mut self, groups: Vec<GroupId>) {

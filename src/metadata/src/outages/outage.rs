@@ -195,6 +195,9 @@ impl OutageRecord {
                 "The outage is the time without a confirmed renewal. A holder that crashed stopped serving earlier. One \
                  whose reports were lost may have served longer."
             }
+            NoDriver if at_least => {
+                "The previous driver has not recorded the start of this outage, so it may have begun earlier."
+            }
             _ if at_least => "The holder may have stopped serving before its leases expired.",
             NodeLost | NodeRestarted => {
                 "The begin is estimated from the last report of the node. A node that was only cut off served until \

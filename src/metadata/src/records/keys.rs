@@ -25,7 +25,7 @@ pub const HEARTBEAT_KEY: &[u8] = b"lease/beat";
 /// Key of the epoch.
 pub const EPOCH_KEY: &[u8] = b"lease/epoch";
 /// Key of the number of nodes that the active driver reaches. It is written only while these are too few.
-pub(crate) const REACH_KEY: &[u8] = b"lease/reach";
+pub const REACH_KEY: &[u8] = b"lease/reach";
 /// Key of the Done of the nodes whose leases the batch of the same revision replaces early.
 pub const DONE_KEY: &[u8] = b"lease/done";
 /// Key of the [`Waits`] that are in force.

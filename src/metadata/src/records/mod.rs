@@ -54,8 +54,8 @@ mod write;
 
 pub use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_BYTES, HEARTBEAT_KEY, LEASE_PREFIX,
-    RecordError, SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, decode_done, decode_time,
-    delta_key, encode_time, is_batch_key, size_key,
+    REACH_KEY, RecordError, SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, decode_done,
+    decode_time, delta_key, encode_time, is_batch_key, size_key,
 };
 pub use crate::records::read::{
     MAX_READ_ATTEMPTS, ReadError, StoredState, decode_batch, read, read_last_record, read_time,

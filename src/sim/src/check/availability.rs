@@ -99,8 +99,12 @@ struct FaultHistory {
 #[derive(Clone, Copy, Debug)]
 struct GenerationWait {
     total: Micros,
-    /// It decreases only while the active driver and the store work.
+    /// The time that is left. It decreases while a driver is active.
     left: Micros,
+    /// The time that was left when the active driver could last store its progress. The next driver continues from there.
+    stored_left: Micros,
+    /// Since when the same driver has been able to store its progress.
+    storable_since: Micros,
 }
 
 /// The timings that `scale-timings` has set, as a percentage of those at the start.
@@ -245,6 +249,17 @@ impl AvailabilityCheck {
         (!self.is_driver_disturbed()).then_some(self.history.driver_disturbed_until)
     }
 
+    /// Since when the active driver must have stored the progress of its wait for an earlier generation.
+    pub(crate) fn generation_wait_since(&self) -> Option<Micros> {
+        // Requests without a reply are repeated after half a lease interval at the latest.
+        Some(self.history.generation_wait?.storable_since + self.lease_interval() / 2)
+    }
+
+    /// The time in which a change of the cluster record must be stored: a driver reads and writes it, after an earlier change.
+    pub(crate) fn record_write_time(&self) -> Micros {
+        2 * self.timings.tick_ms * MICROS_PER_MILLI + 4 * self.budgets.request
+    }
+
     /// Whether the current event may have started or ended a fault.
     pub(crate) fn may_faults_have_changed(&self) -> bool {
         self.pending.may_faults_have_changed
@@ -288,19 +303,22 @@ impl AvailabilityCheck {
 
     /// Lets the wait for an earlier generation delay all partitions. Call it at the periodic event.
     fn allow_generation_wait(&mut self, cluster: &Cluster) {
-        let is_counted = !self.is_driver_disturbed();
-        let Some(wait) = self
-            .history
-            .generation_wait
-            .as_mut()
-            .filter(|wait| wait.left > 0)
-        else {
+        let can_store = !self.is_driver_disturbed();
+        let Some(wait) = &mut self.history.generation_wait else {
             return;
         };
-        if is_counted {
+        if can_store {
+            wait.stored_left = wait.left;
+        } else {
+            wait.storable_since = cluster.now();
+        }
+        if self.is_active_working {
             wait.left = wait
                 .left
                 .saturating_sub(cluster.scenario().timings.safe_time_ms * MICROS_PER_MILLI);
+        }
+        if wait.left == 0 {
+            return;
         }
         self.allowances
             .cluster
@@ -331,7 +349,12 @@ impl AvailabilityCheck {
         self.update_budgets(cluster);
         // The earlier maximum skew is not known, and can be a quarter of the lease interval.
         let total = (longest + longest / 4).saturating_sub(self.lease_interval());
-        self.history.generation_wait = Some(GenerationWait { total, left: total });
+        self.history.generation_wait = Some(GenerationWait {
+            total,
+            left: total,
+            stored_left: total,
+            storable_since: now,
+        });
     }
 
     // Step 1: from the events of the simulation to fault events.
@@ -415,6 +438,10 @@ impl AvailabilityCheck {
             ClusterEvent::Driver(driver, DriverEvent::Active { .. }) if *driver == self.active => {
                 self.record_disturbances(now);
                 self.is_active_working = true;
+                if let Some(wait) = &mut self.history.generation_wait {
+                    wait.left = wait.stored_left;
+                    wait.storable_since = now;
+                }
             }
             ClusterEvent::Driver(driver, DriverEvent::SteppedDown) if *driver == self.active => {
                 self.is_active_working = false;
@@ -648,6 +675,8 @@ impl AvailabilityCheck {
             // The store may have lost the progress of the wait.
             if let Some(wait) = &mut self.history.generation_wait {
                 wait.left = wait.total;
+                wait.stored_left = wait.total;
+                wait.storable_since = now;
             }
         }
         let tolerance = event.tolerance(&self.budgets);

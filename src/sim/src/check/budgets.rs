@@ -1,9 +1,9 @@
 //! [`Budgets`]: for how long a partition may be unserved. They follow from the settings alone.
 
-use crate::cluster::process::report_interval;
-
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_scenario::{Action, ROUNDING, Scenario};
+
+use crate::cluster::process::report_interval;
 
 /// Number of heartbeat intervals after which a silent connection must be replaced.
 const IDLE_HEARTBEATS: u64 = 20;

@@ -2,13 +2,13 @@
 //!
 //! The check keeps its own tree of versions, from the order in which the store has had them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::ids::{GroupKind, NodeName};
 use leasehold_format::model::time::Micros;
 use leasehold_metadata::catalog::command::{
-    AdminCommand, AdminResult, CommandId, NodeCommand, RecordChange,
+    AdminCommand, AdminError, AdminResult, CommandId, NodeCommand, RecordChange,
 };
 use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::record::{ClusterRecord, RecordVersion};
@@ -27,6 +27,9 @@ use crate::cluster::event::Event;
 /// Time in which a driver must have read the record, in addition to the budget of a recovery.
 const POLL: Micros = 10_000_000;
 
+/// Number of the latest versions in which a command is looked for.
+const SEARCHED_VERSIONS: usize = 1_000;
+
 #[derive(Debug, Default)]
 pub(crate) struct CommandCheck {
     commands: BTreeMap<CommandId, RecordChange>,
@@ -39,8 +42,9 @@ pub(crate) struct CommandCheck {
     generation: u64,
     /// The last table id of the stored record.
     last_table: i32,
-    /// The highest number of nodes in a stored record.
-    most_members: usize,
+    /// The nodes that were replaced or forgotten in the last stored record that listed them. A single write can forget
+    /// a replaced node and drop its entry.
+    absent: BTreeSet<NodeName>,
     /// Whether the store is executing a swap of the record.
     is_swap: bool,
     /// When all drivers last had the stored version, or a command arrived.
@@ -255,11 +259,11 @@ impl CommandCheck {
                 previous.and_then(|previous| self.versions.get(&previous)),
                 self.commands.get(&version.command),
             ) else {
-                return failed(replaced, "the next one has no command");
+                return failed(replaced, "the next one has no command, or a failed one");
             };
             if self
                 .ancestry(previous)
-                .take(1_000)
+                .take(SEARCHED_VERSIONS)
                 .any(|known| known.command == version.command)
             {
                 return failed(format!("`{change}` was stored"), "it was applied again");
@@ -273,15 +277,7 @@ impl CommandCheck {
         {
             return failed(replaced, "one without its command has replaced it");
         }
-        // The record drops the entries of forgotten nodes at its limit, and with them what commands have set.
-        if record.limits.forgotten_nodes < self.most_members
-            && let Some((_, effects)) = self.versions.get_mut(&version)
-        {
-            effects
-                .nodes
-                .retain(|name, _| record.members.get(name).is_some());
-        }
-        self.most_members = self.most_members.max(record.members.iter().count());
+        self.follow_forgotten_nodes(&record);
         let last_table = std::mem::replace(&mut self.last_table, record.tables.last_id);
         if last_table <= self.last_table
             && self
@@ -298,6 +294,24 @@ impl CommandCheck {
         }
     }
 
+    /// At its limit the record drops the entries of forgotten nodes, and with them what commands have set.
+    fn follow_forgotten_nodes(&mut self, record: &ClusterRecord) {
+        if self.absent.len() >= record.limits.forgotten_nodes
+            && let Some((_, effects)) = self.versions.get_mut(&record.version())
+        {
+            effects.nodes.retain(|name, _| {
+                record.members.get(name).is_some() || !self.absent.contains(name)
+            });
+        }
+        for (name, state) in record.members.iter() {
+            if matches!(state, MemberState::Replaced | MemberState::Forgotten) {
+                self.absent.insert(name.clone());
+            } else {
+                self.absent.remove(name);
+            }
+        }
+    }
+
     pub(crate) fn on_writes_lost(&mut self, store: &dyn Metastorage) {
         let record = read(store);
         self.stored = record.as_ref().map(ClusterRecord::version);
@@ -305,6 +319,28 @@ impl CommandCheck {
             .as_ref()
             .map_or(0, |record| record.identity.generation);
         self.last_table = record.map_or(0, |record| record.tables.last_id);
+    }
+
+    /// Checks that a failed command was not stored, unless its error tells the user that it may have been.
+    pub(crate) fn on_failed(&mut self, id: CommandId, error: &AdminError) -> CheckResult {
+        if error.to_string().contains("the outcome is unknown") {
+            return Ok(());
+        }
+        // From now on, a new version with this command is a violation too.
+        let Some(change) = self.commands.remove(&id) else {
+            return Ok(());
+        };
+        if self
+            .ancestry(self.stored)
+            .take(SEARCHED_VERSIONS)
+            .any(|version| version.command == id)
+        {
+            return failed(
+                format!("`{change}` was stored"),
+                format!("it has failed: {error}"),
+            );
+        }
+        Ok(())
     }
 
     pub(crate) fn on_acknowledged(&self, id: CommandId, result: &AdminResult) -> CheckResult {

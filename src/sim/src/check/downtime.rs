@@ -9,7 +9,6 @@ use leasehold_metadata::catalog::duration::millis_text;
 use leasehold_metadata::catalog::members::MemberState;
 
 use crate::check::availability::AvailabilityCheck;
-
 use crate::check::violation::{CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
 use crate::cluster::process::NodeProcess;
@@ -42,6 +41,8 @@ struct Downtime {
     known_up_at: Micros,
     /// When the node was last running.
     up_at: Micros,
+    /// Since when the active driver must know that the node or its service is down.
+    known_down_since: Option<Micros>,
     /// Whether it has announced its end, or its service has been down, since it was last known to be up.
     is_stopping: bool,
     has_ever_stopped: bool,
@@ -107,6 +108,17 @@ impl DowntimeCheck {
                 downtime.at_most = 0;
                 downtime.is_stopping = false;
             }
+            if (node.id().is_none() || faults.is_service_down)
+                && !faults.is_paused
+                && is_counting
+                && !is_driver_paused
+            {
+                downtime
+                    .known_down_since
+                    .get_or_insert(now + budgets.reconnect + budgets.detection);
+            } else {
+                downtime.known_down_since = None;
+            }
             if node.id().is_some()
                 || !faults.links.is_empty()
                 || is_driver_paused
@@ -128,7 +140,7 @@ impl DowntimeCheck {
         }
     }
 
-    /// Checks that a new cluster record counts, replaces and forgets no node too early.
+    /// Checks that a new cluster record counts, replaces, forgets and restores no node too early.
     pub(crate) fn on_record(&self, cluster: &Cluster, old: &Catalog, new: &Catalog) -> CheckResult {
         let limit = replace_after(cluster);
         for (node, downtime) in cluster.nodes().iter().zip(&self.nodes) {
@@ -145,6 +157,19 @@ impl DowntimeCheck {
                         "it is replaced".to_owned()
                     }
                     Some(MemberState::Forgotten) if !is_overdue => "it is forgotten".to_owned(),
+                    Some(MemberState::Member | MemberState::Draining)
+                        if old.members().of(name) == MemberState::Replaced
+                            && downtime
+                                .known_down_since
+                                .is_some_and(|since| since < cluster.now()) =>
+                    {
+                        return check_failed(
+                            Invariant::ReplicasKept,
+                            None,
+                            format!("{name} or its service is still down"),
+                            "it gets its replicas back",
+                        );
+                    }
                     _ if stored_ms > old.members().down_ms(name)
                         && stored_ms * MICROS_PER_MILLI > downtime.at_most =>
                     {
@@ -210,7 +235,7 @@ impl DowntimeCheck {
         let members = cluster.member_states();
         let counted_for =
             (cluster.now() - since).saturating_sub(RECONNECT.min(limit) + budgets.detection);
-        if counted_for <= write_time(availability) {
+        if counted_for <= availability.record_write_time() {
             return Ok(());
         }
         for (node, downtime) in cluster.nodes().iter().zip(&self.nodes) {
@@ -224,7 +249,7 @@ impl DowntimeCheck {
                     return failed(node, "at most", 0, stored());
                 }
                 MemberState::Member | MemberState::Draining
-                    if overdue_for > write_time(availability) =>
+                    if overdue_for > availability.record_write_time() =>
                 {
                     "it still has replicas".to_owned()
                 }
@@ -252,18 +277,13 @@ impl Downtime {
         let limit = replace_after(cluster).unwrap_or(0);
         let step = STORED_STEP.min(limit / 4).max(self.at_most / 20);
         self.at_least
-            .saturating_sub(step + write_time(availability))
+            .saturating_sub(step + availability.record_write_time())
             .min(limit)
     }
 }
 
 fn replace_after(cluster: &Cluster) -> Option<Micros> {
     Some(cluster.scenario().failures.replace_after_ms? * MICROS_PER_MILLI)
-}
-
-/// The time in which a change of the members must be stored: a driver reads and writes the record, after an earlier change.
-fn write_time(availability: &AvailabilityCheck) -> Micros {
-    2 * availability.timings.tick_ms * MICROS_PER_MILLI + 4 * availability.budgets.request
 }
 
 fn failed(node: &NodeProcess, bound: &str, downtime: Micros, what: String) -> CheckResult {

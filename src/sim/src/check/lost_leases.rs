@@ -11,14 +11,19 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::request::{BatchWrite, StoreReply, StoreRequest};
 use leasehold_scenario::Process;
 
+use crate::check::availability::AvailabilityCheck;
 use crate::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
 };
 use crate::cluster::Cluster;
+
+/// Drivers store the progress of the wait for an earlier generation in steps of at most this length.
+const STORED_STEP: Micros = 2_000_000;
 
 /// All times are true time, unless their type says otherwise.
 #[derive(Debug, Default)]
@@ -110,6 +115,40 @@ impl WaitCheck {
             self.earlier_generation_until =
                 cluster.now() + cluster.longest_lease_ms() * MICROS_PER_MILLI;
         }
+    }
+
+    /// Checks that the cluster record has the progress of the wait for an earlier generation, so that the next driver does not
+    /// begin it again. Call it at the periodic event.
+    pub(crate) fn check_progress(
+        cluster: &Cluster,
+        stored: &ClusterRecord,
+        availability: &AvailabilityCheck,
+    ) -> CheckResult {
+        let (Some(stored_ms), Some(since)) = (
+            stored.earlier_lease_ms,
+            availability.generation_wait_since(),
+        ) else {
+            return Ok(());
+        };
+        // The whole wait is a quarter longer than the leases, because their maximum skew is not known.
+        let stored_progress =
+            cluster.longest_lease_ms().saturating_sub(stored_ms) * MICROS_PER_MILLI * 5 / 4;
+        // The wait ends with the usual one for lost leases, which each driver makes in full.
+        if stored_ms <= availability.timings.lease_interval_ms
+            || cluster.now()
+                <= since + stored_progress + STORED_STEP + availability.record_write_time()
+        {
+            return Ok(());
+        }
+        check_failed(
+            Invariant::LostLeasesAwaited,
+            None,
+            format!(
+                "the driver has waited for an earlier generation since {}",
+                format_true_time(since)
+            ),
+            format!("the next driver would still wait for leases of {stored_ms} ms"),
+        )
     }
 
     /// Records that a node has received a batch of this time.

@@ -18,6 +18,7 @@
 //! | `tracker` | the order in which nodes see leases begin and end |
 //! | `leadership` | takeovers and heartbeats |
 //! | `batch_log` | each size row, and the choice between a snapshot and a delta |
+//! | `write_volume` | writes that change nothing |
 //! | `history` | compaction, the merging of size rows, and `verify`; `size_queries` checks the answers of `sizes` |
 //! | `outage_log` | the stored outages |
 //! | `served_count` | the number of served partitions that a driver reports |
@@ -45,11 +46,13 @@ mod stored;
 mod tracker;
 mod transitions;
 mod violation;
+mod write_volume;
 
 use std::sync::Arc;
 
 use leasehold_driver::messages::{DriverEvent, Input};
 use leasehold_driver::store_call::StoreCall;
+use leasehold_exchange::connection::CloseReason;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::time::Micros;
 use leasehold_metadata::catalog::Catalog;
@@ -78,6 +81,7 @@ use crate::check::stored::StoreModel;
 use crate::check::tracker::TrackerLog;
 use crate::check::violation::{CheckCounts, CheckResult, check_failed};
 pub use crate::check::violation::{Invariant, Violation};
+use crate::check::write_volume::WriteVolumeCheck;
 use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::observer::Observer;
@@ -134,6 +138,7 @@ pub struct Checker {
     history: HistoryCheck,
     outage_log: OutageLogCheck,
     served_count: ServedCountCheck,
+    write_volume: WriteVolumeCheck,
     /// Simulated time of the next audit. `None` before the first event.
     next_audit: Option<Micros>,
     /// Whether the current event is the periodic one.
@@ -248,6 +253,9 @@ impl Checker {
     fn check_sample(&mut self, cluster: &Cluster, store: &dyn Metastorage) -> CheckResult {
         let availability = &self.availability;
         self.replicas.downtimes.check_due(cluster, availability)?;
+        if let Some(stored) = &self.replicas.stored {
+            WaitCheck::check_progress(cluster, stored.record(), availability)?;
+        }
         self.history
             .check_compacted(cluster, store, self.batch_log.batches(), availability)?;
         self.outage_log.check_complete(cluster, availability)?;
@@ -336,6 +344,10 @@ impl Observer for Checker {
         }
         if let StoreRequest::Write(write) = &call.request {
             self.batch_log.on_write(write, true);
+            let result = self
+                .write_volume
+                .on_write(cluster, write, &self.availability);
+            self.record(cluster, result);
             let result = self.quiet.on_write(
                 cluster,
                 write,
@@ -406,6 +418,10 @@ impl Observer for Checker {
 
     fn on_revision(&mut self, cluster: &Cluster, event: &WatchEvent) {
         self.history.on_revision(cluster.now(), event);
+        let result = self
+            .write_volume
+            .on_revision(cluster, event, &self.availability);
+        self.record(cluster, result);
         let result = self.batch_log.on_revision(cluster, event, &self.counts);
         self.record(cluster, result);
         let result = self
@@ -546,6 +562,18 @@ impl Observer for Checker {
                 format!("{} follows it", cluster.name_of(Process::Node(*node))),
             ),
             ClusterEvent::Answered(id, Ok(result)) => self.commands.on_acknowledged(*id, result),
+            ClusterEvent::Answered(id, Err(error)) => self.commands.on_failed(*id, error),
+            // The node connects again at once, so no budget would show this.
+            ClusterEvent::Disconnected(node, CloseReason::ProtocolError(error))
+                if !cluster.scenario().has_any(&[Action::CorruptPackets]) =>
+            {
+                check_failed(
+                    Invariant::NoFailure,
+                    None,
+                    "no packet was damaged",
+                    format!("the connection of {node} has failed: {error}"),
+                )
+            }
             ClusterEvent::Done(node, _, until) => {
                 self.clients.on_done(cluster, *node, *until, &self.counts)
             }

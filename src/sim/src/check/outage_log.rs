@@ -11,6 +11,7 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_metadata::outages::{OutageCause, OutageRecord};
+use leasehold_metadata::records::LEASE_PREFIX;
 use leasehold_metadata::records::outages::{self, OutageFilter, PRUNE_EVERY};
 use leasehold_metadata::records::request::StoreRequest;
 use leasehold_metastorage::store::{Bytes, Metastorage, Revision, WatchEvent};
@@ -26,7 +27,7 @@ use crate::cluster::event::ClusterEvent;
 /// Shorter outages need not be recorded.
 const MIN_RECORDED: Micros = 1_000_000;
 
-/// A new outage must not repeat any of this many outages before it.
+/// Number of the latest stored outages that a new one is compared with.
 const COMPARED_OUTAGES: usize = 16;
 
 /// Checks the invariant `outages-recorded`. All times are true time.
@@ -54,6 +55,12 @@ pub(crate) struct OutageLogCheck {
     unreliable_reports: Vec<Period>,
     /// When the store has lost revisions.
     truncations: Vec<Micros>,
+    /// When a driver has last missed the reply to a batch.
+    unanswered_write_at: Micros,
+    /// Whether a fault may have left the store without leases, and no partition has got a server since.
+    may_lack_leases: bool,
+    /// Whether the active driver has begun on such a store, and may take the cluster for a new one.
+    may_seem_new: bool,
     /// Whether a fault has deleted or damaged stored outages.
     is_damaged: bool,
     /// Whether the times of drivers can't be compared with true time.
@@ -120,7 +127,15 @@ impl OutageLogCheck {
     ) {
         let now = cluster.now();
         match event {
-            ClusterEvent::Driver(_, DriverEvent::Active { .. }) => self.on_memory_lost(now),
+            ClusterEvent::Driver(index, DriverEvent::Active { .. }) => {
+                self.on_memory_lost(now);
+                let knows_of_past = cluster.drivers()[*index]
+                    .running
+                    .as_ref()
+                    .is_some_and(|driver| driver.catalog().record().earlier_lease_ms.is_some());
+                self.may_seem_new = self.may_lack_leases && !knows_of_past;
+            }
+            ClusterEvent::Driver(_, DriverEvent::WriteUnknown(_)) => self.unanswered_write_at = now,
             ClusterEvent::OperationExecuted(operation)
                 if operation.action != Action::TimedRequests =>
             {
@@ -129,6 +144,7 @@ impl OutageLogCheck {
             ClusterEvent::Healed => self.operations.push(now),
             ClusterEvent::TablesDropped(_) => self.served_at = now,
             ClusterEvent::ServingStarted(starts) => {
+                self.may_lack_leases = false;
                 self.served_at = now;
                 for start in starts {
                     if !self.follows(start.group) {
@@ -141,14 +157,13 @@ impl OutageLogCheck {
                     self.periods.get_or_default(start.group).push(period);
                     let spans_takeover = period.from <= self.recorded_since;
                     // Nodes of Ignite don't answer during an election, although their leases are valid.
-
                     let is_election =
                         spans_takeover && cluster.scenario().world_rules().store_runs_on_nodes;
-                    // A planned move is stored only when it is late, and the next driver can't tell its offer from a first one.
-                    let is_known = start
-                        .last_server
-                        .is_some_and(|server| !(server.is_planned && spans_takeover));
-                    if is_known && !is_election && self.is_observable(period, availability) {
+                    if start.last_server.is_some()
+                        && !is_election
+                        && (self.is_observable(period, availability)
+                            || self.was_noticed(start.group, period, availability))
+                    {
                         self.expected.push_back((start.group, period));
                     }
                 }
@@ -160,15 +175,41 @@ impl OutageLogCheck {
     /// Whether the active driver must have noticed an outage.
     fn is_observable(&self, period: Period, availability: &AvailabilityCheck) -> bool {
         let budgets = &availability.budgets;
-        let length = period.to - period.from;
+
         if self.has_single_cause(period, availability)
             && availability.were_reports_reliable(period.from)
         {
-            length > MIN_RECORDED + 2 * budgets.observation
+            period.to - period.from > MIN_RECORDED + 2 * budgets.observation
+        } else if self.may_seem_new && period.from <= self.recorded_since + budgets.last_expiry {
+            false
         } else {
-            period.from > self.recorded_since + budgets.last_expiry
-                && length > budgets.silence + budgets.last_expiry + 2 * budgets.observation
+            // A new driver needs the time of a lease to learn from the nodes what they hold.
+            let from = period.from.max(self.recorded_since + budgets.last_expiry);
+            period.to > from + max_unnoticed(availability)
         }
+    }
+
+    /// Whether the start of an outage with a single cause is stored already. Its end must then be right too.
+    fn was_noticed(
+        &self,
+        group: GroupId,
+        period: Period,
+        availability: &AvailabilityCheck,
+    ) -> bool {
+        let has_same_start = |written: &WrittenOutage| {
+            Period::of(&written.record, period.to)
+                .from
+                .abs_diff(period.from)
+                <= availability.budgets.observation
+                && written.record.groups.contains(&group)
+        };
+        period.to - period.from > MIN_RECORDED
+            && self.has_single_cause(period, availability)
+            && self
+                .latest()
+                .rev()
+                .take(COMPARED_OUTAGES)
+                .any(has_same_start)
     }
 
     /// Whether at most one operation has run during an outage, or within a recovery before it.
@@ -198,9 +239,11 @@ impl OutageLogCheck {
     ///
     /// * their leases were expired on its clock for no longer than clocks may differ;
     /// * or the reports of nodes have been disturbed for so long that the confirmed leases may have expired;
-    /// * or another driver may have renewed them, whose takeover the store has lost.
+    /// * or another driver may have renewed them, whose takeover the store has lost;
+    /// * or nodes that watch the store have got a renewal whose reply was lost, and have not reported that yet.
     fn is_unverifiable(
         &self,
+        cluster: &Cluster,
         record: &OutageRecord,
         recorded: Period,
         availability: &AvailabilityCheck,
@@ -221,7 +264,14 @@ impl OutageLogCheck {
         };
         let is_within_skew = !record.outage.at_least
             && recorded.to <= recorded.from + availability.timings.max_skew_ms * MICROS_PER_MILLI;
+        let is_before_next_report = cluster.scenario().world_rules().nodes_watch_store
+            && self.unanswered_write_at + self.shortest_lease >= recorded.from
+            && recorded.to
+                <= recorded.from
+                    + availability.budgets.observation
+                    + availability.timings.tick_ms * MICROS_PER_MILLI;
         is_within_skew
+            || is_before_next_report
             || self.unreliable_reports.iter().any(is_long)
             || self.truncations.iter().any(is_near)
     }
@@ -245,6 +295,7 @@ impl OutageLogCheck {
 
     pub(crate) fn on_values_lost(&mut self, keys: &[Bytes]) {
         self.is_damaged |= keys.iter().any(|key| key.starts_with(b"outage/"));
+        self.may_lack_leases |= keys.iter().any(|key| key.starts_with(LEASE_PREFIX));
         self.pending = None;
     }
 
@@ -252,6 +303,7 @@ impl OutageLogCheck {
     pub(crate) fn truncate(&mut self, now: Micros, kept: Revision) {
         self.on_memory_lost(now);
         self.truncations.push(now);
+        self.may_lack_leases = true;
         self.written.retain(|_, versions| {
             versions.retain(|version| version.revision <= kept);
             !versions.is_empty()
@@ -337,7 +389,7 @@ impl OutageLogCheck {
             .take(COMPARED_OUTAGES)
             .map(|written| &*written.record)
             .find(is_repeated)
-            && !self.is_unverifiable(record, recorded, availability)
+            && !self.is_unverifiable(cluster, record, recorded, availability)
         {
             return fail(
                 None,
@@ -361,7 +413,7 @@ impl OutageLogCheck {
                 .chain(present)
                 .filter(|period| period.is_near(recorded, distance));
             let Some(first) = near.next() else {
-                if self.is_unverifiable(record, recorded, availability) {
+                if self.is_unverifiable(cluster, record, recorded, availability) {
                     return Ok(());
                 }
                 return fail(Some(group), format!("{group} was served all that time"));
@@ -409,6 +461,12 @@ impl OutageLogCheck {
                 })
                 .map(|record| (Period::of(record, now), record.outage.at_least));
             let is_exact = self.is_exact(period, availability);
+            // A further fault can hit the next holder, which then seems to serve.
+            let max_early_end = if self.has_single_cause(period, availability) {
+                self.max_shift(period, availability)
+            } else {
+                max_unnoticed(availability)
+            };
             let what = if listed.clone().next().is_none() {
                 "no stored outage lists that"
             } else if is_exact
@@ -417,9 +475,7 @@ impl OutageLogCheck {
                 })
             {
                 "the stored outage starts later"
-            } else if is_exact
-                && listed.all(|(listed, _)| listed.to + budgets.observation < period.to)
-            {
+            } else if listed.all(|(listed, _)| listed.to + max_early_end < period.to) {
                 "the stored outage ends earlier"
             } else {
                 continue;
@@ -518,4 +574,10 @@ impl OutageLogCheck {
         }
         Ok(())
     }
+}
+
+/// For how long a driver can take a partition for served while faults keep the reports of its holder away.
+fn max_unnoticed(availability: &AvailabilityCheck) -> Micros {
+    let budgets = &availability.budgets;
+    budgets.silence + budgets.last_expiry + 2 * budgets.observation
 }

@@ -30,7 +30,7 @@ pub(crate) struct ReplicaCheck {
     pub downtimes: DowntimeCheck,
     has_lost_writes: bool,
     /// The last record that a driver has stored.
-    stored: Option<Arc<Catalog>>,
+    pub stored: Option<Arc<Catalog>>,
     /// The last record whose replicas were compared with the availability zones.
     spread: Option<Arc<Catalog>>,
 }
@@ -76,14 +76,13 @@ impl ReplicaCheck {
         let batch = &stored.update.batch;
         for (holder, _) in batch.lease_counts() {
             let name = batch.dictionary().name(holder.name);
-            let is_forgotten =
-                |catalog: &Catalog| catalog.members().of(name) == MemberState::Forgotten;
-            if is_forgotten(new) && !is_forgotten(old) {
+            let state = new.members().of(name);
+            if !state.is_in_cluster() && old.members().of(name).is_in_cluster() {
                 return check_failed(
                     Invariant::ReplicasKept,
                     None,
                     format!("{name} has a stored lease"),
-                    "it is forgotten",
+                    format!("it is {}", state.name()),
                 );
             }
         }

@@ -61,7 +61,7 @@ invariants! {
     EvenShares "even-shares"
         "without faults, nodes that have all replicas get even shares of the leases",
     Quiet "quiet"
-        "without faults or with a small one, no driver takes over or counts a node as down. Without faults, leases move only on request or for even shares",
+        "without faults or with a small one, no driver takes over or counts a node as down. Without faults, leases move only on request or for even shares, and drivers don't keep writing what has not changed",
     LostLeasesAwaited "lost-leases-awaited"
         "a driver publishes no lease while the store may have lost a valid one: after a takeover, in a new generation, and \
          after a gap in the store's replies unless all holders have confirmed",
@@ -109,7 +109,7 @@ invariants! {
     NothingLost "nothing-lost"
         "a crash of the store loses no acknowledged write",
     CommandsKept "commands-kept"
-        "an acknowledged command is applied once and stays in effect, and no table id is used twice, unless a \
+        "a refused command is not applied. An acknowledged one is applied once and stays in effect, and no table id is used twice, unless a \
          restored store gets another command before a driver that knows this one stores it again",
     RenewedInTime "renewed-in-time"
         "without faults, a renewal is sent at the first tick after half of the lease interval",
@@ -130,7 +130,7 @@ invariants! {
     OutagesRecorded "outages-recorded"
         "the outage log lists the partitions and the times that were not served, as far as a driver can observe them, and no others",
     NoFailure "no-failure"
-        "the code does not panic and can read everything that is stored",
+        "the code does not panic, and can read everything that is stored and each packet that is not damaged",
 }
 
 impl Invariant {

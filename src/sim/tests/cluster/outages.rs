@@ -324,6 +324,17 @@ fn crash_during_a_planned_stop_is_recorded_from_the_crash_on() {
     assert_outage(&run_with("", &operations), NodeStopped);
 }
 
+#[test]
+fn offers_that_a_crashed_driver_leaves_open_are_an_outage() {
+    let operations = [
+        "at = '20s'\ndo = 'drain-node'\nnode = 'node1'",
+        "at = '20s'\non = 'grant'\nafter = '20ms'\ndo = 'crash-driver'\ntarget = 'active'\ndown = '1m'",
+    ];
+    // Nodes of this version can't be prepared for a lease, so a move needs an offer.
+    let settings = "drivers = 2\nexchange-version = 1\n[failures]\ncatch-up = '500ms'";
+    assert_outage(&run_with(settings, &operations), NoDriver);
+}
+
 /// The checker fails each of these runs in which the outage stays open in the store.
 #[test]
 fn end_of_an_outage_is_stored_again_if_a_restore_loses_only_that() {

@@ -121,6 +121,18 @@ fn last_replica_is_handed_on_at_a_stop_also_past_dead_nodes() {
 }
 
 #[test]
+fn stopping_node_announces_its_end_to_a_driver_that_connects_later() {
+    let operations = [
+        "restart-driver at 30s down 200ms",
+        "stop-node node1 at 30100ms down 1h",
+    ];
+    assert_eq!(
+        states("replicas = 1\nreplace-after = 'never'", &operations, [50]),
+        [(Replaced, true)]
+    );
+}
+
+#[test]
 fn only_replica_moves_while_its_service_is_down() {
     assert_eq!(
         states(

@@ -13,7 +13,7 @@ use leasehold_format::model::workload::Workload;
 use crate::formats::compare::growth::report::Growth;
 use crate::formats::compare::subject::{GENERATOR_FLAGS, MAX_LEASES};
 use crate::formats::compare::times::print_results;
-use crate::output::{CommandError, already_exists, print, warn, write_file};
+use crate::output::{CommandError, check_page_path, print, warn, write_file};
 
 const HEADING: &str = "Growth with the number of leases";
 
@@ -77,11 +77,8 @@ impl GrowthArgs {
                 leases.len()
             )));
         }
-        if let Some(file) = &self.html
-            && file.is_file()
-            && !self.force
-        {
-            return Err(already_exists(file));
+        if let Some(file) = &self.html {
+            check_page_path(file, self.force)?;
         }
 
         let growth = Growth::measure(workload, &leases)?;

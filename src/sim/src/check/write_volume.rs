@@ -1,0 +1,112 @@
+//! [`WriteVolumeCheck`]: without faults, drivers don't keep writing what the store has already.
+//!
+//! Such writes leave each size row exact, and only make the stored volume larger than it must be.
+
+use std::collections::BTreeMap;
+
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_metadata::records::request::BatchWrite;
+use leasehold_metadata::records::{HEARTBEAT_KEY, REACH_KEY, is_batch_key};
+use leasehold_metastorage::store::{Bytes, WatchEvent};
+
+use crate::check::availability::AvailabilityCheck;
+use crate::check::violation::{CheckResult, Invariant, check_failed};
+use crate::cluster::Cluster;
+
+/// Number of such writes that may follow each other. A driver repeats a request if its reply is late.
+const MAX_IN_A_ROW: u32 = 5;
+
+/// The part of the invariant `quiet` that concerns the stored volume.
+#[derive(Debug, Default)]
+pub(crate) struct WriteVolumeCheck {
+    /// Number of batches in a row that have changed no lease, and came before a renewal was due.
+    early_batches: u32,
+    /// The time of the last batch. A request that is repeated has the same one.
+    last_time: Option<HybridTimestamp>,
+    /// The last value of each key that was overwritten, except batches and heartbeats.
+    values: BTreeMap<Bytes, LastValue>,
+}
+
+#[derive(Debug)]
+struct LastValue {
+    value: Bytes,
+    /// How often this value was written again while the cluster had no fault.
+    repeats: u32,
+}
+
+impl WriteVolumeCheck {
+    /// Checks a batch that a driver has sent to the store.
+    pub(crate) fn on_write(
+        &mut self,
+        cluster: &Cluster,
+        write: &BatchWrite,
+        availability: &AvailabilityCheck,
+    ) -> CheckResult {
+        if self.last_time.replace(write.time) == Some(write.time) {
+            return Ok(());
+        }
+        let timings = &availability.timings;
+        let expiration = write.delta_log.batch().common_expiration().physical();
+        let left_ms = expiration.saturating_sub(write.time.physical());
+        let is_early = write.changed.is_empty()
+            && write.waits.is_none()
+            && left_ms > timings.lease_interval_ms / 2 + timings.tick_ms;
+        if is_early && is_quiet(cluster, availability) {
+            self.early_batches += 1;
+        } else {
+            self.early_batches = 0;
+        }
+        if self.early_batches <= MAX_IN_A_ROW {
+            return Ok(());
+        }
+        check_failed(
+            Invariant::Quiet,
+            None,
+            "no lease has changed and no renewal was due",
+            format!("the driver has written {} batches", self.early_batches),
+        )
+    }
+
+    /// Checks the keys that a revision overwrites.
+    pub(crate) fn on_revision(
+        &mut self,
+        cluster: &Cluster,
+        event: &WatchEvent,
+        availability: &AvailabilityCheck,
+    ) -> CheckResult {
+        for entry in event
+            .changes
+            .iter()
+            .filter_map(|change| change.entry.as_ref())
+        {
+            let is_heartbeat = [HEARTBEAT_KEY, REACH_KEY].contains(&&*entry.key);
+            if entry.version == 1 || is_heartbeat || is_batch_key(&entry.key) {
+                continue;
+            }
+            let repeats = match self.values.get(&entry.key) {
+                Some(last) if last.value == entry.value && is_quiet(cluster, availability) => {
+                    last.repeats + 1
+                }
+                _ => 0,
+            };
+            if repeats > MAX_IN_A_ROW {
+                return check_failed(
+                    Invariant::Quiet,
+                    None,
+                    format!("the value of {} has not changed", entry.key.escape_ascii()),
+                    format!("it was written again {repeats} times"),
+                );
+            }
+            let value = entry.value.clone();
+            self.values
+                .insert(entry.key.clone(), LastValue { value, repeats });
+        }
+        Ok(())
+    }
+}
+
+fn is_quiet(cluster: &Cluster, availability: &AvailabilityCheck) -> bool {
+    availability
+        .quiet_since()
+        .is_some_and(|since| since < cluster.now())
+}
