@@ -91,6 +91,7 @@ fn mistakes_are_found_before_the_run_and_no_file_is_replaced() {
     for (arguments, code, message) in [
         ("--html small.toml", 1, "replace it with --force"),
         ("--html -", 2, "name a file"),
+        ("--html missing/", 1, "name a file"),
         ("--html missing/page.html", 1, "a directory that exists"),
         ("--html page.html --group zone/9/0", 2, "no zone/9/0"),
         ("--html page.html --from 9h", 2, "before the end of the run"),

@@ -263,7 +263,8 @@ pub(crate) fn check_page_path(file: &Path, force: bool) -> Result<(), CommandErr
     let folder = file
         .parent()
         .filter(|folder| !folder.as_os_str().is_empty());
-    if file.is_dir() || folder.is_some_and(|folder| !folder.is_dir()) {
+    let names_folder = file.is_dir() || file.to_string_lossy().ends_with(std::path::is_separator);
+    if names_folder || folder.is_some_and(|folder| !folder.is_dir()) {
         return Err(CommandError::with_context(
             file.display(),
             "can't write the page there: name a file in a directory that exists",

@@ -139,7 +139,7 @@ impl Leadership {
         }
         step.recorder
             .outages
-            .record_inherited_offers(&roster.assignments, time.physical());
+            .record_inherited_outage(&roster.assignments, time.physical());
         term
     }
 
@@ -267,7 +267,9 @@ impl Leadership {
         if self.is_store_slow && !bug_enabled(Bug::SlowDriverKept) {
             return Some(0);
         }
-        let reached = roster.health.reached_nodes(&step.timings);
+        let reached = roster
+            .health
+            .reached_nodes(step.timings.unreachable_after_ms(), &step.timings);
         if reached as usize >= step.processes.nodes {
             return None;
         }
@@ -473,6 +475,8 @@ impl Leadership {
     ) {
         if let Some(waits) = write.waits {
             step.in_force.on_committed(waits, step.now);
+            // The next batch can follow within this step, and counts as one with the new lease interval.
+            step.update_timings(true);
             // New timings take several writes, and the settings can change during one.
             self.writer.is_next_due |= step.in_force.is_write_due();
         }

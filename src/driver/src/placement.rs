@@ -420,9 +420,9 @@ impl Dispatcher<'_> {
         if let Some(StoreRequest::Heartbeat { .. } | StoreRequest::Write(_)) = step.store.get(id)
             && let Some(leadership) = self.election.leadership()
         {
-            for write in step
-                .recorder
-                .lost_writes(&reply, leadership.epoch(), step.time_ms())
+            for write in
+                step.recorder
+                    .lost_writes(&reply, leadership.epoch(), step.time_ms(), &step.timings)
             {
                 step.send_once(write);
             }
@@ -434,8 +434,9 @@ impl Dispatcher<'_> {
         if let StoreReply::Committed(revision) = reply {
             let record = record.clone();
             step.store.finish(id);
-            if record.outage.to_ms.is_some() {
-                step.recorder.on_end_stored(revision, record.clone());
+            if record.outage.to_ms.is_some()
+                && step.recorder.on_end_stored(revision, record.clone())
+            {
                 let kept = step.limits.kept_outages;
                 if record
                     .outage

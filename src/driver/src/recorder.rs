@@ -1,5 +1,6 @@
 //! [`Recorder`]: a driver's record of outages, and the expiry of its history. No lease depends on either.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use leasehold_metadata::catalog::limits::FixedLimits;
@@ -22,6 +23,10 @@ pub(crate) struct Recorder {
     /// The ends of outages that were stored after the last batch, each with its revision. If a restore loses only these, the
     /// driver stays active and does not read the outages again.
     ended_since_batch: Vec<(Revision, Arc<OutageRecord>)>,
+    /// The numbers of the outages whose end is being stored again.
+    repeated: BTreeSet<u64>,
+    /// `time` of the last reply to a heartbeat or a batch.
+    replied_at: u64,
 }
 
 impl Recorder {
@@ -31,6 +36,8 @@ impl Recorder {
             retention: Retention::new(retention),
             ticked_at: None,
             ended_since_batch: Vec::new(),
+            repeated: BTreeSet::new(),
+            replied_at: 0,
         }
     }
 
@@ -73,9 +80,11 @@ impl Recorder {
         })
     }
 
-    /// Records that the end of an outage is stored.
-    pub(crate) fn on_end_stored(&mut self, revision: Revision, record: Arc<OutageRecord>) {
+    /// Records that the end of an outage is stored. Returns false if the write was only a repetition.
+    pub(crate) fn on_end_stored(&mut self, revision: Revision, record: Arc<OutageRecord>) -> bool {
+        let is_repeated = self.repeated.remove(&record.outage.number);
         self.ended_since_batch.push((revision, record));
+        !is_repeated
     }
 
     /// Takes the reply to a heartbeat or a batch. If it shows that the store may have lost ends of outages, returns their
@@ -85,23 +94,29 @@ impl Recorder {
         reply: &StoreReply,
         epoch: Epoch,
         time: u64,
+        timings: &Timings,
     ) -> Vec<StoreRequest> {
         let lost_from = match reply {
             StoreReply::Committed(revision) | StoreReply::Written { revision, .. } => *revision,
             StoreReply::Conflict(_) => 0,
             _ => return Vec::new(),
         };
+        // During a long gap, other writes can have used the lost revisions again.
+        let has_gap = time >= self.replied_at + timings.lease_interval_ms / 2 + timings.takeover_ms;
+        self.replied_at = time;
         let progress = self.outages.progress(time);
-        let lost = self
+        let mut writes = Vec::new();
+        for (_, record) in self
             .ended_since_batch
-            .extract_if(.., |(revision, _)| *revision >= lost_from);
-        let writes = lost
-            .map(|(_, record)| StoreRequest::WriteOutage {
+            .extract_if(.., |(revision, _)| has_gap || *revision >= lost_from)
+        {
+            self.repeated.insert(record.outage.number);
+            writes.push(StoreRequest::WriteOutage {
                 epoch,
                 record,
                 progress,
-            })
-            .collect();
+            });
+        }
         if matches!(reply, StoreReply::Written { .. }) {
             self.ended_since_batch.clear();
         }
@@ -111,6 +126,7 @@ impl Recorder {
     /// Drops what only the active driver needs.
     pub(crate) fn deactivate(&mut self) {
         self.outages.deactivate();
+        self.repeated.clear();
         self.ended_since_batch.clear();
     }
 

@@ -117,7 +117,11 @@ impl Takeover {
             .store
             .has_recent_success(now, max_age.max(2 * timings.tick_ms))
         {
-            roster.health.reached_nodes(&timings)
+            // A single report must not outlast the wait below. After a pause, it can be from a node that has crashed since.
+            let within_ms = (2 * timings.takeover_ms)
+                .saturating_sub(timings.tick_ms)
+                .min(timings.unreachable_after_ms());
+            roster.health.reached_nodes(within_ms, &timings)
         } else {
             0
         };

@@ -417,11 +417,9 @@ impl NodeHealth {
         }) && !self.has_wrong_clock(node)
     }
 
-    /// Number of nodes whose reports arrive.
-    pub(crate) fn reached_nodes(&self, timings: &Timings) -> u32 {
-        let is_heard = |progress: &&Progress| {
-            progress.silent_ticks * timings.tick_ms <= timings.unreachable_after_ms()
-        };
+    /// Number of nodes whose last report has arrived within this time.
+    pub(crate) fn reached_nodes(&self, within_ms: u64, timings: &Timings) -> u32 {
+        let is_heard = |progress: &&Progress| progress.silent_ticks * timings.tick_ms <= within_ms;
         self.progress.values().filter(is_heard).count() as u32
     }
 

@@ -2,7 +2,7 @@
 //!
 //! An outage is opened when an accepted lease has expired, when a node reports that it did not serve, or when a holder has long
 //! confirmed no renewal. Its start can be earlier than that. It ends when each of its groups has a valid lease again, or is dropped. Groups that
-//! never had a lease are in no outage, unless the driver that offers their first lease fails.
+//! never had a lease are in no outage, unless their driver fails before they get one.
 //!
 //! All times are cluster time in milliseconds since the Unix epoch. A renewal of unchanged leases takes constant time.
 
@@ -228,7 +228,7 @@ impl OutageDetector {
         if let Some(row) = self
             .batch
             .get(group)
-            .filter(|row| self.batch.holder_id(row) == holder)
+            .filter(|row| row.is_accepted() && self.batch.holder_id(row) == holder)
         {
             self.stale.get_or_insert_with(group, || (row.start(), now));
         }
@@ -489,10 +489,10 @@ impl OutageDetector {
         self.recheck();
     }
 
-    /// Opens an outage of the groups whose new lease the previous driver has offered, but not published. That driver may have
-    /// ended before it stored their outage, or while their move was still on time. Call it after the first
-    /// [`load`](Self::load) of an active driver.
-    pub fn record_inherited_offers(&mut self, assignments: &Assignments, now: u64) {
+    /// Opens an outage of the groups whose new lease the previous driver has not published. That driver may have ended
+    /// before it stored their outage, or while their move was still on time. Call it after the first [`load`](Self::load)
+    /// of an active driver.
+    pub fn record_inherited_outage(&mut self, assignments: &Assignments, now: u64) {
         // The store may have lost the batch that has published these leases.
         if self.lost_until.is_some() || self.has_just_lost_writes(now) {
             return;
@@ -507,30 +507,38 @@ impl OutageDetector {
                     && !self.is_waiting(row.group())
             })
             .collect();
-        let Some(offered_at) = offers.iter().map(|row| row.start().physical()).min() else {
-            return;
-        };
-        let from = offered_at.min(now);
+        let offered_at = offers
+            .iter()
+            .map(|row| row.start().physical().min(now))
+            .min();
+        let mut groups: Vec<_> = offers.into_iter().map(Row::group).collect();
+        // A lease is removed if no replica is up. Its group then moves to an outage of its own, which takes a second write.
+        if self.last_number > 0 && !self.batch.is_empty() {
+            groups.extend(
+                assignments
+                    .keys()
+                    .copied()
+                    .filter(|group| self.batch.get(*group).is_none() && !self.is_waiting(*group)),
+            );
+        }
+        let mut steps = Vec::new();
+        if let Some(time) = offered_at {
+            let text = "the previous driver offered new leases";
+            steps.push(self.evidence.step(time, StepKind::Offered, text, None));
+        }
+        let text = "a driver became active";
+        let setting = Some(StepSetting::Takeover);
+        steps.push(
+            self.evidence
+                .step(now, StepKind::DriverActive, text, setting),
+        );
         let diagnosis = Diagnosis {
             cause: OutageCause::NoDriver,
-            from,
+            from: offered_at.unwrap_or(now),
             at_least: true,
-            steps: vec![
-                self.evidence.step(
-                    from,
-                    StepKind::Offered,
-                    "the previous driver offered new leases",
-                    None,
-                ),
-                self.evidence.step(
-                    now,
-                    StepKind::DriverActive,
-                    "a driver became active",
-                    Some(StepSetting::Takeover),
-                ),
-            ],
+            steps,
         };
-        self.open_without_holder(diagnosis, offers.into_iter().map(Row::group).collect());
+        self.open_without_holder(diagnosis, groups);
     }
 
     /// Records that the cluster had an earlier generation. If the store has none of its leases, all groups are in an outage, also

@@ -208,7 +208,10 @@ impl ReplicaCheck {
                 .leaving_since
                 .is_some_and(|at| at > self.connected_since + budgets.slow_recovery);
             let what = match cluster.catalog().nodes().binary_search(&node.name).is_ok() {
-                false if works(node) => "runs, and has no replicas",
+                // A node that has missed the end of a generation replaces its connection with the time-out of that generation.
+                false if works(node) && availability.were_reports_reliable(now) => {
+                    "runs, and has no replicas"
+                }
                 true if node.id().is_none() && is_overdue => {
                     "is down for longer than replace-after, and has replicas"
                 }

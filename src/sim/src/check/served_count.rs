@@ -59,6 +59,14 @@ impl ServedCountCheck {
         else {
             return Ok(());
         };
+        // A paused node runs for a moment to announce its stop, and that report counts like any other.
+        let announced_at = cluster
+            .nodes()
+            .iter()
+            .filter(|node| node.is_paused())
+            .filter_map(|node| node.leaving_since)
+            .max();
+        self.changed_at = self.changed_at.max(announced_at.unwrap_or(0));
         let is_exact = availability.undisturbed_since().is_some_and(|since| {
             now > since.max(self.changed_at).max(self.restarted_at) + budgets.detection
         });

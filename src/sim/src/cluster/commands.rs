@@ -165,6 +165,20 @@ impl Cluster {
         else {
             return;
         };
+        // A replaced driver can believe that it is active, for example after a pause. Its older record does not count.
+        let is_of_active_driver = self.drivers.iter().any(|other| {
+            other.is_active()
+                && !other.mailbox.is_paused()
+                && other
+                    .running
+                    .as_ref()
+                    .is_some_and(|other| Arc::ptr_eq(other.catalog(), &self.catalog))
+        });
+        if is_of_active_driver
+            && new.record().merge(self.catalog.record()) == *self.catalog.record()
+        {
+            return;
+        }
         let old = std::mem::replace(&mut self.catalog, new.clone());
         self.ctx.scenario.set_cluster_settings(new.settings());
         self.longest_lease_ms = self
