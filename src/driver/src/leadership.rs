@@ -107,6 +107,7 @@ impl Leadership {
         let interrupted = outages
             .open
             .iter()
+            .filter(|record| !record.may_have_new_groups())
             .flat_map(|outage| outage.groups.iter().copied());
         let removed: Vec<_> = interrupted
             .filter(|group| stored.delta_log.batch().get(*group).is_none())

@@ -173,6 +173,12 @@ pub struct OutageRecord {
 }
 
 impl OutageRecord {
+    /// Whether some of its groups may never have had a lease. A driver that takes over can't tell those from groups whose
+    /// outage the previous driver has not stored.
+    pub fn may_have_new_groups(&self) -> bool {
+        self.outage.at_least && self.time_of(StepKind::DriverActive).is_some()
+    }
+
     /// Describes the cause, and what can't be known.
     pub fn explanation(&self) -> String {
         use OutageCause::*;
