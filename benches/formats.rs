@@ -110,7 +110,12 @@ fn compare(sample: Sample, budget: Duration) -> Vec<Measurement> {
     })];
     let mut sizes = Vec::new();
     for (format, bytes) in &encoded {
-        sizes.push((format.name(), bytes.len()));
+        let name = if format.is_compact() {
+            Format::Compact.name()
+        } else {
+            format.name()
+        };
+        sizes.push((name, bytes.len()));
         tasks.push(task(|| encode(*format, batch).unwrap()));
         tasks.push(task(|| decode_as(*format, bytes).unwrap()));
     }

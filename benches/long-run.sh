@@ -49,7 +49,7 @@ for run in 1 2 3 4 5 6; do
     wait $pid 2>/dev/null || [ "$end" != exit ]
     if [ "$end" = exit ]; then
         batches=$(sed -n 's/.* the \(.*\) batches would.*/\1/p' "$place/summary" | tr -d ,)
-        outages=$(sed -n 's/ outages: .*//p' "$place/summary")
+        outages=$(sed -n 's/^There were \(.*\) outages\..*/\1/p' "$place/summary")
     fi
     began=$(millis)
     all_batches=$("$leasehold" sizes --data "$data" --by 1d --csv | awk -F, 'NR > 1 { sum += $3 } END { print sum }')

@@ -36,7 +36,7 @@ measure() {
     for i in 1 2 3; do
         "$program" node --name "node$i" --host far --driver "$url" --listen "127.0.0.1:$((port + i))" &>"node$i.log" &
     done
-    for _ in $(seq 120); do [ "$(metric leasehold_node_groups_served || true)" = 1000 ] && break; sleep 0.5; done
+    for _ in $(seq 120); do [ "$(metric leasehold_node_partitions_served || true)" = 1000 ] && break; sleep 0.5; done
     "$program" hot --watch --json --url "$url" >hot.json &
 
     # The leases of a drained node move when they expire. The replay begins half a second before the first one does.

@@ -4,7 +4,7 @@
 //! sled, with a sync for each commit as in real time. Only for Linux.
 //!
 //! `cargo bench --bench store_size -- DIRECTORY [CLEANUP_MS [RENEWALS]]` prints time, disk space and
-//! memory for an hour: 1,440 renewals of 193,636 bytes with a size row each, and 5 heartbeats after each renewal.
+//! memory for an hour: 1,440 renewals of 193,636 bytes with a size record each, and 5 heartbeats after each renewal.
 //! The history of 240 renewals is kept, and compacted after every 12th renewal. If the variable `ROWS` is set, it
 //! also measures a store with a million small rows.
 #![allow(
@@ -166,8 +166,8 @@ fn renew(store: &SledStore, renewals: usize) {
     for renewal in 0..renewals {
         batch[..8].copy_from_slice(&random.next().to_le_bytes());
         let size_key = format!("sizes/{renewal:08}");
-        let size_row = put(size_key.as_bytes(), b"{\"bytes\":193636,\"format\":1}");
-        revisions.push(run(store, vec![put(b"leases", &batch), size_row]));
+        let size_record = put(size_key.as_bytes(), b"{\"bytes\":193636,\"format\":1}");
+        revisions.push(run(store, vec![put(b"leases", &batch), size_record]));
         for _ in 0..HEARTBEATS_PER_RENEWAL {
             run(store, vec![put(b"beat", &random.next().to_le_bytes())]);
         }

@@ -8,7 +8,13 @@ use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 /// Width and height, pixels.
-const PANEL_SIZE: (u32, u32) = (440, 460);
+const PANEL_SIZE: (u32, u32) = (440, 520);
+
+/// The height of a row of the legend, pixels.
+const LEGEND_ROW_HEIGHT: i32 = 22;
+
+/// The legend has two columns, and room for a series of each colour.
+const LEGEND_ROWS: i32 = COLORS.len().div_ceil(2) as i32;
 
 const FONT: &str = "sans-serif";
 
@@ -29,7 +35,7 @@ pub struct Panel<'a> {
     pub series: Vec<Series>,
 }
 
-/// A line through points, or a single point. The label stands beside the last point.
+/// A line through points, or a single point.
 pub struct Series {
     pub label: String,
     /// x and y, both above 0.
@@ -44,13 +50,17 @@ pub fn write(file_name: &str, panels: &[Panel]) -> PathBuf {
     // Keeps the chart legible on a dark page.
     root.fill(&WHITE).unwrap();
     for (area, panel) in root.split_evenly((1, panels.len())).iter().zip(panels) {
-        draw(area, panel, panels);
+        let chart_height = PANEL_SIZE.1 as i32 - LEGEND_ROWS * LEGEND_ROW_HEIGHT;
+        let (chart, legend) = area.split_vertically(chart_height);
+        draw(&chart, panel, panels);
+        draw_legend(&legend, panel);
     }
     root.present().unwrap();
     path.clone()
 }
 
 fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel, all: &[Panel]) {
+    assert!(panel.series.len() <= COLORS.len());
     let points = || panel.series.iter().flat_map(|series| &series.points);
     let (x_range, x_labels) = decades(points().map(|point| point.0));
     let all_points = all
@@ -79,26 +89,20 @@ fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel, all: &[Panel]) {
         .light_line_style(BLACK.mix(0.05))
         .draw()
         .unwrap();
-    for (series, color) in panel.series.iter().zip(COLORS.iter().cycle()) {
+    for (series, color) in panel.series.iter().zip(COLORS) {
         let line = LineSeries::new(series.points.clone(), color.filled().stroke_width(2));
         chart.draw_series(line.point_size(4)).unwrap();
-        let last = *series.points.last().unwrap();
-        // The labels of the outermost points extend to the left, all others to the right.
-        let is_inner =
-            points().any(|point| point.0 * 1.1 < last.0) && points().any(|point| point.0 > last.0);
-        let anchor = if is_inner { HPos::Left } else { HPos::Right };
-        let style = TextStyle::from((FONT, 17)).color(color);
-        let style = style.pos(Pos::new(anchor, VPos::Bottom));
-        let label = EmptyElement::at(last)
-            + Text::new(
-                series.label.clone(),
-                (
-                    if is_inner { 8 } else { -8 },
-                    if series.points.len() == 1 { 6 } else { -3 },
-                ),
-                style,
-            );
-        chart.draw_series([label]).unwrap();
+    }
+}
+
+/// The labels stand below the chart, because they would overlap beside points that are close together.
+fn draw_legend(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel) {
+    let style = TextStyle::from((FONT, 17)).pos(Pos::new(HPos::Left, VPos::Center));
+    for (index, (series, color)) in (0..).zip(panel.series.iter().zip(COLORS)) {
+        let x = 76 + index / LEGEND_ROWS * 200;
+        let y = 6 + index % LEGEND_ROWS * LEGEND_ROW_HEIGHT;
+        area.draw(&Circle::new((x, y), 5, color.filled())).unwrap();
+        area.draw_text(&series.label, &style, (x + 12, y)).unwrap();
     }
 }
 

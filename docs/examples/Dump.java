@@ -7,10 +7,11 @@ import org.rocksdb.RocksDB;
 import org.rocksdb.RocksDBException;
 
 /**
- * Prints the metastorage of Apache Ignite 3 for `leasehold import`, as `ldb --hex scan` does.
- * It needs a JDK, 11 or later, and the RocksDB jar that Ignite ships.
+ * Prints the metastorage of Apache Ignite 3, so that `leasehold import` can read it.
+ * The output has the same form as the output of RocksDB's `ldb --hex scan`.
+ * You need JDK 11 or later, and the RocksDB jar that comes with Ignite.
  *
- * The output has the passwords of the cluster, not encrypted.
+ * Keep the output private, because it contains the cluster's passwords without encryption.
  */
 public class Dump {
     private static final byte[] DIGITS = "0123456789ABCDEF".getBytes();
@@ -21,7 +22,7 @@ public class Dump {
             System.exit(2);
         }
         RocksDB.loadLibrary();
-        // System.out would hide errors, such as a full disk.
+        // Avoid System.out, because it would hide write errors such as a full disk.
         try (var out = new BufferedOutputStream(new FileOutputStream(FileDescriptor.out));
                 var database = RocksDB.openReadOnly(arguments[0]);
                 var entries = database.newIterator()) {
@@ -30,7 +31,7 @@ public class Dump {
                 writeHex(out, " ==> 0x", entries.value());
                 out.write('\n');
             }
-            // Throws if a damaged file has ended the loop.
+            // A damaged file also ends the loop. In that case, this call throws an exception.
             entries.status();
         }
     }

@@ -1,8 +1,11 @@
 #!/usr/bin/env python3
-"""A sharded counter next to `leasehold node`: counter.py PORT NODE_URL DIRECTORY
+"""A sharded counter that uses `leasehold node` as a sidecar.
 
-Each partition of table 1 is one counter. It is kept in memory, and written to a directory that all services share.
-No acknowledged increment is lost, even if a service or a node is killed or stopped at any moment.
+Usage: counter.py PORT NODE_URL DIRECTORY
+
+Each partition of table 1 is one counter. The service keeps its counters in memory, and writes them to a directory
+that all services share. No acknowledged increment is lost, even if a service or a node is killed or paused at any
+moment. These commands start two services and increment counter 3:
 
     leasehold driver --store memory --tables 1 --partitions 8 --nodes 2 &
     for i in 1 2; do
@@ -20,17 +23,19 @@ counters, lock = {}, threading.Lock()
 
 
 class Counter:
-    """A file to which each holder appends lines `TOKEN VALUE`. A line counts only if no line before it has a greater
-    token: that is the fence. A real service would use a conditional write of its database."""
+    """A counter in a file, to which each leaseholder appends lines of the form `TOKEN VALUE`.
+
+    A line is ignored if an earlier line has a greater fencing token, so a former holder can't change the value.
+    A real service would use a conditional write in its database instead."""
 
     def __init__(self, partition, token):
         path = os.path.join(directory, str(partition))
         self.writer, self.reader = open(path, "ab", buffering=0), open(path, "rb", buffering=0)
         self.token, self.greatest_token, self.value, self.unread = token, 0, 0, b""
-        self.write("fence")  # Only after this write can no earlier holder change the value.
+        self.write("fence")  # After this write, earlier holders can no longer change the value.
 
     def write(self, value):
-        """Returns whether the write certainly counts."""
+        """Appends a value. Returns False if a later holder has written too, so that the value may be ignored."""
         self.writer.write(f"{self.token} {value}\n".encode())
         os.fsync(self.writer.fileno())
         *lines, self.unread = (self.unread + self.reader.read()).split(b"\n")
@@ -42,7 +47,7 @@ class Counter:
 
 
 def ask_node(route, partition):
-    """The answer of the node; empty after a 404 or a failure."""
+    """Returns the node's answer, or an empty dictionary if the node answers 404 or the request fails."""
     try:
         with urllib.request.urlopen(f"{node}/v1/{route}/table/1/{partition}", timeout=1) as response:
             return json.load(response)
@@ -51,7 +56,7 @@ def ask_node(route, partition):
 
 
 def increment(partition, token):
-    """The new value; None if a later holder has fenced this one off."""
+    """Returns the new value, or None if a later holder has already written to the counter."""
     with lock:
         if partition not in counters or counters[partition].token < token:
             counters[partition] = Counter(partition, token)  # Another holder may have written meanwhile.
@@ -67,7 +72,8 @@ class Handler(BaseHTTPRequestHandler):
         if not self.path[1:].isdecimal():
             return self.answer(404, "expected the number of a partition")
         partition = int(self.path[1:])
-        if lease := ask_node("leases", partition):  # A busy service keeps it for lease["remaining_ms"].
+        # A busy service would cache the lease for lease["remaining_ms"], instead of asking for each request.
+        if lease := ask_node("leases", partition):
             if value := increment(partition, int(lease["token"])):
                 return self.answer(200, value)
         elif address := ask_node("route", partition).get("address"):

@@ -1,5 +1,9 @@
-//! A sharded counter with fenced writes. Each partition of table 1 is one counter, stored in a directory that all
-//! processes share. No acknowledged increment is lost, even if a process is killed or stopped at any moment.
+//! A sharded counter that protects its writes with fencing tokens.
+//!
+//! Each partition of table 1 is one counter, stored in a directory that all processes share. No acknowledged
+//! increment is lost, even if a process is killed or paused at any moment.
+//!
+//! These commands start two processes and increment counter 3:
 //!
 //! ```sh
 //! leasehold driver --store memory --tables 1 --partitions 8 --nodes 2 &
@@ -23,8 +27,10 @@ use tokio::sync::Mutex;
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
-/// A counter as a file to which each holder appends lines `TOKEN VALUE`. A line counts only if no line before it has
-/// a greater token: that is the fence. A real service would use a conditional write of its database.
+/// A counter in a file, to which each leaseholder appends lines of the form `TOKEN VALUE`.
+///
+/// A line is ignored if an earlier line has a greater fencing token, so a former holder can't change the value.
+/// A real service would use a conditional write in its database instead.
 pub(crate) struct Counter {
     writer: File,
     reader: File,
@@ -34,7 +40,7 @@ pub(crate) struct Counter {
 }
 
 impl Counter {
-    /// Fences off all earlier holders, and then reads the value.
+    /// Writes the token first, so that earlier holders can no longer change the value, and then reads the value.
     pub(crate) fn open(path: &Path, token: u64) -> io::Result<Self> {
         let mut counter = Self {
             writer: File::options().create(true).append(true).open(path)?,
@@ -47,7 +53,7 @@ impl Counter {
         Ok(counter)
     }
 
-    /// The new value; `None` if a later holder has fenced this one off.
+    /// Returns the new value, or `None` if a later holder has already written to the counter.
     pub(crate) fn increment(&mut self, token: u64) -> io::Result<Option<u64>> {
         self.append(&format!("{token} {}\n", self.value + 1))?;
         Ok((self.greatest_token == token).then_some(self.value))
@@ -77,7 +83,7 @@ struct Service {
 }
 
 impl Service {
-    /// Answers each line that has the number of a partition.
+    /// Reads one partition number per line. Increments that partition's counter, or tells the client which node to ask.
     async fn serve(self: Arc<Self>, stream: TcpStream) -> Result<()> {
         let (reader, mut writer) = stream.into_split();
         let mut lines = BufReader::new(reader).lines();
@@ -109,7 +115,8 @@ impl Service {
     }
 }
 
-/// The node's name is its address, so that clients can follow a look-up.
+/// Runs the service. The node uses its address as its name, so that a client can connect to the holder that it is
+/// told to ask.
 pub(crate) async fn run(address: &str, directory: &str, drivers: &[String]) -> Result<()> {
     fs::create_dir_all(directory)?;
     let listener = TcpListener::bind(address).await?;
@@ -131,7 +138,7 @@ pub(crate) async fn run(address: &str, directory: &str, drivers: &[String]) -> R
                 Some(_) => {}
                 None => return Ok(node.ended().await?),
             },
-            // Connections are served until the leases are handed over.
+            // Open connections are still served while `leave` hands over the leases.
             _ = tokio::signal::ctrl_c() => return Ok(node.leave().await?),
         }
     }

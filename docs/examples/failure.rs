@@ -1,8 +1,9 @@
 //! Simulates the crash of a node, and prints for how long partitions were not served.
 //!
-//! One and a half minutes of cluster time take less than a second. A seed gives the same result on every machine.
+//! Simulating 90 seconds of the cluster takes less than a second. All random choices follow from the scenario's seed,
+//! so the result is the same on every machine.
 //!
-//! `cargo run --example failure`
+//! Run it with `cargo run --example failure`.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use leasehold::{MemoryStore, MetricsCollector, Scenario, Simulation};
 
-/// docs/SIMULATION.md describes all settings and operations.
+/// One of five nodes crashes after a minute. docs/SIMULATION.md describes all settings and operations.
 const SCENARIO: &str = r#"
 [cluster]
 nodes = 5

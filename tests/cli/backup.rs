@@ -106,7 +106,7 @@ fn running_cluster_is_backed_up_and_restored() {
     instance.stderr(Stdio::null()).stdout(Stdio::null());
     let mut instance = RunningProcess(instance.spawn().unwrap());
     let url = wait_for_instance(&path.join("data"), &mut instance.0).url;
-    // After half an hour of cluster time, some size rows are packed and others still have their keys.
+    // After half an hour of cluster time, some size records are packed and others still have their keys.
     wait_until("batches", || {
         let (output, _) = output(path, &["sizes", "--json", "--data", "data"]);
         let rows = serde_json::from_slice::<Value>(&output.stdout);
@@ -132,7 +132,7 @@ fn running_cluster_is_backed_up_and_restored() {
     send_signal(instance.0.id(), "INT");
     assert!(instance.0.wait().unwrap().success());
 
-    // Packing changes no size row, so those of a copy are the first rows of the original.
+    // Packing changes no size record, so those of a copy are the first rows of the original.
     let original = open(&path.join("data"));
     let rows = sizes::read(&original, 0, None, None).unwrap();
     let mut last = 0;

@@ -69,7 +69,7 @@ fn report_says_what_was_not_checked() {
     ] {
         let report = stdout_of(folder.path(), 0, &format!("check s.toml {flags}"));
         assert!(
-            report.contains("no violation, but a part was NOT CHECKED"),
+            report.contains("of s.toml, but a part was NOT CHECKED"),
             "{report}"
         );
         let report = json(folder.path(), 0, &format!("check s.toml {flags} --json"));
@@ -90,7 +90,10 @@ fn report_of_a_single_fault_recommends_to_repeat_it() {
     .unwrap();
     let is_recommended = |scenario: &str| {
         let report = stdout_of(folder.path(), 0, &format!("check {scenario}"));
-        assert!(report.contains("\nPartitions were not served "), "{report}");
+        assert!(
+            report.contains("\nThe longest outage of a partition lasted "),
+            "{report}"
+        );
         report.contains("repeat it with `every")
     };
     assert!(is_recommended("one.toml"));
@@ -123,7 +126,7 @@ fn results_do_not_depend_on_the_number_of_jobs() {
         "check small.toml --seeds 0..=3 --histograms",
     );
     assert!(
-        table.contains("small.toml: 4 seeds, no violation"),
+        table.starts_with("No violation was found in 4 seeds of small.toml.\n"),
         "{table}"
     );
     assert!(table.contains("margin of a renewal"), "{table}");
@@ -166,8 +169,17 @@ fn violation_is_shrunk_and_can_be_replayed() {
     let folder = folder();
     let report = stdout_of(folder.path(), 1, "check beyond-skew");
     assert!(report.starts_with("VIOLATION of one-server"), "{report}");
-    assert!(report.contains("more than max-skew = 500ms"), "{report}");
-    assert!(report.lines().count() <= 25, "{report}");
+    assert!(
+        report
+            .replace('\n', " ")
+            .contains("more than max-skew = 500ms"),
+        "{report}"
+    );
+    assert!(
+        report.contains("A guard is a node's permission"),
+        "{report}"
+    );
+    assert!(report.lines().count() <= 28, "{report}");
     assert!(
         report.lines().all(|line| line.chars().count() <= 80),
         "{report}"
@@ -185,8 +197,8 @@ fn violation_is_shrunk_and_can_be_replayed() {
     );
     let replay = unwrapped
         .lines()
-        .find_map(|line| line.strip_prefix("replay: leasehold "));
-    assert!(report.contains("faults of seed 1, shortened"), "{report}");
+        .find_map(|line| line.strip_prefix("leasehold "));
+    assert!(report.contains("Faults of seed 1, shortened"), "{report}");
     assert!(report.contains("-1.toml --replay 1 "), "{report}");
     let replayed = stdout_of(folder.path(), 1, replay.expect("a command"));
     let (what, _) = report.split_once("\n\n").unwrap();

@@ -127,7 +127,7 @@ fn page_opens_at_the_violation_zooms_and_shows_events() {
     browser.visit(&url);
     browser.wait(&format!("/^2\\d.* to 3\\d/.test({})", text_of("range")));
     for part in [
-        "never valid together",
+        "never serve the same partition",
         "more than max-skew",
         "--group table/1/0",
     ] {

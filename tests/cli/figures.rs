@@ -126,7 +126,7 @@ fn all_commands_agree_about_a_cluster_with_unusual_settings() {
 fn heal_adds_no_fault() {
     let check = "check tests/data/faults/heal-without-faults.toml --seeds 20";
     let report = stdout_of(Path::new("."), 0, check);
-    assert!(!report.contains("because of faults"), "{report}");
+    assert!(!report.contains("effects of the faults"), "{report}");
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn crash_at_the_start_of_a_continued_run_is_an_outage() {
     let run = |flags| stdout_of(folder.path(), 0, &format!("{RUN} --for 1m {flags}"));
     run("--tables 1");
     let summary = run("my.toml");
-    assert!(summary.contains("\n1 outage: "), "{summary}");
+    assert!(summary.contains("\nThere was 1 outage,"), "{summary}");
 }
 
 #[test]
@@ -220,7 +220,7 @@ fn removing_nodes_with_leases_is_an_outage() {
         assert!(run("--nodes 4").contains("no outage"));
     }
     let summary = run("--nodes 2 --change-cluster");
-    assert!(summary.contains("\n1 outage: "), "{summary}");
+    assert!(summary.contains("\nThere was 1 outage,"), "{summary}");
     // The history still has the leases of a removed node.
     stdout_of(folder.path(), 0, "leases --holder node4 --at 90s");
     stdout_of(folder.path(), 2, "leases --holder node4");

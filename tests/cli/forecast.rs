@@ -128,7 +128,10 @@ fn compare_with_real_runs(is_selected: impl Fn(&str) -> bool) {
     let plan = crate::check::json(Path::new("."), 0, &format!("{arguments} --json"));
     let number = |path: &str| plan.pointer(path).unwrap().as_i64().unwrap();
     let millis = |path: &str| number(path) / 1_000;
-    let (store_cliff, pause_cliff) = (number("/cliffs/0/lapses_at"), number("/cliffs/1/lapses_at"));
+    let (store_tolerance, pause_tolerance) = (
+        number("/tolerances/0/lapses_at"),
+        number("/tolerances/1/lapses_at"),
+    );
     let failure = |drivers, action: &str, path: &str, side: i64| {
         let moment =
             millis(&format!("/failures/{path}/after_renewal_us")) + side * EDGE_DISTANCE_MS;
@@ -144,8 +147,8 @@ fn compare_with_real_runs(is_selected: impl Fn(&str) -> bool) {
             .filter(|_| status.outage == steady.outage)
             .unwrap_or(-RENEWAL_MS)
     };
-    // Just beyond a cliff, the outage is as long as the distance from it.
-    let cliff = |value: i64, outage: i64| {
+    // Just beyond a tolerance, the outage is as long as the distance from it.
+    let tolerance = |value: i64, outage: i64| {
         if outage > 0 {
             value - outage
         } else {
@@ -153,10 +156,11 @@ fn compare_with_real_runs(is_selected: impl Fn(&str) -> bool) {
         }
     };
     // The margin allows for a clock skew, but these clocks are equal.
-    let below_store_cliff = || store_cliff - TICK_MS + margin(store_cliff - TICK_MS) + MAX_SKEW_MS;
-    let beyond_store_cliff = || {
+    let below_store_tolerance =
+        || store_tolerance - TICK_MS + margin(store_tolerance - TICK_MS) + MAX_SKEW_MS;
+    let beyond_store_tolerance = || {
         // The next renewal waits for the reply, which is then a whole tick late.
-        let latency = store_cliff + TICK_MS / 2;
+        let latency = store_tolerance + TICK_MS / 2;
         let has_repeated = |status: &Status| {
             status.outages >= 3 && status.outage.is_some_and(|outage| outage.to.is_some())
         };
@@ -165,12 +169,13 @@ fn compare_with_real_runs(is_selected: impl Fn(&str) -> bool) {
             .outage
             .unwrap()
             .longest_ms as i64;
-        cliff(latency, outage - TICK_MS)
+        tolerance(latency, outage - TICK_MS)
     };
     let pause = || {
-        let pause = json!({"do": "pause-driver", "for": format!("{}ms", pause_cliff + TICK_MS)});
-        cliff(
-            pause_cliff + TICK_MS,
+        let pause =
+            json!({"do": "pause-driver", "for": format!("{}ms", pause_tolerance + TICK_MS)});
+        tolerance(
+            pause_tolerance + TICK_MS,
             RealRun::outage(1, pause, -EDGE_DISTANCE_MS),
         )
     };
@@ -179,16 +184,16 @@ fn compare_with_real_runs(is_selected: impl Fn(&str) -> bool) {
             margin(LATENCY_MS)
         }),
         (
-            "store cliff from below, ms",
-            store_cliff,
-            &below_store_cliff,
+            "store tolerance from below, ms",
+            store_tolerance,
+            &below_store_tolerance,
         ),
         (
-            "store cliff from above, ms",
-            store_cliff,
-            &beyond_store_cliff,
+            "store tolerance from above, ms",
+            store_tolerance,
+            &beyond_store_tolerance,
         ),
-        ("pause cliff, ms", pause_cliff, &pause),
+        ("pause tolerance, ms", pause_tolerance, &pause),
         ("node crash at best, ms", outage("0/best"), &|| {
             failure(1, "crash-node", "0/best", -1)
         }),

@@ -152,7 +152,7 @@ fn settings_are_known_and_only_changed_ones_count_as_chosen() {
     answers[STATE]["msNodes"] = json!(["node-1"]);
     let idle = json!({"name": "idle", "id": "00000000-0000-0000-0000-000000000001"});
     answers[NODES].as_array_mut().unwrap().push(idle);
-    let record = record(&import(&serve_answers(answers), "", 0, "on 4 nodes"));
+    let record = record(&import(&serve_answers(answers), "", 0, "nodes           4"));
     let values =
         ["lease-interval", "detection", "drivers"].map(|name| &record.settings.chosen[name]);
     assert_eq!(json!(values), json!(["3s", "3750ms", 1]));
@@ -207,7 +207,7 @@ fn node_that_is_down_is_reported() {
         &serve_answers(answers.clone()),
         "",
         1,
-        "partition 0 of zone Default",
+        "partition 0 of distribution zone Default",
     );
     // A zone that is configured with more replicas than there are nodes looks the same.
     for list in [GLOBAL, LOCAL] {
@@ -342,7 +342,11 @@ fn unknown_answers_are_refused() {
         ("node-1", r"\u001b", "printable names"),
         ("node-1", "node-2", "distinct nodes"),
         ("Default", r"\u001b", "no valid zone"),
-        (":24,", ":4294967295,", "partition 24 of zone Default"),
+        (
+            ":24,",
+            ":4294967295,",
+            "partition 24 of distribution zone Default",
+        ),
         (":5000,", ":0,", "leaseExpirationInterval"),
         (":2000,", ":18446744073709551615,", "failurePingInterval"),
     ] {

@@ -162,7 +162,7 @@ fn measured_outages_are_in_the_forecast_ranges() {
         ["docs/PLANNING.md", "README.md"].map(|file| fs::read_to_string(file).unwrap());
     assert!(planning.contains(&table) && planning.contains(&score));
     assert!(readme.contains(&score));
-    let known = format!("{known_to_the_model} of them were known when the model was made");
+    let known = format!("we already knew {known_to_the_model} of the measurements");
     assert!(readme.contains(&known) && planning.contains(&known));
 }
 
@@ -183,19 +183,16 @@ fn what_plan_says_of_real_clusters_is_in_the_recorded_trials() {
     let has_left = |trial: &&Value| trial["fault"] == "pause" && !trial["left"].is_null();
     let long_pauses: Vec<_> = trials.iter().filter(has_left).collect();
     let not_joined = long_pauses.iter().filter(|trial| trial["joined"].is_null());
+    assert_eq!((not_joined.count(), long_pauses.len()), (2, 2));
     let most_leases = numbers("leases").fold(0.0, f64::max);
     let expected = [
         format!(
-            "In {} of {} trials a request hung {shortest} to {longest} s",
+            "In {} of {} trials, a request hung for {shortest} to {longest} s",
             hung.len(),
             trials.len()
         ),
-        format!(
-            "{} of {} nodes that were paused beyond the detection",
-            not_joined.count(),
-            long_pauses.len()
-        ),
-        format!("one node held all {most_leases} of a zone"),
+        "Both nodes that were paused beyond the detection".to_owned(),
+        format!("one node held all {most_leases} test leases"),
     ];
     let claims = ForecastRules::of(Model::Ignite3).not_simulated;
     assert_eq!(claims.len(), expected.len());
@@ -243,6 +240,12 @@ fn both_models_report_partitions_without_failover_apart() {
 
     assert_eq!(ours["objects_without_failover"], json!(["zone Default"]));
     assert!(range(ours)[1] < 7.0 && range(&ours["without_failover"])[0] > 300.0);
+
+    let report = stdout_of(folder.path(), 0, "plan --data mine --model leasehold");
+    assert!(
+        report.contains("can't fail over to another node wait for up to 3"),
+        "{report}"
+    );
 }
 
 #[test]

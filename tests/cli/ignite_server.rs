@@ -128,7 +128,7 @@ fn running_server_and_its_dump_are_imported() {
         format!("{:?}", answer.map(|response| response.status()))
     });
     wait_for("Lease accepted", &mut || log());
-    wait_for("25 of 0 tables and 1 zone, on 1 node", &mut || {
+    wait_for("25 of 0 tables and 1 distribution zone", &mut || {
         let mut import = command(path, &import);
         import
             .arg("--user=admin")

@@ -105,7 +105,7 @@ fn genuine_dumps_have_the_expected_leases_at_every_revision() {
                 assert_eq!(found["time"], expected["operation_timestamp"]["physical"]);
             }
         }
-        for (revision, why) in [(first - 1, "no batch"), (first - 2, "compacted")] {
+        for (revision, why) in [(first - 1, "no batch"), (first - 2, "history compaction")] {
             let text = failure_of(path, &["leases", "--revision", &revision.to_string()], 1);
             assert!(text.contains(why), "{text}");
         }

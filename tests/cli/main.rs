@@ -44,6 +44,7 @@ mod outages;
 #[cfg(target_os = "linux")]
 mod overload;
 mod plan;
+mod plan_verdict;
 mod queries;
 #[cfg(target_os = "linux")]
 mod replay;

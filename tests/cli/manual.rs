@@ -136,7 +136,7 @@ fn every_command_has_a_manual_page() {
         assert!(!text.contains(".SH EXTRA"), "{command}: {text}");
         if command == "run" {
             // The text of a flag that `-h` hides.
-            assert!(text.contains("Private key of that certificate"), "{text}");
+            assert!(text.contains("Private key for"), "{text}");
         }
     }
 }

@@ -28,6 +28,23 @@ fn numbers(folder: &Path, arguments: &str) -> Value {
 }
 
 #[test]
+fn new_cluster_at_full_speed_has_the_same_outages_whenever_it_starts() {
+    let durations = || {
+        let folder = tempdir().unwrap();
+        let run = ["run", "incidents", "--speed=max", "--listen=127.0.0.1:0"];
+        stdout_of(folder.path(), &run);
+        let report = json_of(folder.path(), "outages");
+        let outages = report["outages"].as_array().unwrap().iter();
+        outages
+            .map(|outage| outage["to_ms"].as_u64().unwrap() - outage["from_ms"].as_u64().unwrap())
+            .collect::<Vec<_>>()
+    };
+    let first = durations();
+    assert_eq!(first.len(), 3);
+    assert_eq!(first, durations());
+}
+
+#[test]
 fn night_has_three_outages_that_can_be_selected_and_explained() {
     let folder = tempdir().unwrap();
     let (path, night) = (folder.path(), format!("{DATA}/faults/night.toml"));
@@ -40,7 +57,7 @@ fn night_has_three_outages_that_can_be_selected_and_explained() {
         "--listen=127.0.0.1:0",
     ];
     let (_, log) = output(path, &run);
-    assert!(log.contains("\n3 outages: "), "{log}");
+    assert!(log.contains("\nThere were 3 outages."), "{log}");
     for line in (1..=3).flat_map(|number| {
         [
             format!("outage {number} began"),
@@ -51,7 +68,7 @@ fn night_has_three_outages_that_can_be_selected_and_explained() {
     }
     // The batches of the outages are compacted by now.
     let outages = &json_of(path, "outages")["outages"];
-    let causes = json!(["node-lost", "store-away", "node-lost"]);
+    let causes = json!(["node-lost", "store-unavailable", "node-lost"]);
     assert_eq!(column(outages, "cause"), causes);
     assert_eq!(outages[0]["nodes"], json!(["node2"]));
     assert_eq!(outages[1]["partitions"], 5_000);
@@ -130,7 +147,7 @@ fn driver_that_becomes_active_finds_the_cause_of_a_listed_outage() {
     let run = "run away.toml --speed=50 --for=90s --listen=127.0.0.1:0";
     stdout_of(path, &run.split(' ').collect::<Vec<_>>());
     let outages = &json_of(path, "outages")["outages"];
-    assert_eq!(column(outages, "cause"), json!(["store-away"]));
+    assert_eq!(column(outages, "cause"), json!(["store-unavailable"]));
 }
 
 #[test]
@@ -192,7 +209,7 @@ fn outage_of_the_store_keeps_its_duration_and_cause_after_kill() {
     let outage = &json_of(path, "outages")["outages"][0];
     let duration_ms = outage["to_ms"].as_u64().unwrap() - outage["from_ms"].as_u64().unwrap();
     assert!(duration_ms > 60_000, "{outage}");
-    assert_eq!(outage["cause"], "store-away");
+    assert_eq!(outage["cause"], "store-unavailable");
 }
 
 /// The periods in which any group was not served: begin, end and groups.
@@ -260,6 +277,6 @@ fn missing_lines_of_a_dump_are_no_outage() {
     let folder = tempdir().unwrap();
     fs::write(folder.path().join("dump"), [start, end].concat().concat()).unwrap();
     let (_, text) = output(folder.path(), &["import", "dump"]);
-    assert!(text.contains("1 period without a batch"), "{text}");
+    assert!(text.contains("1 interval without a batch"), "{text}");
     assert_eq!(numbers(folder.path(), "outages"), json!([]));
 }

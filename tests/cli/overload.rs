@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::support::processes::{Instance, Node};
 use crate::support::slow_clients::{connect, repeated_request};
+use crate::support::stall::repeat_if_stalled;
 
 /// How long the clients stay connected. Longer than a lease.
 const OVERLOAD_TIME: Duration = Duration::from_secs(6);
@@ -65,53 +66,61 @@ fn raise_file_limit() {
 fn driver_stays_healthy_with_many_slow_clients() {
     raise_file_limit();
     let cluster = "--tables 12 --partitions 1000 --nodes 5 --replicas 5";
-    let instance = Instance::start(&cluster.split(' ').collect::<Vec<_>>());
-    let mut nodes = vec![Node::start(&instance, "node1", &[])];
-    let Status { pid, .. } = instance.until_held();
     let cases = [
         (560, repeated_request("/openapi.json")),
         (600, HALF_OPEN.to_owned()),
         (560, repeated_request("/v1/leases?limit=10000")),
         (500, repeated_request("/v1/batches/latest")),
     ];
-    for (number, (connections, sent)) in cases.into_iter().enumerate() {
-        println!("{connections} × {}", sent.lines().next().unwrap());
-        let (before, memory) = (instance.status(), resident_bytes(pid));
-        let clients = connect(&instance.url, connections, &sent);
-        let name = format!("node{}", number + 2);
-        let node = Node::start(&instance, &name, &[]);
-        assert_healthy(&instance.url, pid, memory);
-        node.until("it is connected", |line| line["message"] == "connected");
-        nodes.push(node);
-        let after = instance.status();
-        assert_eq!(after.expired, before.expired);
-        let last = after.renewals - before.renewals;
-        assert!(last > 0);
-        let renewals = ureq::get(format!("{}/v1/renewals?last={last}", instance.url)).call();
-        let mut renewals: Value = renewals.unwrap().body_mut().read_json().unwrap();
-        let renewals: Vec<Renewal> = serde_json::from_value(renewals["renewals"].take()).unwrap();
-        let min_margin = renewals.iter().map(|renewal| renewal.margin_ms).min();
-        println!("{last} renewals, smallest margin {min_margin:?} ms");
-        // The clocks are equal, so the 200 ms for their skew are left too.
-        assert!(min_margin > Some(-200), "{renewals:?}");
-        drop(clients);
-    }
+    // After a stall, a new cluster continues with the case that has failed.
+    let mut passed = 0;
+    repeat_if_stalled(|| {
+        let instance = Instance::start(&cluster.split(' ').collect::<Vec<_>>());
+        let start_node = |index: usize| Node::start(&instance, &format!("node{}", index + 1), &[]);
+        let mut nodes: Vec<_> = (0..=passed).map(start_node).collect();
+        let Status { pid, .. } = instance.until_held();
+        while let Some((connections, sent)) = cases.get(passed) {
+            println!("{connections} × {}", sent.lines().next().unwrap());
+            let (before, memory) = (instance.status(), resident_bytes(pid));
+            let clients = connect(&instance.url, *connections, sent);
+            let node = start_node(nodes.len());
+            assert_healthy(&instance.url, pid, memory);
+            node.until("it is connected", |line| line["message"] == "connected");
+            nodes.push(node);
+            let after = instance.status();
+            assert_eq!(after.expired, before.expired);
+            let last = after.renewals - before.renewals;
+            assert!(last > 0);
+            let renewals = ureq::get(format!("{}/v1/renewals?last={last}", instance.url)).call();
+            let mut renewals: Value = renewals.unwrap().body_mut().read_json().unwrap();
+            let renewals: Vec<Renewal> =
+                serde_json::from_value(renewals["renewals"].take()).unwrap();
+            let min_margin = renewals.iter().map(|renewal| renewal.margin_ms).min();
+            println!("{last} renewals, smallest margin {min_margin:?} ms");
+            // The clocks are equal, so the 200 ms for their skew are left too.
+            assert!(min_margin > Some(-200), "{renewals:?}");
+            drop(clients);
+            passed += 1;
+        }
+    });
 }
 
 #[test]
 fn node_stays_healthy_with_many_half_open_connections() {
     raise_file_limit();
-    let instance = Instance::start(&[]);
-    let node = Node::start(&instance, "node1", &[]);
-    instance.until_held();
-    let exchange = ureq::get(format!("{}/v1/peers", instance.url)).call();
-    let exchange: Value = exchange.unwrap().body_mut().read_json().unwrap();
-    let url = format!(
-        "http://{}",
-        exchange["peers"][0]["address"].as_str().unwrap()
-    );
-    let memory = resident_bytes(node.id());
-    let clients = connect(&url, 600, HALF_OPEN);
-    assert_healthy(&url, node.id(), memory);
-    drop(clients);
+    repeat_if_stalled(|| {
+        let instance = Instance::start(&[]);
+        let node = Node::start(&instance, "node1", &[]);
+        instance.until_held();
+        let exchange = ureq::get(format!("{}/v1/peers", instance.url)).call();
+        let exchange: Value = exchange.unwrap().body_mut().read_json().unwrap();
+        let url = format!(
+            "http://{}",
+            exchange["peers"][0]["address"].as_str().unwrap()
+        );
+        let memory = resident_bytes(node.id());
+        let clients = connect(&url, 600, HALF_OPEN);
+        assert_healthy(&url, node.id(), memory);
+        drop(clients);
+    });
 }

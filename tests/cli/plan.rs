@@ -42,9 +42,9 @@ fn margin_is_the_sum_and_slow_requests_can_use_it_up() {
 }
 
 #[test]
-fn cliffs_hold_in_the_whole_cluster() {
+fn tolerances_hold_in_the_whole_cluster() {
     let cluster = "--tables 30 --nodes 7 --lease-interval 7300ms";
-    let cliffs = &plan(&format!("{cluster} --clock-skew 0s"))["cliffs"];
+    let tolerances = &plan(&format!("{cluster} --clock-skew 0s"))["tolerances"];
     let fault =
         |text| format!("[clocks]\nclock-bound = '9s'\n[[operation]]\nat = '20999ms'\n{text}");
     let faults = [
@@ -54,8 +54,8 @@ fn cliffs_hold_in_the_whole_cluster() {
         fault("do = 'step-clock'\ntarget = 'node5'\nstep = 'VALUEms'"),
     ];
     for (index, fault) in faults.iter().enumerate() {
-        let cliff = number(&cliffs[index]["lapses_at"]);
-        for (value, lapses) in [(cliff - 10, false), (cliff + 30, true)] {
+        let tolerance = number(&tolerances[index]["lapses_at"]);
+        for (value, lapses) in [(tolerance - 10, false), (tolerance + 30, true)] {
             let scenario = fault.replace("VALUE", &value.to_string());
             assert_eq!(
                 unserved(&scenario, cluster)["count"] != 0,
@@ -151,11 +151,11 @@ fn ignite_has_leases_per_zone_and_no_limits() {
 }
 
 #[test]
-fn margin_of_ignite_ends_at_the_cliff_also_with_short_leases_and_skewed_clocks() {
+fn margin_of_ignite_ends_at_the_tolerance_also_with_short_leases_and_skewed_clocks() {
     let report = plan("--tables 2 --model ignite-3 --lease-interval 3s --clock-skew 200ms");
     assert_eq!(report["settings"]["timings"]["tick_ms"], 500);
     assert_eq!(report["margin"]["left_us"], 797_000);
-    assert_eq!(report["cliffs"][0]["lapses_at"], 797);
+    assert_eq!(report["tolerances"][0]["lapses_at"], 797);
 }
 
 #[test]
@@ -177,9 +177,9 @@ fn store_of_ignite_stops_with_half_of_its_nodes() {
     assert_eq!([&ignite["worst"]["lost"], &ours["worst"]["lost"]], [100, 0]);
     assert_eq!(ignite["without_replica"], 0);
     let text = |command: &str| stdout_of(Path::new("."), 0, command);
-    assert!(text(&format!("plan {flags}")).contains("zone 1 stops the store of ignite-3"));
+    assert!(text(&format!("plan {flags}")).contains("zone 1\" stops the store of ignite-3"));
     assert!(
-        text("plan --tables 4 --model ignite-3 --nodes 9").contains("zone 1 can stop the store")
+        text("plan --tables 4 --model ignite-3 --nodes 9").contains("zone 1\" can stop the store")
     );
 
     let two_voters = text("plan --tables 1 --model ignite-3 --drivers 2");
@@ -351,8 +351,12 @@ fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
         "check --for 3m --do restart-node+{}+down+20s+at+30s",
         crash[2]
     ));
+    let outages = check
+        .lines()
+        .find_map(|line| line.strip_prefix("outage of a partition"));
+    assert_eq!(outages.unwrap().split_whitespace().next(), Some("42"));
     assert!(
-        check.contains("not served 42 times") && check.contains("planned move"),
+        check.contains("saw 1 outage of") && check.contains("planned move"),
         "{check}"
     );
     // With one replica, no placement can avoid the zone.
@@ -364,7 +368,7 @@ fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
     assert_eq!(row.unwrap().matches("no end").count(), 2);
     let report = text(zone_loss);
     assert!(
-        !report.contains("no end") && report.contains("without any replica"),
+        !report.contains("no end") && report.replace('\n', " ").contains("without any replica"),
         "{report}"
     );
 }

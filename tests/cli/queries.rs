@@ -165,7 +165,7 @@ fn leases_are_read_from_a_directory() {
     let malformed = failure(&run_on(data, &["leases", "table/x/0"]), 2);
     assert!(malformed.contains("is not a group"), "{malformed}");
     let beyond = failure(&run_on(data, &["leases", "table/99999999999/0"]), 2);
-    let expected = "table or zone 99999999999 is outside";
+    let expected = "table or distribution zone 99999999999 is outside";
     assert!(beyond.contains(expected), "{beyond}");
 }
 
@@ -479,11 +479,11 @@ fn verify_finds_no_damage_and_changes_nothing() {
     assert_eq!(report["damaged"], 0);
     let rows = before["rows"].as_array().unwrap().len();
     assert_eq!(report["batches"], rows);
-    assert_eq!(report["size_rows"], rows);
+    assert_eq!(report["size_records"], rows);
     let printed = text(&run_on(data.path(), &["verify"]));
     assert!(printed.contains("no damage found"), "{printed}");
     assert!(
-        printed.contains("Checked: all changes up to revision "),
+        printed.contains("Checked all changes up to revision "),
         "{printed}"
     );
     assert_eq!(json(&run_on(data.path(), &["sizes", "--json"])), before);
@@ -538,8 +538,8 @@ fn verify_reports_flipped_bits() {
     assert_eq!(damage[1]["revision"], after);
     assert!(damage[1]["key"].as_str().unwrap().starts_with("sizes/"));
     assert_eq!(report["batches"], rows.len() - 1);
-    assert_eq!(report["size_rows"], 0, "their page is damaged");
-    assert_eq!(report["has_unread_size_rows"], true);
+    assert_eq!(report["size_records"], 0, "their page is damaged");
+    assert_eq!(report["has_unread_size_records"], true);
 
     let printed = failure(&run_on(data, &["sizes"]), 1);
     assert!(
@@ -557,7 +557,7 @@ fn verify_reports_a_store_with_only_damaged_rows() {
     failure(&output, 1);
     let printed = String::from_utf8(output.stdout).unwrap();
     assert!(
-        printed.contains("0 batches and 0 size rows read"),
+        printed.contains("0 batches and 0 size records read"),
         "{printed}"
     );
     let data = stored_cluster();

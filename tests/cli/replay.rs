@@ -112,7 +112,7 @@ fn each_row_is_counted_once_during_a_drain() {
         replay.write_rows();
         std::thread::sleep(Duration::from_millis(40));
         has_hot_key |= instance.get("/v1/hot")["tables"][0]["keys"]["hot"][0]["key"] == "hot";
-        (has_hot_key && metric(&nodes[1..2], "groups_served") == 0)
+        (has_hot_key && metric(&nodes[1..2], "partitions_served") == 0)
             .then_some(())
             .ok_or("not yet")
     });
@@ -214,7 +214,7 @@ fn errors_and_signals_end_the_command_with_a_summary() {
         .call()
         .unwrap();
     wait_until("its leases have expired", || {
-        metric(&nodes, "groups_served") == 35
+        metric(&nodes, "partitions_served") == 35
     });
     replay.write_rows();
     let (code, summary, messages) = replay.finish();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold_daemon::recovery::{Instance, store_path};
 use leasehold_daemon::view::Status;
-use leasehold_metadata::records::{BATCH_KEY, SizeRow, decode_batch, sizes};
+use leasehold_metadata::records::{BATCH_KEY, SizeRecord, decode_batch, sizes};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_stores::backup;
 use leasehold_stores::sled::SledStore;
@@ -49,7 +49,7 @@ fn wait_for_batches(instance: &Instance) {
     });
 }
 
-fn rows(data: &Path) -> Vec<SizeRow> {
+fn rows(data: &Path) -> Vec<SizeRecord> {
     let store = SledStore::open_existing(store_path(data)).unwrap();
     sizes::read(&store, 0, None, None).unwrap()
 }

@@ -34,7 +34,7 @@ fn assert_is_empty(server: &Etcd) {
 #[ignore = "needs etcd"]
 fn batches_are_measured_and_leave_no_data() {
     let server = start_etcd();
-    // More size rows than one transaction can delete.
+    // More size records than one transaction can delete.
     let few = ["--leases", "50,10000", "--renewals", "140", "--time", "0s"];
     let output = store_bench(&server.address("bench"), &[&few[..], &["--json"]].concat())
         .output()

@@ -53,7 +53,7 @@ fn metadata(folder: &Path) -> ClusterRecord {
         .clone()
 }
 
-/// The revisions at which the batches and the size rows begin.
+/// The revisions at which the batches and the size records begin.
 fn history_start(folder: &Path) -> (u64, u64) {
     let store = store(folder);
     (
@@ -63,7 +63,7 @@ fn history_start(folder: &Path) -> (u64, u64) {
 }
 
 #[test]
-fn every_answer_begins_with_the_stored_settings() {
+fn every_answer_shows_the_stored_settings() {
     let folder = folder();
     let path = folder.path();
     run(path, &format!("{UNUSUAL} --for 1m"));
@@ -71,12 +71,13 @@ fn every_answer_begins_with_the_stored_settings() {
     stdout_of(path, 0, "restore saved --data restored");
     for command in ["check --seeds 1", "plan", "compare --all"] {
         let answer = stdout_of(path, 0, &format!("{command} --data restored"));
-        let (head, _) = answer.split_once("\n\n").unwrap();
+        let (_, rest) = answer.split_once("Settings (* means assumed)").unwrap();
+        let settings = rest.split("\n\n").next().unwrap();
         assert!(
-            head.contains("lease-interval 20s") && !head.contains("20s*"),
-            "{head}"
+            settings.contains("lease-interval 20s") && !settings.contains("20s*"),
+            "{settings}"
         );
-        assert!(head.lines().all(|line| line.len() <= 80), "{head}");
+        assert!(settings.lines().all(|line| line.len() <= 80), "{settings}");
     }
     assert!(stdout_of(path, 0, "compare --tables 1 --all").contains("lease-interval 5s*"));
     let crash = json(path, 0, "check --data d --do crash-node+node2 --json");

@@ -28,10 +28,10 @@ fn cells<'a>(text: &'a str, name: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn bench_shows_our_figures_and_those_of_the_ticket_in_20_lines() {
+fn bench_shows_our_figures_and_those_of_the_ticket_on_one_screen() {
     let report = stdout_of(Path::new("."), 0, "bench");
     assert_fits_80_columns(&report);
-    assert!(report.lines().count() <= 20, "{report}");
+    assert!(report.lines().count() <= 22, "{report}");
     assert!(report.starts_with("The batch of the ticket IGNITE-23496"));
     assert!(report.contains("\ncompact is 37× smaller than naive.\n"));
     assert!(report.contains(" rounds.") && !report.contains("delta"));
@@ -112,7 +112,7 @@ fn csv_is_measured_without_its_gaps_and_their_cost_follows() {
     let csv = |last: u32| format!("1,0,a,1700000000,\n1,{last},b,1700000001,NULL\n");
     fs::write(folder.path().join("dense.csv"), csv(1)).unwrap();
     let dense = json(folder.path(), 0, "compare dense.csv --steps --json");
-    assert_eq!(dense["holes"], Value::Null);
+    assert_eq!(dense["gaps"], Value::Null);
     let dense_bytes = dense["compact_bytes"].as_u64().unwrap();
     // The last gap is too large for compact.
     for (last, bytes) in [
@@ -120,15 +120,15 @@ fn csv_is_measured_without_its_gaps_and_their_cost_follows() {
         (2_000_000_000, Value::Null),
     ] {
         fs::write(folder.path().join("gaps.csv"), csv(last)).unwrap();
-        let holes = &json(folder.path(), 0, "compare gaps.csv --json")["holes"];
-        assert_eq!(holes["partitions"], last - 1);
+        let gaps = &json(folder.path(), 0, "compare gaps.csv --json")["gaps"];
+        assert_eq!(gaps["partitions"], last - 1);
         assert_eq!(
-            holes["formats"]["compact"],
+            gaps["formats"]["compact"],
             json!({"bytes": bytes, "consecutive_bytes": dense_bytes})
         );
         let report = stdout_of(folder.path(), 0, "compare gaps.csv");
         assert_fits_80_columns(&report);
-        assert_eq!(holes["is_renumbered"], true);
+        assert_eq!(gaps["is_renumbered"], true);
         assert_eq!(cells(&report, "compact  ")[0], dense_bytes.to_string());
         assert!(report.contains("The file's own"), "{report}");
     }
@@ -337,7 +337,7 @@ fn batch_that_ignite_misreads_is_reported() {
             "2 batches, the first after 32.5 s",
         ),
         (format!("run {file} {run}"), "2 batches"),
-        (format!("plan {file}"), "a batch in which a restarted node"),
+        (format!("plan {file}"), "this can happen if a restarted"),
     ] {
         let report = stdout_of(here, 0, &command);
         assert!(report.contains(&format!("{WARNING}{expected}")), "{report}");

@@ -122,11 +122,11 @@ fn imported_names_work_in_faults_transcripts_and_saved_schedules() {
     assert_eq!(
         run(0, "saved.toml --replay 4")
             .lines()
-            .find(|line| line.starts_with("trace"))
+            .find(|line| line.starts_with("The trace of"))
             .unwrap(),
         first
             .lines()
-            .find(|line| line.starts_with("trace"))
+            .find(|line| line.starts_with("The trace of"))
             .unwrap()
     );
 }

@@ -22,7 +22,7 @@ use leasehold_metadata::records::checksum::with_checksum;
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
 use leasehold_metadata::records::sizes::pack::{self, PackedRow};
 use leasehold_metadata::records::sizes::{FormatFigures, SizeSummary, SizeSums};
-use leasehold_metadata::records::{SizeRow, size_key};
+use leasehold_metadata::records::{SizeRecord, size_key};
 use leasehold_metastorage::store::Entry;
 use leasehold_sketch::encoding::Encoding;
 use leasehold_sketch::statistics::{KeyStatistics, StatisticsMode};
@@ -52,21 +52,21 @@ pub fn decoders() -> Vec<Decoder> {
     };
     vec![
         Decoder {
-            name: "size row",
-            samples: size_rows().iter().map(size_row_content).collect(),
-            reencode: reencode_size_row,
+            name: "size record",
+            samples: size_records().iter().map(size_record_content).collect(),
+            reencode: reencode_size_record,
             correct_checksum: None,
             min_accepted: 100,
         },
         Decoder {
             name: "size bucket",
-            samples: vec![SizeSums::of(&size_rows()).encode()],
+            samples: vec![SizeSums::of(&size_records()).encode()],
             reencode: reencode_size_bucket,
             correct_checksum: None,
             min_accepted: 100,
         },
         Decoder {
-            name: "packed size rows",
+            name: "packed size records",
             samples: vec![size_pack()],
             reencode: |bytes| Some(pack::encode(&pack::decode(bytes).ok()?)),
             correct_checksum: None,
@@ -393,7 +393,7 @@ fn correct_packet(bytes: &mut [u8]) {
     header[12..].copy_from_slice(&checksum.to_le_bytes());
 }
 
-fn size_rows() -> [SizeRow; 3] {
+fn size_records() -> [SizeRecord; 3] {
     let cause = WriteCause {
         renewal: true,
         granted: 300,
@@ -402,7 +402,7 @@ fn size_rows() -> [SizeRow; 3] {
     };
     let time = HybridTimestamp::new(1_774_000_000_000, 0).unwrap();
     [RecordKind::Full, RecordKind::Snapshot, RecordKind::Delta].map(|kind| {
-        let mut row = SizeRow::new(
+        let mut row = SizeRecord::new(
             time,
             cause,
             (kind, Format::Columnar),
@@ -423,7 +423,7 @@ fn size_rows() -> [SizeRow; 3] {
 }
 
 fn size_pack() -> Vec<u8> {
-    let [full, _, delta] = size_rows();
+    let [full, _, delta] = size_records();
     let rows = [(1, &full), (2, &delta), (3, &delta)].map(|(revision, row)| PackedRow {
         time: HybridTimestamp::new(row.time + 2_500 * revision, 0).unwrap(),
         revision,
@@ -432,7 +432,7 @@ fn size_pack() -> Vec<u8> {
     pack::encode(&rows)
 }
 
-fn reencode_size_row(bytes: &[u8]) -> Option<Vec<u8>> {
+fn reencode_size_record(bytes: &[u8]) -> Option<Vec<u8>> {
     let entry = Entry {
         key: size_key(HybridTimestamp::MIN),
         value: with_checksum(bytes).into(),
@@ -440,13 +440,13 @@ fn reencode_size_row(bytes: &[u8]) -> Option<Vec<u8>> {
         mod_revision: 1,
         version: 1,
     };
-    let row = SizeRow::from_entry(&entry).ok()?;
+    let row = SizeRecord::from_entry(&entry).ok()?;
     SizeSummary::of(&[row.clone(), row.clone()]);
-    Some(size_row_content(&row))
+    Some(size_record_content(&row))
 }
 
 /// The value without its checksum.
-fn size_row_content(row: &SizeRow) -> Vec<u8> {
+fn size_record_content(row: &SizeRecord) -> Vec<u8> {
     row.encode().split_last_chunk::<4>().unwrap().0.to_vec()
 }
 

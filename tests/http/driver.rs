@@ -54,7 +54,7 @@ fn node_has_metrics_and_lists_its_leases_in_pages() {
     let metrics = call(&url, "GET", "/metrics", "").body;
     let connected = format!("leasehold_node_connected{{driver=\"{}\"}} 1", driver.url);
     for line in [
-        "leasehold_node_groups_served 40",
+        "leasehold_node_partitions_served 40",
         "leasehold_degraded 0",
         &connected,
     ] {

@@ -37,7 +37,7 @@ fn metrics_follow_the_cluster() {
         value(&before, r#"leasehold_leases{state="accepted"}"#),
         20.0
     );
-    assert_eq!(value(&before, "leasehold_groups"), 20.0);
+    assert_eq!(value(&before, "leasehold_partitions"), 20.0);
     let accepted = r#"leasehold_negotiations_total{result="accepted"}"#;
     assert_eq!(value(&before, accepted), 20.0);
     let naive = value(&before, r#"leasehold_batch_bytes{format="naive"}"#);

@@ -4,6 +4,8 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
+use crate::stall::repeat_if_stalled;
+
 /// The ports of the document, which another process may use. `711` and `712` are followed by a digit.
 const PORTS: [(&str, &str); 4] = [
     (":2379", "00"),
@@ -22,6 +24,11 @@ fn shell_blocks(document: &str) -> String {
 #[test]
 #[ignore = "needs etcd and curl"]
 fn documented_cluster_serves_all_partitions_after_the_death_of_a_driver() {
+    // The takeover must be complete before the leases expire. A wait until all partitions are served would hide an outage.
+    repeat_if_stalled(assert_documented_commands_work);
+}
+
+fn assert_documented_commands_work() {
     let mut script = shell_blocks(include_str!("../../docs/OPERATIONS.md"));
     // Below the range from which the system assigns ports.
     let is_free = |hundreds: &u16| {
@@ -48,7 +55,7 @@ fn documented_cluster_serves_all_partitions_after_the_death_of_a_driver() {
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.contains("node2 is drained"), "{text}");
     let lines = text.lines();
-    let served = lines.filter_map(|line| line.strip_prefix("leasehold_node_groups_served "));
+    let served = lines.filter_map(|line| line.strip_prefix("leasehold_node_partitions_served "));
     let served: Vec<u32> = served.map(|count| count.parse().unwrap()).collect();
     assert_eq!((served.len(), served.iter().sum()), (3, 1_000), "{text}");
 }

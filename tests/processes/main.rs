@@ -16,6 +16,8 @@
 mod cluster;
 mod guide;
 mod observer;
+#[path = "../support/stall.rs"]
+mod stall;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;

@@ -83,7 +83,7 @@ fn all_work_on_a_long_history_is_done_in_slices() {
     assert!(summary.keys > MAX_ROWS as u64, "{summary:?}");
     assert!(restored.max_slice_rows() <= MAX_ROWS, "restore");
 
-    assert_bounded("merging of size rows", path, |store| {
+    assert_bounded("merging of size records", path, |store| {
         let epoch = store.get(EPOCH_KEY, None).unwrap().unwrap().mod_revision;
         while !sizes::read(&**store, 0, None, Some(1)).unwrap().is_empty() {
             let before = u64::MAX;

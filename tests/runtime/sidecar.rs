@@ -31,7 +31,8 @@ struct Cluster {
 
 impl Cluster {
     fn start(script: &str) -> Self {
-        let driver = Instance::start(&["--tables", "1", "--partitions", "1", "--nodes", "2"]);
+        let driver =
+            Instance::start_stall_tolerant(&["--tables", "1", "--partitions", "1", "--nodes", "2"]);
         let ports = [free_port(), free_port()];
         let nodes = ports.map(|port| {
             let url = format!("http://127.0.0.1:{port}");
@@ -42,9 +43,12 @@ impl Cluster {
             )
         });
         // A request for `/00` stops the service at the worst moment: it has the token, and has not written yet.
+        // The service announces the stop with a `!` before its response. It does not stop with a new token,
+        // because it would then read the current value before its write.
         let write = "if value := increment(";
         let stop = format!(
-            "if self.path == '/00': __import__('signal').raise_signal(__import__('signal').SIGSTOP)\n            {write}"
+            "if self.path == '/00' and counters[0].token == int(lease['token']): \
+             self.wfile.write(b'!'); __import__('signal').raise_signal(__import__('signal').SIGSTOP)\n            {write}"
         );
         Self {
             services: [None, None],
@@ -88,6 +92,18 @@ impl Cluster {
         eventually(status, || body(self.send(index, "/0"), status))
     }
 
+    /// Repeats a request until it stops the service. The service does not stop if its request for the token times out.
+    fn send_late_write(&self, index: usize) -> TcpStream {
+        eventually("the service stops before its write", || {
+            let mut stream = self.send(index, "/00");
+            let mut first = [0];
+            stream.read_exact(&mut first).unwrap();
+            (first == *b"!")
+                .then_some(stream)
+                .ok_or("its token is missing or new")
+        })
+    }
+
     fn increment_at(&mut self, index: usize) {
         for _ in 0..3 {
             self.acknowledged
@@ -104,7 +120,7 @@ impl Cluster {
             self.request_until(1, "307"),
             format!("http://127.0.0.1:{}", self.ports[0])
         );
-        let late = self.send(0, "/00");
+        let late = self.send_late_write(0);
         self.increment_at(1);
         send_signal(self.services[0].as_ref().unwrap().0.id(), "CONT");
         let _ = body(late, "503");

@@ -12,6 +12,7 @@ use leasehold_metastorage::faulty::FaultyStore;
 use leasehold_test_util::wait_until;
 
 use crate::support::live::Live;
+use crate::support::stall::repeat_if_stalled;
 
 const SCENARIO: &str = "[cluster]\ntables = 10\npartitions = 20";
 const LEASES: u64 = 200;
@@ -38,13 +39,15 @@ fn assert_renewed_with_latency(kind: &StoreKind) {
 
 #[test]
 fn slow_memory_store_costs_no_lease() {
-    assert_renewed_with_latency(&StoreKind::Memory);
+    repeat_if_stalled(|| assert_renewed_with_latency(&StoreKind::Memory));
 }
 
 #[test]
 fn slow_disk_costs_no_lease() {
-    let folder = tempfile::tempdir().unwrap();
-    assert_renewed_with_latency(&StoreKind::Sled(folder.path().join("data")));
+    repeat_if_stalled(|| {
+        let folder = tempfile::tempdir().unwrap();
+        assert_renewed_with_latency(&StoreKind::Sled(folder.path().join("data")));
+    });
 }
 
 /// Each call puts the simulation 4 s behind the clock. For the simulated nodes it takes only 200 ms.

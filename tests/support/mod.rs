@@ -10,6 +10,7 @@ pub mod load;
 pub mod processes;
 pub mod server;
 pub mod slow_clients;
+pub mod stall;
 
 use std::path::Path;
 use std::process::{Child, Command};

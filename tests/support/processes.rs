@@ -86,6 +86,16 @@ impl Instance {
         Self::start_at("http://127.0.0.1:0", more)
     }
 
+    /// Starts a driver that loses no lease and no node if the machine stalls for 2 s. `more` may set a longer `--detection`.
+    pub fn start_stall_tolerant(more: &[&str]) -> Self {
+        let mut flags = vec!["--lease-interval", "7s"];
+        if !more.contains(&"--detection") {
+            flags.extend(["--detection", "5s"]);
+        }
+        flags.extend(more);
+        Self::start(&flags)
+    }
+
     /// Listens on a given address, for example that of an earlier instance.
     pub fn start_at(url: &str, more: &[&str]) -> Self {
         let scenario = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();

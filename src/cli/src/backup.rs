@@ -32,14 +32,16 @@ use crate::output::{self, CommandError, Context, already_exists, count, counted,
 use crate::query::{Source, SourceArgs, TEMP_PREFIX};
 
 /// A node without a cluster id joins the first cluster that answers.
-const COPY_NOTE: &str = "Start the nodes of this copy with its --cluster-id. Otherwise one that reaches\n\
-    a driver of the original replaces the node that has its name there.";
+const COPY_NOTE: &str = "Start the nodes of this copy with its --cluster-id. Otherwise, a node that\nreaches a \
+ driver of the original cluster replaces the node of the same name.";
 
 /// Copy the stored data at one revision into a file
 ///
-/// Copies from the running instance, which continues to work, or from the data directory if no
-/// instance runs on it. The backup has the current value of each key with its revisions, but no
-/// earlier history. `leasehold restore` creates a data directory from it.
+/// If an instance of leasehold is running on the data directory, the command copies the data from that instance,
+/// which keeps working. Otherwise it reads the directory itself.
+///
+/// The backup contains the current value of each key with its revisions, but no earlier history. Use `leasehold
+/// restore` to create a data directory from it.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold backup leasehold.backup        copies ./leasehold-data
@@ -228,14 +230,16 @@ impl Write for BackupOutput {
 
 /// Restore a backup into a new data directory or etcd prefix
 ///
-/// The history before the backup is not available. In a directory all keys keep their revisions. In
-/// etcd they get new ones, and the sizes of batches are merged into buckets of 10 minutes.
+/// The history from before the backup is not restored. In a data directory, all keys keep their revisions. In etcd
+/// they get new revisions, and the sizes of single batches are merged into sums of 10 minutes.
 ///
-/// A cluster of real processes comes back with its id, in a new generation. Its old drivers must be
-/// stopped. Its nodes may continue to run: the drivers wait until their leases have expired. That takes
-/// 2.5 minutes, unless you give --longest-lease.
+/// Before you restore a cluster of real processes, stop all its drivers. The cluster keeps its id, but begins a new
+/// generation, so that its nodes can't go back to a driver on the old store.
 ///
-/// To try a backup while the cluster runs, use --new-cluster-id.
+/// The nodes may keep running, because the new drivers wait until all old leases have expired. This wait takes 2.5
+/// minutes, unless you shorten it with --longest-lease.
+///
+/// To try out a backup while the original cluster is running, use --new-cluster-id.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold restore leasehold.backup --data leasehold-again
@@ -258,12 +262,13 @@ pub(crate) struct Restore {
     data: PathBuf,
     #[command(flatten)]
     etcd: EtcdSource,
-    /// Confirm without a question that all drivers of the cluster are stopped
+    /// Confirm that all drivers of the cluster are stopped, so that the command does not ask
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
     generation: GenerationArgs,
-    /// Make a copy with a new cluster id, for a drill. The original may run: no node of one follows a driver of the other
+    /// Make a copy with a new cluster id, for example to practise a restore. The original cluster may keep running,
+    /// because a node follows only the drivers of its own cluster
     #[arg(long, conflicts_with_all = ["longest_lease", "dry_run"])]
     new_cluster_id: bool,
     /// Verify the backup without creating a data directory

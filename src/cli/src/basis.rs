@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use leasehold_format::model::ids::GroupKind;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::catalog::setting::Key;
@@ -55,16 +56,24 @@ const SIZE: [&str; 8] = [
     "replicas",
 ];
 
+/// The word for the owner of a partition in sentences.
+pub(crate) fn object_noun(kind: GroupKind) -> &'static str {
+    match kind {
+        GroupKind::Table => "table",
+        GroupKind::Zone => "distribution zone",
+    }
+}
+
 /// Selects the existing cluster that `check` or `plan` begins with.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ClusterArgs {
-    /// Begin with the nodes, tables, settings and leases of this data directory. It is not changed
+    /// Simulate the cluster in this data directory. Its nodes, tables, settings and leases are read, but not changed
     #[arg(long, value_name = "DIR", conflicts_with_all = ["tables", "partitions", "nodes"])]
     data: Option<PathBuf>,
-    /// Begin with those of the running driver at this URL, as if all its nodes were up
+    /// Simulate the cluster of the running driver at this URL, as if all its nodes were up
     #[arg(long, value_name = "URL", conflicts_with_all = ["data", "tables", "partitions", "nodes"])]
     url: Option<String>,
-    /// File with an admin token of this driver: the command reads a backup
+    /// File with an admin token for --url. The token is needed because the command reads a backup
     #[arg(long, value_name = "FILE", hide_short_help = true, requires = "url")]
     token_file: Option<PathBuf>,
     #[command(flatten)]
@@ -150,7 +159,7 @@ impl Basis {
                 }
                 Some(name) => {
                     let why = format!(
-                        "--{name} can't change the cluster of a data directory or a URL: remove it, or `data` and `url`"
+                        "--{name} can't change the cluster of a data directory or a URL: remove either this flag, or the setting `data` or `url`"
                     );
                     return Err(CommandError::Usage(why));
                 }
@@ -179,13 +188,21 @@ impl Basis {
         Ok(Self { scenario, settings })
     }
 
-    /// The lines with which an answer begins: these settings, with a mark on the assumed ones.
+    /// The settings as in [`to_last_section`](Self::to_last_section), followed by an empty line.
     pub(crate) fn to_text(&self, names: &[&str]) -> String {
+        self.to_last_section(names) + "\n"
+    }
+
+    /// The lines with which an answer ends: these settings, with a mark on the assumed ones.
+    pub(crate) fn to_last_section(&self, names: &[&str]) -> String {
         let items = self
             .values(names)
             .map(|(name, value)| format!("{name} {value}"));
         let notes: String = self.notes(names).map(|note| note + "\n").collect();
-        format!("settings (* assumed):\n{}\n{notes}\n", wrapped_list(items))
+        format!(
+            "Settings (* means assumed):\n{}\n{notes}",
+            wrapped_list(items)
+        )
     }
 
     /// The name and the value of these settings, with a mark on the assumed ones.
@@ -233,21 +250,21 @@ impl Basis {
         let assumes_table_leases = scenario.model.shares_zone_leases()
             && scenario.cluster.tables > 0
             && scenario.initial_state.is_none();
-        let tables =
-            "Assumed: each table has leases. In new Ignite clusters only zones do (--zones).";
+        let tables = "Each table is assumed to have its own leases. In new Ignite clusters, only\n\
+             distribution zones have leases (see --zones).";
         let assumes_holders = scenario
             .initial_state
             .as_ref()
             .is_some_and(|state| state.catalog.record().ignite.has_assumed_holders);
-        let holders =
-            "Assumed: the leases are spread evenly. Ignite's REST API shows no leaseholders.";
+        let holders = "The leases are assumed to be spread evenly, because Ignite's REST API does not\n\
+             show the leaseholders.";
         let replicas = self
             .different_replicas()
             .into_iter()
             .filter(|_| names.contains(&"replicas"))
             .map(|(replicas, objects)| {
                 wrapped_text(&format!(
-                    "{}: {}",
+                    "With {}: {}",
                     counted(replicas as u64, "replica"),
                     first_names(&objects)
                 ))

@@ -12,8 +12,9 @@ use crate::output::{CommandError, Context};
 /// What the operator knows of the previous generation.
 #[derive(Debug, Args)]
 pub(crate) struct GenerationArgs {
-    /// The longest --lease-interval that the lost cluster has had; with a backup, since that was taken. New leases wait until such leases have
-    /// expired. With a value that is too low, partitions can have two servers [default: 2m, the longest possible]
+    /// The longest --lease-interval that the lost cluster has had. If you restore a backup, only the time since the
+    /// backup counts. The drivers grant no new leases until leases of this length have expired. If the value is too
+    /// low, two nodes can serve the same partition [default: 2m, the longest possible]
     #[arg(long, value_name = "DURATION", value_parser = parse_lease_interval)]
     pub longest_lease: Option<u64>,
 }
@@ -31,7 +32,7 @@ impl GenerationArgs {
                 millis_text(millis)
             ),
             None => format!(
-                "{wait}, until the longest\npossible leases have expired. --longest-lease shortens that."
+                "{wait}, until the longest\npossible leases have expired. --longest-lease shortens the wait."
             ),
         }
     }
@@ -62,7 +63,7 @@ pub(crate) fn ask_drivers_stopped(
     offers_copy: bool,
 ) -> Result<Confirmation, CommandError> {
     let action = format!("begins a new generation of cluster {id}");
-    let risk = "If one of its old drivers still runs, partitions can have two servers.";
+    let risk = "If one of its old drivers still runs, two nodes can serve the same partition.";
     if !io::stdin().is_terminal() {
         let copy = if offers_copy {
             "\nFor a drill beside the running cluster, make a copy with --new-cluster-id."

@@ -28,16 +28,18 @@ const MAX_ROWS: usize = 12;
 
 /// Create a data directory from a cluster of Apache Ignite 3
 ///
-/// With --ignite, reads the nodes, zones, replicas and settings of a running cluster, with GET
-/// requests only. All nodes must be up. The API shows no leaseholders, so they are assumed.
+/// With --ignite, the command reads the nodes, distribution zones, replicas and settings of a running cluster. It
+/// sends only GET requests, and all nodes must be up. Ignite's REST API does not show the leaseholders, so the
+/// import assumes that the leases are spread evenly.
 ///
-/// A dump of a node's metastorage, alone or with --ignite, has the real leases, their history and
-/// its outages. RocksDB's `ldb --hex scan` prints it, or docs/examples/Dump.java in leasehold's
-/// repository. A dump has the passwords of the cluster in clear text; none is imported.
+/// To get the real leases with their history and outages, import a dump of a node's metastorage, either alone or
+/// together with --ignite. You can make the dump with RocksDB's `ldb --hex scan`, or with docs/examples/Dump.java
+/// from leasehold's repository. A dump contains the passwords of the cluster in clear text, but they are not
+/// imported.
 ///
-/// Also reads files of one batch each, in any format, oldest first.
+/// You can also import files that contain one batch each, in any format. Give the oldest file first.
 ///
-/// After an error or Ctrl-C nothing is left.
+/// If the import fails or you press Ctrl-C, it removes what it has written.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold import --ignite http://127.0.0.1:10300 --data mine
@@ -72,7 +74,7 @@ impl Import {
             .any(|file| file.to_string_lossy().contains("://"))
         {
             return Err(CommandError::Usage(
-                "a URL is no file: use --ignite URL".to_owned(),
+                "a URL is not a file: use --ignite URL".to_owned(),
             ));
         }
         let api = self.ignite.api()?;
@@ -143,7 +145,7 @@ impl Import {
             Ok(importer.read_dump(name, whole, self.skip_damaged)?)
         } else if must_be_dump {
             Err(CommandError::Usage(format!(
-                "{name} is no dump, which starts with 0x: import single batches without --ignite"
+                "{name} is not a dump, because it does not start with 0x: import single batches without --ignite"
             )))
         } else {
             read_batch(name, whole, importer)
@@ -218,13 +220,10 @@ fn describe(summary: &Summary, data: &str) -> String {
         );
     }
     let tables = counted(summary.tables, "table");
-    let zones = counted(summary.zones, "zone");
+    let zones = counted(summary.zones, "distribution zone");
     let leases = count(summary.leases);
-    let nodes = counted(summary.nodes.len() as u64, "node");
-    line(
-        "leases",
-        format!("{leases} of {tables} and {zones}, on {nodes}"),
-    );
+    line("leases", format!("{leases} of {tables} and {zones}"));
+    line("nodes", count(summary.nodes.len() as u64));
     if !summary.voters.is_empty() {
         line("metastorage", counted(summary.voters.len() as u64, "voter"));
     }
@@ -244,7 +243,7 @@ fn describe(summary: &Summary, data: &str) -> String {
         (
             "detection",
             summary.detection_ms,
-            ", the median by the timers of this node",
+            ", the median that follows from this node's timers",
         ),
     ] {
         let value = ms.map(|ms| format!("{} s{note}", ms as f64 / 1e3));
@@ -261,7 +260,7 @@ fn describe(summary: &Summary, data: &str) -> String {
         ),
         Some(number) => line(
             "outages",
-            format!("{number} that the batches show: see `leasehold outages`"),
+            format!("{number} found in the batches: see `leasehold outages`"),
         ),
     }
     let note = match &summary.dump {
@@ -274,10 +273,11 @@ fn describe(summary: &Summary, data: &str) -> String {
             "A dump can be stale: Ignite flushes about once an hour, and at a graceful stop."
         }
         None if summary.has_assumed_holders => {
-            "Assumed: the leaseholders, spread evenly, and the ids of zones. The REST API\n\
-             shows neither. A dump has them, and the history."
+            "The REST API shows neither the leaseholders nor the ids of distribution zones,\n\
+             so both are assumed, with the leases spread evenly. Import a dump to get the\n\
+             real values and the history."
         }
-        None => "Single batches have no times: these are derived from the leases.",
+        None => "Single batches have no times, so the times above are derived from the leases.",
     };
     let objects = list_objects(&summary.objects);
     format!("{text}\n{objects}\n{note}\nContinue with `leasehold plan --data {data}`.\n")

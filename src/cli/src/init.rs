@@ -21,12 +21,14 @@ use crate::service::{check_new_cluster, check_real_settings};
 
 /// Create a cluster for `leasehold driver` and `leasehold node`
 ///
-/// Stores the tables and settings, and gives the cluster an id. Run it once: on a data directory, on
-/// an etcd prefix, or with the --url of a driver that waits on an empty store.
+/// The command stores the tables and settings, and gives the cluster an id. Run it once, either on a data
+/// directory, on an etcd prefix, or with the --url of a driver that is waiting on an empty store.
 ///
-/// If the store is lost and there is no backup, --cluster-id brings the cluster back in a new
-/// generation. Give the size that it had. Its nodes may continue to run: the drivers wait until their
-/// leases have expired. That takes 2.5 minutes, unless you give --longest-lease.
+/// If you have lost the store and have no backup, use --cluster-id to create the cluster again, with the size that
+/// it had before. This begins a new generation, so that the nodes can't go back to a driver on the old store.
+///
+/// In that case the nodes may keep running, because the new drivers wait until all old leases have expired. This
+/// wait takes 2.5 minutes, unless you shorten it with --longest-lease.
 #[derive(Debug, Args)]
 #[command(
     mut_arg("url", |flag| flag.help("URL of a driver that waits for its cluster")),
@@ -42,10 +44,10 @@ use crate::service::{check_new_cluster, check_real_settings};
 Exit codes: 0 if the cluster is stored, 1 if the store has one already or fails, 2 for wrong usage."
 )]
 pub(crate) struct Init {
-    /// Bring the lost cluster with this id back. All its drivers must be stopped
+    /// Create a lost cluster again, with this id. All its drivers must be stopped
     #[arg(long, value_name = "ID")]
     cluster_id: Option<ClusterId>,
-    /// Confirm without a question that they are
+    /// Confirm that all drivers of the lost cluster are stopped, so that the command does not ask
     #[arg(long, short, requires = "cluster_id")]
     yes: bool,
     #[command(flatten)]

@@ -55,26 +55,29 @@ pub(crate) fn outage_table(
         });
     let mut text = table.text();
     if outages.iter().any(|outage| outage.to_ms.is_none()) {
-        text.push_str(">: has not ended. Its partitions are those that are still not served\n");
+        text.push_str("> marks an outage that has not ended. Its row counts the partitions that are\nstill not served.\n");
     }
     if outages
         .iter()
         .any(|outage| outage.at_least && outage.to_ms.is_some())
     {
-        text.push_str("≥: at least. When a node failed, or how slow the store was, is not known\n");
+        text.push_str("≥ marks an outage that may have been longer, for example because it is not\nknown when the \
+         node failed.\n");
     }
     if outages
         .iter()
         .any(|outage| outage.cause == OutageCause::NodeStalled && outage.at_least)
     {
-        text.push_str("node-stalled: if only the node's reports were lost, it served longer\n");
+        text.push_str("A node-stalled outage is shorter than shown if the node kept serving and only\nits reports \
+         were lost.\n");
     }
     if outages
         .iter()
         .any(|outage| outage.cause == OutageCause::NodeLost && !outage.at_least)
     {
         text.push_str(
-            "node-lost begins when the node fell silent. If it was cut off, it served longer\n",
+            "A node-lost outage counts from when the node stopped reporting. If the node was\nonly cut off, it \
+             kept serving until its leases expired.\n",
         );
     }
     text

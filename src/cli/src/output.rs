@@ -356,7 +356,10 @@ pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>
 pub(crate) fn more_in_json(omitted: usize) -> String {
     match omitted {
         0 => String::new(),
-        _ => format!("and {} more: --json has all\n", count(omitted as u64)),
+        _ => format!(
+            "and {} more: --json lists them all\n",
+            count(omitted as u64)
+        ),
     }
 }
 
@@ -387,6 +390,22 @@ pub(crate) fn misread_warning(batches: &str) -> String {
     wrapped_text(&format!(
         "MISREAD BY IGNITE: {batches}. {MISREAD_EXPLANATION}"
     ))
+}
+
+/// A paragraph as in [`wrapped_text`], with a line break at its end. A number stays on the line of its unit.
+pub(crate) fn paragraph(text: &str) -> String {
+    const UNITS: [&str; 7] = ["µs", "ms", "s", "%", "kB", "MB", "GB"];
+    let mut words: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match words.last_mut() {
+            Some(number) if UNITS.contains(&word.trim_end_matches(['.', ','])) => {
+                number.push(' ');
+                number.push_str(word);
+            }
+            _ => words.push(word.to_owned()),
+        }
+    }
+    wrap(words.into_iter(), " ") + "\n"
 }
 
 fn wrap(items: impl Iterator<Item = String>, separator: &str) -> String {

@@ -31,13 +31,13 @@ use crate::signals::Signals;
 
 /// Send the requests in a CSV file to their leaseholders
 ///
-/// Each row is `table,key,cost`, such as `7,user42,3`; a header is optional. The hash of the key
-/// selects the partition. The node process that holds its lease counts the request, and
-/// `leasehold hot` shows the result.
+/// Each row has the form `table,key,cost`, for example `7,user42,3`. The file may have a header. The hash of the
+/// key selects the partition, and the node process that holds the partition's lease counts the request. Use
+/// `leasehold hot` to see the result.
 ///
-/// If a lease moves, its rows are sent to the new holder. A chunk of rows without a reply is not
-/// sent again, so no row is counted twice. The command stops at an invalid row, after it has sent
-/// those before. The exit code is 0 only if all rows were counted.
+/// If a lease moves, its rows are sent to the new holder. Rows that get no reply are not sent again, so that no row
+/// is counted twice. If a row is invalid, the command sends the rows before it and then stops. The exit code is 0
+/// only if all rows were counted.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold replay requests.csv --url http://127.0.0.1:7117
@@ -57,11 +57,12 @@ pub(crate) struct Replay {
     #[arg(long, value_name = "LEVEL", default_value = "fast",
         value_parser = name_parser(CompressionLevel::ALL, CompressionLevel::name))]
     compression: CompressionLevel,
-    /// Rows to collect for a node before they are sent. Fewer are sent after 1 s or at 1 MiB
+    /// Number of rows to collect for a node before sending them. The rows are sent earlier if they have waited for
+    /// 1 s or have reached 1 MiB
     #[arg(long, value_name = "N", default_value_t = DEFAULT_PACKET_ROWS,
         value_parser = clap::value_parser!(u64).range(1..=MAX_ROWS_PER_PACKET as u64))]
     min_rows: u64,
-    /// How long to wait for a partition that no node serves. Then its rows are refused
+    /// How long to wait for a partition that no node serves. After this time, its rows count as refused
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = humantime::parse_duration)]
     wait: Duration,
     #[command(flatten)]

@@ -28,15 +28,18 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// Run a simulated cluster that grants and renews leases
 ///
-/// The leases of all partitions are renewed every 2.5 s of cluster time, and each renewal stores one
-/// batch in sled. The status, the summary and the dashboard show how much that saves against the
-/// naive format. Without a scenario, a new cluster stores each batch whole in the format compact, as
-/// Apache Ignite does. With a scenario or --format columnar it stores mostly deltas, which are far smaller.
+/// By default, the leases of all partitions are renewed every 2.5 s of cluster time. Each renewal stores them as
+/// one batch in sled, an embedded key-value store. The status line, the final summary and the dashboard show how
+/// much smaller the stored data is than in the naive format.
 ///
-/// The cluster runs until it is stopped. When started
-/// again with the same data directory, it continues with the stored state, settings and repeating
-/// operations. Given settings replace the stored ones. Another size or seed is refused, unless
-/// --change-cluster is given. For real processes see `leasehold driver`.
+/// Without a scenario, a new cluster stores each batch whole in the compact format, as Apache Ignite does. With a
+/// scenario or with --format columnar, it mostly stores only the changes (deltas), which are far smaller.
+///
+/// The cluster runs until you stop it. If you start it again with the same data directory, it continues with its
+/// stored state, settings and repeating operations. Any settings that you give replace the stored ones, but a
+/// different size or seed also needs --change-cluster.
+///
+/// To run real processes instead, see `leasehold driver`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold run                                  25,000 leases in real time
@@ -50,7 +53,8 @@ const DAY: Duration = Duration::from_secs(86_400);
   leasehold run my.toml --store memory --listen 127.0.0.1:0
   leasehold run --tables 40000 --data /var/lib/leasehold
 
-A settings file has the keys of a scenario, the flags' names, and `scenario`:
+In a settings file, you can use the names of the flags, the keys of a scenario,
+and the key `scenario`:
   scenario = \"failover\"
   tables = 1000
   speed = 60
@@ -67,7 +71,8 @@ pub(crate) struct Run {
     #[arg(long, hide_short_help = true, conflicts_with = "scenario")]
     end_operations: bool,
 
-    /// Speed of cluster time: a multiple of real time, or max. With max, a crash loses at most the last second of real time, but nothing that was shown as stored
+    /// Speed of cluster time: a multiple of real time, or max. With max, a crash of this process can lose the
+    /// writes of the last second of real time. It never loses anything that was already shown as stored
     #[arg(long, value_name = "N|max", default_value = "1")]
     speed: Speed,
 
@@ -129,8 +134,8 @@ impl Run {
         }
         if given.settings.is_given("store-latency") && self.speed != Speed::Max {
             print_message(
-                "`store-latency` applies only with --speed max: at this speed the store has its\n\
-                 real latency, to which --store-faults latency=TIME adds",
+                "`store-latency` applies only with --speed max. At other speeds the\nstore has its real latency, \
+                 which you can raise with --store-faults latency=TIME",
             );
         }
         let _instance_file = self.service.write_instance_file(&context.url)?;

@@ -50,8 +50,8 @@ pub(crate) struct ServiceArgs {
     #[command(flatten)]
     pub store: StoreArgs,
 
-    /// Inject store faults: constant extra latency, random extra delay up to TIME, and percentages
-    /// of failed writes (fail), lost acknowledgements (lose) and corrupted reads (corrupt)
+    /// Inject store faults. You can add a constant latency, and a random delay of up to TIME. You can also set the
+    /// percentages of failed writes (fail), lost acknowledgements (lose) and corrupted reads (corrupt)
     #[arg(
         long,
         hide_short_help = true,

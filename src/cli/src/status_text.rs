@@ -139,7 +139,7 @@ fn elapsed(status: &Status) -> String {
 /// The totals of a run, for its end.
 pub(crate) fn summary(status: &Status) -> String {
     format!(
-        "{}\n\n{} of cluster time{}: {} of {} served{}{}{}",
+        "{}\n\nThe run covered {} of cluster time{}.\nIt ended with {} of {} served.{}{}{}",
         describe_result(status),
         elapsed(status),
         describe_real_time(status),
@@ -193,7 +193,7 @@ fn describe_outages(status: &Status) -> String {
     match (status.outages + status.open_outages, status.outage) {
         // A planned move, or an outage that is not certain yet.
         (0, Some(period)) => format!(
-            "\nno recorded outage, but some partitions were not served for {}{} s",
+            "\nSome partitions were not served for {}{} s.\nThis was not recorded as an outage.",
             if period.is_upper_bound {
                 "at most "
             } else {
@@ -201,12 +201,15 @@ fn describe_outages(status: &Status) -> String {
             },
             decimal(period.longest_ms as f64 / 1e3, 3),
         ),
-        (0, None) if status.served == status.groups => "; no outage".to_owned(),
+        (0, None) if status.served == status.groups => "\nThere was no outage.".to_owned(),
         // The others have never been served.
         (0, None) => String::new(),
         (outages, _) => format!(
-            "\n{}: partitions were not served for at most {} s{}",
-            counted(outages, "outage"),
+            "\n{} lasted {} s{}.",
+            match outages {
+                1 => "There was 1 outage, which".to_owned(),
+                _ => format!("There were {} outages. The longest", count(outages)),
+            },
             decimal(longest as f64 / 1e3, if longest < 100 { 3 } else { 1 }),
             if present.is_some() { " so far" } else { "" },
         ),
@@ -331,12 +334,12 @@ mod tests {
     #[test]
     fn outages_are_summed_up() {
         let mut status = Status::default();
-        assert_eq!(describe_outages(&status), "; no outage");
+        assert_eq!(describe_outages(&status), "\nThere was no outage.");
         status.groups = 25;
         assert_eq!(describe_outages(&status), "");
         status.outages = 2;
         status.longest_outage_ms = 6_033;
-        let ended = "\n2 outages: partitions were not served for at most 6.0 s";
+        let ended = "\nThere were 2 outages. The longest lasted 6.0 s.";
         assert_eq!(describe_outages(&status), ended);
         status.open_outages = 1;
         status.outage = Some(UnservedPeriod {
@@ -346,7 +349,7 @@ mod tests {
             longest_ms: 8_700,
             is_upper_bound: false,
         });
-        let present = "\n3 outages: partitions were not served for at most 8.7 s so far";
+        let present = "\nThere were 3 outages. The longest lasted 8.7 s so far.";
         assert_eq!(describe_outages(&status), present);
     }
 }

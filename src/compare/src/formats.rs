@@ -8,7 +8,7 @@ use leasehold_format::codec::{self, EncodeError, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use thiserror::Error;
 
-use crate::holes::{TooManyHoles, check_measurable};
+use crate::gaps::{TooManyGaps, check_measurable};
 use crate::rounds::Rounds;
 use crate::timing::{OnProgress, Task, Timing, measure_rounds, task};
 
@@ -87,7 +87,7 @@ pub enum VariantError {
     Encode(#[from] EncodeError),
     /// The measurement would take too long.
     #[error(transparent)]
-    Holes(#[from] TooManyHoles),
+    Gaps(#[from] TooManyGaps),
     /// zstd has failed.
     #[error(transparent)]
     Compression(#[from] io::Error),

@@ -4,7 +4,7 @@
 //!
 //! Begin at [`timing`], the method behind all times, which the benchmarks use too. [`rounds`] decides whether the machine
 //! was too busy for a measurement. [`formats`], [`renewals`], [`exchange`] and [`sketches`] each build their tasks and
-//! measure them. [`steps`] and [`holes`] give only sizes. [`csv_leases`], [`scaled`] and [`zones`] make batches to measure.
+//! measure them. [`steps`] and [`gaps`] give only sizes. [`csv_leases`], [`scaled`] and [`zones`] make batches to measure.
 //!
 //! The commands are compiled without optimisation, and generic code is compiled in the crate that calls it. So the functions
 //! that a command calls are not generic, and no task is built outside of this crate.
@@ -15,7 +15,7 @@
 pub mod csv_leases;
 pub mod exchange;
 pub mod formats;
-pub mod holes;
+pub mod gaps;
 pub mod renewals;
 pub mod rounds;
 pub mod scaled;

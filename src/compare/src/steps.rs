@@ -12,7 +12,7 @@ pub enum StepError {
     #[error("the steps lead to compact, which can't store this batch: {0}")]
     Encode(#[from] EncodeError),
     /// The layout has changed the leases.
-    #[error("a layout does not read back its leases: report this as a bug")]
+    #[error("the encoding of a step can't be read back: report this as a bug")]
     NotReadBack,
 }
 

@@ -156,7 +156,8 @@ impl DriverRuntime {
                 DriverOutput::NodeDown(node) => {
                     let member = self.driver.members().get(&node.name);
                     if member.is_some_and(|member| member.id == node.id && !member.is_leaving) {
-                        warn!(node = %node.name, "the heartbeats of a node are missing or too late: its leases are not prolonged");
+                        warn!(node = %node.name, "the heartbeats of a node are missing or too late: its leases \
+                         are not renewed");
                     }
                     self.emit(DaemonEvent::NodeDown(node.name));
                 }

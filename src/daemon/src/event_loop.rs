@@ -340,8 +340,8 @@ impl EventLoop {
                 self.on_watched(visible_at, &event, decode_time);
                 Ok(())
             }
-            StoreEvent::SizeRow(revision, row) => {
-                let stored = self.store.on_size_row(revision, row);
+            StoreEvent::SizeRecord(revision, row) => {
+                let stored = self.store.on_size_record(revision, row);
                 self.view.on_stored(&*self.machine, stored);
                 Ok(())
             }

@@ -1,7 +1,7 @@
 //! [`FormatSampler`]: writes and reads the present leases in three formats, from time to time.
 //!
 //! The sampler has its own thread, and reads only the [`View`]. So it can't delay a driver or change a trace.
-//! `SampleRecorder` puts samples into the size rows, where they outlast the process.
+//! `SampleRecorder` puts samples into the size records, where they outlast the process.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -129,7 +129,7 @@ pub(crate) fn measure(format: Format, batch: &LeaseBatch, max_rounds: u32) -> Fo
         measurement.bytes = Some(size as u64);
         if batch.first_zone().is_some() {
             measurement.note = Some(
-                "it can't store zones, so it has no times, and its size counts them as tables"
+                "it can't store distribution zones, so it has no times, and its size counts them as tables"
                     .to_owned(),
             );
         } else if size > MAX_NAIVE_BYTES {

@@ -46,7 +46,7 @@ pub struct Metrics {
     pub renewals: Counter,
     /// Accepted leases that expired, except those that ended as planned.
     pub expired: Counter,
-    /// Negotiations about granted leases, by result: `accepted`, `redirected`, `cancelled`.
+    /// Offers of new leases, by result, by result: `accepted`, `redirected`, `cancelled`.
     pub negotiations: Family<Label, Counter>,
     /// Batch writes by result: `committed`, `conflict`, `unknown`, `failed`.
     pub writes: Family<Label, Counter>,
@@ -145,7 +145,7 @@ impl Metrics {
             }
             registry.register(name, help, family.clone());
         };
-        let help = "Negotiations about granted leases";
+        let help = "Offers of new leases, by result";
         let results = ["accepted", "redirected", "cancelled"];
         by_result("negotiations", help, &results, &self.negotiations);
         let help = "Compare-and-set writes of batches";
@@ -154,11 +154,11 @@ impl Metrics {
         let help = "Seconds of cluster time in a second of real time; 0 at full speed";
         registry.register("speed", help, self.speed.clone());
 
-        let help = "All stored keys and values: whole batches, deltas, and the rest";
+        let help = "Size of all stored keys and values: snapshots, deltas and bookkeeping";
         registry.register_with_unit("stored", help, Unit::Bytes, self.stored_bytes.clone());
-        let help = "The same batches in the naive format";
+        let help = "Size that the stored batches would have in the naive format";
         registry.register_with_unit("naive", help, Unit::Bytes, self.naive_bytes.clone());
-        let help = "The latest stored record";
+        let help = "Size of the latest stored snapshot or delta";
         registry.register_with_unit("last_record", help, Unit::Bytes, self.last_bytes.clone());
 
         let mut seconds = |name, help, histogram: &Histogram| {
@@ -172,7 +172,8 @@ impl Metrics {
         seconds("decode", help, &self.decode_time);
         let help = "Time from the reply to a batch write until the watch has delivered the batch";
         seconds("watch", help, &self.watch_latency);
-        let help = "Cluster time for which no node served a partition, once it is served again";
+        let help =
+            "Cluster time for which no node served a partition, counted when it is served again";
         seconds("partition_outage", help, &self.outages);
         let help =
             "Time left on the leases when their renewal was stored, minus the maximum clock skew";

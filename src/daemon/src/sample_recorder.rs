@@ -1,6 +1,6 @@
-//! `SampleRecorder`: adds the sizes and times of three formats to the size rows that this process stores.
+//! `SampleRecorder`: adds the sizes and times of three formats to the size records that this process stores.
 //!
-//! A sample is part of a size row, and not a write of its own. So it creates no revision, and no driver notices it.
+//! A sample is part of a size record, and not a write of its own. So it creates no revision, and no driver notices it.
 
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ impl SampleRecorder {
         }
     }
 
-    /// The figures for the size row of a write.
+    /// The figures for the size record of a write.
     pub(crate) fn figures_for(&mut self, write: &BatchWrite) -> ComparedFormats {
         let leases = write.batch.len();
         let is_due = self

@@ -16,7 +16,7 @@ use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::sizes::{ComparedFormats, UnrecordedBytes};
 use leasehold_metadata::records::watch::{WatchDecoder, WatchedRevision};
-use leasehold_metadata::records::{self, ReadError, SizeRow, StoredState, outages, size_key};
+use leasehold_metadata::records::{self, ReadError, SizeRecord, StoredState, outages, size_key};
 use leasehold_metastorage::faulty::{FaultyStore, StoreFaults};
 use leasehold_metastorage::store::{Metastorage, Revision, StoreError, Watch, WatchEvent};
 use leasehold_stores::retry::Backoff;
@@ -97,7 +97,7 @@ pub(crate) struct StoreClient {
     threads: Option<Threads>,
     history_pins: HistoryPins,
     samples: SampleRecorder,
-    /// The stored bytes that no size row includes yet. The watch counts them.
+    /// The stored bytes that no size record includes yet. The watch counts them.
     unrecorded: Arc<Mutex<UnrecordedBytes>>,
     /// Drivers' requests that are running on threads.
     pending_calls: Vec<PendingCall>,
@@ -114,8 +114,8 @@ pub(crate) struct StoreClient {
 pub enum StoreEvent {
     /// A driver's request is completed.
     CallCompleted(Box<CompletedCall>),
-    /// The size row of the batch of a revision; `None` if it can't be read.
-    SizeRow(Revision, Option<Box<SizeRow>>),
+    /// The size record of the batch of a revision; `None` if it can't be read.
+    SizeRecord(Revision, Option<Box<SizeRecord>>),
     /// A revision from the watch, and how long it took to decode.
     Watched(Box<WatchedRevision>, Duration),
     /// The watch has ended, because stored data can't be read.
@@ -159,8 +159,8 @@ impl CompletedCall {
 /// Size and timing of a batch write.
 #[derive(Debug)]
 pub struct WriteStats {
-    /// The size row. Its revision is 0 if the batch was not stored.
-    pub row: SizeRow,
+    /// The size record. Its revision is 0 if the batch was not stored.
+    pub row: SizeRecord,
     /// Whether the batch is a renewal.
     pub is_renewal: bool,
     /// How long encoding took; zero if another process wrote the batch.
@@ -378,7 +378,7 @@ impl StoreClient {
         stored.extend(
             others
                 .iter()
-                .filter_map(|update| self.read_size_row(update)),
+                .filter_map(|update| self.read_size_record(update)),
         );
         stored
     }
@@ -406,28 +406,28 @@ impl StoreClient {
         if self.has_pending_write() {
             None
         } else {
-            self.read_size_row(update)
+            self.read_size_record(update)
         }
     }
 
-    /// Reads the size row that another process has stored with a batch.
-    fn read_size_row(&mut self, update: &LeaseUpdate) -> Option<StoredBatch> {
+    /// Reads the size record that another process has stored with a batch.
+    fn read_size_record(&mut self, update: &LeaseUpdate) -> Option<StoredBatch> {
         let key = size_key(update.time);
         let revision = update.revision;
-        let to_event = move |row| StoreEvent::SizeRow(revision, row);
+        let to_event = move |row| StoreEvent::SizeRecord(revision, row);
         let row = self.run(to_event, move |store| {
             let entry = store.get(&key, None).ok().flatten()?;
-            let row = SizeRow::from_entry(&entry).ok()?;
+            let row = SizeRecord::from_entry(&entry).ok()?;
             (row.revision == revision).then(|| Box::new(row))
         })?;
-        self.on_size_row(revision, row)
+        self.on_size_record(revision, row)
     }
 
-    /// Handles the size row of a batch that another process has written.
-    pub(crate) fn on_size_row(
+    /// Handles the size record of a batch that another process has written.
+    pub(crate) fn on_size_record(
         &mut self,
         revision: Revision,
-        row: Option<Box<SizeRow>>,
+        row: Option<Box<SizeRecord>>,
     ) -> Option<StoredBatch> {
         let batch = self.unmatched_batches.remove(&revision)?;
         let row = *row?;
@@ -482,7 +482,7 @@ fn is_optional(request: &StoreRequest) -> bool {
     ) || matches!(request, StoreRequest::SwapRecord(swap) if swap.creates_tables())
 }
 
-/// What this process adds to the size row of a batch.
+/// What this process adds to the size record of a batch.
 #[derive(Default)]
 struct RowAdditions {
     formats: ComparedFormats,
@@ -507,11 +507,13 @@ fn execute_call(
         let encode_time = began.elapsed();
         let row = match &mut encoded {
             Some(encoded) => {
-                encoded.size_row.set_formats(additions.formats);
-                encoded.size_row.add_bookkeeping(additions.unrecorded_bytes);
-                encoded.size_row.clone()
+                encoded.size_record.set_formats(additions.formats);
+                encoded
+                    .size_record
+                    .add_bookkeeping(additions.unrecorded_bytes);
+                encoded.size_record.clone()
             }
-            None => SizeRow::of(batch, batch.format, 0),
+            None => SizeRecord::of(batch, batch.format, 0),
         };
         write = Some(WriteStats {
             row,
@@ -609,7 +611,7 @@ struct LeaseWatcher {
 
 impl LeaseWatcher {
     /// Delivers the revisions after `revision`, at which the store had this `state`. The watch begins earlier, after the last
-    /// batch or at the creation of the cluster, because no size row has the bytes of the writes since then. May block.
+    /// batch or at the creation of the cluster, because no size record has the bytes of the writes since then. May block.
     fn new(
         store: &dyn Metastorage,
         revision: Revision,

@@ -17,7 +17,7 @@ use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::settings::StoreSettings;
 use leasehold_metadata::catalog::tables::Tables;
 use leasehold_metadata::outages::{Outage, OutageRecord};
-use leasehold_metadata::records::SizeRow;
+use leasehold_metadata::records::SizeRecord;
 use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
 use leasehold_sketch::statistics::KeySnapshot;
 use parking_lot::{Mutex, RwLock};
@@ -408,7 +408,7 @@ pub struct Status {
     pub store: String,
     /// Data directory, if the store has one.
     pub data: Option<String>,
-    /// Format of new batches; in the layout `delta`, of snapshots.
+    /// Format of new batches. In the layout `delta`, it is the format of the snapshots.
     pub format: String,
     /// Layout of the store: `full` or `delta`.
     #[schemars(extend("enum" = ["full", "delta"]))]
@@ -427,17 +427,19 @@ pub struct Status {
     pub revision: u64,
     /// Number of tables.
     pub tables: u64,
-    /// Groups that should have a lease.
+    /// Partitions that should have a lease.
     pub groups: u64,
     /// Leases in the stored batch.
     pub leases: u64,
-    /// Groups that a node serves now. For a driver, the sum of what the nodes report, while the renewal that each has confirmed is valid.
+    /// Partitions that a node serves now. A driver adds up what its nodes report, and counts a node only while the
+    /// last renewal that the node has confirmed is valid.
     pub served: u64,
-    /// Groups of which that is not known: they have a valid lease, but its holder does not report to this driver.
+    /// Partitions that may or may not be served. They have a valid lease, but its holder does not report to this
+    /// driver.
     #[serde(default)]
     pub unknown: u64,
-    /// The present period in which groups are not served, or the latest one. It follows what the nodes serve, so it begins
-    /// some seconds before the outage is recorded.
+    /// The current or the latest time during which partitions were not served. It follows what the nodes serve, so
+    /// it begins some seconds before the outage is recorded.
     pub outage: Option<UnservedPeriod>,
     /// Number of outages whose end this process has recorded.
     pub outages: u64,
@@ -448,7 +450,7 @@ pub struct Status {
     pub longest_outage_ms: u64,
     /// Accepted leases that have not expired, including those of nodes that are down.
     pub accepted: u64,
-    /// Groups without a running replica.
+    /// Partitions without a running replica.
     pub without_candidate: u64,
     /// Granted leases, including those that their holder never accepted.
     pub granted: u64,
@@ -460,9 +462,9 @@ pub struct Status {
     pub batches: u64,
     /// Batches that were stored in full.
     pub snapshots: u64,
-    /// Bytes of their records.
+    /// Bytes of the stored snapshots.
     pub snapshot_bytes: u64,
-    /// Bytes of the records of deltas.
+    /// Bytes of the stored deltas.
     pub delta_bytes: u64,
     /// Bytes of all keys and values that were stored, up to the latest batch.
     pub total_stored_bytes: u64,
@@ -470,7 +472,7 @@ pub struct Status {
     pub total_naive_bytes: u64,
     /// Real time since the event loop started, microseconds.
     pub real_us: u64,
-    /// When all groups were served for the first time.
+    /// When all partitions were served for the first time.
     pub first_all_served: Option<FirstAllServed>,
     /// Batch writes that had a conflict, failed, or have an unknown outcome.
     pub writes_unconfirmed: u64,
@@ -484,12 +486,12 @@ pub struct Status {
     pub misread_batches: u64,
     /// Time to encode the latest batch and its checksum, microseconds.
     pub encode_us: u64,
-    /// Time to check and decode it and to compare it with the previous one, microseconds.
+    /// Time to check and decode the latest batch and to compare it with the previous one, microseconds.
     pub decode_us: u64,
-    /// Time of the store to write it, microseconds.
+    /// Time that the store took to write the latest batch, microseconds.
     pub store_us: u64,
-    /// Margin of the latest renewal, milliseconds: the time left on the leases when it was stored, minus the maximum
-    /// clock skew, and with `ignite-3` minus `clock-skew`.
+    /// Margin of the latest renewal, milliseconds. This is the time that was left on the leases when the renewal
+    /// was stored, minus the maximum clock skew. The model `ignite-3` also subtracts `clock-skew`.
     pub margin_ms: Option<i64>,
     /// `run` for a simulated cluster, `driver` for the driver of node processes.
     #[serde(default)]
@@ -544,7 +546,7 @@ pub struct FormatMeasurement {
     pub note: Option<String>,
 }
 
-/// Times at the first moment at which all groups were served.
+/// Times at the first moment at which all partitions were served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FirstAllServed {
     /// Cluster time since the start, milliseconds.
@@ -553,20 +555,21 @@ pub struct FirstAllServed {
     pub real_us: u64,
 }
 
-/// A period in which groups that had been served before were served by no node. Times are cluster time in
+/// A time during which no node served some partitions that had been served before. Times are cluster time in
 /// milliseconds since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct UnservedPeriod {
-    /// When the first group lost its server.
+    /// When the first partition stopped being served.
     pub from: u64,
-    /// When all groups were served again; null while it lasts.
+    /// When all partitions were served again; null while it lasts.
     pub to: Option<u64>,
-    /// Number of groups that were not served for some time.
+    /// Number of partitions that were not served for some time.
     pub groups: u64,
-    /// The longest time without a server of one group, milliseconds.
+    /// The longest time for which a single partition was not served, milliseconds.
     pub longest_ms: u64,
-    /// Whether the period and `longest_ms` are upper bounds. A driver knows only the heartbeats of its nodes before and after it.
+    /// Whether the duration and `longest_ms` are upper bounds. A driver knows only what its nodes reported in the
+    /// heartbeats before and after the outage.
     #[serde(default)]
     pub is_upper_bound: bool,
 }
@@ -657,7 +660,7 @@ pub struct NodeStatus {
 pub struct KeptLeases {
     /// Their number.
     pub count: u64,
-    /// The groups of the first 100.
+    /// The group ids of the first 100 leases.
     pub groups: Vec<GroupId>,
 }
 
@@ -786,7 +789,7 @@ pub enum LiveEvent {
     /// A lease was granted and is offered to its holder.
     #[schemars(skip)]
     Granted(LeaseInfo),
-    /// An accepted lease will not be prolonged any more.
+    /// An accepted lease will not be renewed any more.
     #[schemars(skip)]
     Denied(LeaseInfo),
     /// An outage was detected, or has ended.
@@ -892,9 +895,9 @@ pub struct LeaseInfo {
 /// Size and timing of a stored batch.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct BatchStats {
-    /// Its size row.
+    /// Its size record.
     #[serde(flatten)]
-    pub row: SizeRow,
+    pub row: SizeRecord,
     /// Its timing, if it is a renewal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub renewal: Option<Renewal>,

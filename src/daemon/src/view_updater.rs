@@ -838,7 +838,8 @@ fn log_local_event(event: &LocalClusterEvent) {
         LocalClusterEvent::DriverDown(driver) => info!(driver, "driver down"),
         LocalClusterEvent::Healed => info!("all faults have ended"),
         LocalClusterEvent::WatchResynced(process) => {
-            info!(%process, "watch is behind a compaction: leases read again");
+            info!(%process, "read the leases again, because history compaction deleted changes that the watch had \
+             not delivered");
         }
         event => debug!(?event, "cluster event"),
     }

@@ -39,11 +39,11 @@ pub struct Windows {
 pub struct WindowSummary {
     /// Its number. It ends at `(window + 1) * 10,000` milliseconds since the Unix epoch.
     pub window: u64,
-    /// Number of the snapshot since the node started, from 1.
+    /// Sequence number of these key statistics since the node started, from 1.
     pub sequence: u64,
     /// Cost of all requests.
     pub cost: u64,
-    /// Size of the snapshot in bytes, rounded up.
+    /// Size of the key statistics in bytes, rounded up.
     pub bytes: u64,
     /// The tables that had requests.
     pub tables: Vec<TableSummary>,
@@ -57,7 +57,7 @@ pub struct TableSummary {
     pub table: ObjectId,
     /// Cost of its requests.
     pub cost: u64,
-    /// Its part of the size of the snapshot in bytes, rounded up.
+    /// Size of this table's key statistics in bytes, rounded up.
     pub bytes: u64,
 }
 
@@ -107,7 +107,7 @@ pub struct ServedLeases {
     pub node: Incarnation,
     /// Cluster time on the node's clock, milliseconds since the Unix epoch. Null if it has got no leases yet.
     pub time: Option<u64>,
-    /// The leases, ascending by group. The start of a lease is its fencing token.
+    /// The leases, ascending by group id. The start of a lease is its fencing token.
     pub leases: Vec<Lease>,
     /// The value of `after` for the next page. Null on the last page.
     pub next: Option<String>,

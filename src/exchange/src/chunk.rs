@@ -90,7 +90,7 @@ const fn default_cost() -> u64 {
 pub struct ChunkReply {
     /// Number of rows that the node has counted.
     pub served: usize,
-    /// Number of rows whose group it may not serve.
+    /// Number of rows whose partition it may not serve.
     pub unserved: usize,
     /// The numbers of those rows, from 0, ascending.
     pub refused: Vec<usize>,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_format::codec::breakdown::count_holes;
+use leasehold_format::codec::breakdown::count_gaps;
 use leasehold_format::codec::record::encode_record;
 use leasehold_format::codec::{self, Decoded, Format, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
@@ -12,7 +12,7 @@ use leasehold_metadata::catalog::tables::MAX_GROUPS;
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
 use leasehold_metadata::records::sizes::{ComparedFormats, SampleSchedule};
 use leasehold_metadata::records::{
-    BATCH_KEY, HEARTBEAT_BYTES, HEARTBEAT_KEY, SizeRow, encode_time, size_key,
+    BATCH_KEY, HEARTBEAT_BYTES, HEARTBEAT_KEY, SizeRecord, encode_time, size_key,
 };
 use leasehold_metastorage::store::{Bytes, Entry, Reason, ReasonKind, Revision, StoreError};
 use leasehold_stores::sled::{HistoryWriter, SledStore};
@@ -41,8 +41,8 @@ pub(crate) struct ImportedBatches {
     pub count: u64,
     /// Size of all batches without their record headers.
     pub bytes: u64,
-    pub first: SizeRow,
-    pub last: SizeRow,
+    pub first: SizeRecord,
+    pub last: SizeRecord,
     /// The leases of the last batch.
     pub leases: LeaseBatch,
     /// Number of renewals by the rounded time from the write to the new expiration, milliseconds.
@@ -95,7 +95,7 @@ impl History {
     }
 
     /// Stores a batch at a later revision. If its time is not later too, it gets the next possible
-    /// one: the time is the key of its size row.
+    /// one: the time is the key of its size record.
     pub(crate) fn add_batch(
         &mut self,
         revision: Revision,
@@ -121,7 +121,7 @@ impl History {
         let naive_bytes = naive_size(&batch) as u64;
         let kind = (RecordKind::Full, format);
         let bytes = record.len() as u64;
-        let mut row = SizeRow::new(self.time, cause, kind, batch.len(), bytes, naive_bytes);
+        let mut row = SizeRecord::new(self.time, cause, kind, batch.len(), bytes, naive_bytes);
         row.revision = revision;
         row.set_formats(self.estimate_sizes(&batch, cause));
         if let Some(batches) = &self.batches {
@@ -151,9 +151,9 @@ impl History {
             version: batches.count,
             ..new_entry(revision, BATCH_KEY.into(), record.into())
         };
-        let size_row = new_entry(revision, size_key(self.time), row_value.into());
+        let size_record = new_entry(revision, size_key(self.time), row_value.into());
         self.writer
-            .append(revision, vec![snapshot, size_row, self.heartbeat()])
+            .append(revision, vec![snapshot, size_record, self.heartbeat()])
     }
 
     /// Estimates the sizes of the next batch in `compact` and `columnar`. Encoding each batch would slow the import.
@@ -164,7 +164,7 @@ impl History {
         {
             let size = |format| Some(codec::encode(format, batch).ok()?.len() as u64);
             // `compact` has a byte for each missing partition, so a single lease can take hundreds of megabytes.
-            self.sample.compact.bytes = if count_holes(batch) as u64 > MAX_GROUPS {
+            self.sample.compact.bytes = if count_gaps(batch) as u64 > MAX_GROUPS {
                 None
             } else {
                 size(Format::Compact)

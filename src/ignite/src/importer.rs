@@ -451,7 +451,7 @@ impl<'a> Importer<'a> {
             .err()
             .map(|why| format!("the history can be read, but not simulated: {why}"));
         let unknown = Some(self.outages.unknown_periods).filter(|periods| *periods > 0).map(|periods| {
-            format!("{} without a batch may be missing lines of the dump, or outages: these are not listed", counted(periods, "period"))
+            format!("{} without a batch may be missing lines of the dump, or outages: these are not listed", counted(periods, "interval"))
         });
         for warning in [stale, gaps, unusable, unknown].into_iter().flatten() {
             self.warnings += 1;

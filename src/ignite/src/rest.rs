@@ -170,7 +170,7 @@ impl RestApi {
             .filter(|state| state.state != "AVAILABLE");
         if let Some(first) = degraded.next() {
             on_warning(format!(
-                "Ignite reports too few healthy replicas for {}, first in zone {}. That is normal with \
+                "Ignite reports too few healthy replicas for {}, first in distribution zone {}. That is normal with \
                  REPLICAS ALL, or with more replicas than nodes. If instead a node is down, forecasts \
                  lack it and its replicas: import again when it is up",
                 counted(degraded.count() as u64 + 1, "partition"),
@@ -327,7 +327,7 @@ fn add_replicas<'a>(
         for (expected, (partition, replicas)) in (0..).zip(partitions) {
             if partition != expected || replicas.len() < most {
                 return Err(format!(
-                    "replicas of partition {expected} of zone {zone} are missing from the answer: \
+                    "replicas of partition {expected} of distribution zone {zone} are missing from the answer: \
                      probably a node is down. {WHEN_COMPLETE}"
                 ));
             }

@@ -75,7 +75,7 @@ impl Scenario {
                 "the membership service of --model ignite-3: use `partition` instead"
             }
             Action::CreateTables | Action::DropTables if self.has_only_zone_leases() => {
-                "tables with leases of their own, but in this cluster only zones have leases"
+                "tables with leases of their own, but in this cluster only distribution zones have leases"
             }
             Action::Hotspot if self.load.requests == 0 => {
                 "clients: set `requests` in [load], or start `leasehold run` with `--requests N`"

@@ -584,7 +584,7 @@ actions! {
     /// Watchers receive nothing, and resume at the end.
     CutWatch "cut-watch" ["target", "for"],
     /// The store's history is compacted.
-    Compact "compact" [],
+    CompactHistory "compact-history" [],
     /// The next `count` reads from the store have a flipped bit or are truncated.
     CorruptReads "corrupt-reads" ["count"],
     /// A driver crashes at a point of its work, and comes back without its state.
@@ -652,7 +652,7 @@ impl Action {
             self,
             Self::CrashStore
                 | Self::ConcurrentWrite
-                | Self::Compact
+                | Self::CompactHistory
                 | Self::CorruptReads
                 | Self::RestoreStore
                 | Self::DeleteKeys

@@ -428,7 +428,9 @@ impl Scenario {
                     return invalid(UnknownNode::new(node, names.nodes()).to_string());
                 }
                 if !seen.insert(node) {
-                    return invalid(format!("{node} is listed twice: a node is in one zone"));
+                    return invalid(format!(
+                        "{node} is listed twice: a node can only be in one availability zone"
+                    ));
                 }
             }
         }
@@ -527,7 +529,7 @@ mod tests {
             ("duration = '5 parsecs'", "not a duration"),
             (
                 "[cluster]\nzones = 1\n[store]\nformat = 'naive'",
-                "carries tables only",
+                "can't store distribution zones",
             ),
             (
                 "[network]\nnetwork-delay = '20s'",
@@ -551,8 +553,8 @@ mod tests {
                 "no `node4` among 3 nodes and 1 drivers",
             ),
             (
-                "[[operation]]\nat = '1s'\ndo = 'compact'\nfor = '3s'",
-                "`compact` has no `for`: it takes only `at` and `every`",
+                "[[operation]]\nat = '1s'\ndo = 'compact-history'\nfor = '3s'",
+                "`compact-history` has no `for`: it takes only `at` and `every`",
             ),
         ] {
             let message = Scenario::parse(text).unwrap_err().to_string();

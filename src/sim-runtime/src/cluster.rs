@@ -75,7 +75,16 @@ impl SimulatedCluster {
             _ => LeaseBatch::default(),
         };
         let catalog = started.catalog.clone();
-        let mut cluster = Cluster::restore(catalog, plan.scenario, time, &leases, plan.past_turns);
+        // A store can have lost its cluster record, and still have leases.
+        let is_resumed = started.is_resumed || update.is_some();
+        let mut cluster = Cluster::restore(
+            catalog,
+            plan.scenario,
+            time,
+            &leases,
+            plan.past_turns,
+            is_resumed,
+        );
         if let Some(update) = &update {
             let event = WatchedRevision {
                 revision: update.revision,

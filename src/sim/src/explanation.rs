@@ -231,8 +231,8 @@ impl Observer for Explanation {
             ClusterEvent::Driver(index, DriverEvent::SteppedDown) => {
                 format!("{} steps down", Process::Driver(*index))
             }
-            ClusterEvent::DriverDown(index) => format!("{} ends", Process::Driver(*index)),
-            ClusterEvent::NodeDown(name) => format!("{name} ends"),
+            ClusterEvent::DriverDown(index) => format!("{} goes down", Process::Driver(*index)),
+            ClusterEvent::NodeDown(name) => format!("{name} goes down"),
             _ => return,
         };
         self.add(cluster, text);

@@ -86,23 +86,25 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
             OfferUnanswered,
             NoReplica,
             StoreSlow,
-            StoreAway,
+            StoreUnavailable,
             NoDriver,
         ],
         Action::WrongClock | StepClock | DriftClock => &[OutageCause::WrongClock],
-        SlowStore => &[StoreSlow, StoreAway],
+        SlowStore => &[StoreSlow, StoreUnavailable],
         // A driver can't tell a store that is away for some seconds from a slow one.
-        CrashStore | StallStore | BlockBatches | DropAck | CorruptReads => &[StoreAway, StoreSlow],
-        FillStore => &[StoreAway],
+        CrashStore | StallStore | BlockBatches | DropAck | CorruptReads => {
+            &[StoreUnavailable, StoreSlow]
+        }
+        FillStore => &[StoreUnavailable],
         RecreateCluster => &[StoreLostWrites, NoDriver],
-        RestoreStore => &[StoreLostWrites, StoreAway, StoreSlow],
+        RestoreStore => &[StoreLostWrites, StoreUnavailable, StoreSlow],
         DeleteKeys => &[StoreLostWrites],
         DamageKey => &[StoreLostWrites, NoDriver],
         CrashDriver | WrongStore | RestartDriver | PauseDriver => &[NoDriver],
         MoveAssignments | Resign | Hotspot | ScaleTimings | ConcurrentWrite | DrainNode
         | ResumeNode | AddNode | RemoveNode => &[LeaseMoved],
         StartNode | CreateTables | DropTables => &[LeaseMoved],
-        Duplicate | Compact | ZombieNode | LongRequests | TimedRequests => &[],
+        Duplicate | CompactHistory | ZombieNode | LongRequests | TimedRequests => &[],
     };
     causes.contains(&cause)
 }

@@ -229,7 +229,7 @@ impl Simulation {
                 let mut encoded = records::encode(write).ok();
                 if let Some(encoded) = &mut encoded {
                     encoded
-                        .size_row
+                        .size_record
                         .add_bookkeeping(self.unrecorded.for_write(write));
                 }
                 records::execute_request(&*self.store, call.request, encoded)

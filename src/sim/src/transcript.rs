@@ -339,7 +339,7 @@ fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
         }
         Input::StopProlongation(stop) => {
             let text = format!(
-                "received request from {}: do not prolong the lease of {}",
+                "received request from {}: do not renew the lease of {}",
                 describe_node(cluster, stop.holder),
                 stop.group
             );
@@ -372,7 +372,7 @@ fn node_inputs_entry(index: usize, inputs: &[replica::Input]) -> Option<Entry> {
         replica::Input::Offered { offer, leader } => {
             let leader = leader.as_deref().unwrap_or("unknown");
             format!(
-                "received offer: lease of {} from {}, group leader {leader}{}",
+                "received offer: lease of {} from {}, replica leader {leader}{}",
                 offer.group,
                 format_time(offer.start),
                 if offer.force { ", forced" } else { "" }
@@ -385,7 +385,7 @@ fn node_inputs_entry(index: usize, inputs: &[replica::Input]) -> Option<Entry> {
             )
         }
         replica::Input::Prepare(_) => format!("received Prepare for {} leases", groups.len()),
-        replica::Input::Prepared(_) => format!("caught up with {} groups", groups.len()),
+        replica::Input::Prepared(_) => format!("caught up with {} partitions", groups.len()),
         replica::Input::Resign(group, _) => {
             format!("received request: give up the lease of {group}")
         }
@@ -415,7 +415,7 @@ fn request_entry(call: &StoreCall) -> Entry {
         StoreRequest::PruneOutages(_) => "delete old outages".to_owned(),
         StoreRequest::Compact(revision) => format!("compact history up to revision {revision}"),
         StoreRequest::FindExpired(_) => "find expired history".to_owned(),
-        StoreRequest::MergeSizes { .. } => "merge old size rows".to_owned(),
+        StoreRequest::MergeSizes { .. } => "merge old size records".to_owned(),
     };
     let text = format!("request from {}: {text}", Process::Driver(call.driver));
     match call.request {
@@ -481,7 +481,7 @@ fn describe_answer(answer: &LeaseGrantedResponse) -> String {
     );
     match &answer.decision {
         GrantDecision::Accepted => format!("{lease} accepted"),
-        GrantDecision::Redirect(leader) => format!("{lease} declined, group leader {leader}"),
+        GrantDecision::Redirect(leader) => format!("{lease} declined, replica leader {leader}"),
     }
 }
 
@@ -539,13 +539,17 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
             let groups: Vec<_> = interrupted.map(|start| start.group).collect();
             let text = match groups.as_slice() {
                 [group] => format!("{group} is served again"),
-                groups => format!("{} groups are served again", groups.len()),
+                groups => format!("{} partitions are served again", groups.len()),
             };
             let seconds = Duration::from_micros(longest).as_secs_f64();
             Entry::cluster(format!("{text}, after {seconds:.3} s")).with_groups(&groups)
         }
-        ClusterEvent::TablesCreated(groups) => Entry::cluster(format!("{groups} groups created")),
-        ClusterEvent::TablesDropped(groups) => Entry::cluster(format!("{groups} groups dropped")),
+        ClusterEvent::TablesCreated(groups) => {
+            Entry::cluster(format!("{groups} partitions created"))
+        }
+        ClusterEvent::TablesDropped(groups) => {
+            Entry::cluster(format!("{groups} partitions dropped"))
+        }
         ClusterEvent::Done(index, _, until) => {
             let text = format!(
                 "done with the leases that expire until {}",
@@ -578,10 +582,10 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
         }
         ClusterEvent::DriverClock(index, ClockState::Wrong(ahead_ms)) => Entry::at(
             Process::Driver(*index),
-            format!("own clock is off by {ahead_ms} ms"),
+            format!("its clock is off by {ahead_ms} ms"),
         ),
         ClusterEvent::DriverClock(index, _) => {
-            Entry::at(Process::Driver(*index), "own clock is right again")
+            Entry::at(Process::Driver(*index), "its clock is right again")
         }
         ClusterEvent::DriverClockMoved(index, added_ms) => Entry::at(
             Process::Driver(*index),
@@ -626,7 +630,7 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
             format!("no new leases for {node}: its clock is {difference} ms {direction}")
         }
         DriverEvent::ClockCorrected(node) => {
-            format!("new leases for {node} possible again: its clock is correct")
+            format!("{node} can get new leases again: its clock is correct")
         }
         DriverEvent::Stalled(node) => {
             format!("{node} is stalled: it gets no renewals, or sends no reports")

@@ -307,11 +307,11 @@ fn a_bug_in_each_stored_or_reported_number_is_found_by_its_rule() {
 }
 
 #[test]
-fn scenario_of_a_reused_revision_needs_the_condition_on_the_size_row() {
+fn scenario_of_a_reused_revision_needs_the_condition_on_the_size_record() {
     let scenario = parse(include_str!(
         "data/checker/revision-of-another-writer-reused.toml"
     ));
-    enable_bug(Some(Bug::SizeRowNotCompared));
+    enable_bug(Some(Bug::SizeRecordNotCompared));
     let seed = (0..20).find(|seed| run_seed(&scenario, *seed).1.violation.is_some());
     enable_bug(None);
     assert_eq!(

@@ -141,7 +141,7 @@ impl Section {
         match self {
             Self::Prefix => "version",
             Self::Header { .. } => "node",
-            Self::Cost { .. } => "cost of a group",
+            Self::Cost { .. } => "cost of a partition",
             Self::TableCount => "number of tables",
             Self::Table { .. } => "table",
             Self::TableBody { .. } => "keys of a table",
@@ -258,9 +258,9 @@ impl BinaryReader {
             }
             Section::Cost { remaining } => {
                 let group = GroupId::from_packed(read_u64(reader, field)?)
-                    .ok_or_else(|| invalid(0, field, "no valid group"))?;
+                    .ok_or_else(|| invalid(0, field, "invalid group id"))?;
                 if self.costs.last().is_some_and(|(last, _)| *last >= group) {
-                    return Err(invalid(0, field, "the groups do not ascend"));
+                    return Err(invalid(0, field, "the partitions do not ascend"));
                 }
                 self.costs.push((group, read_u64(reader, field)?));
                 Ok(Section::cost_or_table_count(remaining - 1))
@@ -397,7 +397,7 @@ pub(crate) fn decode_table(
             Ok(TableStatistics::MinKey(MinKey { key, weight }))
         }
         _ => {
-            let what = format!("statistics of type {kind:?} in a snapshot of mode {mode:?}");
+            let what = format!("a sketch of type {kind:?} in key statistics of mode {mode:?}");
             Err(invalid(0, FIELD, what))
         }
     }

@@ -1,7 +1,7 @@
 //! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
 //!
 //! The text that commands and the HTTP API print or read once for each lease or row: [`numbers`], [`time`], the layout of a
-//! [`table`], leases as [`json_lines`] and as [`lease_entries`], [`size_rows`] as CSV and JSON, and the [`hexadecimal`]
+//! [`table`], leases as [`json_lines`] and as [`lease_entries`], [`size_records`] as CSV and JSON, and the [`hexadecimal`]
 //! digits of a dump.
 //!
 //! The commands and the HTTP server are compiled with little optimisation, which is too slow for a million rows. So the
@@ -14,6 +14,6 @@ pub mod hexadecimal;
 pub mod json_lines;
 pub mod lease_entries;
 pub mod numbers;
-pub mod size_rows;
+pub mod size_records;
 pub mod table;
 pub mod time;

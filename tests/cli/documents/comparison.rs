@@ -11,6 +11,8 @@ const TIME_UNITS: [&str; 8] = ["ns", "µs", "ms", "s", "m", "h", "d", "days"];
 /// The figures that may differ from those of the document.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Varying {
+    /// The output of a simulation must match character by character.
+    Nothing,
     /// Figures with a unit of time or with decimals, ratios, and numbers of rounds. Other figures are the same in each run.
     Measurements,
     All,
@@ -104,8 +106,11 @@ fn line_matches(expected: &str, line: &str, varying: Varying) -> bool {
     rest.ends_with(&end)
 }
 
-/// A line with `0` in place of each figure that varies, and with single spaces.
+/// A line with `0` in place of each figure that varies. If any can vary, so can the number of spaces.
 fn form(line: &str, varying: Varying) -> String {
+    if varying == Varying::Nothing {
+        return line.to_owned();
+    }
     let is_unit = |token: &&str| TIME_UNITS.contains(token);
     let tokens = tokens(line.trim());
     let mut rest = &tokens[..];
@@ -210,4 +215,11 @@ fn ratios_and_rounds_are_measurements_but_sizes_are_not() {
     };
     assert!(is_accepted("126,503 1.1 ms 11× in 87 rounds"));
     assert!(!is_accepted("126,504 990 µs 9.8× in 301 rounds"));
+}
+
+#[test]
+fn simulated_times_must_be_exact() {
+    let is_accepted = |line| line_matches("at 30.063 s; … on 2 threads", line, Varying::Nothing);
+    assert!(is_accepted("at 30.063 s; 1.7 s on 2 threads"));
+    assert!(!is_accepted("at 30.064 s; 1.7 s on 2 threads"));
 }

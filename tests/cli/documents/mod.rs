@@ -127,7 +127,9 @@ documents! {
     architecture: "docs/ARCHITECTURE.md",
     benchmarks: "docs/BENCHMARKS.md",
     contributing: "docs/CONTRIBUTING.md",
+    evidence: "docs/EVIDENCE.md",
     formats: "docs/FORMATS.md",
+    glossary: "docs/GLOSSARY.md",
     #[ignore = "needs curl"]
     http: "docs/HTTP.md",
     #[ignore = "needs curl"]

@@ -97,15 +97,12 @@ impl Session {
     }
 
     fn run_to_end(&self, command: &str, expected: &[String]) -> Result<(), Failure> {
-        let shortened = if self.full_length && !expected.is_empty() {
+        let varying = varying_figures(command);
+        let needs_full_length = self.full_length || varying != Varying::All;
+        let shortened = if needs_full_length && !expected.is_empty() {
             command.to_owned()
         } else {
             shorten(command)
-        };
-        let varying = if is_deterministic(command) && shortened == command {
-            Varying::Measurements
-        } else {
-            Varying::All
         };
         let mut process = self.start(&shortened);
         let code = process.wait(HANG_TIMEOUT);
@@ -231,11 +228,14 @@ fn subcommand(command: &str) -> &str {
     words.next().unwrap_or_default()
 }
 
-/// Whether a command prints the same in each run, except for times.
-fn is_deterministic(command: &str) -> bool {
-    let mut commands = ["check", "compare", "plan --data", "scenarios"].iter();
-    let is_simulation = commands.any(|name| command.contains(&format!("leasehold {name}")));
-    is_simulation && !command.contains("--time-limit")
+/// The figures in the output of a command that can differ from run to run.
+fn varying_figures(command: &str) -> Varying {
+    match subcommand(command) {
+        "check" if command.contains("--time-limit") => Varying::All,
+        "check" | "outages" | "plan" | "scenarios" => Varying::Nothing,
+        "compare" => Varying::Measurements,
+        _ => Varying::All,
+    }
 }
 
 /// Whether a command runs until it is interrupted.

@@ -5,7 +5,8 @@ use crate::support::processes::{Instance, Node};
 
 #[test]
 fn nodes_are_drained_resumed_removed_and_added_again() {
-    let instance = Instance::start(&["--nodes", "2", "--replicas", "2", "--detection", "1m"]);
+    let instance =
+        Instance::start_stall_tolerant(&["--nodes", "2", "--replicas", "2", "--detection", "1m"]);
     let nodes =
         |arguments: &[&str]| run(&[&["nodes"], arguments, &["--url", &instance.url]].concat());
     assert!(text(&nodes(&[])).starts_with("No node has connected yet"));
@@ -61,7 +62,7 @@ fn nodes_are_drained_resumed_removed_and_added_again() {
 
 #[test]
 fn node_that_has_crashed_is_listed_with_the_time_until_it_gets_leases() {
-    let instance = Instance::start(&["--nodes", "2", "--replicas", "2"]);
+    let instance = Instance::start_stall_tolerant(&["--nodes", "2", "--replicas", "2"]);
     let nodes = |arguments: &[&str]| run(&[&["nodes", "--url", &instance.url], arguments].concat());
     let _a = Node::start(&instance, "a", &[]);
     let b = Node::start(&instance, "b", &[]);
@@ -77,7 +78,7 @@ fn node_that_has_crashed_is_listed_with_the_time_until_it_gets_leases() {
     for arguments in [&[][..], &["resume", "b"]] {
         let output = text(&nodes(arguments));
         assert!(
-            output.contains("b was away recently: leases move to it in "),
+            output.contains("b was unavailable recently: leases move to it in "),
             "{output}"
         );
     }

@@ -91,8 +91,8 @@ pub(crate) fn add_flags(command: Command) -> Command {
             .help(help)
             .help_heading(HEADING)
     };
-    let help = "TOML file with settings. The flag --x V is the key x = V. It overrides the scenario, and flags \
-                override it";
+    let help = "TOML file with settings. Its keys have the names of the flags, so `tables = 40` means \
+                --tables 40. The file overrides the scenario, and flags override the file";
     let config = flag("config", "FILE", help.to_owned()).value_parser(value_parser!(PathBuf));
     let flags = keys().filter_map(|key| {
         let flag = flag_of(key).filter(|flag| flag.commands.contains(&&*command_name))?;
@@ -151,7 +151,7 @@ fn is_file_name(latency: &str) -> bool {
 /// The percentiles in a report of `store-bench`.
 fn read_latency(file: &str) -> Result<String, String> {
     let text = read_text(Path::new(file), MAX_SETTINGS_BYTES).map_err(|error| {
-        format!("it is no duration, such as 20ms, and can't be read as a file: {error}")
+        format!("it is not a duration such as 20ms, and can't be read as a file: {error}")
     })?;
     let report: Value = serde_json::from_str(&text).unwrap_or_default();
     match ["p50", "p99", "max"].map(|name| report["write_latency_us"][name].as_u64()) {

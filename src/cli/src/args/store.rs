@@ -23,8 +23,9 @@ use crate::output::CommandError;
 /// The store that `run` or `driver` writes to.
 #[derive(Debug, Args)]
 pub(crate) struct StoreArgs {
-    /// Store for the leases: sled (on disk, in the data directory), memory (lost when the process
-    /// ends) or, for `driver`, etcd://HOST:PORT,HOST:PORT/PREFIX
+    /// Store for the leases: sled, memory or, for `driver`, an etcd. sled keeps them on disk, in the data
+    /// directory. memory loses them when the
+    /// process ends. Write an etcd as etcd://HOST:PORT,HOST:PORT/PREFIX
     #[arg(long, value_name = "STORE", default_value = "sled")]
     store: StoreChoice,
     #[command(flatten)]
@@ -44,7 +45,8 @@ pub(crate) struct EtcdSource {
 /// The store that `leasehold store-bench` measures.
 #[derive(Debug, Args)]
 pub(crate) struct BenchTarget {
-    /// sled, or an etcd and an unused key prefix: etcd://HOST:PORT[,HOST:PORT…]/PREFIX
+    /// The store to measure: sled, or an etcd with an unused key prefix, written as
+    /// etcd://HOST:PORT[,HOST:PORT…]/PREFIX
     #[arg(long, value_name = "STORE")]
     store: StoreChoice,
     #[command(flatten)]
@@ -81,11 +83,11 @@ struct EtcdArgs {
     /// Private key of the client certificate [env: ETCDCTL_KEY]
     #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE", requires = "etcd_cert")]
     etcd_key: Option<PathBuf>,
-    /// etcd user. Other users of this machine can read a password on the command line [env:
-    /// ETCDCTL_USER]
+    /// etcd user. Avoid giving the password here, because other users of this machine can see the command line
+    /// [env: ETCDCTL_USER]
     #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "NAME[:PASSWORD]")]
     user: Option<UserArg>,
-    /// File with the password on its first line [env, the password itself: ETCDCTL_PASSWORD]
+    /// File with the password on its first line. You can also put the password itself into ETCDCTL_PASSWORD
     #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
     password_file: Option<PathBuf>,
 }

@@ -16,10 +16,10 @@ const HEADING: &str = "TLS";
 /// TLS files of a command that connects to a server.
 #[derive(Debug, Args)]
 pub(crate) struct TlsFileArgs {
-    /// Certificate of this process (PEM), as a server and as a client
+    /// Certificate of this process (PEM). It is used both as a server and as a client certificate
     #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
     cert_file: Option<PathBuf>,
-    /// Private key of that certificate
+    /// Private key for --cert-file
     #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// CA certificates to verify other processes with. Required for TLS
@@ -64,8 +64,8 @@ impl TlsFileArgs {
 pub(crate) struct TlsArgs {
     #[command(flatten)]
     pub files: TlsFileArgs,
-    /// Require a certificate from each client, signed by a CA of --trusted-ca-file. Its subject gives the role:
-    /// O=leasehold:reader, O=leasehold:node or O=leasehold:admin
+    /// Require each client to have a certificate that is signed by a CA in --trusted-ca-file. The subject of the
+    /// certificate sets the client's role: O=leasehold:reader, O=leasehold:node or O=leasehold:admin
     #[arg(long, hide_short_help = true, help_heading = HEADING)]
     client_cert_auth: bool,
 }

@@ -50,7 +50,7 @@ pub(crate) fn warn_of_weak_results(results: &[ExpectationResult], summary: &Camp
         match (result.measure, result.limit) {
             (Measure::Unserved, Limit::AtMost(_)) if summary.measures.unserved_at_end > 0 => {
                 warn(format!(
-                    "{name}: a run ended during an outage, which counts only until then"
+                    "{name}: a run ended during an outage, so the outage could have lasted longer"
                 ));
             }
             (Measure::Margin, Limit::AtLeast(_)) if rest < 50.0 => {

@@ -8,7 +8,10 @@ use leasehold_metadata::catalog::Catalog;
 use leasehold_sim::measure::{Distribution, RunMetrics};
 use serde_json::{Value, json};
 
-use crate::output::{Table, count, counted, more_in_json, precise_duration, wrapped_list};
+use crate::basis::object_noun;
+use crate::output::{
+    Table, count, counted, more_in_json, paragraph, precise_duration, wrapped_list,
+};
 
 /// Characters.
 const MAX_BAR_WIDTH: u64 = 40;
@@ -18,9 +21,9 @@ const MAX_OBJECT_ROWS: usize = 10;
 /// Label, JSON key and values (microseconds) of each distribution.
 fn distributions(measures: &RunMetrics) -> [(&'static str, &'static str, &Distribution); 6] {
     [
-        ("not served, each time", "unserved_us", &measures.unserved),
+        ("outage of a partition", "unserved_us", &measures.unserved),
         (
-            "not served, per partition",
+            "sum for each partition",
             "unserved_per_group_us",
             &measures.unserved_per_group,
         ),
@@ -30,12 +33,12 @@ fn distributions(measures: &RunMetrics) -> [(&'static str, &'static str, &Distri
             &measures.planned_moves,
         ),
         (
-            "until first served",
+            "wait for the first lease",
             "first_served_us",
             &measures.first_served,
         ),
         (
-            "lease end to next lease",
+            "time between two leases",
             "lease_gaps_us",
             &measures.lease_gaps,
         ),
@@ -82,7 +85,7 @@ fn usual_counts(measures: &RunMetrics) -> [Count; 9] {
             measures.busiest_percent,
         ),
         (
-            "the same at the end, %",
+            "its load at the end, % of average",
             "busiest_at_end",
             measures.busiest_at_end,
         ),
@@ -167,7 +170,7 @@ pub(crate) fn to_text(measures: &RunMetrics) -> String {
             .is_some_and(|max| max > 0 || *key == "margins_us")
     });
     let mut text = Table::of(&measured.collect::<Vec<_>>())
-        .left("time", |(name, ..)| (*name).to_owned())
+        .left("duration", |(name, ..)| (*name).to_owned())
         .right("count", |(.., values)| count(values.count()))
         .right("min", |(.., values)| time(values.min()))
         .right("p50", |(.., values)| time(values.percentile(50.0)))
@@ -175,63 +178,73 @@ pub(crate) fn to_text(measures: &RunMetrics) -> String {
         .right("max", |(.., values)| time(values.max()))
         .text();
     for (title, counts) in [
-        ("counted", &usual_counts(measures)[..]),
-        ("because of faults", &fault_counts(measures)),
+        ("activity", &usual_counts(measures)[..]),
+        ("effects of the faults", &fault_counts(measures)),
     ] {
         let counts: Vec<_> = counts.iter().filter(|(.., value)| *value > 0).collect();
         if !counts.is_empty() {
             let counts = Table::of(&counts)
                 .left(title, |(name, ..)| format!("{name:<48}"))
-                .right("", |(.., value)| count(*value));
+                .right("count", |(.., value)| count(*value));
             let _ = write!(text, "\n{}", counts.text());
         }
     }
     if let Some(first) = &measures.first_refusal {
-        let _ = write!(text, "\nREFUSED: {first}\n");
+        text.push('\n');
+        text.push_str(&paragraph(&format!("The first refusal was: {first}")));
     }
     text
 }
 
-/// One sentence on how often and for how long partitions were not served.
+/// Sentences on the outages that the checker has observed. The drivers may have recorded others.
 pub(crate) fn describe_outages(measures: &RunMetrics) -> String {
+    let Some(longest) = measures.unserved.max() else {
+        return paragraph(&describe_service_without_outage(measures));
+    };
+    let mut text = String::new();
+    let outages = measures.outage_score.long_periods;
+    if outages > 0 {
+        let _ = writeln!(
+            text,
+            "The checker saw {} of more than a second.",
+            counted(outages, "outage")
+        );
+    }
+    let _ = writeln!(
+        text,
+        "The longest outage of a partition lasted {}.",
+        precise_duration(longest)
+    );
+    if measures.unserved_at_end > 0 {
+        text.push_str(&paragraph(&format!(
+            "The simulation ended with {} still not served, so an outage could have lasted longer.",
+            counted(measures.unserved_at_end, "partition")
+        )));
+    }
+    text
+}
+
+fn describe_service_without_outage(measures: &RunMetrics) -> String {
     const LONG_WAIT_US: u64 = 30_000_000;
-    match measures.unserved.max() {
-        None if measures.unserved_at_end > 0 => {
-            let partitions = counted(measures.unserved_at_end, "partition");
-            format!("{partitions} had not been served yet at the end.")
-        }
-        None => match measures
-            .first_served
-            .max()
-            .filter(|wait| *wait > LONG_WAIT_US)
-        {
-            Some(wait) => format!(
-                "No outage, but new partitions waited up to {} for a lease.",
-                precise_duration(wait)
-            ),
-            None => match measures.planned_moves.max() {
-                Some(max) => format!(
-                    "No outage. A planned move of a lease took at most {}.",
-                    precise_duration(max)
-                ),
-                None => "All partitions were served all the time.".to_owned(),
-            },
-        },
-        Some(max) => format!(
-            "Partitions were not served {}, for at most {}.{}",
-            match measures.unserved.count() {
-                1 => "once".to_owned(),
-                times => format!("{} times", count(times)),
-            },
-            precise_duration(max),
-            match measures.unserved_at_end {
-                0 => String::new(),
-                partitions => format!(
-                    "\nThis counts only until the end, which left {} unserved.",
-                    counted(partitions, "partition")
-                ),
-            }
-        ),
+    let long_wait = measures
+        .first_served
+        .max()
+        .filter(|wait| *wait > LONG_WAIT_US);
+    if measures.unserved_at_end > 0 {
+        let partitions = counted(measures.unserved_at_end, "partition");
+        format!("When the simulation ended, {partitions} had not been served yet.")
+    } else if let Some(wait) = long_wait {
+        format!(
+            "There was no outage, but new partitions waited up to {} for a lease.",
+            precise_duration(wait)
+        )
+    } else if let Some(longest) = measures.planned_moves.max() {
+        format!(
+            "There was no outage. A planned move of a lease took at most {}.",
+            precise_duration(longest)
+        )
+    } else {
+        "All partitions were served all the time.".to_owned()
     }
 }
 
@@ -248,14 +261,14 @@ pub(crate) fn describe_by_replicas(measures: &RunMetrics, catalog: &Catalog) -> 
                 .filter_map(|object| measures.object_outages.get(object));
             let longest = precise_duration(outages.map(|outage| outage.longest).max()?);
             let note = match replicas {
-                1 => ". They can't fail over",
-                2 => ", if they need no majority. In Ignite they do",
+                1 => ". They can't fail over to another node",
+                2 => ". This assumes that one replica is enough, but Ignite needs both",
                 _ => "",
             };
-            Some(format!(
-                "With {}: at most {longest}{note}.\n",
+            Some(paragraph(&format!(
+                "Partitions with {} were not served for up to {longest}{note}.",
                 counted(*replicas as u64, "replica")
-            ))
+            )))
         });
     lines.collect()
 }
@@ -266,7 +279,7 @@ pub(crate) fn describe_objects(measures: &RunMetrics, catalog: Option<&Catalog>)
     let mut text = String::new();
     if measures.without_majority > 0 {
         text.push_str(
-            "Some partitions have no majority at the end: in a database they can't commit.\n",
+            "Some partitions ended without a majority, so a database could not commit there.\n",
         );
     }
     for kind in [GroupKind::Table, GroupKind::Zone] {
@@ -282,7 +295,7 @@ pub(crate) fn describe_objects(measures: &RunMetrics, catalog: Option<&Catalog>)
                 _ => ids.first().map(i32::to_string),
             });
         if !ids.is_empty() {
-            let title = format!("{} affected:", counted(ids.len() as u64, &kind.to_string()));
+            let title = format!("{} affected:", counted(ids.len() as u64, object_noun(kind)));
             let _ = writeln!(
                 text,
                 "\n{}",
@@ -308,11 +321,11 @@ pub(crate) fn describe_objects(measures: &RunMetrics, catalog: Option<&Catalog>)
             partitions => count(partitions.into()),
         })
         .right("not served", |(_, outage)| count(outage.affected.into()))
-        .right("for at most", |(_, outage)| match outage.longest {
+        .right("longest outage", |(_, outage)| match outage.longest {
             ..1_000_000 => precise_duration(outage.longest),
             longest => format!("{:.1} s", longest as f64 / 1e6),
         })
-        .right("still at the end", |(_, outage)| {
+        .right("not recovered", |(_, outage)| {
             count(outage.unserved_at_end.into())
         })
         .only_if(measures.unserved_at_end > 0);

@@ -36,6 +36,7 @@ use crate::args::given::Given;
 use crate::basis::{Basis, ClusterArgs, SIMULATED};
 use crate::check::page::SeedPage;
 use crate::check::progress::{Progress, explain, print_transcript};
+use crate::check::report::UNNAMED;
 use crate::check::report::{CampaignInfo, ViolationReport};
 use crate::check::stores::SimulatedStore;
 use crate::output::{self, CommandError, print_message, warn};
@@ -44,10 +45,13 @@ use crate::{live, scenarios};
 
 /// Check under simulated faults that no lease is lost or held twice
 ///
-/// Simulates many clusters. Each seed is one cluster with its own random faults, simulated as fast as possible. After each
-/// event the checker verifies all invariants. The first violation ends the command with exit code
-/// 1, after it has printed the violation, shortened the schedule of faults that leads to it, and
-/// saved that schedule as a scenario file, which can be replayed.
+/// The command simulates a cluster many times, as fast as possible. Each run has a seed, the number
+/// from which all its random choices follow. After each event, the checker verifies the invariants:
+/// rules such as "two nodes never serve the same partition at the same time".
+///
+/// At the first violation of an invariant, the checker removes the faults that are not needed to
+/// cause it. It then explains the violation, saves a scenario file that replays it, and exits with
+/// code 1.
 ///
 /// The exit code is also 1 if a measured value is outside the limits of an `[[expect]]` table in the
 /// scenario.
@@ -60,8 +64,8 @@ use crate::{live, scenarios};
   leasehold check --for 1h --seeds 10          ten seeds of an hour each
   leasehold check --time-limit 10m             as many seeds as fit in that time
   leasehold check day                          a scenario with a fixed schedule
-  leasehold check failover --histograms        how long partitions were unserved
-  leasehold check beyond-skew --html v.html    draws two servers of one partition
+  leasehold check failover --histograms        the lengths of the outages
+  leasehold check beyond-skew --html v.html    a violation on a time axis
   leasehold check --store sled                 on disk instead of in memory
   leasehold check --replay 17 --save 17.toml   saves the faults of seed 17
   leasehold check --replay 17 --trace --group table/1/0 --from 90s
@@ -71,26 +75,26 @@ use crate::{live, scenarios};
   leasehold check --url http://127.0.0.1:7117 --do 'crash-node a'
   leasehold check --do 'pause-driver for 3s at 1m every 61s'")]
 pub(crate) struct Check {
-    /// Scenario: a built-in name (see `leasehold scenarios`) or a file [default: swarm; with --do
-    /// or --config a cluster without other faults]
+    /// Scenario to simulate: a built-in name (see `leasehold scenarios`) or a file [default: swarm, or
+    /// a cluster without other faults if you give --do or --config]
     scenario: Option<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Add an operation: an action, then its process and its settings as in a scenario file. It happens
-    /// when the partitions are served, unless it has `at`. Can be repeated
+    /// Add a fault or another operation, such as 'pause-driver for 3s'. Write the action first, then its process and
+    /// its settings as in a scenario file. Without `at`, it happens once the partitions are served. You can repeat the flag
     #[arg(long = "do", value_name = "OPERATION")]
     operations: Vec<String>,
-    /// Seeds to run: N for the first N seeds, from 0; A..B (without B) or A..=B [default: 600, or the
-    /// scenario's seed if its faults are not random]
+    /// Seeds to run: the first N, or a range. Seeds count from 0. The range A..B excludes B, and A..=B includes it
+    /// [default: 600, or the scenario's seed if its faults are not random]
     #[arg(long, value_name = "N|A..B", value_parser = parse_seeds,
         conflicts_with_all = ["replay", "trace", "save"])]
     seeds: Option<Range<u64>>,
-    /// Simulate this cluster time in each run, for example 90s or 1h. The scenario's faults end
-    /// shortly before the run [default: the scenario's, or 10m]
+    /// Cluster time to simulate in each run, for example 90s or 1h. The scenario's faults end
+    /// shortly before the run ends [default: the scenario's duration, or 10m]
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
     run_for: Option<Duration>,
-    /// Start no more runs after this real time, for example 90s or 10m. Without --seeds, as many as
-    /// possible run until then
+    /// Stop starting new runs after this much real time, for example 90s or 10m. Without --seeds, the
+    /// command runs as many seeds as fit in this time
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration,
         conflicts_with = "replay")]
     time_limit: Option<Duration>,
@@ -104,14 +108,16 @@ pub(crate) struct Check {
     /// Run only this seed. Each replay has exactly the same events
     #[arg(long, value_name = "SEED")]
     replay: Option<u64>,
-    /// Print a transcript, one line per event
+    /// Print a transcript with one line for each event. A "guard" in it is a node's permission to serve one request. In a
+    /// time such as "1.000+1 s", the "+1" is a counter that orders the events within one millisecond
     #[arg(long, requires = "replay", conflicts_with = "json")]
     trace: bool,
-    /// Also write a page that draws the violating seed on a time axis. If only one seed runs, it is drawn in any case
+    /// Also write an HTML page that shows the run with the violation on a time axis. If only one seed runs, the page is
+    /// written even without a violation
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Limit the transcript to this partition, for example table/7/3 or zone/1/0. The page shows its leases and guards
-    /// [default for the page: that of the violation, or the first]
+    /// Limit the transcript to this partition, for example table/7/3 or zone/1/0. The HTML page shows the leases of this partition
+    /// [default for the page: the partition of the violation, or else the first partition]
     #[arg(long, hide_short_help = true, value_name = "GROUP", requires = "view")]
     group: Option<GroupId>,
     /// Limit the transcript to this process, for example node2, driver1 or store
@@ -132,7 +138,7 @@ pub(crate) struct Check {
     /// Let --save or --html replace an existing file
     #[arg(long, hide_short_help = true, requires = "file")]
     force: bool,
-    /// Maximum number of runs to shorten the schedule of a violation. 0 disables shortening
+    /// Maximum number of extra runs that search for a shorter list of faults after a violation. With 0, the list is not shortened
     #[arg(long, hide_short_help = true, value_name = "N", default_value_t = 2000)]
     shrink: u32,
     /// Also print histograms of the measured values
@@ -147,9 +153,6 @@ pub(crate) struct Check {
     #[arg(skip)]
     given: Given,
 }
-
-/// Name in messages of the scenario that has only the operations of `--do`.
-const UNNAMED: &str = "what-if";
 
 impl Check {
     pub(crate) fn run(mut self, given: Given) -> Result<(), CommandError> {
@@ -409,7 +412,7 @@ impl Check {
         } else {
             output::print(&match violation {
                 Some(violation) => violation.to_text(info),
-                None => basis.to_text(SIMULATED) + &report::to_text(info, summary),
+                None => report::to_text(info, summary) + &basis.to_last_section(SIMULATED),
             })
         }
     }
@@ -462,7 +465,7 @@ impl Check {
         };
         if self.save == self.html {
             return Err(CommandError::Usage(
-                "--html and --save name the same file: choose two".to_owned(),
+                "--html and --save name the same file: choose different names".to_owned(),
             ));
         }
         let first = scenario.for_seed(self.replay.unwrap_or(self.seeds(scenario).start));
@@ -579,7 +582,7 @@ impl Check {
 
         let shrunk = if self.shrink > 0 {
             print_message(&format!(
-                "seed {} violates an invariant: shortening its schedule",
+                "seed {} violates an invariant: searching for the faults that cause it",
                 result.seed
             ));
             shrink(&drawn, self.store.factory(), self.shrink, stop)

@@ -32,44 +32,46 @@ pub(crate) fn to_text(summary: &CampaignSummary) -> String {
     let (shown, others) = outages.split_at(outages.len().min(MAX_ROWS));
     let end = start + summary.elapsed_us / MICROS_PER_MILLI;
     let table = outage_table(shown, ("began", &since_start), end);
-    let text = format!("\noutages, as the driver has recorded them:\n{table}");
+    let text = format!("\nThe driver recorded these outages:\n{table}");
     text + &more_in_json(others.len())
 }
 
 fn describe(score: &OutageScore) -> String {
     let percent = |part: u64, all: u64| decimal(100.0 * part as f64 / all.max(1) as f64, 1);
-    let mut text = format!("Drivers recorded {}", counted(score.recorded, "outage"));
+    let mut text = format!(
+        "The drivers recorded {} in their own log.",
+        counted(score.recorded, "outage")
+    );
     if score.spurious > 0 {
         let _ = write!(
             text,
-            ", {} of them while all was served",
+            " During {} of them, all partitions were in fact served.",
             count(score.spurious)
         );
     }
     if score.without_operation > 0 {
         let _ = write!(
             text,
-            ", {} before any operation",
-            count(score.without_operation)
+            " {} ended before the first fault or other operation.",
+            counted(score.without_operation, "outage")
         );
     }
     if score.long_periods > 0 {
         let _ = write!(
             text,
-            ". They list {} % of the {} in which a partition was not served for over a second",
+            " The log covers {} % of the outages of more than a second that the checker saw.",
             percent(score.listed, score.long_periods),
-            counted(score.long_periods, "period"),
         );
     }
     if let (all @ 1.., fitting) = score.fitting() {
-        let fitting = count(fitting);
-        let all = counted(all, "cause");
         let _ = write!(
             text,
-            ". After a single operation, {fitting} of {all} fit it"
+            " In runs with a single operation, the recorded cause fits that operation for {} of {}.",
+            count(fitting),
+            counted(all, "outage")
         );
     }
-    text + "."
+    text
 }
 
 /// The long periods of runs with a single operation, by operation and cause.
@@ -84,18 +86,19 @@ fn cause_table(score: &OutageScore) -> String {
         let causes = rows.iter().map(|((action, cause), number)| match cause {
             Some(cause) if fits(*action, *cause) => format!("{cause} {number}"),
             Some(cause) => format!("{cause} {number} (!)"),
-            None => format!("not listed {number} (!)"),
+            None => format!("not recorded {number} (!)"),
         });
         let causes: Vec<_> = causes.collect();
         let names = rows.first().map(|((action, _), _)| action.name());
         let names = names.into_iter().chain(std::iter::repeat(""));
-        lines.extend(names.zip(causes.chunks(3).map(|causes| causes.join(", "))));
+        lines.extend(names.zip(causes.chunks(2).map(|causes| causes.join(", "))));
     }
     let table = Table::of(&lines)
         .left("operation", |(name, _)| (*name).to_owned())
-        .left("periods by cause; (!) does not fit", |(_, causes)| {
-            causes.clone()
-        });
+        .left(
+            "outages by recorded cause; (!) marks a mismatch",
+            |(_, causes)| causes.clone(),
+        );
     format!("\n{}", table.text())
 }
 

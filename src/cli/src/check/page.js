@@ -79,8 +79,8 @@ function makeLanes() {
 }
 
 function budgetText(bar) {
-  if (bar.budget === undefined) return 'the faults leave no way to serve';
-  return bar.budget <= bar.from ? 'no fault allows that' : `budget ${lengthText(bar.budget - bar.from)}`;
+  if (bar.budget === undefined) return 'unavoidable with these faults';
+  return bar.budget <= bar.from ? 'not justified by any fault' : `budget ${lengthText(bar.budget - bar.from)}`;
 }
 
 /** The labels of a bar, from the longest to the shortest. */
@@ -294,7 +294,7 @@ function drawViolation(ctx, height) {
   fill(ctx, 'after-end', x, 0, width, height);
   fill(ctx, 'bad', x - 0.75, 4, x + 0.75, height);
   const overlap = overlaps.at(-1);
-  const texts = overlap ? [`two servers for ${lengthText(overlap.to - overlap.from)}`, 'two servers'] : ['violation, which ends the run', 'violation'];
+  const texts = overlap ? [`two nodes serve for ${lengthText(overlap.to - overlap.from)}`, 'overlap'] : ['violation, which ends the run', 'violation'];
   const text = texts.find((text) => x + 1.15 * textWidth(text) + 5 < width);
   write(ctx, text ?? texts[1], text ? x + 5 : x - 5, 14, { ink: 'bad', weight: 600, align: text ? 'left' : 'right' });
 }
@@ -408,8 +408,8 @@ function listEvents() {
   const all = eventsInView(events);
   const listed = all.slice(-MAX_LISTED_EVENTS);
   const which = listed.length < all.length ? `The last ${listed.length} of ${all.length.toLocaleString('en')} lines` : 'The lines';
-  const about = data.group ? `, without those that concern only other partitions than ${data.group}` : '';
-  element('event-count').textContent = `${which} of the transcript in the shown time${about}. Click one to mark it in the chart.`;
+  const about = data.group ? ` Lines about partitions other than ${data.group} are left out.` : '';
+  element('event-count').textContent = `${which} of the transcript for the visible time are listed here.${about} Click a line to mark it in the chart.`;
   const buttons = listed.map((event) => {
     const button = document.createElement('button');
     button.textContent = event.line;

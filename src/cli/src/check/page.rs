@@ -67,7 +67,7 @@ impl SeedPage<'_> {
         let partitions = scenario.objects().into_values().map(u64::from).sum();
         let is_shortened = self.report.is_some_and(|report| report.shrunk.is_some());
         format!(
-            "Seed {} of {} in the model {}{}. The cluster starts with {}, {} and {}. Leases last {}, and clocks may differ by max-skew = {}.",
+            "This is seed {} of {} in the model {}{}. The cluster starts with {}, {} and {}. Leases last {}, and clocks may differ by max-skew = {}.",
             scenario.seed,
             self.info.scenario,
             scenario.model.name(),
@@ -112,7 +112,7 @@ impl SeedPage<'_> {
                 add(
                     "",
                     "Assumptions",
-                    "No assumption about clocks or restores is broken.",
+                    "The run breaks none of the protocol's assumptions about clocks or restores.",
                 );
             } else {
                 add(
@@ -150,7 +150,7 @@ impl SeedPage<'_> {
         if self.chart.omitted_events > 0 {
             let _ = write!(
                 text,
-                "To keep this page small, it leaves out {} events, first those far from faults and outages. ",
+                "To keep this page small, it leaves out {} events, starting with those that are far from faults and outages. ",
                 count(self.chart.omitted_events)
             );
         }
@@ -162,7 +162,7 @@ impl SeedPage<'_> {
             );
         }
         if !text.is_empty() {
-            text.push_str("For all details of a shorter time, add --from and --until.");
+            text.push_str("To see all details of a part of the run, add --from and --until.");
         }
         text
     }

@@ -19,9 +19,12 @@ use serde_json::{Value, json};
 use crate::build_info;
 use crate::check::{expectations, metrics, outages};
 use crate::output::{
-    self, CommandError, Context, Table, count, counted, decimal, misread_warning, short_duration,
-    wrapped_list, wrapped_text,
+    self, CommandError, Context, Table, count, counted, decimal, misread_warning, paragraph,
+    short_duration, wrapped_list, wrapped_text,
 };
+
+/// Name in messages of the scenario that has only the operations of `--do`.
+pub(crate) const UNNAMED: &str = "what-if";
 
 /// Settings and duration of a campaign.
 pub(crate) struct CampaignInfo<'a> {
@@ -63,8 +66,13 @@ pub(crate) struct ViolationReport {
     pub scenario_file: Option<Result<PathBuf, String>>,
 }
 
-/// Maximum number of lines of a violation's report. Standard error adds two.
-const MAX_LINES: usize = 23;
+/// Maximum number of lines of a violation's report, without the [`GUARD_NOTE`].
+const MAX_LINES: usize = 24;
+
+/// Explains the words of a report that mentions guards.
+const GUARD_NOTE: &str = "A guard is a node's permission to serve one request. Its fencing token is the\n\
+     time at which the lease started. In a time such as \"1.000+1 s\", the \"+1\" is a\n\
+     counter that orders the events within one millisecond.\n\n";
 
 /// Number of these lines that the faults leave to the timeline.
 const MIN_TIMELINE_LINES: usize = 5;
@@ -85,37 +93,37 @@ impl ViolationReport {
             return String::new();
         };
         let shortened = if self.shrunk.is_some() {
-            ", shortened"
+            ", shortened to what leads to the violation"
         } else {
             ""
         };
-        let head = format!(
-            "{}\nfaults of seed {}{shortened}:\n",
-            describe_violation(violation),
-            self.result.seed
-        );
+        let head = describe_violation(violation) + "\n";
+        let faults_title = format!("Faults of seed {}{shortened}:\n", self.result.seed);
         let assumptions = match self.explanation.broken_assumptions().join("; ") {
             none if none.is_empty() => {
-                "No assumption about clocks or restores is broken.".to_owned()
+                "The run breaks none of the protocol's assumptions about clocks or restores."
+                    .to_owned()
             }
-            broken => wrapped_text(&format!("BROKEN ASSUMPTION: {broken}")),
+            broken => wrapped_text(&format!(
+                "The run breaks an assumption of the protocol: {broken}."
+            )),
         };
         let subject = violation
             .group
             .map_or("the drivers".to_owned(), |group| group.to_string());
-        let middle = format!("{assumptions}\n\ntimeline of {subject}:\n");
+        let middle = format!("{assumptions}\n\nTimeline of {subject}:\n");
         let mut tail = match &self.scenario_file {
             Some(Err(why)) => wrapped_text(&format!("can't write the schedule: {why}")),
             _ => String::new(),
         };
         let _ = writeln!(
             tail,
-            "\n{}",
-            wrapped_text(&format!("replay: {}", self.replay_command(info))).replace('\n', " \\\n")
+            "\nTo see the events that led to the violation, run:\n{}",
+            wrapped_text(&self.replay_command(info)).replace('\n', " \\\n")
         );
 
         let room = MAX_LINES.saturating_sub(
-            [&head, &middle, &tail]
+            [&head, &faults_title, &middle, &tail]
                 .iter()
                 .map(|part| part.lines().count())
                 .sum(),
@@ -128,7 +136,12 @@ impl ViolationReport {
             .explanation
             .last_entries(room.saturating_sub(faults.lines().count()));
         let timeline = last_lines(entries.iter(), entries.len());
-        [head, faults, middle, timeline, tail].concat()
+        let note = if head.contains("guard") || timeline.contains("guard") {
+            GUARD_NOTE
+        } else {
+            ""
+        };
+        format!("{head}{note}{faults_title}{faults}{middle}{timeline}{tail}")
     }
 
     pub(crate) fn to_error(&self) -> CommandError {
@@ -179,7 +192,10 @@ fn last_lines<'a>(entries: impl ExactSizeIterator<Item = &'a TimelineEntry>, max
     let (mut text, omitted) = match entries.len().saturating_sub(max) {
         _ if entries.len() == 0 => ("  none\n".to_owned(), 0),
         omitted @ 1.. => (
-            format!("  {} earlier ones: see --json\n", omitted + 1),
+            format!(
+                "  ({} earlier entries are only shown with --json)\n",
+                omitted + 1
+            ),
             omitted + 1,
         ),
         0 => (String::new(), 0),
@@ -204,73 +220,84 @@ fn invariant_name(result: &RunResult) -> &'static str {
 /// With fewer faults per run, the longest outage is probably shorter than the longest possible one.
 const MIN_FAULTS: u64 = 5;
 
-const REPEAT_HINT: &str =
-    "A fault at another moment can take longer: repeat it with `every = \"61s 900ms\"`.\n";
+const REPEAT_HINT: &str = "The same fault can cause a longer outage at another moment. To try many moments,\n\
+     repeat it with `every = \"61s 900ms\"`.\n";
 
-const PLAN_HINT: &str =
-    "A fault at another moment can take longer: `leasehold plan` finds the worst one.\n";
+const PLAN_HINT: &str = "The same fault can cause a longer outage at another moment. To find the worst\n\
+     moment, use `leasehold plan`.\n";
 
-/// The report of a campaign without a violation.
-pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
-    let mut text = String::new();
-    let seconds = info.elapsed.as_secs_f64().max(1e-3);
-    let cluster_time = Duration::from_secs(summary.elapsed_us / 1_000_000);
-    let verdict = match summary.seeds {
-        0 => "interrupted during the first run",
-        _ if info.is_interrupted => "no violation before the interrupt",
-        _ if info
-            .expectations
-            .iter()
-            .any(|expectation| !expectation.is_met) =>
-        {
-            "no violation, but an expectation is NOT MET"
-        }
-        _ if omissions(info, summary).any(|(_, seeds)| seeds == summary.seeds) => {
-            "no violation, but a part was NOT CHECKED"
-        }
-        _ => "no violation",
+/// The first sentence of a report without a violation.
+fn describe_result(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
+    if summary.seeds == 0 {
+        return "The check was interrupted during the first run, so it has no result.".to_owned();
+    }
+    let reservation = if info.is_interrupted {
+        " before the check was interrupted"
+    } else if info
+        .expectations
+        .iter()
+        .any(|expectation| !expectation.is_met)
+    {
+        ", but an expectation is NOT MET"
+    } else if omissions(info, summary).any(|(_, seeds)| seeds == summary.seeds) {
+        ", but a part was NOT CHECKED"
+    } else {
+        ""
     };
+    let seeds = counted(summary.seeds, "seed");
+    match info.scenario {
+        UNNAMED => format!("No violation was found in {seeds}{reservation}."),
+        name => format!("No violation was found in {seeds} of {name}{reservation}."),
+    }
+}
+
+/// How much was simulated, and how much of it had to be free of outages.
+fn describe_extent(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
+    let mut text = paragraph(&format!(
+        "Simulated {} of cluster time in {} s on {}.",
+        short_duration(Duration::from_secs(summary.elapsed_us / 1_000_000)),
+        decimal(info.elapsed.as_secs_f64(), 1),
+        counted(info.jobs as u64, "thread"),
+    ));
     let _ = writeln!(
         text,
-        "{}: {}, {verdict}\n{} of cluster time, {}; {} s on {}\n\
-         trace {:016x}\n",
-        info.scenario,
-        counted(summary.seeds, "seed"),
-        short_duration(cluster_time),
+        "The trace of {} has the hash {:016x}.",
         counted(summary.events, "event"),
-        decimal(seconds, 1),
-        counted(info.jobs as u64, "thread"),
-        summary.trace_hash,
+        summary.trace_hash
     );
-    for (omission, seeds) in omissions(info, summary) {
-        let line = format!(
-            "NOT CHECKED in {}: {}.",
-            counted(seeds, "seed"),
-            omission.description()
-        );
-        let _ = writeln!(text, "{}", wrapped_text(&line));
-    }
     let time = summary.partition_time;
     if time.total_ms > 0 {
         let percent = decimal(time.demanded_ms as f64 * 100.0 / time.total_ms as f64, 1);
-        let _ = writeln!(
-            text,
-            "The checker demanded service for {percent} % of partition time, from the first fault\n\
-             until healing. For the rest, faults allowed an interruption."
-        );
+        text.push_str(&paragraph(&format!(
+            "From the first fault until the end of the faults, the checker required the average \
+             partition to be served for {percent} % of the time. For the rest of the time, the \
+             faults justified an outage."
+        )));
+    }
+    text
+}
+
+/// The report of a campaign without a violation. It ends with an empty line.
+pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
+    let mut text = paragraph(&describe_result(info, summary));
+    for (omission, seeds) in omissions(info, summary) {
+        text.push_str(&paragraph(&format!(
+            "In {}, the checker could not check {}.",
+            counted(seeds, "seed"),
+            omission.description()
+        )));
     }
     if summary.seeds > 0 {
-        let _ = writeln!(text, "{}", metrics::describe_outages(&summary.measures));
+        text.push_str(&metrics::describe_outages(&summary.measures));
         text.extend(
             info.catalog
                 .iter()
                 .map(|catalog| metrics::describe_by_replicas(&summary.measures, catalog)),
         );
         if let Some(node) = &info.first_driver_host {
-            let _ = writeln!(
-                text,
-                "Assumed: the driver is on {node} at first, and fails with that node."
-            );
+            text.push_str(&paragraph(&format!(
+                "The driver is assumed to start on {node}, and to fail with that node."
+            )));
         }
         text.push_str(&describe_store_majority(info, summary));
         text.push_str(&describe_misread_batches(summary));
@@ -281,6 +308,9 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Str
                 REPEAT_HINT
             });
         }
+        if !info.expectations.is_empty() {
+            let _ = write!(text, "\n{}", expectations::to_text(&info.expectations));
+        }
         text.push_str(&outages::to_text(summary));
         if info.show_objects {
             text.push_str(&metrics::describe_objects(
@@ -290,7 +320,7 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Str
         }
         let _ = writeln!(text, "\n{}", metrics::to_text(&summary.measures));
     }
-    for (title, is_fault) in [("injected faults", true), ("other operations", false)] {
+    for (title, is_fault) in [("Injected faults", true), ("Other operations", false)] {
         let operations = operation_counts(summary, |action| action.is_fault() == is_fault);
         if !operations.is_empty() {
             let _ = writeln!(text, "{title}:\n{operations}\n");
@@ -304,13 +334,13 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Str
     if !unchecked.is_empty() && summary.seeds > 0 {
         let _ = writeln!(
             text,
-            "not checked, because no event could violate them:\n{}\n",
+            "These invariants were not tested, because no event could have violated them:\n{}\n",
             wrapped_list(unchecked.into_iter().map(str::to_owned))
         );
     }
     let exempt: Vec<_> = exemptions(info.model).collect();
     if !exempt.is_empty() {
-        let title = format!("not kept by {}", info.model.name());
+        let title = format!("not promised by {}", info.model.name());
         let table = Table::of(&exempt)
             .left(&title, |(name, _)| (*name).to_owned())
             .left("reason (none of them concerns safety)", |(_, reason)| {
@@ -321,9 +351,7 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Str
     if info.show_histograms {
         text.push_str(&metrics::histograms(&summary.measures));
     }
-    text.push_str(&expectations::to_text(&info.expectations));
-
-    text
+    text + &describe_extent(info, summary) + "\n"
 }
 
 /// What was not checked, and in how many seeds. Random schedules often wait for events that do not occur.
@@ -346,7 +374,7 @@ fn describe_store_majority(info: &CampaignInfo<'_>, summary: &CampaignSummary) -
         StoreMajority::Lost => "stops",
     };
     format!(
-        "NOT SIMULATED: the store of {} {verb} if {} of {} nodes are down.\n\
+        "NOT SIMULATED: the real store of {} {verb} if {} of {} nodes are down.\n\
          All leases then lapse, until a majority of the store's nodes is up again.\n",
         info.model.name(),
         summary.measures.most_nodes_down,
@@ -394,7 +422,7 @@ fn checks_table(summary: &CampaignSummary) -> String {
     let percent = |seeds: u64| seeds as f64 * 100.0 / summary.seeds.max(1) as f64;
     Table::of(&summary.checks.iter().collect::<Vec<_>>())
         .left("invariant", |(invariant, _)| invariant.name().to_owned())
-        .right("times", |(_, (times, _))| count(*times))
+        .right("times checked", |(_, (times, _))| count(*times))
         .right("seeds", |(_, (_, seeds))| count(*seeds))
         .right("% of seeds", |(_, (_, seeds))| decimal(percent(*seeds), 1))
         .text()
@@ -435,7 +463,7 @@ pub(crate) fn describe_violation(violation: &Violation) -> String {
         "VIOLATION of {}\n{}\n{}\n",
         violation_title(violation),
         wrapped_text(&format!("{first}, but {second}.")),
-        wrapped_text(&format!("Rule: {}.", invariant.rule()))
+        wrapped_text(&format!("The rule is: {}.", invariant.rule()))
     )
 }
 

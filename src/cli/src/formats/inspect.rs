@@ -20,9 +20,11 @@ use crate::query::records::read_last_record;
 
 /// Show the parts of a stored batch or delta, and their sizes
 ///
-/// Reads a payload in any format, with or without a stored record around it, or a delta frame. The
-/// source is a file, or a data directory, also while an instance runs on it. With a data directory,
-/// the names of the groups and nodes of a delta are shown too.
+/// The command reads a batch in any format, with or without the header that leasehold stores before it. It also
+/// reads a delta, which contains only the changes since the previous batch.
+///
+/// The source is a file or a data directory, on which an instance may be running. With a data directory, the report
+/// also names the partitions and nodes that a delta refers to.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold inspect batch.bin
@@ -113,8 +115,8 @@ fn counts(breakdown: &SizeBreakdown) -> [(&'static str, &'static str, usize); 9]
     [
         ("leases", "leases", batch.len()),
         ("tables", "tables", profile.tables),
-        ("zones", "zones", profile.zones),
-        ("holes", "holes", breakdown.holes),
+        ("distribution zones", "zones", profile.zones),
+        ("gaps", "gaps", breakdown.gaps),
         ("node ids", "nodes", nodes.len()),
         ("node names", "names", names.len()),
         ("with a candidate", "candidates", profile.candidates),
@@ -327,7 +329,7 @@ impl DeltaReport {
                 change.position.map_or(String::new(), |at| at.to_string())
             })
             .only_if(wide)
-            .left("group", |change| {
+            .left("partition", |change| {
                 let group = change.group.map(|group| group.to_string());
                 group.unwrap_or_else(|| "?".to_owned())
             })

@@ -18,8 +18,8 @@ use crate::query::records::print_leases;
 
 /// Print the leases of a stored batch, one JSON object per line
 ///
-/// Reads a payload in any format, with or without a stored record around it. With --data it reads
-/// the leases of a data directory, or of the instance that runs on it.
+/// The command reads a batch in any format, with or without the header that leasehold stores before it. With
+/// --data, it reads the leases of a data directory, on which an instance may be running.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold decode batch.bin | jq .holder_name | sort | uniq -c
@@ -34,7 +34,7 @@ pub(crate) struct Decode {
     /// Fail, instead of warning, if a lease can be decoded in more than one way
     #[arg(long, conflicts_with = "data")]
     strict: bool,
-    /// Read this data directory instead of a file: its last snapshot with all later deltas
+    /// Read the leases from this data directory instead of a file
     #[arg(long, value_name = "DIR", conflicts_with_all = ["file", "format"])]
     data: Option<PathBuf>,
     /// Revision of the data directory to read [default: the newest]
@@ -61,7 +61,8 @@ impl Decode {
 
 /// Write a batch from leases, one JSON object per line
 ///
-/// Reads the output of `leasehold decode`. The dictionary of nodes follows the order of the lines.
+/// The input has the form that `leasehold decode` prints. The order of the lines can change the bytes of the batch,
+/// because nodes enter its dictionary in the order in which they first appear.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
     leasehold decode old.bin | leasehold encode --format compact -o new.bin")]
@@ -78,7 +79,7 @@ pub(crate) struct Encode {
     /// Replace an existing file
     #[arg(long)]
     force: bool,
-    /// Write a stored record: the payload after a header with format, length and checksum
+    /// Write the batch as leasehold stores it, after a header with its format, length and checksum
     #[arg(long)]
     record: bool,
 }

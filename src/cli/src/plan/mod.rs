@@ -4,6 +4,7 @@ mod page;
 mod report;
 mod side_by_side;
 mod sweep;
+mod verdict;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -22,19 +23,21 @@ use leasehold_metadata::catalog::setting::parse_bytes;
 use leasehold_metadata::config::Origin;
 use leasehold_scenario::{ProcessNames, Scenario};
 use leasehold_sim::SimulationError;
-use leasehold_sim::plan::cliffs::{Cause, lapses_without_fault};
 use leasehold_sim::plan::failures::Failure;
 use leasehold_sim::plan::margin::Margin;
 use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::{Capacity, StorageForecast};
 use leasehold_sim::plan::sweep::{Cell, Sweep};
+use leasehold_sim::plan::tolerances::{Cause, lapses_without_fault};
 use leasehold_sim::plan::trial::Trial;
 use serde_json::{Value, json};
 
 use crate::args::given::Given;
 use crate::basis::{Basis, ClusterArgs, SIMULATED};
 use crate::live;
-use crate::output::{self, CommandError, Context, StatusLineGuard, count, print_message};
+use crate::output::{
+    self, CommandError, Context, StatusLineGuard, count, paragraph, print_message,
+};
 use crate::plan::report::Report;
 
 const STORAGE: &str = "Stored bytes";
@@ -51,17 +54,22 @@ const MAX_CONCURRENT_LEASES: usize = 1_000_000;
 /// Interval of progress lines if standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Forecast lease margins, outages after failures, and stored bytes
+/// Forecast late renewals, outages after failures, and stored bytes
 ///
-/// The cluster is that of a data directory, of a scenario without its faults, or of the flags. The
-/// report shows how much time is left on a lease at its renewal, at which latency, pause, clock skew
-/// and loss leases begin to lapse, what the crash of a node, a driver or an availability zone and a
-/// planned stop cost, and when the store reaches its limits. --sweep compares many settings instead.
+/// The report begins with a verdict. It says whether leases are renewed in time, how long the crash
+/// of a node interrupts the service, and whether the store's limits are exceeded.
+///
+/// The details follow. They show how much latency, clock skew and message loss the cluster
+/// tolerates, and what happens if a driver or a whole availability zone fails. To compare many values
+/// of a setting instead, use --sweep.
+///
+/// You can describe the cluster with flags, or read it from a data directory, a running driver or a
+/// scenario. The faults of a scenario are ignored.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  leasehold plan                                   25,000 leases, by default
+  leasehold plan                                   a cluster with 25,000 leases
   leasehold plan --data mine --tables-per-day 20   a stored cluster that grows
-  leasehold plan --model ignite-3,leasehold        both under the same failures
+  leasehold plan --model ignite-3,leasehold        two models side by side
   leasehold plan --model ignite-3 --sweep detection=2s..30s
   leasehold plan --store-latency p50=8ms,p99=900ms,max=3s --clock-skew 50ms
   leasehold store-bench --store sled --json > disk.json
@@ -69,15 +77,15 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
   leasehold plan --sweep lease-interval=2s..30s,store-latency=1ms..2s \\
       --html plan.html")]
 pub(crate) struct Plan {
-    /// Scenario with the settings: a built-in name (see `leasehold scenarios`) or a file
+    /// Take the settings from this scenario: a built-in name (see `leasehold scenarios`) or a file
     scenario: Option<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// The nodes of an availability zone, which fail together. Can be repeated. A stored cluster keeps its replicas, a new one spreads
-    /// them over these zones [default: the zones of the cluster; without any, every third node fails]
+    /// Nodes that form an availability zone and fail together. Repeat the flag for each availability zone. A stored cluster
+    /// keeps its replicas where they are, and a new cluster spreads them [default: the cluster's availability zones, or else every third node]
     #[arg(long, value_name = "NODE,…", conflicts_with = "sweep")]
     availability_zone: Vec<String>,
-    /// Also show a pause of a node that lasts this long [default with ignite-3: 10s]
+    /// Also simulate a node that pauses for this long [default with ignite-3: 10s]
     #[arg(long, value_name = "DURATION", value_parser = parse_pause, conflicts_with = "sweep")]
     pause: Option<u64>,
     /// Print JSON
@@ -88,27 +96,27 @@ pub(crate) struct Plan {
     #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "DURATION", value_parser = humantime::parse_duration,
           default_value = "10d", conflicts_with_all = ["data", "url"])]
     age: Duration,
-    /// Number of new tables per day, for the dates at which limits are reached
+    /// Number of new tables per day. The report then says on which date the store's limits are reached
     #[arg(long, help_heading = STORAGE, value_name = "N", value_parser = parse_rate, conflicts_with = "sweep")]
     tables_per_day: Option<f64>,
-    /// The same for new zones, in a cluster in which only zones have leases
+    /// Number of new distribution zones per day, for a cluster in which only distribution zones have leases
     #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "N", value_parser = parse_rate, conflicts_with = "sweep")]
     zones_per_day: Option<f64>,
-    /// Largest request that the store accepts [default: etcd's 1.5MiB; with ignite-3 no limit]
+    /// Largest request that the store accepts [default: etcd's 1.5MiB, or no limit with ignite-3]
     #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes, conflicts_with = "sweep")]
     max_request_bytes: Option<u64>,
-    /// Largest size of the store [default: etcd's 2GiB; with ignite-3 no limit]
+    /// Largest size of the store [default: etcd's 2GiB, or no limit with ignite-3]
     #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes, conflicts_with = "sweep")]
     quota_bytes: Option<u64>,
 
-    /// Compare ranges of one or two of lease-interval, max-skew, detection, store-latency and network-delay. A
-    /// range has N values, by default 8, which grow by a constant factor
+    /// Compare many values of one or two settings. NAME is lease-interval, max-skew, detection, store-latency or network-delay. Each
+    /// range has N values (8 by default), which grow by a constant factor
     #[arg(long, help_heading = SWEEP, value_name = "NAME=FROM..TO[:N],…", conflicts_with = "retain")]
     sweep: Option<Sweep>,
-    /// Print CSV, a line for each combination
+    /// Print CSV, with one line for each combination
     #[arg(long, help_heading = SWEEP, requires = "sweep", conflicts_with = "json")]
     csv: bool,
-    /// Also write a page with a heat map and a chart
+    /// Also write an HTML page with a heat map and a chart
     #[arg(long, help_heading = SWEEP, value_name = "FILE", requires = "sweep")]
     html: Option<PathBuf>,
     /// Let --html replace an existing file
@@ -202,7 +210,7 @@ impl Plan {
             .map(|(basis, trial)| self.report(basis, trial, self.failures(trial, trials)?));
         match (&reports.collect::<Result<Vec<_>, _>>()?[..], self.json) {
             ([report], true) => output::print_json(&report.to_json()),
-            ([report], false) => output::print(&report.to_text()),
+            ([report], false) => output::print(&report_text(report)),
             (reports, true) => {
                 let models: Value = reports.iter().map(Report::to_json).collect();
                 output::print_json(&json!({ "models": models }))
@@ -237,8 +245,8 @@ impl Plan {
                 None => wall_clock() / MICROS_PER_MILLI,
             },
             margin: Margin::of(trial, &hour),
-            cliffs: simulate_all(trial, "cliffs", &Cause::ALL, &|cause| {
-                cause.find_cliff(trial)
+            tolerances: simulate_all(trial, "tolerances", &Cause::ALL, &|cause| {
+                cause.find_tolerance(trial)
             })?,
             failures: simulate_all(trial, "failures", &failures, &|failure| failure.cost(trial))?,
             storage: StorageForecast::of(trial, &hour, capacity),
@@ -248,7 +256,7 @@ impl Plan {
     /// The given limits or those of the model, and the growth that adds leases.
     fn capacity(&self, scenario: &Scenario) -> Result<Capacity, CommandError> {
         if self.zones_per_day.is_some() && scenario.cluster.tables > 0 {
-            let why = "--zones-per-day needs a cluster in which only zones have leases: use --tables-per-day";
+            let why = "--zones-per-day needs a cluster in which only distribution zones have leases: use --tables-per-day";
             return Err(CommandError::Usage(why.to_owned()));
         }
         let defaults = scenario.model.defaults(scenario.cluster.nodes);
@@ -333,7 +341,10 @@ impl Plan {
             "retain" => false,
             name => !is_swept(name),
         });
-        let settings = basis.to_text(&fixed) + &report::describe_cluster(trial);
+        let mut statements = verdict::of_sweep(basis, sweep, &cells);
+        statements.extend(verdict::assumptions(basis, &fixed));
+        let mut verdict: Vec<_> = statements.iter().map(|text| paragraph(text)).collect();
+        verdict.push(report::misread_warning(trial));
         // Each output is made even if the other one fails.
         let written = self.html.as_ref().map_or(Ok(()), |file| {
             let values: Vec<_> = basis
@@ -342,12 +353,12 @@ impl Plan {
                 .collect();
             let mut lines = vec![
                 report::describe_cluster(trial),
-                values.join(" · ") + " (* assumed)",
+                values.join(" · ") + " (* means assumed)",
             ];
             lines.extend(basis.notes(&fixed));
             output::write_file(
                 file,
-                page::to_html(&lines, sweep, &cells).as_bytes(),
+                page::to_html(&verdict, &lines, sweep, &cells).as_bytes(),
                 self.force,
             )
         });
@@ -357,7 +368,13 @@ impl Plan {
                 output::print_json(&basis.add_to_json(&fixed, json))
             }
             (_, true) => output::print(&sweep::to_csv(&cells)),
-            _ => output::print(&(settings + &sweep::to_text(sweep, &cells))),
+            _ => output::print(&format!(
+                "{}{}\n{}{}",
+                verdict.concat(),
+                sweep::to_text(sweep, &cells),
+                report::describe_cluster(trial),
+                basis.to_last_section(&fixed)
+            )),
         })
     }
 }
@@ -424,4 +441,13 @@ fn parse_pause(text: &str) -> Result<u64, String> {
         .ok()
         .filter(|millis| (1..=600_000).contains(millis));
     pause.ok_or_else(|| "expected a time from 1ms to 10m".to_owned())
+}
+
+/// The whole text of a forecast for one model.
+fn report_text(report: &Report<'_>) -> String {
+    let mut cluster = report::describe_cluster(report.trial);
+    if let Some(assumptions) = verdict::assumptions(report.basis, SIMULATED) {
+        cluster += &paragraph(&assumptions);
+    }
+    [verdict::of_report(report), cluster, report.details()].join("\n")
 }

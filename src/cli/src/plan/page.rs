@@ -12,13 +12,19 @@ use crate::plan::sweep::{TIGHT, errors, recommendation};
 /// Minimum vertical distance between the labels of two rows in the chart, percent of its height.
 const LABEL_DISTANCE: f64 = 4.0;
 
-pub(crate) fn to_html(settings: &[String], sweep: &Sweep, cells: &[Cell]) -> String {
+pub(crate) fn to_html(
+    verdict: &[String],
+    settings: &[String],
+    sweep: &Sweep,
+    cells: &[Cell],
+) -> String {
     let errors = errors(cells).into_iter().map(|error| {
         format!(
             "<li><i class='invalid'></i>Invalid: {}.</li>",
             escape(error)
         )
     });
+    let settings: Vec<_> = settings.iter().map(|line| escape(line)).collect();
     let parts = [
         ("{tight}", TIGHT.to_owned()),
         ("{sensible}", recommendation(sweep).to_owned()),
@@ -26,6 +32,7 @@ pub(crate) fn to_html(settings: &[String], sweep: &Sweep, cells: &[Cell]) -> Str
         ("{heat map}", heat_map(sweep, cells)),
         ("{chart}", chart(sweep, cells)),
         ("{choices}", choices(cells)),
+        ("{settings}", settings.join("<br>")),
     ];
     let sections = parts.iter().fold(
         include_str!("page.html").to_owned(),
@@ -33,7 +40,7 @@ pub(crate) fn to_html(settings: &[String], sweep: &Sweep, cells: &[Cell]) -> Str
     );
     let page = Page {
         title: "leasehold plan",
-        lines: settings,
+        lines: verdict,
         style: include_str!("page.css"),
         sections: &sections,
     };
@@ -104,7 +111,7 @@ fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
     let position =
         |cell: &Cell| values(cell).map(|(x, y)| (100.0 * x / width, 100.0 - 100.0 * y / height));
     let mut svg =
-        "<svg role='img' aria-label='Bytes per day over the outage after a node crashes'>"
+        "<svg role='img' aria-label='Bytes per day, plotted against the outage after a node crashes'>"
             .to_owned();
     for tick in ticks(width) {
         svg += &x_tick(100.0 * tick / width, &format!("{tick} s"));
@@ -171,7 +178,7 @@ fn choices(cells: &[Cell]) -> String {
         html += &table_row("td", &values);
     }
     if html.is_empty() {
-        html.push_str("<tr><td>None in these ranges. Try longer lease intervals.</td></tr>");
+        html.push_str("<tr><td>No combination in these ranges has enough time to spare. Try longer lease intervals.</td></tr>");
     }
     html
 }
@@ -189,7 +196,10 @@ fn figures(cell: &Cell) -> Vec<(String, String)> {
             cell.node_outage_us
                 .map(|micros| format!("{:.1} s", micros as f64 / 1e6)),
         ),
-        ("per day", cell.bytes_per_day.map(|size| bytes(size as f64))),
+        (
+            "stored per day",
+            cell.bytes_per_day.map(|size| bytes(size as f64)),
+        ),
     ];
     let settings = cell
         .point
@@ -209,7 +219,12 @@ fn describe(cell: &Cell) -> String {
     let lines = figures(cell)
         .into_iter()
         .map(|(name, value)| format!("{name}: {value}\n"));
-    lines.collect::<String>() + class(cell)
+    let verdict = if cell.is_recommended {
+        "recommended"
+    } else {
+        class(cell)
+    };
+    lines.collect::<String>() + verdict
 }
 
 fn class(cell: &Cell) -> &'static str {

@@ -8,23 +8,23 @@ use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_metadata::catalog::duration::millis_text;
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_scenario::StoreMajority;
-use leasehold_sim::plan::cliffs::{Cause, Cliff};
 use leasehold_sim::plan::experiment::Impact;
 use leasehold_sim::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost, OutageRange};
 use leasehold_sim::plan::margin::{Margin, Term};
 use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::{Crossing, DAY_MS, FormatCost, StorageForecast};
+use leasehold_sim::plan::tolerances::{Cause, Tolerance};
 use leasehold_sim::plan::trial::Trial;
 use serde_json::{Value, json};
 
-use crate::basis::{Basis, SIMULATED};
+use crate::basis::{Basis, SIMULATED, object_noun};
 use crate::output::{
-    self, Table, bytes, count, counted, decimal, first_names, short_duration, table, utc,
-    wrapped_list, wrapped_text,
+    self, Table, bytes, count, counted, decimal, first_names, paragraph, short_duration, table,
+    utc, wrapped_list,
 };
 
 /// No date is printed for a limit that is further away: 100 years.
-const MAX_DAYS: f64 = 36_525.0;
+pub(crate) const MAX_DAYS: f64 = 36_525.0;
 
 /// Longer node names are printed below the table of failures.
 const MAX_NAME_WIDTH: usize = 14;
@@ -35,8 +35,50 @@ const MAX_OBJECT_WIDTH: usize = 12;
 /// Name of the row below a failure for the partitions that can't fail over.
 pub(crate) const WITHOUT_FAILOVER: &str = "  can't fail over";
 
-/// Names of the [`outage_terms`].
-pub(crate) const TERMS: [&str; 4] = ["detection", "rest of the lease", "skew", "negotiation"];
+/// Names of the [`outage_parts`].
+pub(crate) const PART_NAMES: [&str; 4] =
+    ["detection", "rest of the lease", "clock skew", "new lease"];
+
+pub(crate) const MARGIN: Section = Section {
+    title: "Time to spare at each renewal",
+    introduction: "The margin is the time that a renewal has to spare. If a renewal is delayed by \
+                   more, the lease can lapse: it expires although its holder is running.",
+};
+
+pub(crate) const TOLERANCES: Section = Section {
+    title: "What the cluster tolerates",
+    introduction: "Each disturbance was increased on its own until the first lease lapsed. A clock \
+                   skew above max-skew is unsafe even if no lease lapses.",
+};
+
+pub(crate) const OUTAGES: Section = Section {
+    title: "Outages after a failure",
+    introduction: "The length of an outage depends on the moment of the failure, so each failure \
+                   was simulated at its best and at its worst moment.",
+};
+
+pub(crate) const OUTAGE_PARTS: Section = Section {
+    title: "Longest outage, and what it consists of",
+    introduction: "First the failure must be detected. Then the old lease must expire, even on \
+                   the slowest clock. Finally a node is offered a new lease and accepts it.",
+};
+
+/// The start of a part of the report.
+pub(crate) struct Section {
+    pub title: &'static str,
+    pub introduction: &'static str,
+}
+
+impl Section {
+    pub(crate) fn to_text(&self) -> String {
+        heading(self.title) + &paragraph(self.introduction) + "\n"
+    }
+}
+
+/// An underlined title.
+pub(crate) fn heading(title: &str) -> String {
+    format!("{title}\n{}\n", "-".repeat(title.len()))
+}
 
 pub(crate) struct Report<'a> {
     pub basis: &'a Basis,
@@ -44,7 +86,7 @@ pub(crate) struct Report<'a> {
     /// Time of the cluster's state, milliseconds since the Unix epoch.
     pub now_ms: u64,
     pub margin: Margin,
-    pub cliffs: Vec<Cliff>,
+    pub tolerances: Vec<Tolerance>,
     /// Empty if leases lapse without a failure.
     pub failures: Vec<FailureCost>,
     pub storage: StorageForecast,
@@ -56,7 +98,7 @@ impl Report<'_> {
             "settings": settings_to_json(self.trial),
             "time_ms": self.now_ms,
             "margin": self.margin,
-            "cliffs": self.cliffs,
+            "tolerances": self.tolerances,
             "failures": self.failures,
             "configuration_keys": self.trial.scenario.model.configuration_keys(),
             "not_simulated": ForecastRules::of(self.trial.scenario.model).not_simulated,
@@ -66,16 +108,19 @@ impl Report<'_> {
         self.basis.add_to_json(SIMULATED, report)
     }
 
-    pub(crate) fn to_text(&self) -> String {
-        [
-            self.basis.to_text(SIMULATED) + &describe_cluster(self.trial),
-            self.margin(),
-            self.cliffs(),
-            self.failures(),
-            self.sizes() + &misread_warning(self.trial),
-            self.limits(),
-        ]
-        .join("\n")
+    /// The sections that follow the verdict.
+    pub(crate) fn details(&self) -> String {
+        let mut sections = vec![
+            MARGIN.to_text() + &self.margin(),
+            TOLERANCES.to_text() + &self.tolerances(),
+        ];
+        sections.extend(self.failures());
+        sections.extend([
+            heading("Bytes stored") + &self.sizes(),
+            heading("When the store's limits are exceeded") + &self.limits(),
+            self.basis.to_last_section(SIMULATED),
+        ]);
+        sections.join("\n")
     }
 
     fn margin(&self) -> String {
@@ -88,17 +133,17 @@ impl Report<'_> {
         )];
         for (term, time) in margin.terms_us {
             let name = match term {
-                Term::RenewalPoint => "renewal point, half of it",
-                Term::Tick => "wait for the next tick",
-                Term::Network => "network, driver to store",
-                Term::Store => "store, slowest write",
+                Term::RenewalPoint => "wait until the renewal is due",
+                Term::Tick => "wait for the driver's next tick",
+                Term::Network => "message from the driver to the store",
+                Term::Store => "slowest write of the store",
                 Term::ClockSkew => "allowed clock skew",
             };
             rows.push((
                 format!("- {name}"),
                 time as i64,
                 if term == margin.largest_term {
-                    "<- costs most"
+                    "(limits the margin most)"
                 } else {
                     ""
                 },
@@ -108,27 +153,29 @@ impl Report<'_> {
             "= margin".to_owned(),
             margin.left_us,
             if margin.left_us < margin.delivery_us as i64 {
-                "leases can lapse"
+                "(leases can lapse)"
             } else {
                 ""
             },
         ));
         let sum = Table::of(&rows)
-            .left("MARGIN of a renewal", |(name, ..)| name.clone())
-            .right("", |(_, time, _)| format!("{:.3} s", *time as f64 / 1e6))
+            .left("  step", |(name, ..)| name.clone())
+            .right("time", |(_, time, _)| {
+                format!("{:.3} s", *time as f64 / 1e6)
+            })
             .left("", |(.., note)| (*note).to_owned());
         let result = if margin.has_lapsed {
             format!(
-                "leases LAPSED: not served for {} of the time",
+                "partitions were not served for {} of the time",
                 percent(margin.unserved_percent)
             )
         } else {
             "no lease lapsed".to_owned()
         };
         format!(
-            "{}The renewal then takes up to {} to reach the holder.\n\
-             In a simulated hour {result}.\n\
-             The longest tolerated stall of driver or store is {}.\n\
+            "{}\nA stored renewal takes up to {} more to reach the holder.\n\
+             In a simulated hour, {result}.\n\
+             A stall of the driver or the store can cause a lapse if it exceeds {}.\n\
              The store gets {} writes a day.\n",
             sum.text(),
             seconds(margin.delivery_us),
@@ -137,33 +184,30 @@ impl Report<'_> {
         )
     }
 
-    fn cliffs(&self) -> String {
+    fn tolerances(&self) -> String {
         let network = &self.trial.scenario.network;
-        let row = |cliff: &Cliff| {
-            let assumed = match cliff.cause {
+        let row = |tolerance: &Tolerance| {
+            let assumed = match tolerance.cause {
                 Cause::StoreLatency => seconds(network.store_p99_us()),
                 Cause::NetworkDelay => seconds(network.max_us),
                 Cause::ClockSkew => seconds(self.trial.clock_skew_ms() * MICROS_PER_MILLI),
                 Cause::DriverPause | Cause::MessageLoss => String::new(),
             };
-            let (name, limit) = describe_cliff(cliff);
+            let (name, limit) = describe_tolerance(tolerance);
             vec![name, assumed, limit]
         };
         table(
-            &["CLIFFS", "assumed", "first lease lapses at"],
-            self.cliffs.iter().map(row),
-        ) + "A clock skew above max-skew is unsafe, even if no lease lapses.\n"
+            &["disturbance", "in this forecast", "first lease lapses at"],
+            self.tolerances.iter().map(row),
+        )
     }
 
-    fn failures(&self) -> String {
-        let Some((kind, id)) = self
-            .trial
-            .largest_object()
-            .filter(|_| !self.failures.is_empty())
-        else {
-            return "FAILURES are not simulated: at the store's p99, leases lapse without any.\n"
-                .to_owned();
-        };
+    /// `None` if no failure was simulated.
+    fn failures(&self) -> Option<String> {
+        if self.failures.is_empty() {
+            return None;
+        }
+        let (kind, id) = self.trial.largest_object()?;
         let name = self.trial.state.catalog.object_name((kind, id));
         let name = if name.chars().count() <= MAX_OBJECT_WIDTH {
             name
@@ -172,7 +216,7 @@ impl Report<'_> {
         };
         let largest = format!("{name}\nback after");
         let header = [
-            "FAILURES",
+            "failure",
             "partitions\nnot served",
             "outage\nat best",
             "outage\nat worst",
@@ -188,18 +232,23 @@ impl Report<'_> {
         let terms = self.named_failures().map(|(name, cost)| {
             [name]
                 .into_iter()
-                .chain(outage_terms(&cost.outage.worst))
+                .chain(outage_parts(&cost.outage.worst))
                 .collect()
         });
-        format!(
-            "{}Shown are the busiest node and the largest {kind}, by leases that can fail over.\n{}{}\n{}{}\n{}",
-            table(&header, outages),
-            self.store_notes(),
-            self.failure_notes(),
-            table(&[&["TERMS, at worst"][..], &TERMS].concat(), terms),
+        let noun = object_noun(kind);
+        let legend = paragraph(&format!(
+            "The last two columns count from the failure. The rows show the busiest node, and \
+             {name} is the largest {noun}. Both were chosen by their number of leases that can \
+             fail over to another node."
+        ));
+        let sections = [
+            OUTAGES.to_text() + &table(&header, outages),
+            legend + &self.store_notes() + &self.failure_notes(),
+            OUTAGE_PARTS.to_text() + &table(&[&["failure"][..], &PART_NAMES].concat(), terms),
+            configuration_keys(self.trial),
             model_notes(std::slice::from_ref(self)),
-            configuration_keys(self.trial)
-        )
+        ];
+        Some(sections.join("\n"))
     }
 
     /// The failures with their names in tables.
@@ -207,9 +256,9 @@ impl Report<'_> {
         self.failures.iter().enumerate().map(|(index, cost)| {
             let name = match &cost.failure {
                 Failure::DriverWithStandby => "driver, with a standby".to_owned(),
-                Failure::OnlyDriver => format!("only driver, for {} s", DRIVER_DOWNTIME.as_secs()),
+                Failure::OnlyDriver => format!("only driver down {} s", DRIVER_DOWNTIME.as_secs()),
                 Failure::Pause { pause_ms, .. } => {
-                    format!("node paused, {} s", *pause_ms as f64 / 1e3)
+                    format!("node paused for {} s", *pause_ms as f64 / 1e3)
                 }
                 Failure::PlannedStop { .. } => "planned stop of a node".to_owned(),
                 Failure::Nodes { nodes } => match short_name(nodes) {
@@ -232,29 +281,20 @@ impl Report<'_> {
     pub(crate) fn store_notes(&self) -> String {
         let model = self.trial.scenario.model.name();
         let notes = self.named_failures().filter_map(|(name, cost)| {
-            let (verb, condition) = match cost.store_majority {
+            let consequence = match cost.store_majority {
                 StoreMajority::Kept => return None,
-                StoreMajority::Uncertain => (
-                    "can stop",
-                    "if half of its nodes are down, which is not simulated",
+                StoreMajority::Uncertain => format!(
+                    "can stop the store of {model}, if it hits half of the store's voters. All \
+                     leases would then lapse, which is not simulated"
                 ),
-                StoreMajority::Lost => ("stops", "because half of its nodes or more are down"),
+                StoreMajority::Lost => format!(
+                    "stops the store of {model}, because at least half of the store's voters are \
+                     down. All leases then lapse"
+                ),
             };
-            Some(format!(
-                "{name} {verb} the store of {model}:\n  all leases lapse {condition}\n"
-            ))
+            Some(paragraph(&format!("The failure \"{name}\" {consequence}.")))
         });
-        let (mut notes, scenario): (String, _) = (notes.collect(), &self.basis.scenario);
-        if scenario.world_rules().store_runs_on_nodes && !scenario.can_replace_driver() {
-            let voters = scenario
-                .known_voters()
-                .map_or("a voter".to_owned(), |voters| voters.join(" or "));
-            let note = format!(
-                "NO STANDBY in {model}: that needs 3 voters of the store. While {voters} is down, no partition is served."
-            );
-            let _ = writeln!(notes, "{}", wrapped_text(&note));
-        }
-        notes
+        notes.collect()
     }
 
     /// The nodes of the failures, the partitions that lose their replicas, and what is assumed about both.
@@ -266,30 +306,30 @@ impl Report<'_> {
                 continue;
             };
             if short_name(nodes).is_none() {
-                let items = [format!("{name}:")]
+                let items = [format!("Nodes in \"{name}\":")]
                     .into_iter()
                     .chain(nodes.iter().map(|node| node.to_string()));
                 let _ = writeln!(notes, "{}", wrapped_list(items));
             }
             for (partitions, what) in [
                 (cost.without_replica, "without any replica"),
-                (cost.without_majority, "without a majority"),
+                (
+                    cost.without_majority,
+                    "without a majority of their replicas",
+                ),
             ] {
                 if partitions > 0 {
-                    let _ = writeln!(
-                        notes,
-                        "{name} leaves {} {what}",
+                    notes.push_str(&paragraph(&format!(
+                        "The failure \"{name}\" leaves {} {what}.",
                         counted(partitions as u64, "partition")
-                    );
+                    )));
                 }
             }
             if !cost.objects_without_failover.is_empty() {
                 let objects = first_names(&cost.objects_without_failover);
-                let _ = writeln!(
-                    notes,
-                    "{}",
-                    wrapped_text(&format!("Those that can't fail over are in {objects}."))
-                );
+                notes.push_str(&paragraph(&format!(
+                    "The partitions that can't fail over are in {objects}."
+                )));
             }
         }
         let mut ranges = self
@@ -297,7 +337,7 @@ impl Report<'_> {
             .iter()
             .flat_map(|failure| failure.without_failover.into_iter().chain([failure.outage]));
         if ranges.any(|range| range.worst.lost > 0) {
-            notes.push_str("An outage with no end lasts until the restart of the failed nodes.\n");
+            notes.push_str("An outage with no end lasts until the failed nodes are restarted.\n");
         }
         if self
             .failures
@@ -305,7 +345,7 @@ impl Report<'_> {
             .any(|failure| failure.without_majority > 0)
         {
             notes.push_str(
-                "Partitions without a majority can't commit in a database, even with a lease.\n",
+                "In a database, a partition without a majority can't commit, even with a lease.\n",
             );
         }
         let cluster = self.trial.scenario.cluster;
@@ -317,7 +357,7 @@ impl Report<'_> {
             };
             let _ = writeln!(
                 notes,
-                "Assumed: an availability zone has {zone} (see --availability-zone)."
+                "An availability zone is assumed to have {zone} (--availability-zone)."
             );
         }
         let catalog = &self.trial.state.catalog;
@@ -327,7 +367,7 @@ impl Report<'_> {
             let replicas = counted(cluster.replicas.into(), "replica");
             let _ = writeln!(
                 notes,
-                "Assumed: {replicas} per partition, placed regardless of availability zones."
+                "Each partition is assumed to have {replicas}, regardless of availability zones."
             );
         }
         notes
@@ -340,39 +380,37 @@ impl Report<'_> {
         let rules = self.trial.scenario.rules();
         let size = |size: u64| bytes(size as f64);
         let mut text = Table::of(&storage.formats)
-            .left("BYTES stored\n* is in use", format_name)
-            .right("renewal,\nnow", |cost| size(cost.bytes_per_renewal))
+            .left("format (* in use)", format_name)
+            .right("one\nrenewal", |cost| size(cost.bytes_per_renewal))
             .right("next\nday", |cost| size(cost.bytes_per_day))
             .right("next\n30 days", |cost| size(cost.bytes_per_month))
             .right(&retained, |cost| size(cost.bytes_retained))
-            .right("SENT,\nnext day", |cost| size(cost.sent_bytes_per_day))
+            .right("sent in\nnext day", |cost| size(cost.sent_bytes_per_day))
             .only_if(rules.sends_previous_batch)
             .text();
         let renewals = decimal(storage.renewals_per_day, 0);
         let _ = writeln!(
             text,
-            "{renewals} renewals a day. The store grows until its history is complete."
+            "\nThere are {renewals} renewals a day. The store only keeps the history shown here."
         );
-        let _ = if ForecastRules::of(self.trial.scenario.model).stores_size_rows {
-            writeln!(
-                text,
-                "Keys, size rows and heartbeats add {} a day, up to {} after {}.",
+        if ForecastRules::of(self.trial.scenario.model).stores_size_records {
+            text.push_str(&paragraph(&format!(
+                "Keys and bookkeeping add {} of writes a day. After {}, they take up a constant {}.",
                 size(storage.overhead_bytes_per_day),
+                short_duration(store.retain_sizes.max(store.retain)),
                 size(storage.overhead_bytes_retained),
-                short_duration(store.retain_sizes.max(store.retain))
-            )
+            )));
         } else {
-            writeln!(
-                text,
-                "Only batches are counted, no keys and no other data of the store."
-            )
-        };
-        if rules.sends_previous_batch {
-            let _ = writeln!(
-                text,
-                "A request has the old and the new batch. Requests per renewal: {:.1}.",
-                storage.requests_per_batch
+            text.push_str(
+                "Only the batches are counted, without keys or other data in the store.\n",
             );
+        }
+        if rules.sends_previous_batch {
+            text.push_str(&paragraph(&format!(
+                "More is sent than stored, because a request contains both the old and the new \
+                 batch. A renewal takes {:.1} requests on average.",
+                storage.requests_per_batch
+            )));
         }
         text
     }
@@ -380,10 +418,11 @@ impl Report<'_> {
     pub(crate) fn limits(&self) -> String {
         let capacity = &self.storage.capacity;
         let scenario = &self.trial.scenario;
-        let objects = if scenario.cluster.tables == 0 {
-            "zones"
+        let objects = growing_objects(self.trial);
+        let growth_flag = if scenario.cluster.tables == 0 {
+            "--zones-per-day"
         } else {
-            "tables"
+            "--tables-per-day"
         };
         let header = |name, limit: Option<u64>| {
             let date = capacity.tables_per_day.map_or("", |_| ", date");
@@ -392,7 +431,7 @@ impl Report<'_> {
                 bytes(limit.unwrap_or(0) as f64)
             )
         };
-        let request = header("request", capacity.max_request_bytes);
+        let request = header("request limit", capacity.max_request_bytes);
         let quota = header("quota", capacity.quota_bytes);
         let cell = |crossing: Option<Crossing>| {
             crossing
@@ -401,43 +440,44 @@ impl Report<'_> {
         };
         let mut text = match capacity.max_request_bytes.or(capacity.quota_bytes) {
             None => {
-                "LIMITS of the store: none. Set yours with --max-request-bytes or --quota-bytes.\n"
+                "No limits are set. You can set them with --max-request-bytes or --quota-bytes.\n"
                     .to_owned()
             }
-            Some(_) => Table::of(&self.storage.formats)
-                .left("LIMITS of the store\nare exceeded with", format_name)
-                .right(&request, |cost| cell(cost.request_limit))
-                .only_if(capacity.max_request_bytes.is_some())
-                .right(&quota, |cost| cell(cost.quota))
-                .only_if(capacity.quota_bytes.is_some())
-                .text(),
+            Some(_) => {
+                Table::of(&self.storage.formats)
+                    .left("format (* in use)", format_name)
+                    .right(&request, |cost| cell(cost.request_limit))
+                    .only_if(capacity.max_request_bytes.is_some())
+                    .right(&quota, |cost| cell(cost.quota))
+                    .only_if(capacity.quota_bytes.is_some())
+                    .text()
+                    + "\n"
+            }
         };
         if scenario.has_only_zone_leases() {
-            text.push_str("New tables add no leases: they share those of their zones.\n");
+            text.push_str(
+                "New tables add no leases, because they use the leases of a distribution zone.\n",
+            );
         }
         let Some(rate) = capacity.tables_per_day else {
-            return format!("{text}For growth and dates, add --{objects}-per-day N.\n");
+            return format!("{text}To get dates for a growing cluster, add {growth_flag} N.\n");
         };
-        let _ = writeln!(
-            text,
-            "New {objects} per day, from {}: {rate}.",
+        text.push_str(&paragraph(&format!(
+            "The number of {objects} grows by {rate} a day, starting on {}.",
             date(self.now_ms)
-        );
+        )));
         if let Some(chosen) = self.storage.chosen() {
             let size =
                 chosen.bytes_per_renewal as f64 + 365.0 * rate * chosen.bytes_per_further_table;
-            let _ = writeln!(text, "A year later, a renewal stores {}.", bytes(size));
+            let _ = writeln!(text, "A year later, a renewal will store {}.", bytes(size));
         }
         text
     }
 
     fn crossing(&self, crossing: Crossing) -> String {
         match (crossing.tables.map(count), crossing.after_days) {
-            (None, None | Some(0.0)) => "ALREADY".to_owned(),
-            (None, Some(days)) => format!(
-                "FULL after {}",
-                short_duration(Duration::from_secs((days * DAY_MS / 1e3).ceil() as u64))
-            ),
+            (None, None | Some(0.0)) => "already exceeded".to_owned(),
+            (None, Some(days)) => format!("full after {}", days_text(days)),
             (Some(tables), None) => tables,
             (Some(tables), Some(days)) if days > MAX_DAYS => format!("{tables}, >100 years"),
             (Some(tables), Some(days)) => {
@@ -453,35 +493,35 @@ pub(crate) fn misread_warning(trial: &Trial) -> String {
         None => return String::new(),
         Some(0) => "the present batch".to_owned(),
         Some(1) => {
-            "a batch in which a restarted node has a new lease, such as that of a new table, \
-                    and still an old one"
+            "this can happen if a restarted node gets a new lease, for example of a new table, \
+             while it still has an old lease"
                 .to_owned()
         }
         Some(restarts) => format!(
-            "a batch in which {restarts} restarted nodes have new leases, such as those of new tables, \
-             and still old ones"
+            "this can happen if {restarts} restarted nodes get new leases, for example of new \
+             tables, while they still have old leases"
         ),
     };
-    format!("\n{}\n", output::misread_warning(&when))
+    output::misread_warning(&when) + "\n"
 }
 
-/// The name of a cliff's cause, and where leases begin to lapse.
-pub(crate) fn describe_cliff(cliff: &Cliff) -> (String, String) {
-    let name = match cliff.cause {
+/// The name of a tolerance's cause, and where leases begin to lapse.
+pub(crate) fn describe_tolerance(tolerance: &Tolerance) -> (String, String) {
+    let name = match tolerance.cause {
         Cause::StoreLatency => "store latency",
         Cause::DriverPause => "pause of the driver",
         Cause::NetworkDelay => "network delay, one way",
         Cause::ClockSkew => "clock skew of a node",
-        Cause::MessageLoss => "messages lost, for an hour",
+        Cause::MessageLoss => "message loss during an hour",
     };
-    let value = |value| match cliff.cause {
+    let value = |value| match tolerance.cause {
         Cause::MessageLoss => format!("{value} %"),
         _ => seconds(value * MICROS_PER_MILLI),
     };
-    let limit = match cliff.lapses_at {
+    let limit = match tolerance.lapses_at {
         Some(0) => "lapses even at 0".to_owned(),
-        Some(cliff) => value(cliff),
-        None => format!("none up to {}", value(cliff.searched_up_to)),
+        Some(tolerance) => value(tolerance),
+        None => format!("none up to {}", value(tolerance.searched_up_to)),
     };
     (name.to_owned(), limit)
 }
@@ -495,16 +535,17 @@ pub(crate) fn model_notes(reports: &[Report<'_>]) -> String {
         if scenario.world_rules().store_runs_on_nodes && scenario.can_replace_driver() {
             let _ = writeln!(
                 notes,
-                "The driver of {model} is a node. If that node crashes, stops or pauses, the\n\
-                 partitions of all other nodes wait as in `driver, with a standby`. So does a\n\
-                 partition whose Raft leader has failed."
+                "In {model}, the driver runs on a node. If that node fails, the partitions of\n\
+                 all other nodes wait as long as in the row \"driver, with a standby\". The same\n\
+                 wait applies to a partition whose Raft leader has failed."
             );
         }
         if ForecastRules::of(scenario.model).has_random_timers {
             notes.push_str(
-                "A planned stop is at its worst if the node leads the membership group.\n\
-                 A pause counts as detection. One that outlasts the detection is a crash.\n\
-                 Pings go to random nodes: up to 5 % of crashes are detected later than shown.\n",
+                "A planned stop takes longest if the node leads Ignite's membership group.\n\
+                 A pause is listed under detection. If it outlasts the detection time, it counts\n\
+                 as a crash. Up to 5 % of crashes are detected later than shown, because Ignite\n\
+                 pings its nodes at random.\n",
             );
         }
     }
@@ -512,7 +553,7 @@ pub(crate) fn model_notes(reports: &[Report<'_>]) -> String {
         if let lines @ [_, ..] = ForecastRules::of(model).not_simulated {
             let _ = writeln!(
                 notes,
-                "\nNOT SIMULATED, but seen in real clusters of {}:\n- {}",
+                "\nReal clusters of {} also showed these problems, which are not simulated:\n- {}",
                 model.name(),
                 lines.join("\n- ")
             );
@@ -552,8 +593,8 @@ pub(crate) fn outage_time(time: Micros) -> String {
     }
 }
 
-/// The values of the [`TERMS`]. An outage without an end has none.
-pub(crate) fn outage_terms(impact: &Impact) -> [String; 4] {
+/// The values of the [`PART_NAMES`]. An outage without an end has none.
+pub(crate) fn outage_parts(impact: &Impact) -> [String; 4] {
     let terms = impact.terms_us;
     [
         terms.detection,
@@ -564,12 +605,12 @@ pub(crate) fn outage_terms(impact: &Impact) -> [String; 4] {
     .map(|time| outage_time(if impact.lost == 0 { time } else { 0 }))
 }
 
-/// The table of the settings that change each term.
+/// The table of the settings that change each part of an outage.
 pub(crate) fn configuration_keys(trial: &Trial) -> String {
     let model = trial.scenario.model;
     let keys = model.configuration_keys();
     let mut rows = Vec::new();
-    for (term, keys) in TERMS.into_iter().zip([
+    for (term, keys) in PART_NAMES.into_iter().zip([
         keys.detection,
         keys.rest_of_lease,
         keys.skew,
@@ -579,44 +620,40 @@ pub(crate) fn configuration_keys(trial: &Trial) -> String {
             term,
             *keys
                 .first()
-                .unwrap_or(&"none: it takes fixed ticks, and writes to the store"),
+                .unwrap_or(&"none (it depends on fixed ticks and on the store)"),
         ));
         rows.extend(keys.iter().skip(1).map(|key| ("", *key)));
     }
-    rows.extend(
-        keys.lost_offer
-            .iter()
-            .map(|key| ("  of a lost offer", *key)),
-    );
+    rows.extend(keys.lost_offer.iter().map(|key| ("a lost offer", *key)));
     let rpc_timeout = millis_text(trial.state.catalog.record().ignite.timers.rpc_timeout_ms);
     let hung_request = keys
         .hung_request
         .map(|key| format!("{key} ({rpc_timeout})"));
     rows.extend(hung_request.as_deref().map(|key| ("a hung request", key)));
-    let header = format!("setting of {}", model.name());
+    let header = format!("change this setting of {}", model.name());
     Table::of(&rows)
-        .left("TO CHANGE", |(term, _)| (*term).to_owned())
+        .left("to shorten", |(term, _)| (*term).to_owned())
         .left(&header, |(_, key)| (*key).to_owned())
         .text()
 }
 
-/// The size of the cluster, in one line.
+/// The size of the cluster, in one sentence.
 pub(crate) fn describe_cluster(trial: &Trial) -> String {
     let cluster = &trial.scenario.cluster;
-    format!(
-        "{} of {} on {}, {}\n",
+    paragraph(&format!(
+        "The cluster has {} of {}, with {} and {}.",
         counted(trial.state.leases.len() as u64, "lease"),
         counted(
             trial.state.catalog.tables().iter().count() as u64,
             match (cluster.tables, cluster.zones) {
                 (_, 0) => "table",
-                (0, _) => "zone",
-                _ => "tables and zone",
+                (0, _) => "distribution zone",
+                _ => "tables and distribution zone",
             }
         ),
         counted(cluster.nodes.into(), "node"),
         counted(cluster.drivers.into(), "driver"),
-    )
+    ))
 }
 
 pub(crate) fn settings_to_json(trial: &Trial) -> Value {
@@ -647,7 +684,21 @@ fn format_name(cost: &FormatCost) -> String {
     )
 }
 
-fn date(time_ms: u64) -> String {
+/// The kind of object with which the cluster gets more leases, in the plural.
+pub(crate) fn growing_objects(trial: &Trial) -> &'static str {
+    if trial.scenario.cluster.tables == 0 {
+        "distribution zones"
+    } else {
+        "tables"
+    }
+}
+
+/// A number of days as a duration: `3h 20m`.
+pub(crate) fn days_text(days: f64) -> String {
+    short_duration(Duration::from_secs((days * DAY_MS / 1e3).ceil() as u64))
+}
+
+pub(crate) fn date(time_ms: u64) -> String {
     utc(time_ms)
         .split(' ')
         .next()

@@ -6,17 +6,69 @@ use std::fmt::Write;
 use leasehold_sim::plan::failures::OutageRange;
 
 use crate::basis::SIMULATED;
-use crate::output::{bytes, count, table};
+use crate::output::{bytes, count, paragraph, table};
 use crate::plan::report::{
-    Report, TERMS, WITHOUT_FAILOVER, configuration_keys, describe_cliff, misread_warning,
-    model_notes, outage_terms, outage_time, percent,
+    MARGIN, OUTAGE_PARTS, OUTAGES, PART_NAMES, Report, TOLERANCES, WITHOUT_FAILOVER,
+    configuration_keys, describe_tolerance, heading, model_notes, outage_parts, outage_time,
+    percent,
 };
+use crate::plan::verdict;
 
 /// The name of a row, and its value for one model.
 type Row = (String, String);
 
 pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
-    let mut text = section(reports, "settings (* assumed)", settings);
+    let mut sections = Vec::new();
+    for report in reports {
+        let title = format!("With the model {}", name(report));
+        sections.push(heading(&title) + &verdict::of_report(report));
+    }
+    let assumptions = reports
+        .iter()
+        .find_map(|report| verdict::assumptions(report.basis, SIMULATED));
+    sections.extend(assumptions.as_deref().map(paragraph));
+    sections.push(MARGIN.to_text() + &section(reports, "", margin));
+    let tolerances = section(reports, "first lease lapses at", |report| {
+        report.tolerances.iter().map(describe_tolerance).collect()
+    });
+    sections.push(TOLERANCES.to_text() + &tolerances);
+    sections.extend(failure_sections(reports));
+    sections.push(heading("Bytes stored") + &section(reports, "", sizes));
+    for report in reports {
+        let title = format!("When the store's limits are exceeded in {}", name(report));
+        sections.push(heading(&title) + &report.limits());
+    }
+    sections.push(settings_section(reports));
+    sections.join("\n")
+}
+
+/// The outages, and how to read and shorten them. Empty if no failure was simulated.
+fn failure_sections(reports: &[Report<'_>]) -> Vec<String> {
+    let Some(simulated) = reports.iter().find(|report| !report.failures.is_empty()) else {
+        return Vec::new();
+    };
+    let mut notes = paragraph(&format!(
+        "The four rows below each failure are the parts of its longest outage. {}",
+        OUTAGE_PARTS.introduction
+    ));
+    notes.extend(reports.iter().map(Report::store_notes));
+    // The replicas are the same in all models.
+    notes.push_str(&simulated.failure_notes());
+    let mut sections = vec![
+        OUTAGES.to_text() + &section(reports, "failure", |report| outages(report, reports)),
+        notes,
+        model_notes(reports),
+    ];
+    sections.extend(
+        reports
+            .iter()
+            .map(|report| configuration_keys(report.trial)),
+    );
+    sections
+}
+
+fn settings_section(reports: &[Report<'_>]) -> String {
+    let mut text = section(reports, "Settings (* means assumed)", settings);
     let mut seen = BTreeSet::new();
     for note in reports
         .iter()
@@ -26,44 +78,7 @@ pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
             let _ = writeln!(text, "{note}");
         }
     }
-    let mut outages = section(reports, "OUTAGE, with its terms at worst", |report| {
-        outages(report, reports)
-    });
-    let (lapsing, simulated): (Vec<_>, Vec<_>) = reports
-        .iter()
-        .partition(|report| report.failures.is_empty());
-    outages.extend(simulated.iter().map(|report| report.store_notes()));
-    // The replicas are the same in all models.
-    outages.extend(simulated.first().map(|report| report.failure_notes()));
-    for report in lapsing {
-        let _ = writeln!(
-            outages,
-            "Not simulated for {}: leases lapse without any failure.",
-            name(report)
-        );
-    }
-    let mut sections = vec![
-        text,
-        section(reports, "MARGIN", margin),
-        section(reports, "CLIFFS: first lease lapses at", |report| {
-            report.cliffs.iter().map(describe_cliff).collect()
-        }),
-        outages + &model_notes(reports),
-    ];
-    sections.extend(
-        reports
-            .iter()
-            .map(|report| configuration_keys(report.trial)),
-    );
-    let mut stored = section(reports, "BYTES of batches", sizes);
-    stored.extend(reports.iter().map(|report| misread_warning(report.trial)));
-    sections.push(stored);
-    sections.extend(
-        reports
-            .iter()
-            .map(|report| format!("{}:\n{}", name(report), report.limits())),
-    );
-    sections.join("\n")
+    text
 }
 
 fn name(report: &Report<'_>) -> &'static str {
@@ -127,7 +142,7 @@ fn margin(report: &Report<'_>) -> Vec<Row> {
     };
     vec![
         (
-            "of a renewal".to_owned(),
+            "margin of a renewal".to_owned(),
             format!("{:.3} s", margin.left_us as f64 / 1e6),
         ),
         ("not served in a simulated hour".to_owned(), unserved),
@@ -139,8 +154,8 @@ fn outages(report: &Report<'_>, all: &[Report<'_>]) -> Vec<Row> {
     let mut rows = Vec::new();
     for (index, (name, cost)) in report.named_failures().enumerate() {
         rows.push((name, range(cost.outage)));
-        let terms = TERMS.map(|term| format!("  {term}"));
-        rows.extend(terms.into_iter().zip(outage_terms(&cost.outage.worst)));
+        let terms = PART_NAMES.map(|term| format!("  {term}"));
+        rows.extend(terms.into_iter().zip(outage_parts(&cost.outage.worst)));
         if all
             .iter()
             .filter_map(|report| report.failures.get(index))
@@ -172,9 +187,9 @@ fn sizes(report: &Report<'_>) -> Vec<Row> {
             ("stored by a renewal", cost.bytes_per_renewal),
             ("stored in the next day", cost.bytes_per_day),
             ("sent in the next day", cost.sent_bytes_per_day),
-            ("history", cost.bytes_retained),
+            ("kept as history", cost.bytes_retained),
             (
-                "size rows and heartbeats, a day",
+                "keys and bookkeeping per day",
                 report.storage.overhead_bytes_per_day,
             ),
         ]

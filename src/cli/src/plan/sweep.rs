@@ -6,8 +6,8 @@ use std::fmt::Write;
 use leasehold_sim::plan::sweep::{Cell, Setting, Sweep, Verdict};
 use serde_json::{Value, json};
 
-use crate::output::{bytes, table};
-use crate::plan::report::short_time;
+use crate::output::{bytes, paragraph, table};
+use crate::plan::report::{heading, short_time};
 
 /// Number of columns of values that fit 80 characters. Further ones get another table.
 const MAX_COLUMNS: usize = 8;
@@ -22,7 +22,7 @@ const FIELDS: [&str; 6] = [
     "bytes_per_day",
 ];
 
-pub(crate) const TIGHT: &str = "leases can lapse if a write is a tick late and takes twice as long";
+pub(crate) const TIGHT: &str = "leases can lapse if a write is a tick late and twice as slow";
 
 /// What the recommended cells are.
 pub(crate) fn recommendation(sweep: &Sweep) -> &'static str {
@@ -42,26 +42,33 @@ pub(crate) fn errors(cells: &[Cell]) -> BTreeSet<&String> {
 
 pub(crate) fn to_text(sweep: &Sweep, cells: &[Cell]) -> String {
     let margin = |cell: &Cell| match (cell.verdict, cell.margin_us) {
-        (Verdict::Lapses, _) => "LAPSES".to_owned(),
+        (Verdict::Lapses, _) => "lapses".to_owned(),
         (_, margin) => marked(
             cell,
             margin.map(|micros| format!("{:.2}", micros as f64 / 1e6)),
         ),
     };
     let outage = |cell: &Cell| match (cell.verdict, cell.node_outage_us) {
-        (Verdict::Safe | Verdict::Tight, None) => "never".to_owned(),
+        (Verdict::Safe | Verdict::Tight, None) => "no end".to_owned(),
         (_, outage) => marked(
             cell,
             outage.map(|micros| format!("{:.1}", micros as f64 / 1e6)),
         ),
     };
-    let mut text = grid("MARGIN of a renewal, seconds", sweep, cells, &margin);
+    let mut text = grid(
+        "Time to spare at each renewal (the margin), in seconds",
+        sweep,
+        cells,
+        &margin,
+    );
+    text += &legend(sweep, cells);
     text += &grid(
-        "OUTAGE after a node crashes, seconds",
+        "Longest outage after the crash of a node, in seconds",
         sweep,
         cells,
         &outage,
     );
+    text += "\nIf only some partitions can fail over, the table shows their outage.\n";
     // Only the lease interval changes the size, and it is the same in a row.
     let sizes = sweep
         .rows
@@ -74,15 +81,21 @@ pub(crate) fn to_text(sweep: &Sweep, cells: &[Cell]) -> String {
                 bytes(row.iter().find_map(|cell| cell.bytes_per_day)? as f64),
             ])
         });
-    let sizes = table(&[sweep.rows.setting.name(), "BYTES per day"], sizes);
-    let _ = writeln!(
-        text,
-        "\n{sizes}\n* sensible: {}\n! tight: {TIGHT}",
+    let sizes = table(&[sweep.rows.setting.name(), "per day"], sizes);
+    let _ = write!(text, "\n{}{sizes}", heading("Bytes stored"));
+    text
+}
+
+/// Explains the marks in the tables.
+fn legend(sweep: &Sweep, cells: &[Cell]) -> String {
+    let mut text = format!(
+        "\n! is tight: {TIGHT}.\n\
+         * is recommended: it is {}.\n\
+         \"lapses\" means that leases expire because their renewal comes too late.\n",
         recommendation(sweep)
     );
-    text.push_str("If only some partitions can fail over, the outage is theirs.\n");
     for error in errors(cells) {
-        let _ = writeln!(text, "- invalid: {error}");
+        text.push_str(&paragraph(&format!("- is invalid: {error}.")));
     }
     text
 }
@@ -97,12 +110,17 @@ fn marked(cell: &Cell, value: Option<String>) -> String {
 }
 
 fn grid(title: &str, sweep: &Sweep, cells: &[Cell], value: &dyn Fn(&Cell) -> String) -> String {
-    let (mut text, names) = match &sweep.columns {
-        None => (format!("\n{title}"), vec![String::new()]),
-        Some(axis) => (
-            format!("\n{title}, by {}", axis.setting.name()),
-            axis.values.iter().map(|value| short_time(*value)).collect(),
-        ),
+    let mut text = format!("\n{}", heading(title));
+    let names = match &sweep.columns {
+        None => vec![String::new()],
+        Some(axis) => {
+            let _ = writeln!(
+                text,
+                "Each column is for one value of {}.",
+                axis.setting.name()
+            );
+            axis.values.iter().map(|value| short_time(*value)).collect()
+        }
     };
     for (part, names) in names.chunks(MAX_COLUMNS).enumerate() {
         let header: Vec<_> = [sweep.rows.setting.name()]

@@ -28,15 +28,16 @@ const MAX_TERMINAL_ROWS: usize = 100;
 
 /// Show the holder and state of leases
 ///
-/// Queries the instance that runs on the data directory. If there is none, reads the directory
-/// itself. The state of a lease at the last stored time is accepted, waiting (not yet accepted by
-/// its holder), denied (it will not be prolonged) or expired. The exit code is 1 if the given group
-/// or table has no lease.
+/// The command queries the instance that runs on the data directory. If there is none, it reads the directory
+/// itself. The exit code is 1 if the given partition or table has no lease.
 ///
-/// Times are relative to cluster time, which can differ from the clock of this machine.
+/// Each lease is shown with its state at the last stored time: accepted, waiting (its holder has not accepted it
+/// yet), denied (it will not be renewed) or expired. Times are relative to cluster time, which can differ from the
+/// clock of this machine.
 ///
-/// --watch ends with exit code 1 when the instance ends or sends nothing for 40 s. It does not
-/// reconnect, because events in between can't be read again: read all leases, then watch again.
+/// With --watch, the command ends with exit code 1 if the instance ends or sends nothing for 40 s. It does not
+/// reconnect, because it could not get the events that it has missed. To continue, read all leases and then watch
+/// again.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     leasehold leases table/7\n  \
@@ -46,20 +47,20 @@ const MAX_TERMINAL_ROWS: usize = 100;
     leasehold leases --watch\n  \
     leasehold leases --store etcd://127.0.0.1:2379/prod")]
 pub(crate) struct Leases {
-    /// Show only this table, zone or partition, for example table/7, zone/1 or table/7/3
-    #[arg(value_name = "GROUP")]
+    /// Show only this table, distribution zone or partition, for example table/7, zone/1 or table/7/3
+    #[arg(value_name = "ID")]
     selection: Option<GroupSelection>,
     #[command(flatten)]
     source: SourceArgs,
     /// Show only leases of this node
     #[arg(long, value_name = "NAME")]
     holder: Option<String>,
-    /// Show the leases at this revision. Its history must not be compacted
+    /// Show the leases at this revision. This works only as long as the store keeps that history
     #[arg(long, value_name = "R", conflicts_with = "watch",
           value_parser = parse_revision)]
     revision: Option<u64>,
-    /// Show the leases at this cluster time: 10m for ten minutes ago, or a time in UTC, for example
-    /// 2026-12-23T06:22:28. Its history must not be compacted
+    /// Show the leases at this cluster time. Write 10m for ten minutes ago, or a time in UTC such as
+    /// 2026-12-23T06:22:28. This works only as long as the store keeps that history
     #[arg(long, value_name = "TIME", conflicts_with_all = ["revision", "watch"],
           value_parser = parse_past_time)]
     at: Option<PastTime>,
@@ -195,7 +196,7 @@ fn find_revision(source: &Source, at: PastTime) -> Result<(u64, u64), CommandErr
         )));
     }
     let until = time.saturating_add(1);
-    if let Some(row) = source.last_size_row(until)? {
+    if let Some(row) = source.last_size_record(until)? {
         return Ok((row.revision, time));
     }
     let earlier = source.size_report(0, Some(until), BucketWidth::ForCount(1))?;
@@ -243,7 +244,7 @@ fn print_listing(out: &mut impl Write, listing: &api::Leases, wide: bool) -> io:
     let expiration = |entry: &LeaseEntry| entry.lease.expiration.physical();
     if !rows.is_empty() {
         Table::of(rows)
-            .left("group", |entry| entry.lease.group.to_string())
+            .left("partition", |entry| entry.lease.group.to_string())
             .left("holder", |entry| entry.lease.holder_name.to_string())
             .left("state", |entry| entry.state.to_string())
             .left("start", |entry| relative_time(start(entry), listing.time))
@@ -268,7 +269,7 @@ fn print_listing(out: &mut impl Write, listing: &api::Leases, wide: bool) -> io:
     if total > rows.len() {
         writeln!(
             out,
-            "{} more. Select some with GROUP or --holder, or print all to a pipe.",
+            "{} more. Name a table or a --holder, or use a pipe to get them all.",
             counted((total - rows.len()) as u64, "lease")
         )?;
     }
@@ -292,7 +293,7 @@ fn print_one(out: &mut impl Write, one: &LeaseDetails) -> io::Result<()> {
     let next = lease.proposed_candidate.as_deref();
     let time = |time| format!("{}, {} UTC", relative_time(time, one.time), utc(time));
     let lines = [
-        ("group", lease.group.to_string()),
+        ("partition", lease.group.to_string()),
         (
             "holder",
             format!("{} ({})", lease.holder_name, lease.holder_id),
@@ -300,7 +301,10 @@ fn print_one(out: &mut impl Write, one: &LeaseDetails) -> io::Result<()> {
         ("state", one.state.to_string()),
         ("start", time(lease.start.physical())),
         ("expiration", time(lease.expiration.physical())),
-        ("fencing token", format!("{}, the start", lease.start)),
+        (
+            "fencing token",
+            format!("{}, the start of the lease", lease.start),
+        ),
         ("next holder", next.unwrap_or("none proposed").to_owned()),
     ];
     for (name, value) in lines {

@@ -33,11 +33,14 @@ const MAX_WAIT: Duration = Duration::from_secs(12);
 
 /// Show the load of nodes, tables and keys, and where to split
 ///
-/// Queries a running instance. Nodes measure the exact cost of requests in windows of 10 s: 1 for a
-/// read of the simulated clients, 4 for a write. The shares of single keys are estimated from a
-/// sample. The command shows the latest window that had requests, and its age. If node processes have
-/// reported none yet, it waits for the end of the present window. With --file, the command finds hot
-/// keys and split points in a file of any size.
+/// The command queries a running instance. Each node adds up the cost of its requests in windows of 10 s. With
+/// simulated clients, a read costs 1 and a write costs 4. These sums are exact, but the shares of single keys are
+/// estimated from a sample.
+///
+/// The report covers the latest window that had requests, and says how old it is. If the node processes have not
+/// reported any requests yet, the command waits until the current window ends.
+///
+/// With --file, the command instead finds the hot keys and split points in a file of any size.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold hot
@@ -380,7 +383,7 @@ fn overloaded_partitions(table: &HotTable) -> impl Iterator<Item = String> {
         .filter(|partition| partition.exceeds_node);
     partitions.map(|partition| {
         format!(
-            "{}/{} alone has {} times the average load of a node: a move can't help.",
+            "{}/{} alone has {} times the average load of a node,\nso moving its lease can't help.",
             table.table,
             partition.partition,
             decimal(partition.times_average, 2)
@@ -393,7 +396,8 @@ fn print_keys(out: &mut impl Write, keys: &KeyDistribution, parts: u64) -> io::R
     let Some(evenness) = keys.evenness else {
         return writeln!(
             out,
-            "No statistics about keys: too few samples, too many tables, or too high costs."
+            "There are no key statistics, because there were too few samples or too many\ntables, or because the \
+             costs were too high."
         );
     };
     if !keys.hot.is_empty() {
@@ -411,7 +415,7 @@ fn print_keys(out: &mut impl Write, keys: &KeyDistribution, parts: u64) -> io::R
         if !keys.unsplittable.is_empty() {
             writeln!(
                 out,
-                "A split can't help with a key that exceeds one part of the remaining load."
+                "A split can't help with a key that has more load than a whole part should get."
             )?;
         }
         writeln!(out)?;

@@ -187,7 +187,8 @@ pub(crate) fn open_data(data: &Path) -> Result<Source, CommandError> {
             if matches!(read_catalog(&*store), Ok(Some(catalog)) if catalog.record().ignite.has_assumed_holders)
             {
                 warn(
-                    "the imported leases are assumed: Ignite's REST API shows neither\ntheir holders nor their history. Import a dump for these",
+                    "the imported leases are assumed: Ignite's REST API shows neither\ntheir holders nor their \
+                     history. Import a dump to get the real leases",
                 );
             }
             return Ok(Source::Store(store));
@@ -511,8 +512,8 @@ impl Client {
         let body = self.read_body(response)?;
         parse(&body).map_err(|error| {
             failed(&format!(
-                "this is not `leasehold run` or `leasehold driver` of this release: give the URL of \
-                 one, not that of a node ({path}: {error})"
+                "this is not `leasehold run` or `leasehold driver` of this release: check that the URL is not \
+                 that of a node ({path}: {error})"
             ))
         })
     }

@@ -29,9 +29,11 @@ const MAX_IDLE_INTERVALS: u64 = 4;
 
 /// List, drain, resume, add or remove the nodes of a running cluster
 ///
-/// "share" is a node's number of leases over the average of the nodes that are up and not draining.
-/// The commands that change a node wait until the leases have moved, and need the role admin if the
-/// instance has tokens or client certificates. Ctrl-C ends the wait, not the change.
+/// In the list, "share" is a node's number of leases divided by the average of the nodes that are up and not
+/// draining.
+///
+/// The commands that change a node wait until the leases have moved. Ctrl-C only ends the wait, and the change
+/// continues. If the instance uses tokens or client certificates, these commands need the role admin.
 #[derive(Debug, Args)]
 #[command(
     mut_args = |arg| arg.global(true),
@@ -58,20 +60,22 @@ pub(crate) struct Nodes {
 enum Command {
     /// Move the leases of a node to other nodes, and give it no new ones
     ///
-    /// The node keeps its replicas. It stays draining after its restart and after a change of the
-    /// driver. Leases that no other node can take stay, and are listed.
+    /// The node keeps its replicas. The drain stays in effect if the node restarts or another driver takes over. If
+    /// no other node can take some of the leases, the node keeps them, and the command lists them.
     Drain(Change),
     /// End the drain of a node, so that it gets its share of the leases again
     Resume(Change),
-    /// Add a node, or one that was removed
+    /// Add a new node, or a node that was removed
     ///
     /// A simulated node starts at once. A node process gets replicas and leases when it connects.
     Add(Change),
     /// Move the replicas and leases of a node to other nodes, and take it out of the cluster
     ///
-    /// A node that is down can always be removed. One that runs is refused if a partition would have no
-    /// replica on a node that is up. Its process exits with 0. A later process with this name exits with
-    /// 1, until the node is added again.
+    /// You can always remove a node that is down. You can't remove a running node if that would leave a partition
+    /// without a replica that is up.
+    ///
+    /// The process of a removed node ends with exit code 0. Until you add the node again, any new process with its
+    /// name ends with exit code 1.
     Remove(Change),
 }
 
@@ -83,7 +87,7 @@ struct Change {
     /// Return as soon as the change is stored
     #[arg(long)]
     no_wait: bool,
-    /// Fail if the change is not complete after this time. It continues nevertheless
+    /// Fail if the change is not complete after this time. The change itself continues
     #[arg(
         long,
         value_name = "TIME",
@@ -281,7 +285,7 @@ impl Wait<'_> {
                     Progress::Complete(format!("{name} is drained: it holds no lease"))
                 }
                 Some(kept) if kept.count >= node.leases => Progress::Failed(format!(
-                    "{name} is draining, but keeps {} without another replica that is up and not draining ({}): start \
+                    "{name} is draining, but keeps {} ({}), because all other replicas are down or draining: start \
                      or resume a node, or use `leasehold nodes remove`, which moves replicas too",
                     counted(kept.count, "lease"),
                     list_groups(&kept.groups, kept.count as usize)
@@ -347,7 +351,7 @@ fn describe_trust(node: &NodeStatus) -> Option<String> {
     let seconds = node.trusted_in_ms?.div_ceil(1_000);
     let name = &node.name;
     Some(format!(
-        "{name} was away recently: leases move to it in {seconds} s"
+        "{name} was unavailable recently: leases move to it in {seconds} s"
     ))
 }
 

@@ -25,28 +25,29 @@ const MAX_TABLES: usize = 12;
 
 /// Show when partitions were not served, and why
 ///
-/// Prints one line for each outage, also for those of earlier runs and of an imported history. They
-/// are sorted by their begin, and numbered in the order of their detection.
-/// Queries the instance that runs on the data directory. If there is none, reads the directory.
+/// The command prints one line for each outage, including those of earlier runs and of an imported history. The
+/// outages are sorted by their start, but numbered in the order in which they were detected. The command queries
+/// the instance that runs on the data directory. If there is none, it reads the directory itself.
 ///
-/// The active driver records an outage when a lease has expired, or when a node reports that it did
-/// not serve. So the outage of a crashed node appears a few seconds after its begin. The cause
-/// follows from what the driver has observed. A planned move of leases counts only if it takes more
-/// than a second. The newest 10,000 outages are kept, and at most 16 MiB.
+/// The active driver records an outage when a lease has expired, or when a node reports that it did not serve. So
+/// after a crash, it takes a few seconds for the outage to appear. The driver infers the cause from what it has
+/// observed. A planned move of leases counts as an outage only if it takes more than a second.
+///
+/// The store keeps the newest 10,000 outages, up to a total size of 16 MiB.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     leasehold outages --since 1d\n  \
     leasehold outages table/7 --node node2 --json\n  \
     leasehold outages --explain 3")]
 pub(crate) struct Outages {
-    /// Show only outages of this table, zone or partition, for example table/7, zone/1 or table/7/3
-    #[arg(value_name = "GROUP")]
+    /// Show only outages of this table, distribution zone or partition, for example table/7, zone/1 or table/7/3
+    #[arg(value_name = "ID")]
     group: Option<GroupSelection>,
     #[command(flatten)]
     source: SourceArgs,
     #[command(flatten)]
     range: TimeRangeArgs,
-    /// Show only outages of leases of this node
+    /// Show only outages that affected the leases of this node
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
     /// Show the timeline and the tables of the outage with this number
@@ -106,8 +107,11 @@ impl Outages {
         };
         text.extend(list.note.map(|note| wrapped_text(&note) + "\n"));
         if list.deleted > 0 {
-            let deleted = counted(list.deleted, "older outage");
-            let _ = writeln!(text, "No longer stored: {deleted}.");
+            let deleted = counted(list.deleted, "outage");
+            let _ = writeln!(
+                text,
+                "Not listed: {deleted}, either too old or damaged (see `leasehold verify`)."
+            );
         }
         output::print(&text)
     }
@@ -145,9 +149,9 @@ fn summarize(outages: &[Outage], now: u64) -> String {
         .iter()
         .all(|outage| outage.to_ms.is_some() && !outage.at_least);
     let mut text = format!(
-        "{}, {}{} in total. `--explain {}` shows the longest, {}.\n",
+        "{} lasted {}{} in total.\nUse `--explain {}` to see the longest, which lasted {}.\n",
         counted(outages.len() as u64, "outage"),
-        if is_exact { "" } else { "≥" },
+        if is_exact { "" } else { "at least " },
         duration(total_ms(outages, now)),
         longest.number,
         marked_duration(longest, now),
@@ -203,7 +207,11 @@ fn explain(details: &OutageDetails, now: u64) -> String {
     }
     if !outage.nodes.is_empty() {
         let names = outage.nodes.iter().map(ToString::to_string);
-        let _ = writeln!(text, "\nleases of:\n{}", wrapped_list(names));
+        let _ = writeln!(
+            text,
+            "\nNodes that held the leases:\n{}",
+            wrapped_list(names)
+        );
     }
     let mut tables: Vec<_> = details.tables.iter().collect();
     tables.sort_by_key(|table| std::cmp::Reverse(table.partitions));
@@ -213,7 +221,7 @@ fn explain(details: &OutageDetails, now: u64) -> String {
         .map(|table| format!("{} ({})", table.table, count(table.partitions)));
     let _ = writeln!(
         text,
-        "\ntables and zones (partitions):\n{}",
+        "\nTables and distribution zones, with the number of affected partitions:\n{}",
         wrapped_list(shown)
     );
     text + &more_in_json(others.len())

@@ -23,7 +23,7 @@ pub(crate) struct TimeRangeArgs {
     /// (2026-03-20, "2026-03-20 09:46", RFC 3339), or Unix milliseconds
     #[arg(long, value_name = "TIME", value_parser = parse_past_time)]
     since: Option<PastTime>,
-    /// End of the range, which is not part of it. Written as --since
+    /// End of the range (exclusive), in the same forms as --since
     #[arg(long, value_name = "TIME", value_parser = parse_past_time)]
     until: Option<PastTime>,
 }

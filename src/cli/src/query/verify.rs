@@ -14,11 +14,12 @@ use crate::query::{DataArgs, OpenStoreError};
 
 /// Check all stored data for damage
 ///
-/// Reads the whole store and reports wrong checksums, unreadable batches, leases that violate the
-/// protocol, size rows that do not match their batches, and invalid sums of merged rows. The exit
-/// code is 1 if anything is wrong. No instance may run on the directory or write to the etcd.
+/// The command reads the whole store. It reports wrong checksums, unreadable batches and leases that violate the
+/// protocol. It also checks that the recorded sizes match their batches, and that the sums of older sizes are
+/// valid. The exit code is 1 if anything is wrong.
 ///
-/// The command changes nothing: it reads a temporary copy of the directory.
+/// No instance may be running on the directory or writing to the etcd. The command changes nothing, because it
+/// reads a temporary copy of the directory.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     leasehold verify --data leasehold-data\n  \
@@ -26,8 +27,8 @@ use crate::query::{DataArgs, OpenStoreError};
 pub(crate) struct Verify {
     #[command(flatten)]
     data: DataArgs,
-    /// Maximum clock skew of the cluster. Accepted leases of a group must be at least this far
-    /// apart [default: the lowest with which the cluster has run, or 500ms]
+    /// Maximum clock skew of the cluster. Successive accepted leases of a partition must be at least this far apart
+    /// [default: the lowest value with which the cluster has run, or 500ms]
     #[arg(long, value_name = "DURATION", value_parser = parse_millis)]
     max_skew: Option<u64>,
     /// Print JSON
@@ -105,10 +106,10 @@ fn print_report(out: &mut impl Write, report: &VerifyReport) -> io::Result<()> {
             counted(report.unchecked, "delta")
         )?;
     }
-    if report.has_unread_size_rows {
+    if report.has_unread_size_records {
         writeln!(
             out,
-            "Not all size rows were read: reading ended at a damaged one."
+            "Not all size records were read: reading ended at a damaged one."
         )?;
     }
     let buckets = match report.size_buckets {
@@ -119,7 +120,7 @@ fn print_report(out: &mut impl Write, report: &VerifyReport) -> io::Result<()> {
         out,
         "{}{buckets} and {} read{}",
         counted(report.batches, "batch"),
-        counted(report.size_rows, "size row"),
+        counted(report.size_records, "size record"),
         if report.damaged == 0 {
             ": no damage found"
         } else {
@@ -132,15 +133,15 @@ fn print_report(out: &mut impl Write, report: &VerifyReport) -> io::Result<()> {
     match first {
         // The store could not be opened.
         _ if last == 0 => Ok(()),
-        1 => writeln!(out, "Checked: all changes up to revision {last_text}."),
+        1 => writeln!(out, "Checked all changes up to revision {last_text}."),
         first if first <= last => writeln!(
             out,
-            "Checked: all changes from revision {} to {last_text}. Earlier ones are deleted.",
+            "Checked all changes from revision {} to {last_text}. Earlier ones are deleted.",
             count(first)
         ),
         _ => writeln!(
             out,
-            "Checked: the values at revision {last_text}. After a restore there is no history."
+            "Checked the values at revision {last_text}. After a restore there is no history."
         ),
     }
 }

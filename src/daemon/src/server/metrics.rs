@@ -87,7 +87,7 @@ pub(crate) fn node_metrics(
 ) -> Result<Response, ApiError> {
     respond(access, |registry| {
         registry.register(
-            "node_groups_served",
+            "node_partitions_served",
             "Partitions that this node serves",
             ConstGauge::new(node.serving),
         );
@@ -145,12 +145,12 @@ pub(crate) fn node_metrics(
             ),
             (
                 "node_chunk_raw_bytes",
-                "Bytes of these chunks without compression",
+                "Bytes of the valid chunks without compression",
                 requests.raw_bytes.get(),
             ),
             (
                 "node_chunk_wire_bytes",
-                "Bytes of these chunks as received",
+                "Bytes of the valid chunks as received",
                 requests.wire_bytes.get(),
             ),
         ] {
@@ -249,19 +249,19 @@ fn register_leases(view: &View, formats: &Formats, registry: &mut Registry) {
     let without_candidate = status.without_candidate;
     let degraded = u64::from(status.error.is_some());
     for (name, help, value) in [
-        ("groups", "Partitions that need a lease", status.groups),
+        ("partitions", "Partitions that need a lease", status.groups),
         (
-            "groups_served",
+            "partitions_served",
             "Partitions that a node serves",
             status.served,
         ),
         (
-            "groups_unknown",
+            "partitions_unknown",
             "Partitions with a valid lease whose holder does not report",
             status.unknown,
         ),
         (
-            "groups_without_candidate",
+            "partitions_without_candidate",
             "Partitions without a replica that is up",
             without_candidate,
         ),
@@ -284,7 +284,7 @@ fn register_leases(view: &View, formats: &Formats, registry: &mut Registry) {
         "format",
         sizes.filter_map(|(format, bytes)| Some((format, (*bytes)?))),
     );
-    let help = "Size of a full snapshot of the newest batch by format";
+    let help = "Size of the newest batch as a snapshot, by format";
     registry.register_with_unit("batch", help, Unit::Bytes, sizes);
     let entropy = ConstGauge::new(formats.entropy);
     let help = "Estimated entropy of the newest batch: about the smallest possible size";
@@ -366,7 +366,7 @@ fn register_exchange(exchange: &Exchange, registry: &mut Registry) {
     let help = "Protocol version of the connection to a node";
     registry.register("exchange_version", help, gauges("peer", versions));
     let queued = gauges("peer", peers.map(|peer| (&peer.name, peer.queued_bytes)));
-    let help = "Send queue of a node";
+    let help = "Size of the send queue to a node";
     registry.register_with_unit("exchange_queued", help, Unit::Bytes, queued);
 }
 

@@ -97,11 +97,11 @@ fn route_methods(memory: &MemoryBudget) -> Vec<RouteMethod<NodeService>> {
     vec![
 RouteMethod::get("/v1/leases/{kind}/{object}/{partition}", sidecar::lease)
 .summary("lease", "Fencing token and remaining time of a partition")
-.details("404 if this node may not serve the partition now.")
+.details("The response is 404 if this node may not serve the partition now.")
 .returns::<HeldLease>(),
 RouteMethod::get("/v1/route/{kind}/{object}/{partition}", sidecar::route)
 .summary("route", "Node and advertised address for a partition")
-.details("The node asks a driver. 404 if the partition has no lease.")
+.details("The node asks a driver. The response is 404 if the partition has no lease.")
 .returns::<Route>(),
 RouteMethod::get("/v1/events", sidecar::events)
 .summary("events", "Changes of the leases of this node")
@@ -142,7 +142,7 @@ RouteMethod::get("/v1/events", sidecar::events)
         RouteMethod::new("post", REQUESTS, requests)
             .summary("requests", "Count client requests")
             .details(
-                "A list of objects with `group`, `key` and `cost`, or a chunk of docs/FORMATS.md.",
+                "A list of objects with `group`, `key` and `cost`, or a chunk as described in docs/FORMATS.md.",
             )
             .request(json!({"content": {"application/json": {}, "application/octet-stream": {}}}))
             .returns::<ChunkReply>(),

@@ -139,11 +139,11 @@ fn reading() -> Vec<RouteMethod> {
             .returns::<Nodes>(),
         RouteMethod::get("/v1/nodes/{node}/key-statistics", load::list_windows)
             .summary("keyStatistics", "Cost of a node's requests by table")
-            .details("Also the size of the node's key statistics.")
+            .details("The response also has the size of the node's key statistics.")
             .returns::<NodeWindows>(),
         RouteMethod::get("/v1/nodes/{node}/key-statistics/{window}", load::get_window)
             .summary("keyStatisticsOfWindow", "Key statistics of a node")
-            .details("They are for a window of 10 seconds, in a format of docs/FORMATS.md.")
+            .details("Key statistics cover a window of 10 seconds. docs/FORMATS.md describes their encodings.")
             .query::<load::WindowParameters>()
             .media("Success", &["application/json", "application/octet-stream"]),
         RouteMethod::get("/v1/renewals", status::renewals)
@@ -152,7 +152,7 @@ fn reading() -> Vec<RouteMethod> {
             .returns::<RenewalList>(),
         RouteMethod::get("/v1/outages", outages::list)
             .summary("outages", "When partitions were not served, and why")
-            .details("Also those of earlier runs, of other drivers and of an imported history.")
+            .details("The list includes the outages of earlier runs, of other drivers and of an imported history.")
             .query::<outages::OutagesQuery>()
             .returns::<OutageList>(),
         RouteMethod::get("/v1/outages/{number}", outages::get)
@@ -175,13 +175,13 @@ fn reading() -> Vec<RouteMethod> {
         RouteMethod::get("/v1/timeline", status::timeline)
             .summary("timeline", "Events and leases by holder of the last hour")
             .details(
-                "An hour of cluster time, since the server started at most. Events about single leases and about \
+                "The response covers an hour of cluster time, but nothing from before the server started. Events about single leases and about \
                  stored batches are left out.",
             )
             .returns::<TimelineResponse>(),
         RouteMethod::get("/v1/backup", backup::backup)
             .summary("backup", "Backup of all keys at one revision")
-            .details("The format is that of docs/FORMATS.md. An interrupted backup lacks its end marker.")
+            .details("docs/FORMATS.md describes the file. An interrupted backup lacks its end marker.")
             .media("Success", &["application/octet-stream"]),
         RouteMethod::get("/v1/sizes", sizes::report)
             .summary("sizes", "Sizes of the stored batches over time, in buckets")
@@ -193,7 +193,7 @@ fn reading() -> Vec<RouteMethod> {
             .returns::<table_sizes::TableSizes>(),
         RouteMethod::get("/v1/batches", batches::list)
             .summary("batches", "Sizes of the stored batches")
-            .details("Rows that are older than `retain-sizes` are merged. `/v1/sizes` has their sums.")
+            .details("Size records that are older than `retain-sizes` are merged. `/v1/sizes` has their sums.")
             .query::<batches::BatchesQuery>()
             .returns::<Batches>(),
         RouteMethod::get("/v1/batches/{revision}", batches::get_batch)
@@ -209,7 +209,7 @@ fn reading() -> Vec<RouteMethod> {
             .query::<load::HotTablesParameters>()
             .returns::<HotTables>(),
         RouteMethod::get("/v1/hot/{kind}/{object}", load::get_hot_table)
-            .summary("hotTable", "Load of a table or zone, and where to split it")
+            .summary("hotTable", "Load of a table or distribution zone, and where to split it")
             .query::<load::HotTableParameters>()
             .returns::<HotTableDetails>(),
         RouteMethod::get("/v1/leases", leases::list)
@@ -223,7 +223,7 @@ fn reading() -> Vec<RouteMethod> {
         RouteMethod::get("/v1/primary/{kind}/{object}/{partition}", leases::get_primary)
             .summary("primary", "Primary of a partition")
             .details(
-                "The lease that is valid at a time on every clock of the cluster. 404 if there is none, or if it is \
+                "The lease that is valid at a time on every clock of the cluster. The response is 404 if there is none, or if it is \
                  not known yet.",
             )
             .query::<leases::PrimaryParameters>()
@@ -232,7 +232,7 @@ fn reading() -> Vec<RouteMethod> {
             .summary("route", "Node to send the requests of a partition to")
             .details(
                 "Unlike `/v1/primary` it also answers during a handover, but promises nothing: the node decides whether \
-                 it serves. 404 if the partition has no lease.",
+                 it serves. The response is 404 if the partition has no lease.",
             )
             .returns::<Route>(),
     ]
@@ -248,7 +248,8 @@ fn changing() -> Vec<RouteMethod> {
             .json::<Accepted>(202, IN_PROGRESS),
         RouteMethod::new("post", "/v1/init", post(operations::refuse_init))
             .summary("init", "Create the cluster")
-            .details("For a driver that waits on a store without a cluster. Afterwards the response is 409.")
+            .details("Use this when a driver is waiting on a store that has no cluster. Once the cluster exists, \
+             the response is 409.")
             .body::<InitRequest>()
             .json::<Initialized>(201, "Cluster created")
             .response(409, reference("responses", "Problem")),
@@ -263,7 +264,7 @@ fn changing() -> Vec<RouteMethod> {
         RouteMethod::new("post", release_path, post(operations::release_lease))
             .summary("giveUp", "Release a lease")
             .details(
-                "The holder requests that its lease is not prolonged. It serves until the expiration. Then the \
+                "The holder requests that its lease is not renewed. It serves until the expiration. Then the \
                  candidate, if given, gets the next lease.",
             )
             .body::<operations::ReleaseLease>()
@@ -281,7 +282,8 @@ fn changing() -> Vec<RouteMethod> {
             .json::<Accepted>(202, IN_PROGRESS),
         RouteMethod::new("delete", "/v1/nodes/{node}", delete(node(NodeCommand::Remove)))
             .summary("removeNode", "Remove a node")
-            .details("Its replicas and leases move to other nodes first. 409 if it is up, and a partition would have no replica that is up.")
+            .details("Its replicas and leases move to other nodes first. The response is 409 if the node is up \
+             and a partition would have no replica that is up.")
             .json::<Accepted>(202, IN_PROGRESS),
         RouteMethod::new("post", "/v1/snapshot", post(operations::request_snapshot))
             .summary("snapshot", "Store a full snapshot at the next tick")
@@ -298,7 +300,7 @@ fn between_processes() -> Vec<RouteMethod> {
         RouteMethod::get(CONNECT_PATH, connect::connect)
             .summary("connectProcess", "Connect a node to a driver")
 .details(
-                "For `leasehold node`, which connects to `leasehold driver`. Send `Connection: Upgrade` and \
+                "`leasehold node` uses this route to connect to `leasehold driver`. Send `Connection: Upgrade` and \
                  `Upgrade: leasehold-exchange`. The connection becomes a stream of exchange packets in both \
                  directions.").response(101, json!({"description": "Connected"})),
     ]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::codec::columnar::{self, MAX_START_OFFSET};
-use crate::codec::compact::{self, HAS_CANDIDATE, HOLE, LOGICAL, OWN_EXPIRATION};
+use crate::codec::compact::{self, GAP, HAS_CANDIDATE, LOGICAL, OWN_EXPIRATION};
 pub use crate::codec::format::Purpose;
 use crate::codec::format::{DecodeError, Decoded, Format};
 use crate::codec::reader::Reader;
@@ -21,7 +21,7 @@ pub struct SizeBreakdown {
     /// Number of bytes by purpose, without zeros. The sum is the size of the batch.
     pub sizes: Vec<(Purpose, usize)>,
     /// Partitions without a lease, up to the highest partition with one in their table or zone.
-    pub holes: usize,
+    pub gaps: usize,
     /// For a compact batch: the bytes of each table and zone, with its id and its number of partitions. Otherwise empty.
     compact_objects: BTreeMap<ObjectId, usize>,
 }
@@ -33,7 +33,7 @@ pub struct ObjectSize {
     pub leases: usize,
     /// Their size in the naive format, bytes.
     pub naive_bytes: usize,
-    /// Their size with the id, the number of partitions and the holes, bytes. 0 unless the batch is compact.
+    /// Their size with the id, the number of partitions and the gaps, bytes. 0 unless the batch is compact.
     pub compact_bytes: usize,
 }
 
@@ -89,7 +89,7 @@ pub fn analyze_sizes(format: Option<Format>, bytes: &[u8]) -> Result<SizeBreakdo
     let sizes = counter.sizes.into_iter();
     Ok(SizeBreakdown {
         sizes: sizes.filter(|(_, size)| *size > 0).collect(),
-        holes: count_holes(&decoded.batch),
+        gaps: count_gaps(&decoded.batch),
         compact_objects: counter.compact_objects,
         decoded,
     })
@@ -139,14 +139,14 @@ impl BatchProfile {
 }
 
 /// Number of partitions without a lease, up to the highest partition with one in their table or zone.
-pub fn count_holes(batch: &LeaseBatch) -> usize {
+pub fn count_gaps(batch: &LeaseBatch) -> usize {
     let rows = batch.rows().contiguous();
     let objects = rows.chunk_by(|a, b| a.group().same_object(b.group()));
-    let holes = objects.map(|object| {
+    let gaps = objects.map(|object| {
         let partitions = object.last().map_or(0, |row| row.group().partition() + 1);
         partitions as usize - object.len()
     });
-    holes.sum()
+    gaps.sum()
 }
 
 /// Reads a valid batch again and counts its bytes.
@@ -234,8 +234,8 @@ impl SizeCounter<'_> {
 
     fn count_compact_element(&mut self, packed: bool) -> Result<(), DecodeError> {
         let flags = self.reader.u8("flags")?;
-        if flags == HOLE {
-            self.add(Purpose::Holes);
+        if flags == GAP {
+            self.add(Purpose::Gaps);
             return Ok(());
         }
         self.add(Purpose::Flags);
@@ -249,7 +249,7 @@ impl SizeCounter<'_> {
                 self.varint(Purpose::Expirations)?;
             }
         }
-        self.varint(Purpose::Periods)?;
+        self.varint(Purpose::Durations)?;
         self.varint(Purpose::StartLogicals)?;
         Ok(())
     }
@@ -266,7 +266,7 @@ const ID_SIZE: usize = 16;
 /// if they are less than 8,192 ms later, and otherwise to the earliest of the batch. If all starts
 /// of the batch are that close, all are relative to the earliest one. The dictionary, the first
 /// start of each table, own expirations and logical parts of starts are added; tables, partitions
-/// and holes are not. Logical parts count as their differences if that is smaller.
+/// and gaps are not. Logical parts count as their differences if that is smaller.
 ///
 /// This is not a lower bound: a format that uses other relations between leases can be smaller. For
 /// the synthetic workloads, the estimate is within 1 % of the entropy of their random numbers.

@@ -33,7 +33,7 @@ pub(crate) const OWN_EXPIRATION: u8 = 0x08;
 /// Flag of an element: the expiration has a logical part. That part follows only if the lease has an own expiration.
 pub(crate) const LOGICAL: u8 = 0x10;
 /// Flag of an element: there is no lease for this partition. Nothing follows.
-pub(crate) const HOLE: u8 = 0x20;
+pub(crate) const GAP: u8 = 0x20;
 /// All flags that a lease can have.
 const LEASE_FLAGS: u8 = ACCEPTED | PROLONGABLE | HAS_CANDIDATE | OWN_EXPIRATION | LOGICAL;
 
@@ -43,8 +43,8 @@ pub(crate) const PACKED_SHIFT: u32 = 3;
 /// Maximum number of nodes whose indexes all take one byte.
 const MAX_ONE_BYTE_NODES: usize = 127;
 
-/// Maximum number of leases and holes in an encoded batch. Without it, one lease at the highest
-/// partition would take 2 GiB of holes.
+/// Maximum number of leases and gaps in an encoded batch. Without it, one lease at the highest
+/// partition would take 2 GiB of gaps.
 const MAX_ELEMENTS: u64 = 1 << 28;
 
 const MIN_OBJECT_SIZE: usize = 3;
@@ -97,7 +97,7 @@ pub(crate) fn encode(
     let elements: u64 = objects.map(|rows| u64::from(partition_count(rows))).sum();
     if elements > MAX_ELEMENTS {
         return Err(EncodeError::TooLarge {
-            what: "a number of leases and holes",
+            what: "a number of leases and gaps",
             size: elements,
             limit: MAX_ELEMENTS,
         });
@@ -208,9 +208,9 @@ impl LeaseEncoder {
         for object in objects {
             let id = object.first().map_or(0, |row| row.group().object());
             let partitions = partition_count(object);
-            let holes = partitions as usize - object.len();
+            let gaps = partitions as usize - object.len();
             let max_size =
-                size + 2 * reader::MAX_LEN + holes + MAX_LEASE_SIZE * object.len() + WRITE_WINDOW;
+                size + 2 * reader::MAX_LEN + gaps + MAX_LEASE_SIZE * object.len() + WRITE_WINDOW;
             if out.len() < max_size {
                 out.resize(max_size + GROWTH, 0);
             }
@@ -224,7 +224,7 @@ impl LeaseEncoder {
     }
 
     /// Writes the elements of a table or zone. Returns the number of unused bytes at the end of `out`, which must have a
-    /// byte for each hole, [`MAX_LEASE_SIZE`] for each lease, and [`WRITE_WINDOW`].
+    /// byte for each gap, [`MAX_LEASE_SIZE`] for each lease, and [`WRITE_WINDOW`].
     fn write_object(&self, rows: &[Row], mut out: &mut [u8]) -> usize {
         if partition_count(rows) as usize == rows.len() {
             return self.write_leases(rows, out).len();
@@ -232,7 +232,7 @@ impl LeaseEncoder {
         let mut next = 0;
         for run in rows.chunk_by(|a, b| a.group().packed() + 1 == b.group().packed()) {
             let first = run[0].group().partition() as usize;
-            out.put_bytes(HOLE, first - next);
+            out.put_bytes(GAP, first - next);
             out = self.write_leases(run, out);
             next = first + run.len();
         }
@@ -248,10 +248,10 @@ impl LeaseEncoder {
             let window = &mut out[..WRITE_WINDOW];
             let mut size = self.write_nodes(row, window);
             if row.expiration(self.batch_common) == common
-                && let Some(period) =
+                && let Some(duration) =
                     Code::short(common.physical().wrapping_sub(row.physical_start()))
             {
-                size = period.write(window, size);
+                size = duration.write(window, size);
                 // A branch on this lease's logical part alone would often be mispredicted.
                 logical_bits |= row.logical_start();
                 size = if logical_bits == 0 {
@@ -298,11 +298,11 @@ impl LeaseEncoder {
                 size = Code::of_logical(expiration.logical()).write(out, size);
             }
         }
-        let period = expiration.physical() as i64 - row.physical_start() as i64;
-        if let Ok(period) = u64::try_from(period) {
-            size = Code::of(period).write(out, size);
+        let duration = expiration.physical() as i64 - row.physical_start() as i64;
+        if let Ok(duration) = u64::try_from(duration) {
+            size = Code::of(duration).write(out, size);
         } else {
-            size = put_at(out, size, period);
+            size = put_at(out, size, duration);
         }
         Code::of_logical(row.logical_start()).write(out, size)
     }
@@ -414,7 +414,7 @@ impl LeaseDecoder {
         Ok(reader)
     }
 
-    /// Reads holes and [usual leases](Self::read_usual_lease) from the group `next` on, until another element, the group
+    /// Reads gaps and [usual leases](Self::read_usual_lease) from the group `next` on, until another element, the group
     /// `end`, or the capacity of `rows`. Advances `next`, and returns the number of bytes.
     ///
     /// The loop calls no function, so that its values stay in registers.
@@ -436,7 +436,7 @@ impl LeaseDecoder {
             {
                 rows.push(row);
                 rest = &rest[len..];
-            } else if window[0] == HOLE {
+            } else if window[0] == GAP {
                 rest = &rest[1..];
             } else {
                 break;
@@ -447,8 +447,8 @@ impl LeaseDecoder {
         bytes.len() - rest.len()
     }
 
-    /// Reads a lease from words of 8 bytes, and returns it with its length. Returns `None` for a hole, for invalid bytes,
-    /// and for rare numbers such as a negative period. [`read_element`](Self::read_element) reads those, or gives the error.
+    /// Reads a lease from words of 8 bytes, and returns it with its length. Returns `None` for a gap, for invalid bytes,
+    /// and for rare numbers such as a negative duration. [`read_element`](Self::read_element) reads those, or gives the error.
     #[inline(always)]
     fn read_usual_lease(&self, bytes: &[u8; READ_WINDOW], group: GroupId) -> Option<(Row, usize)> {
         let pair_at =
@@ -493,7 +493,7 @@ impl LeaseDecoder {
         Some((row, len + times.len))
     }
 
-    /// Reads any element, field by field. `None` is a hole.
+    /// Reads any element, field by field. `None` is a gap.
     #[cold]
     fn read_element(
         &self,
@@ -502,21 +502,21 @@ impl LeaseDecoder {
     ) -> Result<Option<Row>, DecodeError> {
         let offset = reader.offset();
         let flags = reader.u8("flags")?;
-        if flags == HOLE {
+        if flags == GAP {
             return Ok(None);
         }
         if flags & !LEASE_FLAGS != 0 {
-            let what = match flags & HOLE {
+            let what = match flags & GAP {
                 0 => format!("{flags:#04x} has unknown bits"),
-                _ => format!("{flags:#04x} is a hole (0x20) with other bits"),
+                _ => format!("{flags:#04x} is a gap (0x20) with other bits"),
             };
             return Err(invalid(offset, "flags", what));
         }
         let (holder, candidate) = self.read_nodes(reader, flags & HAS_CANDIDATE != 0)?;
         let expiration = self.read_expiration(reader, flags)?;
         let offset = reader.offset();
-        let period = reader.varint("period")?;
-        let physical = (expiration.physical() as i64).saturating_sub(period);
+        let duration = reader.varint("duration")?;
+        let physical = (expiration.physical() as i64).saturating_sub(duration);
         if !PHYSICAL_RANGE.contains(&physical) {
             return Err(out_of_range(offset, "start", physical, PHYSICAL_RANGE));
         }

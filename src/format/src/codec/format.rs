@@ -176,7 +176,7 @@ pub enum Purpose {
     /// Flags of leases.
     Flags,
     /// Partitions without a lease.
-    Holes,
+    Gaps,
     /// Indexes of holders and candidates.
     Nodes,
     /// Complete names of holders.
@@ -190,7 +190,7 @@ pub enum Purpose {
     /// Times that starts are relative to.
     StartBases,
     /// Starts, stored as the time from start to expiration.
-    Periods,
+    Durations,
     /// Logical parts of starts.
     StartLogicals,
     /// The distinct combinations of holder, flags and candidate.
@@ -212,14 +212,14 @@ impl Purpose {
             Self::ObjectIds => "object ids",
             Self::GroupIds => "group ids",
             Self::Flags => "flags",
-            Self::Holes => "holes",
+            Self::Gaps => "gaps",
             Self::Nodes => "holders and candidates",
             Self::HolderNames => "holder names",
             Self::HolderIds => "holder ids",
             Self::Candidates => "candidates",
             Self::Starts => "starts",
             Self::StartBases => "starts: bases",
-            Self::Periods => "periods",
+            Self::Durations => "durations",
             Self::StartLogicals => "start logicals",
             Self::Assignments => "assignments",
             Self::Leases => "leases",
@@ -285,7 +285,7 @@ pub enum DecodeErrorKind {
 pub enum EncodeError {
     /// The format supports tables only, but the batch has a lease of a zone.
     #[error(
-        "group {group}: {format} supports tables only, not zones; use compact-v1, compact-v2 or columnar"
+        "{group}: {format} supports tables only, not distribution zones; use compact-v1, compact-v2 or columnar"
     )]
     ZonesNotSupported {
         /// The format.
@@ -306,7 +306,7 @@ pub enum EncodeError {
     },
     /// The same node id under two names. Only `naive` supports that.
     #[error(
-        "group {group}: node id {id} has two names, `{first}` and `{second}`; only naive supports that"
+        "{group}: node id {id} has two names, `{first}` and `{second}`; only naive supports that"
     )]
     IdWithTwoNames {
         /// First group that uses the second name, or any group if none does.
@@ -329,7 +329,7 @@ pub enum EncodeError {
         limit: u64,
     },
     /// The list of changed groups of a delta is not strictly ascending.
-    #[error("group {group}: the changed groups of a delta must be strictly ascending")]
+    #[error("{group}: the changed partitions of a delta must be strictly ascending")]
     ChangesNotAscending {
         /// First group that is not above its predecessor.
         group: GroupId,
@@ -338,7 +338,7 @@ pub enum EncodeError {
     /// group.
     #[error(
         "the listed changes lead to {expected} leases, but the next batch has {found}: \
-         a group that changed is not listed"
+         a partition that changed is not listed"
     )]
     UnlistedChange {
         /// Number of leases according to the list.
@@ -349,7 +349,7 @@ pub enum EncodeError {
     /// A changed row has an own expiration that equals the common one. After decoding, it could not
     /// be distinguished from a row without an own expiration.
     #[error(
-        "group {group}: the own expiration equals the common one; call `apply` after changing the \
+        "{group}: the own expiration equals the common one; call `apply` after changing the \
          common expiration"
     )]
     OwnExpirationIsCommon {

@@ -238,7 +238,7 @@ fn duplicate_error(bytes: &[u8], group: GroupId) -> DecodeError {
         }
     }
     let offset = offsets.get(1).copied().unwrap_or_default();
-    invalid(offset, "lease", format!("a second lease of group {group}"))
+    invalid(offset, "lease", format!("a second lease of {group}"))
 }
 
 /// Collects the dictionary. Finds names and ids that occurred before by their bytes, without

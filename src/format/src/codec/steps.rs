@@ -6,7 +6,7 @@
 //! and no other decoder reads them. [`LayoutStep`] describes each step.
 
 use crate::codec::compact::{
-    self, ACCEPTED, HAS_CANDIDATE, HOLE, Header, LOGICAL, OWN_EXPIRATION, PACKED_SHIFT, PROLONGABLE,
+    self, ACCEPTED, GAP, HAS_CANDIDATE, Header, LOGICAL, OWN_EXPIRATION, PACKED_SHIFT, PROLONGABLE,
 };
 use crate::codec::format::{DecodeError, EncodeError, Format};
 use crate::codec::reader::{Reader, invalid, put};
@@ -282,8 +282,8 @@ impl Writer<'_> {
         let mut next_partition = 0;
         for row in rows {
             if is_by_position {
-                let holes = (row.group().partition() - next_partition) as usize;
-                self.out.resize(self.out.len() + holes, HOLE);
+                let gaps = (row.group().partition() - next_partition) as usize;
+                self.out.resize(self.out.len() + gaps, GAP);
                 next_partition = row.group().partition() + 1;
             }
             self.write_lease(row);
@@ -298,8 +298,8 @@ impl Writer<'_> {
         }
         if self.steps.has(LayoutStep::TimeDifferences) {
             self.write_own_expiration(expiration);
-            let period = expiration.physical() as i64 - row.start().physical() as i64;
-            self.write_time(period, Some(row.start().logical()));
+            let duration = expiration.physical() as i64 - row.start().physical() as i64;
+            self.write_time(duration, Some(row.start().logical()));
         } else {
             self.write_time(row.start().physical() as i64, Some(row.start().logical()));
             self.write_own_expiration(expiration);
@@ -524,8 +524,8 @@ impl LayoutReader<'_> {
         for position in 0..self.read_integer("partition count")? {
             if !self.steps.has(LayoutStep::PartitionsByPosition) {
                 self.read_lease(kind, table, None)?;
-            } else if self.bytes.rest().first() == Some(&HOLE) {
-                self.bytes.u8("hole")?;
+            } else if self.bytes.rest().first() == Some(&GAP) {
+                self.bytes.u8("gap")?;
             } else {
                 self.read_lease(kind, table, Some(position))?;
             }
@@ -548,8 +548,8 @@ impl LayoutReader<'_> {
         let (start, expiration);
         if self.steps.has(LayoutStep::TimeDifferences) {
             expiration = self.read_own_expiration(flags)?;
-            let (period, logical) = self.read_time(true)?;
-            let physical = (expiration.physical() as i64).saturating_sub(period);
+            let (duration, logical) = self.read_time(true)?;
+            let physical = (expiration.physical() as i64).saturating_sub(duration);
             start = self.timestamp(physical, logical)?;
         } else {
             let (physical, logical) = self.read_time(true)?;

@@ -26,7 +26,7 @@ impl Code {
         }
     }
 
-    /// The code of a value, if it has at most 5 bytes. Periods of neighbouring leases mostly have the same length, so
+    /// The code of a value, if it has at most 5 bytes. Durations of neighbouring leases mostly have the same length, so
     /// the branches are cheap.
     #[inline(always)]
     pub(crate) const fn short(value: u64) -> Option<Self> {
@@ -34,7 +34,7 @@ impl Code {
         match number {
             ..0x80 => Some(Self::with_len(number, 1)),
             0x80..0x4000 => Some(Self::with_len(number, 2)),
-            // Periods of 16 s to 3 days. Both lengths often occur in one table, so there is no branch between them.
+            // Durations of 16 s to 3 days. Both lengths often occur in one table, so there is no branch between them.
             0x4000..0x1000_0000 => {
                 let longer = Self::with_len(number, 4);
                 let is_shorter = number < 0x20_0000;
@@ -125,7 +125,7 @@ pub(crate) fn read_pair(bytes: [u8; 8], has_second: bool) -> Option<Pair> {
     })
 }
 
-/// Like [`read_pair`] for a period and a logical part. It is faster for a lease that started in the last 16 s and has a
+/// Like [`read_pair`] for a duration and a logical part. It is faster for a lease that started in the last 16 s and has a
 /// small logical part.
 #[inline(always)]
 pub(crate) fn read_times(bytes: [u8; 8]) -> Option<Pair> {

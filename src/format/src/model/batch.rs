@@ -469,7 +469,7 @@ fn longest_total<T: Ord + Copy + Hash>(runs: Vec<(T, usize)>) -> Option<(T, usiz
 #[non_exhaustive]
 pub enum BatchError {
     /// Two leases have the same group.
-    #[error("group {0} has two leases: a batch holds at most one lease of a group")]
+    #[error("{0} has two leases, but a batch holds at most one lease for each partition")]
     DuplicateGroup(GroupId),
 }
 

@@ -42,8 +42,8 @@ impl FromStr for ClusterId {
 pub struct ClusterIdentity {
     /// The id of the cluster.
     pub id: ClusterId,
-    /// 0 at first. `restore` and `init --cluster-id` may not know the last one, so they take the time: milliseconds since the
-    /// Unix epoch.
+    /// The generation is 0 at first. `restore` and `init --cluster-id` set it to the current time in milliseconds
+    /// since the Unix epoch, because they may not know the previous generation.
     pub generation: u64,
 }
 

@@ -64,7 +64,7 @@ pub struct Incarnation {
     pub id: NodeId,
 }
 
-/// The kind of object that a replication group is a partition of.
+/// Whether a partition belongs to a table or to a distribution zone.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
@@ -94,11 +94,10 @@ impl fmt::Display for GroupKind {
     }
 }
 
-/// A replication group: kind, object id (signed 32 bits) and partition (0 to 2^31 − 2). In text
-/// `table/7/3` or `zone/1/0`.
+/// The id of a partition, written as `table/7/3` or `zone/1/0`. It consists of a kind, an object id (signed 32
+/// bits) and a partition number (0 to 2^31 − 2). Ignite calls the replicas of a partition a replication group.
 ///
-/// Packed into 64 bits so that numbers and groups have the same order: by kind, object id and
-/// partition.
+/// The id is packed into 64 bits, so that the packed numbers are ordered by kind, object id and partition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(try_from = "GroupJson", into = "GroupJson")]
@@ -218,13 +217,13 @@ impl FromStr for GroupId {
     }
 }
 
-/// The JSON form of a group.
+/// The JSON form of a group id.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct GroupJson {
     kind: GroupKind,
-    /// Id of the table or zone.
+    /// Id of the table or distribution zone.
     object_id: i32,
     /// Number of the partition.
     partition_id: i64,
@@ -258,7 +257,7 @@ impl TryFrom<GroupJson> for GroupId {
 )]
 #[doc(hidden)]
 pub struct ObjectId {
-    /// Table or zone.
+    /// Table or distribution zone.
     pub kind: GroupKind,
     /// Its number.
     pub id: i32,
@@ -376,15 +375,17 @@ pub enum IdError {
     )]
     InvalidNodeId(String),
     /// The text does not have the form `table/7` or `zone/1`.
-    #[error("`{0}` is neither a table nor a zone: expected one like table/7 or zone/1")]
+    #[error(
+        "`{0}` is neither a table nor a distribution zone: expected an id like table/7 or zone/1"
+    )]
     InvalidObject(String),
     /// The text does not have the form `table/7/3` or `zone/1/0`.
     #[error(
-        "`{0}` is not a group: expected KIND/OBJECT/PARTITION, for example table/7/3 or zone/1/0"
+        "`{0}` is not a group id: expected KIND/OBJECT/PARTITION, for example table/7/3 or zone/1/0"
     )]
     InvalidGroup(String),
     /// The id of a table or zone does not fit 32 bits.
-    #[error("table or zone {0} is outside -2147483648..=2147483647")]
+    #[error("table or distribution zone {0} is outside -2147483648..=2147483647")]
     ObjectOutOfRange(i64),
     /// The partition is negative or above [`GroupId::MAX_PARTITION`].
     #[error("partition {0} is outside 0..=2147483646")]

@@ -8,30 +8,29 @@ use serde::{Deserialize, Serialize};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 
-/// The right of one node to serve a replication group until the expiration.
+/// The right of one node to serve a partition until the expiration.
 ///
-/// This is the self-contained form for JSON and tests. Batches store leases as
-/// [rows](crate::model::row::Row). `leasehold decode` prints this form and `leasehold encode`
-/// reads it.
+/// This is the self-contained form for JSON and tests. Batches store leases as [rows](crate::model::row::Row).
+/// `leasehold decode` prints this form and `leasehold encode` reads it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Lease {
-    /// The replication group.
+    /// The partition.
     pub group: GroupId,
     /// Name of the leaseholder.
     pub holder_name: NodeName,
     /// Incarnation of the leaseholder. After a restart, the node does not hold the lease any more.
     pub holder_id: NodeId,
-    /// Time of the grant. It is the fencing token and does not change when the lease is prolonged.
+    /// Time of the grant. It is the fencing token and does not change when the lease is renewed.
     pub start: HybridTimestamp,
     /// End of the lease.
     pub expiration: HybridTimestamp,
     /// Whether the holder has accepted the lease.
     pub accepted: bool,
-    /// Whether the driver may prolong the lease.
+    /// Whether the driver may renew the lease.
     pub prolongable: bool,
-    /// Proposed holder of the group's next lease.
+    /// Proposed holder of the partition's next lease.
     pub proposed_candidate: Option<NodeName>,
 }
 
@@ -70,11 +69,11 @@ impl Lease {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum LeaseState {
-    /// The holder may serve, and the lease will be prolonged.
+    /// The holder may serve, and the lease will be renewed.
     Accepted,
     /// The holder has not accepted the lease yet.
     Waiting,
-    /// The holder may serve until the expiration. The lease will not be prolonged.
+    /// The holder may serve until the expiration. The lease will not be renewed.
     Denied,
     /// The lease has expired.
     Expired,

@@ -97,8 +97,8 @@ fn reference(tables: u32) -> LeaseBatch {
             let holder = (random.next() % 3) as usize;
             let has_candidate = random.next() & 1 == 1;
             let candidate = (random.next() % 3) as usize;
-            let period = 1 + random.next() % 5000;
-            let start = timestamp(common.physical() - period, 0);
+            let duration = 1 + random.next() % 5000;
+            let start = timestamp(common.physical() - duration, 0);
             let lease = Lease {
                 prolongable: !has_candidate,
                 proposed_candidate: has_candidate.then(|| nodes[candidate].name.clone()),
@@ -310,7 +310,7 @@ mod tests {
         let candidates = batch.rows().iter().filter(|row| row.candidate().is_some());
         assert_eq!(candidates.count(), 12_514);
         let common = batch.common_expiration().physical();
-        let periods = batch.rows().iter().map(|row| common - row.physical_start());
-        assert_eq!(periods.filter(|period| *period <= 126).count(), 600);
+        let durations = batch.rows().iter().map(|row| common - row.physical_start());
+        assert_eq!(durations.filter(|duration| *duration <= 126).count(), 600);
     }
 }

@@ -78,7 +78,9 @@ impl fmt::Display for RecordChange {
                     .collect();
                 write!(f, "set {}", values.join(", "))
             }
-            Self::StartMoves(groups) => write!(f, "move the replicas of {} groups", groups.len()),
+            Self::StartMoves(groups) => {
+                write!(f, "move the replicas of {} partitions", groups.len())
+            }
             Self::FinishMoves => f.write_str("complete the moves of replicas"),
         }
     }

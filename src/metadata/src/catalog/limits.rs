@@ -20,9 +20,9 @@ settings! {
         wave_moves: usize = 25_000 => key("wave-moves", Number, Check).range(1, 25_000);
         /// Interval at which the active driver deletes expired history, milliseconds.
         cleanup_interval_ms: u64 = 60_000 => key("cleanup-interval", Millis, Check).range(1_000, 60_000);
-        /// The size rows of this period are packed together, and later merged together, milliseconds.
+        /// The size records of this duration are packed together, and later merged together, milliseconds.
         pack_period_ms: u64 = 600_000 => key("pack-period", Millis, Check).range(1_000, 600_000);
-        /// Maximum number of size rows that one transaction packs. It deletes their keys, and stores allow 4,096 operations.
+        /// Maximum number of size records that one transaction packs. It deletes their keys, and stores allow 4,096 operations.
         packed_rows: usize = 2_000 => key("packed-rows", Number, Check).range(1, 2_000);
         /// Maximum number of packs that one transaction writes, and that it merges. Each bucket needs a condition, and etcd
         /// allows 128.

@@ -291,7 +291,7 @@ fn unpack<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<Assignments>, D::Err
         let assignment = Assignment { stable, pending };
         for group in groups {
             let group = GroupId::from_packed(group)
-                .ok_or_else(|| serde::de::Error::custom("invalid group"))?;
+                .ok_or_else(|| serde::de::Error::custom("invalid group id"))?;
             pinned.insert(group, assignment.clone());
         }
     }

@@ -142,21 +142,24 @@ settings! {
     /// How batches are stored, and for how long.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct StoreSettings in "store" {
-        /// Format of new batches. One of naive, compact or columnar. compact is the oldest of compact-v1-tables-only,
-        /// compact-v1 and compact-v2 that can store a batch; these can be named too.
+        /// Format of new batches. The formats are naive, compact and columnar. compact uses the oldest of its
+        /// variants that can store the batch. You can also name a variant: compact-v1-tables-only, compact-v1 or
+        /// compact-v2.
         #[serde(with = "format")]
         format: Format = StorageFormat::default().format => key("format", Plain, Cluster);
-        /// Layout: full or delta. With full each batch is stored as a snapshot, with delta most are deltas. With another
-        /// format than columnar the default is full, unless snapshot-every is given.
+        /// How batches are stored: full or delta. With full, each batch is stored whole, as a snapshot. With delta,
+        /// most batches are stored as their changes. Formats other than columnar use full by default, unless you
+        /// give --snapshot-every.
         layout: Layout = Layout::Delta => key("layout", Plain, Cluster);
-        /// In the layout delta: write a snapshot in place of the Kth delta. Successive renewals without changes count
-        /// as one.
+        /// With --layout delta, store a snapshot instead of every Kth delta. Successive renewals that change
+        /// nothing else count as one delta.
         snapshot_every: u32 = StorageFormat::default().snapshot_every
             => key("snapshot-every", Number, Cluster);
-        /// Keep the history of the leases for this cluster time.
+        /// How long old batches are kept, in cluster time.
         #[serde(with = "text")]
         retain: Duration = Duration::from_secs(10 * 60) => key("retain", Time, Cluster);
-        /// How long size rows are kept before they are merged, in cluster time. At least as long as their batches.
+        /// How long size records are kept before they are merged, in cluster time. They are kept at least as long
+        /// as their batches.
         #[serde(with = "text")]
         retain_sizes: Duration = Duration::from_secs(24 * 60 * 60) => key("retain-sizes", Time, Cluster);
     }
@@ -189,7 +192,7 @@ impl StoreSettings {
         }
         if zones > 0 && has_tables_only(self.format) {
             return Err(SettingError(format!(
-                "zones = {}, but {} carries tables only: use columnar or compact",
+                "zones = {}, but {} can't store distribution zones: use columnar or compact",
                 zones, self.format
             )));
         }
@@ -230,14 +233,16 @@ settings! {
     /// Times that follow a failure, in milliseconds.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Failures in "failures" {
-        /// Time until a node that is down leaves the topology. With ignite-3 the default is 23s or more, by --nodes.
+        /// How long a node must be silent before the driver considers it down. With --model ignite-3, the default
+        /// depends on --nodes and is at least 23s.
         detection_ms: u64 = 1_000 => key("detection", Millis, Cluster).range(0, 600_000);
-        /// Time after which a node that is down loses its replicas and is forgotten, or never. With ignite-3 it is never.
+        /// How long a node may be down before other nodes get its replicas. The cluster then forgets the node. The
+        /// value `never` turns this off, and is the only value for --model ignite-3.
         replace_after_ms: Option<u64> = Some(300_000)
             => key("replace-after", MillisOrNever, Cluster).range(1_000, 86_400_000);
         /// Time until a node that has started joins the topology.
         join_ms: u64 = 100 => key("join", Millis, StoredWorld).range(0, 600_000);
-        /// Time until a group that lost its leader has a new one.
+        /// Time until the replicas of a partition have elected a new leader.
         election_ms: u64 = 500 => key("election", Millis, StoredWorld).range(0, 600_000);
         /// Maximum time that a simulated replica needs to catch up before it accepts a lease.
         catch_up_ms: u64 = 20 => key("catch-up", Millis, StoredWorld).range(0, 600_000);
@@ -248,16 +253,18 @@ settings! {
     /// Configuration of balancing. All numbers but `cooldown_ms` apply only to balancing by load. "Load" is the cost of requests in a window of 10 seconds.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct BalanceConfig in "balance" {
-        /// What leases move for: count (even shares), load or off.
+        /// How leases are balanced between the nodes. With count, all nodes get about the same number of leases.
+        /// With load, they get about the same cost of requests. With off, leases are not balanced.
         by: BalancePolicy = BalancePolicy::default()
             => key("balance", Plain, Cluster);
         /// Maximum number of leases that begin to move per tick, 1 to 10,000.
         max_moves: u32 = 10 => key("balance-max-moves", Number, Cluster).range(1, 10_000);
         /// Leases begin to move when a node's load is more than this percentage above the average.
         begin_percent: u32 = 10 => key("balance-begin-percent", Number, Cluster);
-        /// They stop when no node's load is more than this percentage above the average.
+        /// Leases stop moving when no node's load is more than this percentage above the average.
         end_percent: u32 = 3 => key("balance-end-percent", Number, Cluster);
-        /// Until this time after its start a lease does not move by load, and moves last by count. Milliseconds.
+        /// A lease that is younger than this does not move for load, and is the last to move for count. In
+        /// milliseconds.
         cooldown_ms: u64 = 60_000 => key("balance-cooldown", Millis, Cluster);
         /// No lease moves while the average load is below this cost: differences may be random.
         min_load: u64 = 1_000 => key("balance-min-load", Number, Cluster);

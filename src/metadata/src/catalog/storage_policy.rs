@@ -39,14 +39,14 @@ impl StorageFormat {
 pub struct RetentionConfig {
     /// Batches that a later one has replaced.
     pub batches_ms: u64,
-    /// Single size rows, before they are merged. They are kept at least as long as their batches.
+    /// Single size records, before they are merged. They are kept at least as long as their batches.
     pub sizes_ms: u64,
     /// Interval at which expired history is deleted.
     pub cleanup_interval_ms: u64,
 }
 
 impl Default for RetentionConfig {
-    /// 10 minutes for batches, 1 day for size rows.
+    /// 10 minutes for batches, 1 day for size records.
     fn default() -> Self {
         Self {
             batches_ms: 10 * 60 * 1000,
@@ -69,9 +69,9 @@ pub struct Retention {
 pub struct ExpiredHistory {
     /// The batches that were replaced before this time.
     pub batches: u64,
-    /// The size rows written before this time are packed.
+    /// The size records written before this time are packed.
     pub size_keys: u64,
-    /// The size rows written before this time are merged.
+    /// The size records written before this time are merged.
     pub sizes: Option<u64>,
 }
 
@@ -91,7 +91,7 @@ impl Retention {
         }
         let interval_ms = self.config.cleanup_interval_ms;
         self.next_check = time + interval_ms;
-        // The revision of a batch is found by its size row, also to delete it at the next check.
+        // The revision of a batch is found by its size record, also to delete it at the next check.
         let rows_ms = self.config.batches_ms.saturating_add(interval_ms);
         Some(ExpiredHistory {
             batches: time.saturating_sub(self.config.batches_ms),
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn size_rows_are_kept_longer_than_their_batches() {
+    fn size_records_are_kept_longer_than_their_batches() {
         for (sizes_ms, expected) in [(500_000, 500_000), (0, 840_000)] {
             let mut retention = Retention::new(RetentionConfig {
                 batches_ms: 100_000,

@@ -12,7 +12,7 @@ settings! {
     /// Timings of the lease protocol, in milliseconds.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Timings in "timings" {
-        /// Duration of a lease. Leases are renewed when half of it has passed.
+        /// How long a lease is valid. The driver renews it when half of that time has passed.
         lease_interval_ms: u64 = 5_000 => key("lease-interval", Millis, Cluster);
         /// Interval at which the driver checks all leases.
         tick_ms: u64 = 500 => key("tick", Millis, Cluster);

@@ -25,8 +25,8 @@ settings! {
     /// drivers share, and the exchange of one process. A scenario adds a simulated world to it.
     #[derive(Clone, PartialEq, Debug)]
     pub struct ClusterConfig in "" {
-        /// Whose placement driver is simulated: leasehold or ignite-3, which has other defaults. `plan` shows
-        /// ignite-3,leasehold side by side.
+        /// Rules of the simulated driver: leasehold or ignite-3. Each model has its own defaults. `plan --model
+        /// ignite-3,leasehold` shows both side by side.
         model: Model = Model::default() => key("model", Plain, Cluster);
         /// Seed of the random numbers.
         seed: u64 = 1 => key("seed", Number, World);

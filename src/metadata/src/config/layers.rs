@@ -91,7 +91,7 @@ impl Settings {
         let reason = if is_flag("zone-partitions") && config.cluster.zones == 0 {
             "--zone-partitions requires --zones"
         } else if is_flag("partitions") && config.cluster.has_only_zone_leases(config.model) {
-            "--partitions is for tables, but only zones have leases: use --zone-partitions"
+            "--partitions is for tables, but only distribution zones have leases: use --zone-partitions"
         } else {
             return Ok(());
         };

@@ -18,13 +18,15 @@ settings! {
         tables: u32 = 1000 => key("tables", Number, Shape).range(0, 10_000_000);
         /// Partitions per table.
         partitions: u32 = 25 => key("partitions", Number, Shape).range(1, 1_000_000);
-        /// Number of zones. With ignite-3, --tables then counts only tables with leases of their own, by default none.
+        /// Number of distribution zones. The tables of a distribution zone share its leases. With this flag and
+        /// --model ignite-3, --tables counts only the tables that have their own leases, and is 0 by default.
         zones: u32 = 0 => key("zones", Number, Shape).range(0, 10_000_000);
-        /// Partitions per zone.
+        /// Partitions per distribution zone.
         zone_partitions: u32 = 25 => key("zone-partitions", Number, Shape).range(1, 1_000_000);
-        /// Number of nodes. Any number of real nodes can join, so for `init` and `driver` it only limits the replicas.
+        /// Number of nodes. For `init` and `driver`, this only limits the number of replicas, because any number of
+        /// real nodes can join.
         nodes: u32 = 3 => key("nodes", Number, Shape).range(1, 1_000);
-        /// Replicas per partition. At most the number of nodes.
+        /// Replicas per partition. A partition can't have more replicas than there are nodes.
         replicas: u32 = 3 => key("replicas", Number, Shape).range(1, 1_000);
         /// Number of placement drivers. One is active, the others are on standby.
         drivers: u32 = 1 => key("drivers", Number, StoredWorld).range(1, 100);

@@ -328,9 +328,18 @@ impl OutageDetector {
 
     fn record_pause(&mut self, id: NodeId, from: u64, to: u64, groups: Groups<'_>) {
         self.evidence.node_mut(id).recorded_until = to;
-        let Some((holder, held)) = self.served_by(id, |_| true, groups) else {
+        let Some((holder, mut held)) = self.served_by(id, |_| true, groups) else {
             return;
         };
+        // A node keeps reporting a pause for some seconds, in which it can get new leases.
+        held.retain(|group| {
+            self.batch
+                .get(*group)
+                .is_some_and(|row| row.start().physical() < to)
+        });
+        if held.is_empty() {
+            return;
+        }
         let text = format!("{} stopped running", holder.name);
         let diagnosis = Diagnosis {
             cause: OutageCause::NodePaused,
@@ -831,7 +840,11 @@ impl OutageDetector {
             _ => self.evidence.timings.lease_interval_ms,
         };
         let is_same = |open: &OpenOutage| {
-            open.record.outage.cause == diagnosis.cause
+            let cause = open.record.outage.cause;
+            // `revise_cause` is about to give such an outage the new cause.
+            let has_worsened =
+                cause == OutageCause::StoreSlow && diagnosis.cause == OutageCause::StoreUnavailable;
+            (cause == diagnosis.cause || has_worsened)
                 && open.last_lapse.abs_diff(at) <= max_distance
         };
         let mut outage = match self.open.iter().position(is_same) {
@@ -1169,8 +1182,8 @@ impl OpenOutage {
         let outage = &mut self.record.outage;
         let is_long = |since: u64| now > since + evidence.timings.lease_interval_ms;
         let cause = match (outage.cause, self.obstacle) {
-            (OutageCause::StoreSlow, _) if evidence.is_store_away(outage.from_ms, now) => {
-                OutageCause::StoreAway
+            (OutageCause::StoreSlow, _) if evidence.is_store_unavailable(outage.from_ms, now) => {
+                OutageCause::StoreUnavailable
             }
             (_, Some(Obstacle { cause, since })) if is_long(since) => cause,
             (cause, _) => cause,

@@ -278,7 +278,7 @@ impl Evidence {
     }
 
     /// Whether the store has refused a write since a time, or has not answered for a lease interval.
-    pub(crate) fn is_store_away(&self, since: u64, now: u64) -> bool {
+    pub(crate) fn is_store_unavailable(&self, since: u64, now: u64) -> bool {
         self.states(since, now).any(|(state, from, to)| {
             let is_long = to.saturating_sub(from) > self.timings.lease_interval_ms;
             state == DriverState::RefusedByStore || (state.is_due_to_store() && is_long)
@@ -431,8 +431,8 @@ impl Evidence {
         // A standby waits for the takeover time before it sends the store a request.
         diagnosis.cause = if for_store + self.timings.takeover_ms.min(for_store) < without_driver {
             OutageCause::NoDriver
-        } else if self.is_store_away(due, now) {
-            OutageCause::StoreAway
+        } else if self.is_store_unavailable(due, now) {
+            OutageCause::StoreUnavailable
         } else {
             OutageCause::StoreSlow
         };

@@ -7,23 +7,23 @@ use leasehold_format::model::group_map::GroupSet;
 use leasehold_format::model::ids::NodeName;
 use serde::{Deserialize, Serialize};
 
-/// A period in which partitions that had been served were not served, for one cause. Times are cluster time in
-/// milliseconds since the Unix epoch.
+/// A time during which partitions that had been served were not served. An outage has one cause. Times are cluster
+/// time in milliseconds since the Unix epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
 pub struct Outage {
     /// Outages are numbered from 1, in the order of their detection.
     pub number: u64,
-    /// When the first partition lost its server.
+    /// When the first partition stopped being served.
     pub from_ms: u64,
-    /// When the last one was served again, or dropped. Null while the outage lasts.
+    /// When the last partition was served again, or was dropped. Null while the outage lasts.
     pub to_ms: Option<u64>,
     /// Number of partitions that were not served for some time.
     pub partitions: u64,
-    /// Number of those that are still not served. 0 after the end.
+    /// Number of partitions that are still not served. It is 0 after the outage has ended.
     #[serde(default)]
     pub unserved: u64,
-    /// The nodes that held their leases.
+    /// The nodes that held the leases of the affected partitions.
     pub nodes: Vec<NodeName>,
     /// The cause.
     pub cause: OutageCause,
@@ -47,8 +47,8 @@ impl OutageCause {
 
 macro_rules! causes {
     ($($(#[doc = $doc:literal])+ $variant:ident $name:literal,)*) => {
-        /// Why partitions were not served. If an outage lasted long for another reason than the one that began it, that
-        /// reason is its cause.
+        /// Why partitions were not served. If one problem began an outage and a second problem made it last long,
+        /// the second problem counts as the cause.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
         #[serde(rename_all = "kebab-case")]
         #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
@@ -88,7 +88,7 @@ causes! {
     /// The store answered the renewal too late.
     StoreSlow "store-slow",
     /// The store refused the renewal, or did not answer for a whole lease interval.
-    StoreAway "store-away",
+    StoreUnavailable "store-unavailable",
     /// The store lost leases that it had acknowledged: it was restored from a backup, or keys were deleted.
     StoreLostWrites "store-lost-writes",
     /// No driver renewed the leases: none was active, or the active one was paused.
@@ -187,33 +187,33 @@ impl OutageRecord {
         } = self.outage;
         let limits = match cause {
             NodeLost | NodeRestarted | OfferUnanswered | NoReplica if self.is_imported => {
-                "A dump shows neither whether the node crashed or was shut down, nor when: it may have stopped \
-                 serving long before its leases expired."
+                "A dump does not show when the node went down, or whether it crashed or was shut down. It may \
+                 have stopped serving long before its leases expired."
             }
-            StoreSlow | StoreAway if self.is_imported => {
-                "A dump does not show when a write was completed. Further writes of the driver failed meanwhile, which shows \
-                 that it took at least this long."
+            StoreSlow | StoreUnavailable if self.is_imported => {
+                "A dump does not show when a write was completed. The write took at least this long, because \
+                 further writes of the driver failed in the meantime."
             }
             NoDriver if self.is_imported => {
                 "A dump shows only that no batch was written. A metastorage without a leader looks the same."
             }
             _ if self.time_of(StepKind::Unconfirmed).is_some() => {
-                "The outage is the time without a confirmed renewal. A holder that crashed stopped serving earlier. One \
-                 whose reports were lost may have served longer."
+                "The outage is the time without a confirmed renewal. A holder that crashed stopped serving earlier. \
+                 A holder whose reports were lost may have served longer."
             }
             NoDriver if at_least => {
                 "The previous driver has not recorded the start of this outage, so it may have begun earlier."
             }
             _ if at_least => "The holder may have stopped serving before its leases expired.",
             NodeLost | NodeRestarted => {
-                "The begin is estimated from the last report of the node. A node that was only cut off served until \
+                "The start is estimated from the last report of the node. A node that was only cut off served until \
                  its leases expired."
             }
             _ => "",
         };
         let assumption = if self.is_imported {
-            "Ignite's nodes stop serving one maximum clock skew before their leases expire: that of the \
-                 cluster's configuration, or 500 ms if the import has found none."
+            "Ignite's nodes stop serving one maximum clock skew before their leases expire. The skew is taken from the \
+             cluster's configuration, or is 500 ms if the import has found none."
         } else {
             ""
         };

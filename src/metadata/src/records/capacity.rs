@@ -25,7 +25,7 @@ const MAX_GROUPS_OF_PROCESS: u64 = 2_000_000;
 /// The size that a batch of a driver process may have for each millisecond of the lease interval, bytes.
 const MAX_BYTES_PER_MS: u64 = 8_000;
 
-/// The size of the conditions, the size row and the other small parts of a batch's transaction, bytes.
+/// The size of the conditions, the size record and the other small parts of a batch's transaction, bytes.
 const TRANSACTION_BYTES: u64 = 2_000;
 
 /// The size of the operation with which a snapshot deletes a delta, bytes.

@@ -59,10 +59,10 @@ pub(super) fn batch_conditions(write: &BatchWrite) -> Vec<Condition> {
     // and no later delta.
     conditions.push(Condition::Absent(delta_key(last_delta + 1)));
 
-    // Each batch is stored with a size row, whose key has the time of the batch. A restored store uses revisions again, but
+    // Each batch is stored with a size record, whose key has the time of the batch. A restored store uses revisions again, but
     // that key belongs to one batch only. The driver knows the previous time from the reply to one of its writes.
     if let Some(time) = write.previous_time
-        && !bug_enabled(Bug::SizeRowNotCompared)
+        && !bug_enabled(Bug::SizeRecordNotCompared)
     {
         conditions.push(Condition::ModRevision(
             size_key(time),

@@ -1,6 +1,6 @@
 //! Copies a cluster into a store that chooses its own revisions, as etcd does.
 //!
-//! Deltas and size rows depend on their revisions. So the leases become one snapshot, and the rows are merged into their buckets.
+//! Deltas and size records depend on their revisions. So the leases become one snapshot, and the rows are merged into their buckets.
 //! The cluster record is written last: until then, drivers wait.
 
 use leasehold_metastorage::store::{

@@ -162,7 +162,7 @@ fn check_same_lease(
     }
     if !old.is_prolongable() && (row.is_prolongable() || expiration > before) {
         violations.push(format!(
-            "{group}: the lease with start {start} was denied and then prolonged"
+            "{group}: the lease with start {start} was denied and then renewed"
         ));
     }
     violations

@@ -32,11 +32,11 @@ pub const DONE_KEY: &[u8] = b"lease/done";
 pub(crate) const WAITS_KEY: &[u8] = b"lease/waits";
 /// A key that never exists. Its deletion takes as long as a write.
 pub(crate) const PROBE_KEY: &[u8] = b"lease/probe";
-/// Prefix of the keys of size rows.
+/// Prefix of the keys of size records.
 pub const SIZE_PREFIX: &[u8] = b"sizes/";
-/// Prefix of the keys of packed size rows.
+/// Prefix of the keys of packed size records.
 pub const SIZE_PACK_PREFIX: &[u8] = b"size-packs/";
-/// Prefix of the keys of the buckets that old size rows are merged into.
+/// Prefix of the keys of the buckets that old size records are merged into.
 pub const SIZE_BUCKET_PREFIX: &[u8] = b"size-buckets/";
 
 /// Length of a [`delta_key`].
@@ -57,7 +57,7 @@ pub fn delta_key(index: u64) -> Bytes {
     numbered_key(DELTA_PREFIX, index, 8).into()
 }
 
-/// Returns the key of the size row of a batch written at this time.
+/// Returns the key of the size record of a batch written at this time.
 pub fn size_key(time: HybridTimestamp) -> Bytes {
     time_key(SIZE_PREFIX, time).into()
 }
@@ -94,18 +94,18 @@ fn first_timestamp(time: u64) -> HybridTimestamp {
     HybridTimestamp::new(time.min(MAX_PHYSICAL), 0).unwrap_or(HybridTimestamp::MIN)
 }
 
-/// Returns the time in the key of a size row or a bucket, milliseconds since the Unix epoch.
+/// Returns the time in the key of a size record or a bucket, milliseconds since the Unix epoch.
 pub(super) fn time_in_key(prefix: &[u8], key: &[u8]) -> Option<u64> {
     timestamp_in_key(prefix, key).map(HybridTimestamp::physical)
 }
 
-/// Returns the time in the key of a size row or a bucket, with its logical part.
+/// Returns the time in the key of a size record or a bucket, with its logical part.
 pub(super) fn timestamp_in_key(prefix: &[u8], key: &[u8]) -> Option<HybridTimestamp> {
     let digits = std::str::from_utf8(key.strip_prefix(prefix)?).ok()?;
     HybridTimestamp::from_packed(u64::from_str_radix(digits, 16).ok()?).ok()
 }
 
-/// Returns the range of the size rows or buckets from `since` until before `until`, milliseconds since the Unix epoch.
+/// Returns the range of the size records or buckets from `since` until before `until`, milliseconds since the Unix epoch.
 pub(super) fn time_range(prefix: &[u8], since: u64, until: Option<u64>) -> Range {
     let mut range = Range::prefix(prefix);
     range.start = time_key(prefix, first_timestamp(since));

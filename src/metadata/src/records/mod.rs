@@ -11,9 +11,9 @@
 //! | `lease/waits` | the lease interval, maximum skew and takeover time that are in force. Written with a batch |
 //! | `lease/probe` | never exists. A standby deletes it to measure the time of a write |
 //! | `cluster/identity` | tables, members and settings; see [`cluster`] |
-//! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRow`]: the size of the batch written at that time |
-//! | `size-packs/` + the same | a [pack](sizes::pack) of the size rows of up to 10 minutes, until that time |
-//! | `size-buckets/` + the same | `SizeSums` of the old size rows of the 10 minutes from that time |
+//! | `sizes/` + packed timestamp, 16 hexadecimal digits | a [`SizeRecord`]: the size of the batch written at that time |
+//! | `size-packs/` + the same | a [pack](sizes::pack) of the size records of up to 10 minutes, until that time |
+//! | `size-buckets/` + the same | `SizeSums` of the old size records of the 10 minutes from that time |
 //! | `outage/open/`, `outage/ended/` + number, 16 hexadecimal digits | an outage; see [`outages`] |
 //! | `outage/last` | the highest number of an outage, the latest end, and the time of this write |
 //!
@@ -23,14 +23,14 @@
 //!
 //! Each value has a [`checksum`]. A driver treats a damaged value like a missing one.
 //!
-//! One transaction writes a batch, its size row and a heartbeat. `commit` has its conditions.
+//! One transaction writes a batch, its size record and a heartbeat. `commit` has its conditions.
 //!
 //! * `write` executes the requests of a driver; `read` reads the stored leases.
 //! * [`capacity`] refuses tables and settings that are too much for the store or for a driver.
 //! * `retention` finds the history that no cluster needs any more.
 //! * `quota` compacts early and refuses new tables, before the store is full.
 //! * [`watch`] decodes the events of the store's watch.
-//! * [`sizes`] reads, sums up and merges size rows.
+//! * [`sizes`] reads, sums up and merges size records.
 //! * `renewals` writes renewals without a driver, to measure a store.
 //! * [`verify`] checks a whole store offline, `history` the changes from one batch to the next.
 
@@ -60,5 +60,5 @@ pub use crate::records::keys::{
 pub use crate::records::read::{
     MAX_READ_ATTEMPTS, ReadError, StoredState, decode_batch, read, read_last_record, read_time,
 };
-pub use crate::records::sizes::SizeRow;
+pub use crate::records::sizes::SizeRecord;
 pub use crate::records::write::{encode, execute_request};

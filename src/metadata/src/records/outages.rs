@@ -108,12 +108,12 @@ fn decode_groups(reader: &mut Reader<'_>) -> Result<GroupSet, DecodeError> {
     let mut groups = GroupSet::default();
     let mut first = 0u64;
     while !reader.rest().is_empty() {
-        first = first.wrapping_add_signed(reader.varint("first group")?);
+        first = first.wrapping_add_signed(reader.varint("first group id")?);
         let length = reader.count("bitmap", 0..=i64::MAX, 1)?;
         for (byte, index) in reader.take(length, "bitmap")?.iter().zip(0u64..) {
             for bit in (0..8).filter(|bit| byte >> bit & 1 == 1) {
                 let group = GroupId::from_packed(first.wrapping_add(8 * index + bit));
-                groups.insert(group.ok_or_else(|| invalid(offset, "bitmaps", "invalid group"))?);
+                groups.insert(group.ok_or_else(|| invalid(offset, "bitmaps", "invalid group id"))?);
             }
         }
     }
@@ -330,7 +330,7 @@ impl OutageFilter {
 #[derive(Clone, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct OutageList {
-    /// The outages, ascending by their begin.
+    /// The outages, ordered by their start.
     pub outages: Vec<Outage>,
     /// Number of older outages that were deleted or are damaged. At most 10,000 outages or 16 MiB are kept.
     pub deleted: u64,

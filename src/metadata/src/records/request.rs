@@ -68,7 +68,7 @@ pub enum StoreRequest {
     /// Find the history to compact: that before the last batch before this time, milliseconds since the Unix epoch. Newer
     /// history is included if the store has too little space.
     FindExpired(u64),
-    /// Pack old size rows, and merge older ones into buckets.
+    /// Pack old size records, and merge older ones into buckets.
     MergeSizes {
         /// The driver's epoch. It must be unchanged.
         epoch: Revision,
@@ -200,7 +200,7 @@ pub struct WriteCause {
 }
 
 impl WriteCause {
-    /// Names of the reasons. Size rows store them as bits in this order.
+    /// Names of the reasons. Size records store them as bits in this order.
     pub(crate) const NAMES: [&str; 7] = [
         "renewal",
         "grant",
@@ -235,7 +235,7 @@ impl WriteCause {
 }
 
 impl fmt::Display for WriteCause {
-    /// The `cause` of a size row, such as `renewal+grant`.
+    /// The `cause` of a size record, such as `renewal+grant`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&Self::describe([
             self.renewal,

@@ -1,4 +1,4 @@
-//! Offline verification of a whole store: values, history, and size rows.
+//! Offline verification of a whole store: values, history, and size records.
 //!
 //! Nothing is written. After damage, verification continues with the next revision or key.
 
@@ -23,7 +23,7 @@ use crate::records::keys::{
 };
 use crate::records::outages::{self, OUTAGE_PREFIX};
 use crate::records::read::{ReadError, StoredState, read};
-use crate::records::sizes::{DELTA_FORMAT, SizeRow, decode_bucket, for_each_entry, pack};
+use crate::records::sizes::{DELTA_FORMAT, SizeRecord, decode_bucket, for_each_entry, pack};
 
 /// Maximum number of findings in a report. Further ones are only counted.
 const MAX_LISTED_FINDINGS: usize = 1_000;
@@ -41,12 +41,12 @@ pub struct VerifyReport {
     pub deltas: u64,
     /// Number of deltas whose leases can't be checked, because an earlier batch is damaged.
     pub unchecked: u64,
-    /// Number of size rows read.
-    pub size_rows: u64,
-    /// Number of buckets of merged size rows read.
+    /// Number of size records read.
+    pub size_records: u64,
+    /// Number of buckets of merged size records read.
     pub size_buckets: u64,
-    /// Whether further size rows were not read, because reading ended at a damaged one.
-    pub has_unread_size_rows: bool,
+    /// Whether further size records were not read, because reading ended at a damaged one.
+    pub has_unread_size_records: bool,
     /// Number of findings.
     pub damaged: u64,
     /// The first 1,000 findings.
@@ -209,10 +209,10 @@ impl Verifier<'_> {
         }
     }
 
-    /// Checks the changes of one revision, and that a batch and its size row were written together.
+    /// Checks the changes of one revision, and that a batch and its size record were written together.
     fn check_event(&mut self, event: &WatchEvent) {
         let revision = Some(event.revision);
-        let mut size_row = None;
+        let mut size_record = None;
         let mut batch = None;
         let entries = event
             .changes
@@ -222,7 +222,7 @@ impl Verifier<'_> {
         let (done, others): (Vec<_>, Vec<_>) = entries.partition(|entry| *entry.key == *DONE_KEY);
         for entry in done.into_iter().chain(others) {
             if entry.key.starts_with(SIZE_PREFIX) {
-                size_row = size_row.or(Some(entry));
+                size_record = size_record.or(Some(entry));
             }
             if entry.mod_revision != event.revision {
                 let what = format!(
@@ -237,13 +237,15 @@ impl Verifier<'_> {
                 batch = Some((entry, checked));
             }
         }
-        match (size_row, batch) {
-            (None, Some((batch, _))) => self.add_missing_size_row(batch),
-            (Some(size_row), None) => {
-                let what = "the size row has no batch".to_owned();
-                self.add_finding(revision, Some(&size_row.key), what);
+        match (size_record, batch) {
+            (None, Some((batch, _))) => self.add_missing_size_record(batch),
+            (Some(size_record), None) => {
+                let what = "the size record has no batch".to_owned();
+                self.add_finding(revision, Some(&size_record.key), what);
             }
-            (Some(size_row), Some((_, Some(checked)))) => self.check_batch_size(&checked, size_row),
+            (Some(size_record), Some((_, Some(checked)))) => {
+                self.check_batch_size(&checked, size_record)
+            }
             _ => {}
         }
     }
@@ -312,9 +314,9 @@ impl Verifier<'_> {
         Ok(Some(state))
     }
 
-    /// Compares a valid size row with its batch.
-    fn check_batch_size(&mut self, checked: &CheckedBatch, size_row: &Entry) {
-        let Ok(row) = SizeRow::from_entry(size_row) else {
+    /// Compares a valid size record with its batch.
+    fn check_batch_size(&mut self, checked: &CheckedBatch, size_record: &Entry) {
+        let Ok(row) = SizeRecord::from_entry(size_record) else {
             return;
         };
         let batch = &checked.batch;
@@ -345,8 +347,12 @@ impl Verifier<'_> {
         for (field, recorded, actual) in fields {
             if recorded != actual {
                 let what =
-                    format!("the size row has {field} = {recorded}, but the batch has {actual}");
-                self.add_finding(Some(checked.entry.mod_revision), Some(&size_row.key), what);
+                    format!("the size record has {field} = {recorded}, but the batch has {actual}");
+                self.add_finding(
+                    Some(checked.entry.mod_revision),
+                    Some(&size_record.key),
+                    what,
+                );
             }
         }
     }
@@ -364,7 +370,7 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// Checks all size rows, most of which are older than the history, and the buckets of merged ones.
+    /// Checks all size records, most of which are older than the history, and the buckets of merged ones.
     fn check_sizes(&mut self, mut batches: Vec<CheckedBatch>) -> Result<(), StoreError> {
         let mut merged_until = None;
         self.check_each(SIZE_BUCKET_PREFIX, |verifier, entry| {
@@ -377,8 +383,8 @@ impl Verifier<'_> {
         let mut last_revision = 0;
         let mut first_revision = None;
         let mut check_row = |verifier: &mut Self, entry: &Entry| {
-            verifier.report.size_rows += 1;
-            verifier.check_size_row(entry, last_revision, merged_until);
+            verifier.report.size_records += 1;
+            verifier.check_size_record(entry, last_revision, merged_until);
             last_revision = entry.mod_revision;
             first_revision = first_revision.or(Some(last_revision));
             let is_same = |batch: &CheckedBatch| batch.entry.mod_revision == last_revision;
@@ -398,20 +404,20 @@ impl Verifier<'_> {
             }
         })?;
         self.check_each(SIZE_PREFIX, check_row)?;
-        if self.report.has_unread_size_rows {
+        if self.report.has_unread_size_records {
             return Ok(());
         }
         // Older rows than the first one may have been merged or deleted.
         for batch in batches {
             let revision = batch.entry.mod_revision;
             if first_revision.map_or(merged_until.is_none(), |first| first < revision) {
-                self.add_missing_size_row(&batch.entry);
+                self.add_missing_size_record(&batch.entry);
             }
         }
         Ok(())
     }
 
-    /// Checks the size rows, the packs or the buckets, up to the first damaged page.
+    /// Checks the size records, the packs or the buckets, up to the first damaged page.
     fn check_each(
         &mut self,
         prefix: &[u8],
@@ -425,27 +431,27 @@ impl Verifier<'_> {
             return result;
         };
         self.add_finding(None, Some(prefix), what.to_string());
-        self.report.has_unread_size_rows = true;
+        self.report.has_unread_size_records = true;
         Ok(())
     }
 
-    fn check_size_row(
+    fn check_size_record(
         &mut self,
         entry: &Entry,
         last_revision: Revision,
         merged_until: Option<u64>,
     ) {
-        let row = match SizeRow::from_entry(entry) {
+        let row = match SizeRecord::from_entry(entry) {
             Ok(row) => row,
             Err(error) => return self.add_invalid(entry, error.to_string()),
         };
         if Some(row.time) < merged_until {
-            let what = "the size row is older than merged ones, so it may count twice";
+            let what = "the size record is older than merged ones, so it may count twice";
             self.add_invalid(entry, what.to_owned());
         }
         if entry.mod_revision <= last_revision {
             let what = format!(
-                "the size row has a later time than that of revision {last_revision}, but not a later \
+                "the size record has a later time than that of revision {last_revision}, but not a later \
                  revision"
             );
             self.add_invalid(entry, what);
@@ -456,8 +462,8 @@ impl Verifier<'_> {
         self.add_finding(Some(entry.mod_revision), Some(&entry.key), what);
     }
 
-    fn add_missing_size_row(&mut self, batch: &Entry) {
-        let what = "the batch has no size row".to_owned();
+    fn add_missing_size_record(&mut self, batch: &Entry) {
+        let what = "the batch has no size record".to_owned();
         self.add_finding(Some(batch.mod_revision), Some(&batch.key), what);
     }
 
@@ -510,11 +516,11 @@ mod tests {
         encode_record(FORMAT, &payload).unwrap()
     }
 
-    fn size_row(time: u64) -> SizeRow {
+    fn size_record(time: u64) -> SizeRecord {
         let time = HybridTimestamp::new(time, 0).unwrap();
         let naive_bytes = naive_size(&LeaseBatch::default()) as u64;
         let kind = (RecordKind::Full, FORMAT);
-        SizeRow::new(
+        SizeRecord::new(
             time,
             WriteCause::default(),
             kind,
@@ -524,7 +530,7 @@ mod tests {
         )
     }
 
-    fn put_row(row: &SizeRow) -> Op {
+    fn put_row(row: &SizeRecord) -> Op {
         let time = HybridTimestamp::new(row.time, 0).unwrap();
         Op::Put(size_key(time), row.encode().into())
     }
@@ -541,11 +547,14 @@ mod tests {
         store.invoke(transaction).unwrap();
     }
 
-    /// Batches with size rows at revisions and times 1 to 10.
+    /// Batches with size records at revisions and times 1 to 10.
     fn ten_batches() -> MemoryStore {
         let store = MemoryStore::new();
         for time in 1..=10 {
-            commit(&store, vec![put_batch(&record()), put_row(&size_row(time))]);
+            commit(
+                &store,
+                vec![put_batch(&record()), put_row(&size_record(time))],
+            );
         }
         store
     }
@@ -566,7 +575,7 @@ mod tests {
         for (compacted, batches) in [(0, 10), (7, 3), (10, 1)] {
             store.compact(compacted).unwrap();
             let report = verify(&store, 500).unwrap();
-            assert_eq!((report.batches, report.size_rows), (batches, 10));
+            assert_eq!((report.batches, report.size_records), (batches, 10));
             assert_eq!(report.damage, []);
         }
     }
@@ -576,7 +585,7 @@ mod tests {
         let store = ten_batches();
         let mut damaged = record();
         *damaged.last_mut().unwrap() ^= 1;
-        commit(&store, vec![put_batch(&damaged), put_row(&size_row(11))]);
+        commit(&store, vec![put_batch(&damaged), put_row(&size_record(11))]);
         commit(&store, vec![put_batch(&record())]);
         let findings = findings(&store);
         assert_eq!(findings.len(), 2);
@@ -584,28 +593,34 @@ mod tests {
         assert!(findings[0].1.contains("checksum"), "{findings:?}");
         assert_eq!(
             findings[1],
-            (Some(12), "the batch has no size row".to_owned())
+            (Some(12), "the batch has no size record".to_owned())
         );
     }
 
     #[test]
-    fn wrong_size_rows_are_found() {
+    fn wrong_size_records_are_found() {
         let store = ten_batches();
-        let mut wrong = size_row(11);
+        let mut wrong = size_record(11);
         wrong.leases = 3;
         commit(&store, vec![put_batch(&record()), put_row(&wrong)]);
-        commit(&store, vec![put_row(&size_row(20))]);
+        commit(&store, vec![put_row(&size_record(20))]);
         let time = HybridTimestamp::new(13, 0).unwrap();
         let invalid = Op::Put(size_key(time), (*b"{").into());
         commit(&store, vec![invalid]);
-        commit(&store, vec![put_batch(&record()), put_row(&size_row(15))]);
+        commit(
+            &store,
+            vec![put_batch(&record()), put_row(&size_record(15))],
+        );
         let findings = findings(&store);
         let expected = [
-            (11, "the size row has leases = 3, but the batch has 0"),
-            (12, "the size row has no batch"),
-            (13, "the size row has no batch"),
-            (13, "size row of revision 13:"),
-            (12, "the size row has a later time than that of revision 14"),
+            (11, "the size record has leases = 3, but the batch has 0"),
+            (12, "the size record has no batch"),
+            (13, "the size record has no batch"),
+            (13, "size record of revision 13:"),
+            (
+                12,
+                "the size record has a later time than that of revision 14",
+            ),
         ];
         assert_eq!(findings.len(), expected.len(), "{findings:?}");
         for ((revision, what), expected) in findings.iter().zip(expected) {
@@ -615,11 +630,11 @@ mod tests {
     }
 
     #[test]
-    fn compacted_batch_without_size_row_is_found() {
+    fn compacted_batch_without_size_record_is_found() {
         let store = ten_batches();
         commit(&store, vec![put_batch(&record())]);
         store.compact(11).unwrap();
-        let expected = (Some(11), "the batch has no size row".to_owned());
+        let expected = (Some(11), "the batch has no size record".to_owned());
         assert_eq!(findings(&store), [expected]);
     }
 }

@@ -27,10 +27,10 @@ use crate::records::request::{
     BatchWrite, Epoch, RecordKind, RecordSwap, StoreContents, StoreReply, StoreRequest,
 };
 use crate::records::retention::find_expired;
-use crate::records::sizes::{self, SizeRow};
+use crate::records::sizes::{self, SizeRecord};
 
 /// Executes a driver's request. `encoded` is the
-/// record of a batch write, if the caller has encoded it already, to measure the time or to add to its size row. May block.
+/// record of a batch write, if the caller has encoded it already, to measure the time or to add to its size record. May block.
 pub fn execute_request(
     store: &dyn Metastorage,
     request: StoreRequest,
@@ -270,9 +270,9 @@ fn write_batch(
     }
 }
 
-/// Returns the transaction that stores a batch, its size row and a heartbeat.
+/// Returns the transaction that stores a batch, its size record and a heartbeat.
 fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction {
-    let size_row = encoded.size_row.encode();
+    let size_record = encoded.size_record.encode();
     let record = encoded.record.as_slice().into();
     let last_delta = write.delta_log.delta_index();
     let mut operations = Vec::new();
@@ -289,7 +289,7 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
         operations.push(Op::Put(key.into(), value));
     }
     let size_key = size_key(write.time);
-    operations.push(Op::Put(size_key.clone(), size_row.into()));
+    operations.push(Op::Put(size_key.clone(), size_record.into()));
     operations.push(Op::Put(HEARTBEAT_KEY.into(), encode_time(write.time)));
     let mut failure = read_contents();
     failure.push(Op::Get(size_key));
@@ -377,8 +377,8 @@ fn merge_sizes(
 /// The record of a batch write.
 #[derive(Clone, Debug)]
 pub struct EncodedBatch {
-    /// The size row that is stored with the record.
-    pub size_row: SizeRow,
+    /// The size record that is stored with the record.
+    pub size_record: SizeRecord,
     record: Vec<u8>,
     record_kind: RecordKind,
     /// Format of the record; for a delta, the format of snapshots.
@@ -424,12 +424,12 @@ fn encode_full(batch: &LeaseBatch, format: Format) -> Result<Vec<u8>, RecordErro
 
 impl EncodedBatch {
     fn new(write: &BatchWrite, record: Vec<u8>, format: Format, delta_log: DeltaLog) -> Self {
-        let mut size_row = SizeRow::of(write, format, record.len() as u64);
+        let mut size_record = SizeRecord::of(write, format, record.len() as u64);
         for (key, value) in done_and_waits(write) {
-            size_row.add_bookkeeping((key.len() + value.len()) as u64);
+            size_record.add_bookkeeping((key.len() + value.len()) as u64);
         }
         Self {
-            size_row,
+            size_record,
             record,
             record_kind: write.record_kind,
             format,
@@ -459,7 +459,7 @@ fn describe_too_large(
     hint: &str,
 ) -> String {
     // The row in `encoded` also counts bytes of earlier transactions, to which this limit does not apply.
-    let row = SizeRow::of(write, encoded.format, encoded.bytes());
+    let row = SizeRecord::of(write, encoded.format, encoded.bytes());
     let mut text = format!(
         "the {} batch of {} bytes, {} leases, is above the store's limit of {limit} bytes a \
          transaction{hint}",

@@ -29,7 +29,7 @@ use crate::start::resize::resize;
 pub(super) const RECORD_REPAIR_TIME: Duration = Duration::from_secs(2);
 
 /// A driver can't see that its store has become an older one, so it would not wait for the longer leases.
-const LONGER_LEASES_NOTE: &str = "leases can now last longer. If you restore a snapshot of etcd or a copy of the\n\
+const LONGER_LEASES_NOTE: &str = "leases can now last longer. If you restore a backup of etcd or a copy of the\n\
     data directory from before now, run `leasehold init --cluster-id` on it before\n\
     you start a driver. `leasehold restore` needs no such step";
 
@@ -108,7 +108,7 @@ impl Start {
             Some(time) => time.max(outage_time).physical() + 1,
             None => environment.wall_clock_ms(),
         };
-        // A driver would drop the size rows of an earlier build when it merges them.
+        // A driver would drop the size records of an earlier build when it merges them.
         if let Err(error @ ReadError::Record(_)) = sizes::read_last(store, time_ms) {
             return Err(error.into());
         }

@@ -1,4 +1,4 @@
-//! Size rows, their merging into buckets, and reports from both.
+//! Size records, their merging into buckets, and reports from both.
 
 use std::sync::Barrier;
 
@@ -12,7 +12,7 @@ use leasehold_metadata::records::sizes::{
 };
 use leasehold_metadata::records::verify::verify;
 use leasehold_metadata::records::{
-    SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, SizeRow, execute_request, size_key,
+    SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, SizeRecord, execute_request, size_key,
 };
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
@@ -27,12 +27,12 @@ fn ts(time: u64) -> HybridTimestamp {
     HybridTimestamp::new(time, 0).unwrap()
 }
 
-fn row(time: u64, cause: WriteCause, kind: RecordKind, leases: usize, bytes: u64) -> SizeRow {
+fn row(time: u64, cause: WriteCause, kind: RecordKind, leases: usize, bytes: u64) -> SizeRecord {
     let record = (kind, Format::CompactV2);
-    SizeRow::new(ts(time), cause, record, leases, bytes, 177 * leases as u64)
+    SizeRecord::new(ts(time), cause, record, leases, bytes, 177 * leases as u64)
 }
 
-fn renewal(time: u64) -> SizeRow {
+fn renewal(time: u64) -> SizeRecord {
     let cause = WriteCause {
         renewal: true,
         ..WriteCause::default()
@@ -44,7 +44,7 @@ fn put(store: &MemoryStore, key: &[u8], value: Vec<u8>) {
     store.invoke(Transaction::put(key, value)).unwrap();
 }
 
-fn store_of(rows: impl IntoIterator<Item = SizeRow>) -> MemoryStore {
+fn store_of(rows: impl IntoIterator<Item = SizeRecord>) -> MemoryStore {
     let store = MemoryStore::new();
     for row in rows {
         put(&store, &size_key(ts(row.time)), row.encode());
@@ -78,7 +78,7 @@ fn report(store: &MemoryStore, by_ms: u64) -> SizeReport {
     SizeReport::read(store, 0, None, BucketWidth::Millis(by_ms)).unwrap()
 }
 
-fn single_rows(store: &MemoryStore) -> Vec<SizeRow> {
+fn single_rows(store: &MemoryStore) -> Vec<SizeRecord> {
     sizes::read(store, 0, None, None).unwrap()
 }
 
@@ -86,7 +86,7 @@ fn stored_buckets(store: &MemoryStore) -> Vec<Entry> {
     store.range(&Range::prefix(SIZE_BUCKET_PREFIX)).unwrap()
 }
 
-fn arbitrary_rows() -> impl Strategy<Value = Vec<SizeRow>> {
+fn arbitrary_rows() -> impl Strategy<Value = Vec<SizeRecord>> {
     let kinds = vec![RecordKind::Full, RecordKind::Snapshot, RecordKind::Delta];
     let values = (
         1..7 * MINUTE,
@@ -254,7 +254,7 @@ fn damaged_pack_is_reported_and_costs_only_its_rows() {
     put(&store, &pack.key, pack.value[1..].to_vec());
     store.compact(store.revision().unwrap()).unwrap();
     let verified = verify(&store, 500).unwrap();
-    assert_eq!((verified.damaged, verified.size_rows), (1, 15));
+    assert_eq!((verified.damaged, verified.size_records), (1, 15));
     assert_eq!(single_rows(&store).len(), 15);
     merge(&store, START + HOUR);
     assert_eq!(report(&store, HOUR).merged.unwrap().batches, 15);

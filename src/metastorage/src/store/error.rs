@@ -73,7 +73,7 @@ impl fmt::Display for StoreError {
         match self {
             Self::Compacted { wanted, compacted } => write!(
                 f,
-                "revision {wanted} is not available: history up to revision {compacted} has been compacted"
+                "revision {wanted} is not available: history compaction has deleted the history up to revision {compacted}"
             ),
             Self::FutureRevision { wanted, revision } => write!(
                 f,

@@ -522,14 +522,14 @@ impl AvailabilityCheck {
         }
     }
 
-    /// Handles keys that were deleted or damaged. The epoch and the last size row are conditions of the next write. No lease
-    /// depends on older size rows or on the record of outages.
+    /// Handles keys that were deleted or damaged. The epoch and the last size record are conditions of the next write. No lease
+    /// depends on older size records or on the record of outages.
     pub(crate) fn on_values_lost(&mut self, now: Micros, store: &dyn Metastorage, keys: &[Bytes]) {
         if keys.iter().any(|key| is_batch_key(key)) {
             self.allow(now, None, FaultEvent::WritesLost);
         } else if keys
             .iter()
-            .any(|key| **key == *EPOCH_KEY || is_last_size_row(store, key))
+            .any(|key| **key == *EPOCH_KEY || is_last_size_record(store, key))
         {
             self.allow_repeated_write(now);
         } else if keys
@@ -898,7 +898,7 @@ impl AvailabilityCheck {
                 "no injected fault explains an interruption at that time".to_owned()
             }
             OutageBudget::Until(deadline) if now > deadline => format!(
-                "a driver, the store and a replica work, and its budget ended at {}",
+                "a driver, the store and a replica were working, and the time allowed for recovery ended at {}",
                 format_true_time(deadline)
             ),
             _ => return Ok(()),
@@ -1030,8 +1030,8 @@ fn node_event(
     }
 }
 
-/// Whether a key is that of the size row of the last stored batch.
-fn is_last_size_row(store: &dyn Metastorage, key: &Bytes) -> bool {
+/// Whether a key is that of the size record of the last stored batch.
+fn is_last_size_record(store: &dyn Metastorage, key: &Bytes) -> bool {
     let last_row = Range {
         limit: Some(1),
         reverse: true,

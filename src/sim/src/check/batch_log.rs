@@ -1,7 +1,7 @@
-//! [`BatchLog`]: the checker's own list of the stored batches, and the check of each size row and each snapshot.
+//! [`BatchLog`]: the checker's own list of the stored batches, and the check of each size record and each snapshot.
 //!
 //! Bytes are counted in the store's watch, changes by comparing two batches, and the naive size by encoding the batch. So
-//! nothing here uses the code that computes a size row.
+//! nothing here uses the code that computes a size record.
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::codec::record::decode_record;
@@ -11,14 +11,14 @@ use leasehold_format::model::group_map::GroupSet;
 use leasehold_format::model::time::Micros;
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::records::request::BatchWrite;
-use leasehold_metadata::records::{BATCH_KEY, DELTA_PREFIX, SIZE_PREFIX, SizeRow, is_batch_key};
+use leasehold_metadata::records::{BATCH_KEY, DELTA_PREFIX, SIZE_PREFIX, SizeRecord, is_batch_key};
 use leasehold_metastorage::store::{Bytes, Entry, Metastorage, Range, Revision, WatchEvent};
 
 use crate::check::stored::is_exhaustive;
 use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
 
-/// What a size row must say about its batch.
+/// What a size record must say about its batch.
 #[derive(Clone, Debug)]
 pub(crate) struct LoggedBatch {
     pub revision: Revision,
@@ -36,7 +36,7 @@ pub(crate) struct LoggedBatch {
     pub record_bytes: u64,
     pub stored_bytes: u64,
     pub naive_bytes: u64,
-    /// The revision at which a fault has deleted or damaged the size row.
+    /// The revision at which a fault has deleted or damaged the size record.
     pub lost_at: Option<Revision>,
     row_key: Bytes,
     /// Number of leases that this delta and those before it have edited. 0 for a whole batch.
@@ -58,9 +58,9 @@ pub(crate) struct BatchLog {
     batches: Vec<LoggedBatch>,
     /// The write that the next revision with a batch belongs to.
     pending: Option<PendingWrite>,
-    /// Bytes of keys and values that no size row includes yet.
+    /// Bytes of keys and values that no size record includes yet.
     unrecorded_bytes: u64,
-    /// Whether the next size row may include more bytes, because the watch has begun after the previous one.
+    /// Whether the next size record may include more bytes, because the watch has begun after the previous one.
     has_missed_writes: bool,
     /// The last batch with new rows, and its naive size. That size does not depend on the expiration.
     encoded: Option<(LeaseBatch, u64)>,
@@ -108,7 +108,7 @@ impl BatchLog {
     pub(crate) fn add_initial(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
         let rows = store.range(&Range::prefix(SIZE_PREFIX)).unwrap_or_default();
         if let Some(entry) = rows.first()
-            && let Ok(row) = SizeRow::from_entry(entry)
+            && let Ok(row) = SizeRecord::from_entry(entry)
             && let Ok(Some(record)) = store.get(BATCH_KEY, None)
         {
             self.batches
@@ -193,14 +193,14 @@ impl BatchLog {
         let record = puts().find(|entry| is_batch_key(&entry.key));
         let entry = puts().find(|entry| entry.key.starts_with(SIZE_PREFIX));
         let (Some(record), Some(entry), Some(Ok(row))) =
-            (record, entry, entry.map(SizeRow::from_entry))
+            (record, entry, entry.map(SizeRecord::from_entry))
         else {
             let first = format!("a batch was stored at revision {revision}");
             return check_failed(
                 Invariant::ExactSizes,
                 None,
                 first,
-                "it has no readable size row",
+                "it has no readable size record",
             );
         };
         counts.count(Invariant::ExactSizes);
@@ -273,8 +273,8 @@ impl BatchLog {
         Some(bytes)
     }
 
-    /// Checks the causes of a size row, and its numbers of changes.
-    fn check_causes(&mut self, write: &BatchWrite, row: &SizeRow) -> CheckResult {
+    /// Checks the causes of a size record, and its numbers of changes.
+    fn check_causes(&mut self, write: &BatchWrite, row: &SizeRecord) -> CheckResult {
         let found = self.differences(write);
         let revision = row.revision;
         compare(revision, "changed", found.changed, row.changed)?;
@@ -398,7 +398,7 @@ impl BatchLog {
         &mut self,
         cluster: &Cluster,
         write: &BatchWrite,
-        row: &SizeRow,
+        row: &SizeRecord,
         format: Format,
         edits: usize,
     ) -> CheckResult {
@@ -439,8 +439,8 @@ impl BatchLog {
 }
 
 impl LoggedBatch {
-    /// Takes the numbers of a size row. The caller compares them with the batch.
-    fn new(now: Micros, record: &Entry, row_entry: &Entry, row: &SizeRow) -> Self {
+    /// Takes the numbers of a size record. The caller compares them with the batch.
+    fn new(now: Micros, record: &Entry, row_entry: &Entry, row: &SizeRecord) -> Self {
         let whole = if *record.key == *BATCH_KEY {
             decode_record(&record.value).ok()
         } else {
@@ -469,7 +469,7 @@ impl LoggedBatch {
     }
 }
 
-/// Checks one field of a size row.
+/// Checks one field of a size record.
 pub(super) fn compare<T: PartialEq + std::fmt::Display>(
     revision: Revision,
     field: &str,
@@ -483,6 +483,6 @@ pub(super) fn compare<T: PartialEq + std::fmt::Display>(
         Invariant::ExactSizes,
         None,
         format!("the batch of revision {revision} has {field} = {actual}"),
-        format!("its size row says {recorded}"),
+        format!("its size record says {recorded}"),
     )
 }

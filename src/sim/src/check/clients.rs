@@ -425,7 +425,7 @@ impl ClientCheck {
                 format_true_time(time)
             ),
             format!(
-                "{} gave one with token {} at {}",
+                "{} gave a guard with token {} at {}",
                 name(new.node),
                 format_time(guard.token),
                 format_true_time(now)
@@ -612,7 +612,7 @@ fn check_start_and_route(
     let time = replica.time(physical);
     let fail = |invariant, first| {
         let second = format!(
-            "{name} serves the group at {} on its clock",
+            "{name} serves the partition at {} on its clock",
             format_time(time)
         );
         check_failed(invariant, Some(group), first, second)

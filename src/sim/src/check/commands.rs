@@ -220,7 +220,7 @@ impl CommandCheck {
         {
             failed(
                 format!("{driver} works, and has version {number} of the record"),
-                "the store has had another one, or none, for longer than a recovery takes",
+                "the store has had another version, or none, for longer than a recovery takes",
             )
         } else {
             Ok(())
@@ -259,7 +259,10 @@ impl CommandCheck {
                 previous.and_then(|previous| self.versions.get(&previous)),
                 self.commands.get(&version.command),
             ) else {
-                return failed(replaced, "the next one has no command, or a failed one");
+                return failed(
+                    replaced,
+                    "the next version has no command, or a failed command",
+                );
             };
             if self
                 .ancestry(previous)
@@ -275,7 +278,7 @@ impl CommandCheck {
         } else if previous
             .is_some_and(|previous| previous != version && !self.is_after(version, previous))
         {
-            return failed(replaced, "one without its command has replaced it");
+            return failed(replaced, "a record without this command has replaced it");
         }
         self.follow_forgotten_nodes(&record);
         let last_table = std::mem::replace(&mut self.last_table, record.tables.last_id);
@@ -289,7 +292,7 @@ impl CommandCheck {
         } else {
             failed(
                 replaced,
-                "the tables, nodes or settings of the next one don't follow from the commands",
+                "the tables, nodes or settings of the next version don't follow from the commands",
             )
         }
     }

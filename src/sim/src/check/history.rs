@@ -20,9 +20,9 @@ pub(crate) struct HistoryCheck {
     highest_revision: Revision,
     /// Up to this revision, a driver's request may be about a revision that the store has lost and used again.
     reused_until: Revision,
-    /// When a pack of size rows was last written.
+    /// When a pack of size records was last written.
     packed_at: Micros,
-    /// When a bucket of merged size rows was last written.
+    /// When a bucket of merged size records was last written.
     merged_at: Micros,
     /// The revisions at which faults have deleted or damaged values.
     losses: Vec<Loss>,
@@ -121,7 +121,7 @@ impl HistoryCheck {
             return Ok(());
         };
         let is_compacted = store.compacted_revision().unwrap_or(0) + 1 >= batch.revision;
-        // A driver finds the revision in a size row. If that one is damaged, it waits for the next cleanup.
+        // A driver finds the revision in a size record. If that one is damaged, it waits for the next cleanup.
         if is_compacted
             || batch.time * MICROS_PER_MILLI + retain < since + clock_error(cluster, availability)
             || later
@@ -134,7 +134,7 @@ impl HistoryCheck {
         retention_failed(batch, "the history before it is still not compacted")
     }
 
-    /// Runs the queries of `sizes` and `verify`, and checks which size rows are packed and merged.
+    /// Runs the queries of `sizes` and `verify`, and checks which size records are packed and merged.
     pub(crate) fn audit(
         &self,
         cluster: &Cluster,
@@ -154,14 +154,14 @@ impl HistoryCheck {
         if let Some(batch) = merged.last()
             && max_age(cluster, batch, availability) < retain_sizes
         {
-            return retention_failed(batch, "its size row is merged already");
+            return retention_failed(batch, "its size record is merged already");
         }
         self.check_merged(cluster, store, single, availability)?;
         counts.count(Invariant::StoreVerified);
         self.check_verify(cluster, store, single.len() as u64)
     }
 
-    /// Checks that each cleanup packs and merges some size rows, as long as any are due. `single` are not merged.
+    /// Checks that each cleanup packs and merges some size records, as long as any are due. `single` are not merged.
     fn check_merged(
         &self,
         cluster: &Cluster,
@@ -193,7 +193,7 @@ impl HistoryCheck {
             && is_due(batch, merge_after)
             && self.merged_at < start
         {
-            return retention_failed(batch, "its size row is still not merged");
+            return retention_failed(batch, "its size record is still not merged");
         }
         let keys = store
             .range(&Range {
@@ -215,7 +215,7 @@ impl HistoryCheck {
             Some(batch)
                 if is_due(batch, pack_after) && has_later_batch && self.packed_at < start =>
             {
-                retention_failed(batch, "its size row is still not packed")
+                retention_failed(batch, "its size record is still not packed")
             }
             _ => Ok(()),
         }
@@ -225,7 +225,7 @@ impl HistoryCheck {
         &self,
         cluster: &Cluster,
         store: &dyn Metastorage,
-        size_rows: u64,
+        size_records: u64,
     ) -> CheckResult {
         let fail =
             |first: &str, second| check_failed(Invariant::StoreVerified, None, first, second);
@@ -248,9 +248,9 @@ impl HistoryCheck {
                 "no value was damaged or deleted",
                 format!("`verify` says: {}", finding.what),
             ),
-            _ if report.size_rows != size_rows => fail(
-                &format!("{size_rows} size rows are stored"),
-                format!("`verify` has read {}", report.size_rows),
+            _ if report.size_records != size_records => fail(
+                &format!("{size_records} size records are stored"),
+                format!("`verify` has read {}", report.size_records),
             ),
             _ => Ok(()),
         }

@@ -138,7 +138,7 @@ impl LeadershipCheck {
                         Invariant::PrimaryKept,
                         None,
                         first,
-                        format!("{name} stored one of {}", format_time(time)),
+                        format!("{name} stored a batch of {}", format_time(time)),
                     );
                 }
             }

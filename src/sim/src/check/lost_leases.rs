@@ -277,7 +277,8 @@ impl WaitCheck {
                 if sent_at < gap.ended_at + expiry(cluster) && !gap.unconfirmed.is_empty() =>
             {
                 format!(
-                    "a holder has got no batch that excludes lost ones since the gap in the store's replies until {}",
+                    "the store's replies paused until {}, and a holder has not yet received a \
+                     batch that rules out lost leases",
                     format_true_time(gap.ended_at)
                 )
             }

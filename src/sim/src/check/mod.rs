@@ -17,9 +17,9 @@
 //! | `commands` | each stored cluster record, and the answers to commands |
 //! | `tracker` | the order in which nodes see leases begin and end |
 //! | `leadership` | takeovers and heartbeats |
-//! | `batch_log` | each size row, and the choice between a snapshot and a delta |
+//! | `batch_log` | each size record, and the choice between a snapshot and a delta |
 //! | `write_volume` | writes that change nothing |
-//! | `history` | compaction, the merging of size rows, and `verify`; `size_queries` checks the answers of `sizes` |
+//! | `history` | compaction, the merging of size records, and `verify`; `size_queries` checks the answers of `sizes` |
 //! | `outage_log` | the stored outages |
 //! | `served_count` | the number of served partitions that a driver reports |
 

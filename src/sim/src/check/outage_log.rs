@@ -432,7 +432,7 @@ impl OutageLogCheck {
                 if recorded.from + budgets.observation < actual.from
                     || recorded.to > actual.to + budgets.observation =>
             {
-                fail(None, format!("they were not served only {actual}"))
+                fail(None, format!("their outage only lasted {actual}"))
             }
             _ => Ok(()),
         }
@@ -468,7 +468,7 @@ impl OutageLogCheck {
                 max_unnoticed(availability)
             };
             let what = if listed.clone().next().is_none() {
-                "no stored outage lists that"
+                "no stored outage covers this time"
             } else if is_exact
                 && listed.clone().all(|(listed, at_least)| {
                     listed.from > period.from + budgets.observation && !at_least

@@ -4,7 +4,7 @@
 //! from the list, by the definitions of the fields.
 
 use leasehold_format::codec::Format;
-use leasehold_metadata::records::SizeRow;
+use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::{self, BucketWidth, SizeReport};
 use leasehold_metastorage::store::Metastorage;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use crate::transcript::format_clock;
 /// Number of buckets or pages into which a query divides its range.
 const PARTS: usize = 5;
 
-/// Checks the rows and the sums of all time, and of a part of it. `batches` are those with an intact size row, ascending by
+/// Checks the rows and the sums of all time, and of a part of it. `batches` are those with an intact size record, ascending by
 /// time. Returns how many of them are merged.
 pub(crate) fn check(
     store: &dyn Metastorage,
@@ -49,7 +49,7 @@ pub(crate) fn check(
     Ok(merged)
 }
 
-fn read_in_pages(store: &dyn Metastorage, limit: usize) -> Result<Vec<SizeRow>, CheckFailure> {
+fn read_in_pages(store: &dyn Metastorage, limit: usize) -> Result<Vec<SizeRecord>, CheckFailure> {
     let mut rows = Vec::new();
     let mut next = Some(0);
     while let Some(since) = next {
@@ -65,7 +65,7 @@ fn between<'a>(batches: &'a [&'a LoggedBatch], since: u64, until: u64) -> &'a [&
     &later[..later.partition_point(|batch| batch.time < until)]
 }
 
-fn check_rows(rows: &[SizeRow], batches: &[&LoggedBatch]) -> CheckResult {
+fn check_rows(rows: &[SizeRecord], batches: &[&LoggedBatch]) -> CheckResult {
     check_fields("rows", batches, &json!(batches.len()), &json!(rows.len()))?;
     for (row, batch) in rows.iter().zip(batches) {
         compare(batch.revision, "revision", batch.revision, row.revision)?;
@@ -274,7 +274,7 @@ fn unreadable(error: impl std::fmt::Display) -> CheckFailure {
     CheckFailure {
         invariant: Invariant::ExactSizes,
         group: None,
-        first: "size rows were stored".to_owned(),
+        first: "size records were stored".to_owned(),
         second: format!("`sizes` fails: {error}"),
     }
 }

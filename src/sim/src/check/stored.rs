@@ -260,7 +260,7 @@ impl StoreModel {
                 Invariant::NoLostUpdate,
                 None,
                 format!("delta {deltas} was gone"),
-                format!("{name} stored the next one at revision {revision}"),
+                format!("{name} stored the next delta at revision {revision}"),
             );
         }
         self.is_incomplete = self.is_incomplete && records::read(store, None).is_err();

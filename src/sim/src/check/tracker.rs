@@ -81,7 +81,7 @@ impl TrackerLog {
                     invariant: Invariant::ElectionsInOrder,
                     group: Some(event.group),
                     first: last.map_or(
-                        "the node had reported no event of the group".to_owned(),
+                        "the node had reported no event of the partition".to_owned(),
                         |last| {
                             format!(
                                 "the node had reported {}, and revision {last_revision}",

@@ -84,7 +84,7 @@ pub(crate) fn check_common_expiration(
         None,
         format!("all leases expired at {}", format_time(old)),
         format!(
-            "{} prolonged them to {} at {} on its clock",
+            "{} renewed them to {} at {} on its clock",
             Process::Driver(*driver),
             format_time(new),
             format_time(write.time)
@@ -324,7 +324,7 @@ impl Transition<'_> {
         let last = describe_lease(Some(last));
         self.fail_because(
             invariant,
-            format!("the group's previous lease was {last}{why}"),
+            format!("the partition's previous lease was {last}{why}"),
         )
     }
 }

@@ -42,20 +42,21 @@ macro_rules! invariants {
 
 invariants! {
     OneServer "one-server"
-        "guards of two nodes for one partition are never valid together",
+        "two nodes never serve the same partition at the same time",
     TokensGrow "tokens-grow"
-        "a new token is later than the previous one, and than the last write with that one",
+        "each new fencing token is later than the previous token, and later than the last write \
+         that used the previous token",
     NotFenced "not-fenced"
-        "a write within the deadline of its guard is never fenced off",
+        "a write that meets the deadline of its guard is never refused because of its token",
     ServedInTime "served-in-time"
-        "a partition is unserved only while faults leave no working driver, store and replica for it, \
-         plus their budget",
+        "a partition is always served, except while faults leave it without a working driver, \
+         store or replica, and for a limited time (the budget) afterwards",
     OneCluster "one-cluster"
-        "a node follows no driver of another cluster, or of an earlier generation",
+        "a node never follows a driver of another cluster or of an earlier generation",
     ReplicasKept "replicas-kept"
-        "a node is replaced and forgotten when it has been down for replace-after, neither earlier nor much later, or replaced \
-         at once if its stop would leave a partition without a replica. Each running member has replicas, and these are spread \
-         over the availability zones",
+        "a node is replaced and forgotten soon after it has been down for replace-after. It is \
+         only replaced earlier if its stop would leave a partition without a replica. Each \
+         running member has replicas, and the replicas are spread over the availability zones",
     DrainsEnd "drains-end"
         "without faults, a draining or stopping node gives up all leases that another node can take",
     EvenShares "even-shares"
@@ -63,41 +64,42 @@ invariants! {
     Quiet "quiet"
         "without faults or with a small one, no driver takes over or counts a node as down. Without faults, leases move only on request or for even shares, and drivers don't keep writing what has not changed",
     LostLeasesAwaited "lost-leases-awaited"
-        "a driver publishes no lease while the store may have lost a valid one: after a takeover, in a new generation, and \
-         after a gap in the store's replies unless all holders have confirmed",
+        "a driver publishes no lease while the store may have lost a valid lease. This applies \
+         after a takeover and in a new generation. It also applies after a pause in the store's \
+         replies, unless all holders have confirmed their leases",
     DisjointLeases "disjoint-leases"
-        "accepted leases of a group do not overlap: the time between them exceeds the maximum clock \
-         skew, unless the first holder was done and that is stored",
+        "the accepted leases of a partition do not overlap. The time between them exceeds the \
+         maximum clock skew, unless the store has recorded that the first holder was done",
     PrimaryKept "primary-kept"
-        "`primary` names a holder exactly if its lease is valid on every clock, and no lease starts at a time for which it \
-         can have named the previous holder, or no holder",
+        "`primary` names a holder if and only if its lease is valid on every clock. No lease \
+         starts at a time for which `primary` may already have given another answer",
     FinalDone "final-done"
         "a node is done with a lease only when no request runs under it, and no step of its clock can make it \
          valid again",
     RightToServe "right-to-serve"
-        "a node gives a guard only under an accepted lease of its own id that it has received and that \
-         has started, never again under one that had expired when a term changed, and the deadline is not \
-         after the expiration on any clock",
+        "a node gives a guard only under its own accepted lease, after it has received the lease \
+         and the lease has started. It never again uses a lease that had expired when the \
+         driver's term changed. The guard's deadline is not after the expiration on any clock",
     RightTime "right-time"
         "a wrong wall clock neither moves the stored time ahead nor turns a running node's time back",
     Routed "routed"
-        "while a node serves a group, the look-up for requests names that node",
+        "while a node serves a partition, the look-up for requests names that node",
     StartsIncrease "starts-increase"
-        "each new lease of a group starts after the previous one, and the holder of a lease never \
+        "each new lease of a partition starts after the previous one, and the holder of a lease never \
          changes",
     MonotonicLeases "monotonic-leases"
         "an accepted lease stays accepted, its expiration never decreases, and a denied lease is never \
-         prolonged",
+         renewed",
     LegalProlongation "legal-prolongation"
-        "only accepted, unexpired leases are prolonged, and only if the holder is up under the same id",
+        "only accepted, unexpired leases are renewed, and only if the holder is up under the same id",
     RequestedDenial "requested-denial"
         "a driver denies a lease only if its holder has requested that or is draining, or if a successor is \
          ready",
     AnsweredAcceptance "answered-acceptance"
-        "a lease is stored as accepted only after its holder has accepted the granted lease, or was ready \
+        "a lease is stored as accepted only after its holder has accepted the offer, or was ready \
          for it and is still up",
     AcceptanceWaits "acceptance-waits"
-        "a node accepts a lease only after the group's previous lease has expired on every clock",
+        "a node accepts a lease only after the partition's previous lease has expired on every clock",
     NoLostUpdate "no-lost-update"
         "each stored batch derives from the previous one and is written by the active driver",
     EncodingRoundTrip "encoding-round-trip"
@@ -109,22 +111,23 @@ invariants! {
     NothingLost "nothing-lost"
         "a crash of the store loses no acknowledged write",
     CommandsKept "commands-kept"
-        "a refused command is not applied. An acknowledged one is applied once and stays in effect, and no table id is used twice, unless a \
-         restored store gets another command before a driver that knows this one stores it again",
+        "a refused command is not applied. An acknowledged command is applied once and stays in \
+         effect, and no table id is used twice. The exception is a restored store that gets a \
+         new command before a driver has stored the lost command again",
     RenewedInTime "renewed-in-time"
         "without faults, a renewal is sent at the first tick after half of the lease interval",
     HealthyDriverKept "healthy-driver-kept"
         "a driver takes over only if no heartbeat was stored for the takeover time, or if it \
          reaches more nodes",
     ExactSizes "exact-sizes"
-        "each size row, and each sum that `sizes` shows, has the bytes and the changes that were really stored",
+        "each size record, and each sum that `sizes` shows, has the bytes and the changes that were really stored",
     SnapshotsWhenDue "snapshots-when-due"
-        "a batch is stored whole, in the chosen format, exactly if the layout, snapshot-every or the number of changes \
+        "a batch is stored whole, in the chosen format, if and only if the layout, snapshot-every or the number of changes \
          requires that, or a snapshot was requested",
     HistoryRetained "history-retained"
-        "batches and size rows are kept for their retention time, and without faults they are compacted and merged soon after it",
+        "batches and size records are kept for their retention time, and without faults they are compacted and merged soon after it",
     StoreVerified "store-verified"
-        "`verify` finds damage exactly if a fault has damaged the store",
+        "`verify` finds damage if and only if a fault has damaged the store",
     ServedCounted "served-counted"
         "the number of served partitions that a driver reports follows what the nodes serve",
     OutagesRecorded "outages-recorded"
@@ -140,7 +143,7 @@ impl Invariant {
             Self::DrainsEnd | Self::EvenShares | Self::FinalDone | Self::RequestedDenial
                 if !rules.hands_over_leases =>
             {
-                Some("there is no handover")
+                Some("leases are never handed over")
             }
             Self::LostLeasesAwaited if !rules.waits_for_lost_leases => {
                 Some("the store loses no writes")
@@ -148,7 +151,9 @@ impl Invariant {
             Self::OneCluster | Self::ReplicasKept if !rules.hands_over_leases => {
                 Some("the members are fixed")
             }
-            Self::ServedCounted if !rules.tracks_node_health => Some("nodes report no such number"),
+            Self::ServedCounted if !rules.tracks_node_health => {
+                Some("nodes don't report how many partitions they serve")
+            }
             _ => None,
         }
     }
@@ -251,8 +256,8 @@ pub(crate) fn describe_lease(lease: Option<&Lease>) -> String {
     let state = match (lease.accepted, lease.prolongable) {
         (true, true) => "an accepted lease",
         (true, false) => "an accepted, denied lease",
-        (false, true) => "a granted lease",
-        (false, false) => "a granted, denied lease",
+        (false, true) => "an offered lease",
+        (false, false) => "an offered, denied lease",
     };
     format!(
         "{state} of {} held by {} (id {}) from {} to {}",

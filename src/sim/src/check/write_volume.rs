@@ -1,6 +1,6 @@
 //! [`WriteVolumeCheck`]: without faults, drivers don't keep writing what the store has already.
 //!
-//! Such writes leave each size row exact, and only make the stored volume larger than it must be.
+//! Such writes leave each size record exact, and only make the stored volume larger than it must be.
 
 use std::collections::BTreeMap;
 

@@ -50,9 +50,9 @@ struct Hotspot {
 }
 
 impl Clients {
-    pub(crate) fn new(seed: u64, started_at: Micros) -> Self {
+    pub(crate) fn new(seed: u64, started_at: Micros, salt: u64) -> Self {
         Self {
-            rng: ChaCha8Rng::seed_from_u64(!seed ^ started_at.rotate_left(32)),
+            rng: ChaCha8Rng::seed_from_u64(!seed ^ salt.rotate_left(32)),
             due_requests: 0,
             unserved: 0,
             window: window_at(started_at / MICROS_PER_MILLI),
@@ -194,10 +194,10 @@ mod tests {
     fn only_the_last_second_is_due_after_a_gap() {
         let text = "[cluster]\ntables = 1\n[load]\nrequests = 1000";
         let start = 1_774_000_000_000_000;
-        let mut ctx = Context::new(Scenario::parse(text).unwrap(), start);
+        let mut ctx = Context::new(Scenario::parse(text).unwrap(), start, start);
         let mut objects = Tables::default();
         objects.set(&[((GroupKind::Table, 1), 25)].into());
-        let mut clients = Clients::new(1, start);
+        let mut clients = Clients::new(1, start, start);
         ctx.now += 3_600_000 * MICROS_PER_MILLI;
         assert_eq!(clients.draw_requests(&ctx, &objects).len(), 1_000);
         ctx.now += REQUEST_INTERVAL;

@@ -28,10 +28,9 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// The context of a cluster that starts at a time.
-    pub(crate) fn new(scenario: Scenario, started_at: Micros) -> Self {
-        // A cluster that is restored from a store must not draw the ids of its earlier run again.
-        let seed = scenario.seed ^ started_at.rotate_left(32);
+    /// The context of a cluster that starts at a time. `salt` is mixed into the seed of the scenario.
+    pub(crate) fn new(scenario: Scenario, started_at: Micros, salt: u64) -> Self {
+        let seed = scenario.seed ^ salt.rotate_left(32);
         Self {
             first_scenario: scenario.clone(),
             scenario,

@@ -79,6 +79,9 @@ use crate::cluster::process::{
 use crate::cluster::serving::{Guard, ServingState};
 use crate::cluster::voters::Voters;
 
+/// Mixed into the seed of a new cluster. Any value would work, but another one would change the events of every seed.
+const NEW_CLUSTER_SALT: u64 = 1_774_000_000_000_000;
+
 /// Maximum number of events of one [`Cluster::step_until`].
 const MAX_EVENTS_PER_STEP: usize = 64;
 
@@ -144,19 +147,28 @@ impl Cluster {
             started_at,
             &leases.unwrap_or_default(),
             0,
+            false,
         )
     }
 
-    /// Starts a cluster that continues an earlier run. The holders of `leases` keep their ids. `next_node_index` operations
-    /// have chosen a node in turn.
+    /// Starts a cluster from what is stored. The holders of `leases` keep their ids. `next_node_index` operations have
+    /// chosen a node in turn. `is_resumed` says whether the cluster has run before.
     pub fn restore(
         catalog: Arc<Catalog>,
         scenario: Scenario,
         started_at: Micros,
         leases: &LeaseBatch,
         next_node_index: usize,
+        is_resumed: bool,
     ) -> Self {
-        let mut ctx = Context::new(scenario, started_at);
+        // A new cluster draws the same numbers whenever it starts, so that its run can be repeated. A resumed cluster must
+        // not draw the ids of its earlier run again.
+        let salt = if is_resumed {
+            started_at
+        } else {
+            NEW_CLUSTER_SALT
+        };
+        let mut ctx = Context::new(scenario, started_at, salt);
         let scenario = &ctx.scenario;
         let shape = scenario.cluster;
         let names = scenario.all_process_names();
@@ -176,7 +188,7 @@ impl Cluster {
             .map(Process::Driver)
             .chain((0..nodes.len()).map(Process::Node));
         let mut cluster = Self {
-            report_rng: ChaCha8Rng::seed_from_u64(scenario.seed ^ started_at),
+            report_rng: ChaCha8Rng::seed_from_u64(scenario.seed ^ salt),
             poll_rng: ChaCha8Rng::seed_from_u64(!scenario.seed),
             network: Network::new(drivers_and_nodes),
             store: StoreProcess::default(),
@@ -185,7 +197,7 @@ impl Cluster {
             nodes,
             drivers,
             connections: Connections::default(),
-            clients: Clients::new(scenario.seed, started_at),
+            clients: Clients::new(scenario.seed, started_at, salt),
             leaders: if scenario.world_rules().nodes_watch_store {
                 Leaders::of_holders(&catalog, leases)
             } else {
@@ -195,7 +207,7 @@ impl Cluster {
             catalog,
             writing_driver: 0,
             longest_lease_ms: scenario.timings.lease_interval_ms,
-            command_ids: SplitMix64::new(scenario.seed ^ started_at),
+            command_ids: SplitMix64::new(scenario.seed ^ salt),
             unanswered: BTreeMap::new(),
             operation_names: BTreeMap::new(),
             moves_end_at: 0,

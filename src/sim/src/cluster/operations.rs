@@ -186,7 +186,7 @@ impl Cluster {
                 }
             }
             Action::DropAck => self.store.faults.dropped_acks += operation.count(),
-            Action::Compact => self.store.compact(&mut self.ctx),
+            Action::CompactHistory => self.store.compact(&mut self.ctx),
             Action::CorruptReads => self.store.faults.corrupt_reads += operation.count(),
             Action::CrashDriver => self.crash_driver(operation),
             Action::RestartDriver => {

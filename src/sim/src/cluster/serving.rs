@@ -234,8 +234,9 @@ impl KnownLeases {
             before < expiration && (same.is_none() || expiration <= physical)
         }) {
             // A node that has ended has no clock any more, so its last time counts, which may have changed by the skew.
+            // That time and the time since then are both rounded up to milliseconds.
             let time = node.map_or(
-                before + (now - self.at) / MICROS_PER_MILLI + max_skew_ms,
+                before + 1 + (now - self.at).div_ceil(MICROS_PER_MILLI) + max_skew_ms,
                 |node| node.physical,
             );
             let is_planned =

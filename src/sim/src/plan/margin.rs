@@ -95,7 +95,7 @@ fn writes_per_day(scenario: &Scenario) -> u64 {
     let heartbeat_ms = timings
         .heartbeat_interval_ms(has_other_drivers)
         .next_multiple_of(timings.tick_ms);
-    let per_renewal = if ForecastRules::of(scenario.model).stores_size_rows {
+    let per_renewal = if ForecastRules::of(scenario.model).stores_size_records {
         timings.renewal_interval_ms().div_ceil(heartbeat_ms)
     } else {
         1

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`trial`] | what happens in one simulated run of the cluster? |
 //! | [`margin`] | how much later could a renewal be stored? |
-//! | [`cliffs`] | at which latency, pause, skew or loss does the first lease lapse? |
+//! | [`tolerances`] | at which latency, pause, skew or loss does the first lease lapse? |
 //! | [`experiment`] | what does one fault cost at its best and at its worst moment? |
 //! | [`failures`] | for how long are partitions not served after a crash, a pause or a stop? |
 //! | [`storage`] | how many bytes are stored, and when is a limit of the store reached? |
@@ -12,7 +12,6 @@
 //!
 //! A lease **lapses** if its holder is up but stops serving, because no renewal has arrived in time.
 
-pub mod cliffs;
 pub mod experiment;
 pub mod failures;
 pub mod margin;
@@ -20,4 +19,5 @@ pub mod margin;
 pub mod rules;
 pub mod storage;
 pub mod sweep;
+pub mod tolerances;
 pub mod trial;

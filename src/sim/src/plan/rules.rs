@@ -10,8 +10,8 @@ pub struct ForecastRules {
     pub has_random_timers: bool,
     /// A group without a majority of its voters is not served.
     pub needs_group_majority: bool,
-    /// The store also gets size rows and heartbeats.
-    pub stores_size_rows: bool,
+    /// The store also gets size records and heartbeats.
+    pub stores_size_records: bool,
     /// What a reader of the simulated times must know, in lines of at most 80 columns.
     pub caveat: Option<&'static str>,
     /// What real clusters did after failures, and simulations do not. Each is a line of at most 78 columns. The source is
@@ -26,23 +26,23 @@ impl ForecastRules {
             Model::Leasehold => Self {
                 has_random_timers: false,
                 needs_group_majority: false,
-                stores_size_rows: true,
+                stores_size_records: true,
                 caveat: None,
                 not_simulated: &[],
             },
             Model::Ignite3 => Self {
                 has_random_timers: true,
                 needs_group_majority: true,
-                stores_size_rows: false,
+                stores_size_records: false,
                 caveat: Some(
-                    "Detection, election and takeover are medians of Ignite's timers. The outages of\n\
-                     `plan` cover their ranges. Not simulated: 2 % of Ignite's renewals come one tick\n\
-                     later, so a margin below 0.5 s is sometimes used up.",
+                    "Ignite's detection, election and takeover times vary. Simulations use the\n\
+                     medians, and the outages in `plan` cover the ranges. In a real cluster, 2 % of\n\
+                     renewals also come one tick late, which can use up a margin below 0.5 s.",
                 ),
                 not_simulated: &[
-                    "In 22 of 41 trials a request hung 47 to 61 s: clients need their own time-out.",
-                    "2 of 2 nodes that were paused beyond the detection did not join again.",
-                    "Leases are not balanced: after restarts, one node held all 12 of a zone.",
+                    "In 22 of 41 trials, a request hung for 47 to 61 s, so clients need a time-out.",
+                    "Both nodes that were paused beyond the detection time failed to join again.",
+                    "Leases are not balanced: after restarts, one node held all 12 test leases.",
                 ],
             },
         }

@@ -13,7 +13,7 @@ use leasehold_format::model::row::Row;
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::records::sizes::PACKED_AND_MERGED_BYTES;
-use leasehold_metadata::records::{HEARTBEAT_BYTES, SizeRow};
+use leasehold_metadata::records::{HEARTBEAT_BYTES, SizeRecord};
 use serde::Serialize;
 
 use crate::measure::RunMetrics;
@@ -56,7 +56,7 @@ pub struct StorageForecast {
     pub renewals_per_day: f64,
     /// Mean number of requests for one batch. A driver repeats a write while it is pending.
     pub requests_per_batch: f64,
-    /// Keys, size rows and heartbeats that are written with the batches, bytes per day.
+    /// Keys, size records and heartbeats that are written with the batches, bytes per day.
     pub overhead_bytes_per_day: u64,
     /// The history of these, and of all other heartbeats, when the retention times have passed, bytes.
     pub overhead_bytes_retained: u64,
@@ -120,13 +120,13 @@ impl StorageForecast {
         } else {
             renewals_per_day(trial)
         };
-        let overhead = SizeRow::bookkeeping_of_renewal(leases) as f64;
+        let overhead = SizeRecord::bookkeeping_of_renewal(leases) as f64;
         // A single driver stores heartbeats only with its batches.
         let heartbeats =
             f64::from(trial.scenario.cluster.drivers > 1) * HEARTBEAT_BYTES as f64 * DAY_MS
                 / trial.scenario.timings.heartbeat_ms as f64;
         let (overhead, packed, heartbeats) =
-            if ForecastRules::of(trial.scenario.model).stores_size_rows {
+            if ForecastRules::of(trial.scenario.model).stores_size_records {
                 (overhead, PACKED_AND_MERGED_BYTES as f64, heartbeats)
             } else {
                 (0.0, 0.0, 0.0)

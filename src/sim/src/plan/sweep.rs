@@ -7,10 +7,10 @@ use leasehold_metadata::catalog::timings::Timings;
 use serde::Serialize;
 
 use crate::SimulationError;
-use crate::plan::cliffs::lapses_without_fault;
 use crate::plan::failures::Failure;
 use crate::plan::margin::Margin;
 use crate::plan::storage::bytes_per_day;
+use crate::plan::tolerances::lapses_without_fault;
 use crate::plan::trial::Trial;
 
 const DEFAULT_STEPS: u32 = 8;
@@ -70,7 +70,9 @@ impl FromStr for Axis {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let malformed = || {
-            format!("`{text}` is no range of a setting: write for example lease-interval=2s..30s")
+            format!(
+                "`{text}` is not a setting with a range: write, for example, lease-interval=2s..30s"
+            )
         };
         let (name, range) = text.split_once('=').ok_or_else(malformed)?;
         let setting = Setting::ALL
@@ -103,7 +105,7 @@ impl FromStr for Axis {
         let (from, to) = (time(from)?, time(to)?);
         if from == 0 || from >= to || to > MAX_VALUE {
             return Err(format!(
-                "{name}: the range must ascend from more than 0 to at most 2m"
+                "{name}: the range must ascend, start above 0 and end at 2m or less"
             ));
         }
         let inner = (1..steps - 1).map(|step| {

@@ -46,7 +46,7 @@ pub(super) fn role(cluster: &Cluster, process: Process) -> &'static str {
         Process::Node(index) => {
             let node = &cluster.nodes()[index];
             match (node.id(), cluster.member_states().get(&node.name)) {
-                (None, None | Some(MemberState::Removed)) => "no member",
+                (None, None | Some(MemberState::Removed)) => "not a member",
                 (None, Some(MemberState::Replaced)) => "down, replaced",
                 (None, Some(MemberState::Forgotten)) => "down, forgotten",
                 (None, _) => "down",

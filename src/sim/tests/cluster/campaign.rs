@@ -48,9 +48,9 @@ fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
     assert_eq!(run_campaign(&swarm, seeds, 2), summary);
 }
 
-/// With this seed, the damage hits one of the older rows. `damaged-size-row.toml` damages the last one.
+/// With this seed, the damage hits one of the older rows. `damaged-size-record.toml` damages the last one.
 #[test]
-fn damage_of_an_older_size_row_excuses_no_interruption() {
+fn damage_of_an_older_size_record_excuses_no_interruption() {
     let scenario = Scenario::parse(
         "duration = '90s'
          cluster = { tables = 4, partitions = 5, drivers = 2 }

@@ -113,8 +113,8 @@ fn faults_of_nodes_and_store_have_their_cause_and_duration() {
             "do = 'pause-node'\nnode = 'node1'\nfor = '1100ms'",
         ),
         (StoreSlow, "do = 'stall-store'\nfor = '4500ms'"),
-        (StoreAway, "do = 'stall-store'\nfor = '20s'"),
-        (StoreAway, "do = 'fill-store'\nfor = '6s'"),
+        (StoreUnavailable, "do = 'stall-store'\nfor = '20s'"),
+        (StoreUnavailable, "do = 'fill-store'\nfor = '6s'"),
         (
             StoreLostWrites,
             "do = 'delete-keys'\nprefix = 'lease/delta/'",
@@ -221,7 +221,7 @@ fn next_driver_continues_an_open_outage() {
 fn driver_that_starts_while_the_store_is_away_records_that() {
     let stall = "at = '30s'\ndo = 'stall-store'\nfor = '40s'";
     let restart = "at = '40s'\ndo = 'restart-driver'\ndown = '1s'";
-    assert_outage(&run_with("", &[stall, restart]), StoreAway);
+    assert_outage(&run_with("", &[stall, restart]), StoreUnavailable);
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn incident_during_a_long_outage_is_listed_by_itself() {
         .iter()
         .map(|outage| (outage.cause, outage.to_ms.is_some()))
         .collect();
-    assert_eq!(found, [(NoReplica, false), (StoreAway, true)]);
+    assert_eq!(found, [(NoReplica, false), (StoreUnavailable, true)]);
     assert_eq!(outages[0].partitions + outages[1].partitions, 20);
 }
 

@@ -38,7 +38,7 @@ fn leases_are_renewed_every_2500_ms() {
 }
 
 #[test]
-fn compaction_removes_old_batches_and_keeps_their_size_rows() {
+fn compaction_removes_old_batches_and_keeps_their_size_records() {
     let (simulation, _) = simulate_ten_minutes("[cluster]\ntables = 4\n[store]\nretain = '60s'");
     let store = simulation.store();
     let compacted = store.compacted_revision().unwrap();
@@ -67,7 +67,7 @@ fn history_is_compacted_although_no_driver_stays_active_for_the_retention_time()
 }
 
 #[test]
-fn size_rows_tell_changes_of_tables_from_changes_of_holders() {
+fn size_records_tell_changes_of_tables_from_changes_of_holders() {
     let summary = |operations: &str, replicas: u32| {
         let (simulation, _) = simulate_ten_minutes(&format!(
             "operation = [{operations}]\nbalance = 'off'\n[cluster]\ntables = 8\nreplicas = {replicas}"

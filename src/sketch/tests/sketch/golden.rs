@@ -87,5 +87,5 @@ fn documented_bytes_equal_the_encoded_snapshot() {
     let only = BTreeSet::from([ObjectId::table(7)]);
     let bytes = chunks(snapshot(keys), Some(only), Encoding::Binary).flatten();
     let bytes: Vec<u8> = bytes.collect();
-    assert_eq!(documented_bytes("A snapshot, byte by byte"), bytes);
+    assert_eq!(documented_bytes("Key statistics, byte by byte"), bytes);
 }

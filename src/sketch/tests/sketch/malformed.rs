@@ -42,7 +42,7 @@ fn error_names_offset_and_problem() {
             group + 16,
             &[0; 8],
             group + 16,
-            "cost of a group: the groups do not ascend",
+            "cost of a partition: the partitions do not ascend",
         ),
         (TABLE + 5, &[3], TABLE + 5, "table: the code 3 is unknown"),
         (
@@ -106,11 +106,15 @@ fn json_error_names_the_invalid_value() {
     let json = String::from_utf8(json).unwrap();
     for (old, new, message) in [
         ("\"weight\"", "\"size\"", "unknown variant `size`"),
-        ("table/0\"", "table\"", "neither a table nor a zone"),
+        (
+            "table/0\"",
+            "table\"",
+            "neither a table nor a distribution zone",
+        ),
         (
             "quantiles",
             "distinct",
-            "type Distinct in a snapshot of mode Weight",
+            "type Distinct in key statistics of mode Weight",
         ),
         (
             "\"keys\":\"",

@@ -119,8 +119,8 @@ async fn pause(
     quota_bytes: u64,
 ) -> Result<FileState, StoreError> {
     warn!(
-        "compaction is paused, because it makes etcd's file grow, and that is only {} kB below its quota: run `etcdctl \
-         defrag`, and delete other data or raise etcd's --quota-backend-bytes",
+        "history compaction is paused, because it makes etcd's file grow, and the file is only {} kB below its \
+         quota: run `etcdctl defrag`, and delete other data or raise etcd's --quota-backend-bytes",
         paused.room_bytes / 1_000
     );
     loop {

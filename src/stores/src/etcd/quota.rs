@@ -77,7 +77,7 @@ impl QuotaMonitor {
         {
             if usage.needs_compaction() {
                 warn!(
-                    "etcd uses {usage}, so its history is compacted whatever its age: shorten --retain, use --layout \
+                    "etcd uses {usage}, so even recent history is deleted: shorten --retain, use --layout \
                      delta, delete other data, or raise etcd's --quota-backend-bytes"
                 );
             }
@@ -108,9 +108,7 @@ impl State {
 
     fn warn_of_unknown_usage(&mut self, reason: &str) {
         if !self.has_warned_of_unknown_usage {
-            warn!(
-                "while it is unknown how full etcd is, history is compacted only by age: {reason}"
-            );
+            warn!("while it is unknown how full etcd is, history is deleted only by age: {reason}");
         }
         self.has_warned_of_unknown_usage = true;
     }

@@ -9,7 +9,7 @@ use crate::etcd::error::RequestError;
 use crate::etcd::members::RetryPolicy;
 use crate::etcd::namespace::to_signed;
 
-/// Number of keys in a page. Almost all keys are size rows or their buckets, below 200 bytes.
+/// Number of keys in a page. Almost all keys are size records or their buckets, below 200 bytes.
 const PAGE_KEYS: usize = 2_000;
 
 impl EtcdClient {

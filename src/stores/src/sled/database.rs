@@ -37,7 +37,7 @@ const ROWS_PER_SLICE: usize = 2_048;
 /// far below the free space that a write needs.
 const MAX_DEFERRED_BYTES: usize = 4 << 20;
 
-/// Maximum size of the rows of a commit that goes to the commit log, bytes. The packing of 10 minutes of size rows must fit,
+/// Maximum size of the rows of a commit that goes to the commit log, bytes. The packing of 10 minutes of size records must fit,
 /// because a larger commit moves all rows to sled, also those that it deletes.
 const MAX_LOGGED_COMMIT_BYTES: usize = 64 << 10;
 

@@ -9,7 +9,7 @@ use leasehold_metastorage::store::{Bytes, Range, Revision, StoreError};
 
 use crate::sled::rows::{Rows, StoredValue};
 
-/// Number of keys at which the cache is cleared. Each renewal adds the key of a size row, which is deleted up to 500 renewals later.
+/// Number of keys at which the cache is cleared. Each renewal adds the key of a size record, which is deleted up to 500 renewals later.
 const MAX_KEYS: usize = 2_048;
 
 /// The newest versions of the keys that transactions have recently read or written.

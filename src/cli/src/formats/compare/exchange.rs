@@ -30,9 +30,11 @@ pub(super) fn run(batch: &LeaseBatch, all: bool, json: bool) -> Result<(), Comma
     }
     print(&format!(
         "{}\n{}\n\
-         Leases: the driver sends each node all its leases, as after a new connection.\n\
-         Requests: `replay` sends {NODES} nodes rows of {TABLES} tables, {} keys, Zipf {ZIPF_EXPONENT}.\n\
-         Version 1 has the layouts of version 2. Times are minimum and median.\n",
+         The leases are sent as after a new connection, when a node gets all its leases.\n\
+         The requests are sent to {NODES} nodes, as `replay` sends them. They cover {TABLES} tables\n\
+         and {} keys, in a Zipf distribution with the exponent {ZIPF_EXPONENT}.\n\
+         Version 1 is not shown, because it encodes these rows as version 2 does.\n\
+         The columns \"write\" and \"read\" show the fastest round, followed by the median.\n",
         table(&counted(batch.len() as u64, "lease"), &leases),
         table(&title, &requests),
         count(KEYS as u64),

@@ -175,7 +175,10 @@ impl Comparison {
             .filter(|format| self.is_like_compact(*format));
         let merged: Vec<_> = merged.map(Format::name).collect();
         if !merged.is_empty() {
-            notes += &format!("within a byte of compact: {}\n", merged.join(", "));
+            notes += &format!(
+                "These variants are within a byte of compact: {}.\n",
+                merged.join(", ")
+            );
         }
         let times = Table::of(&rows)
             .left("\nformat", |(variant, _)| variant.name())
@@ -192,8 +195,9 @@ impl Comparison {
             })
             .right("\np99", |(_, entry)| rounded_time(entry.deserialize.p99));
         format!(
-            "layout full: {} whole batches a day; compact is {}\n\n{}{notes}\
-             entropy (estimate): {} bytes\n\n{}copy of rows: min {}, median {}\n",
+            "layout full: {} whole batches are stored in a day.\nThe variant of compact is {}.\n\n{}{notes}\
+             The estimated entropy of the batch is {} bytes.\n\n{}\
+             Just copying the leases in memory takes at least {} (median {}).\n",
             decimal(self.writes_per_day, 0),
             self.compact,
             widest_that_fits(|is_wide| self.size_table(&rows, is_wide)),

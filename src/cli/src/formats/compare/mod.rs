@@ -2,8 +2,8 @@
 
 mod exchange;
 mod formats;
+mod gaps;
 mod growth;
-mod holes;
 mod overview;
 mod ratios;
 mod renewals;
@@ -19,8 +19,8 @@ use serde_json::json;
 use crate::args::given::Given;
 use crate::basis::Basis;
 use crate::formats::compare::formats::Comparison;
+use crate::formats::compare::gaps::describe_gaps;
 use crate::formats::compare::growth::GrowthArgs;
-use crate::formats::compare::holes::describe_holes;
 use crate::formats::compare::overview::TICKET;
 use crate::formats::compare::renewals::RenewalComparison;
 use crate::formats::compare::steps::StepSizes;
@@ -30,21 +30,24 @@ use crate::output::{CommandError, print, print_json};
 
 /// Benchmark size and speed of the formats (alias: bench)
 ///
-/// Without arguments the batch is that of the ticket IGNITE-23496, and the ticket's own figures are
-/// shown below ours. Otherwise it is a file, the latest batch of a data directory or a running instance,
-/// a named workload, or generated for a cluster of the given size. Generated tables were created one
-/// after the other, and the leases of a table start together, as `leasehold run` grants them.
-/// --replicas, --drivers and --max-skew do not change a batch.
+/// The command writes and reads one batch of leases in each format. Without arguments, it uses the batch of Apache
+/// Ignite's ticket IGNITE-23496, and also shows the figures from that ticket.
 ///
-/// A CSV has the columns table,partition,holder,start,expiration, with or without a header. Tables and
-/// holders are names or numbers. Times are like 2026-03-20T09:30:00Z, or seconds or milliseconds since 1970.
-/// An empty or NULL expiration is the common one of the batch. If the numbers of the partitions have gaps,
-/// they are counted from 0 in each table.
+/// You can instead measure a file, a named workload, or the latest batch of a cluster. If you give a size such as
+/// --tables, the command generates a batch like that of `leasehold run`: the tables were created one after the
+/// other, and the leases of a table start together. --replicas, --drivers and --max-skew do not change the batch.
 ///
-/// compact is the oldest of its variants that can store the batch. +zstd means that the format is
-/// compressed with zstd, level 1. The times are from interleaved rounds. "smaller" and "faster" compare the size
-/// and the median with those of naive, so a figure below 1× is worse. With fewer than 100 rounds, p99 is the
-/// slowest round. A warning says if the machine was too busy to trust the times.
+/// A CSV file needs the columns table,partition,holder,start,expiration, and may have a header. Tables and holders
+/// can be names or numbers. Write a time as 2026-03-20T09:30:00Z, or as seconds or milliseconds since 1970. A lease
+/// whose expiration is empty or NULL gets the common expiration of the batch. If the partition numbers have gaps,
+/// the partitions of each table are renumbered from 0.
+///
+/// In the report, compact means the oldest variant of that format that can store the batch, and +zstd means that
+/// the bytes are also compressed with zstd at level 1. The columns "smaller" and "faster" compare the size and the
+/// median time with naive, so a figure below 1× is worse than naive.
+///
+/// The formats are measured in turn, over many rounds. With fewer than 100 rounds, p99 is the slowest round. The
+/// command warns you if the machine was too busy for reliable times.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold compare                        the batch of IGNITE-23496
@@ -68,22 +71,23 @@ pub(crate) struct Compare {
     /// Show what each step from naive to compact saves, and what it costs to leave it out
     #[arg(long, conflicts_with_all = ["all", "exchange", "changed", "snapshot-every", "lease-interval"])]
     steps: bool,
-    /// Also show each format with zstd, minimum times, deltas, and bytes per day. --changed,
-    /// --lease-interval, --model and --snapshot-every imply it. With --exchange or --sketches: all cases
+    /// Also show each format with zstd, the minimum times, deltas, and the bytes per day. This is implied by
+    /// --changed, --lease-interval, --model and --snapshot-every. With --exchange or --sketches, it shows all cases
     #[arg(long)]
     all: bool,
-    /// Layout delta: number of leases granted in each renewal [default: 0.1 % of the leases]
+    /// Number of leases that are newly granted in each renewal, for the measurement of deltas [default: 0.1 % of
+    /// the leases]
     #[arg(long, hide_short_help = true, value_name = "N")]
     changed: Option<usize>,
-    /// Compare the versions and compressions of the exchange instead. It sends generated client requests; with --all or a
-    /// given batch also leases
+    /// Measure the exchange, the protocol between drivers and nodes, in each version and compression. The data are
+    /// generated client requests. With --all or a given batch, leases are measured too
     #[arg(long, conflicts_with_all = ["sketches", "snapshot-every", "changed", "lease-interval"])]
     exchange: bool,
-    /// Compare the encodings of key statistics instead: octet against JSON
+    /// Measure the two encodings of key statistics: the binary one (octet) and JSON
     #[arg(long, conflicts_with_all = ["file", "data", "url", "workload", "changed", "steps", "max-skew"],
           conflicts_with_all = GENERATOR_FLAGS, conflicts_with_all = ["model", "lease-interval", "snapshot-every"])]
     sketches: bool,
-    /// Print JSON, with all that --all shows
+    /// Print JSON, which includes everything that --all shows
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -94,7 +98,7 @@ pub(crate) struct Compare {
 const SETTINGS: &[&str] = &["model", "lease-interval", "tick", "snapshot-every"];
 
 const MORE_FLAGS: &str =
-    "--steps shows what each step saves, --leases other sizes, and --all the rest.";
+    "Use --steps to see where the saving comes from, or --all for more figures.";
 
 impl Compare {
     pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
@@ -122,7 +126,7 @@ impl Compare {
         let comparison =
             Comparison::measure(&subject, FormatVariant::COMPARED.into(), &basis.scenario);
         let overview = overview::text(&subject, &comparison);
-        print(&format!("{overview}{MORE_FLAGS}\n{}", holes_text(&subject)))?;
+        print(&format!("{overview}{MORE_FLAGS}\n{}", gaps_text(&subject)))?;
         warn_if_busy(comparison.rounds);
         Ok(())
     }
@@ -132,11 +136,11 @@ impl Compare {
         if self.json {
             let mut json = sizes.json();
             json["batch"] = json!(subject.name);
-            json["holes"] = json!(subject.holes);
+            json["gaps"] = json!(subject.gaps);
             return print_json(&json);
         }
-        let holes = holes_text(subject);
-        print(&format!("{}\n{}{holes}", subject.title(), sizes.text()))
+        let gaps = gaps_text(subject);
+        print(&format!("{}\n{}{gaps}", subject.title(), sizes.text()))
     }
 
     fn print_json(&self, subject: &Subject, basis: &Basis) -> Result<(), CommandError> {
@@ -145,7 +149,7 @@ impl Compare {
         json["batch"] = json!(subject.name);
         json["granted_within_ms"] = json!(subject.granted_within_ms());
         json["delta"] = renewals.json();
-        json["holes"] = json!(subject.holes);
+        json["gaps"] = json!(subject.gaps);
         json["ticket"] = json!(subject.is_ticket.then_some(TICKET));
         print_results(basis.add_to_json(SETTINGS, json))?;
         warn_if_busy(comparison.rounds);
@@ -160,7 +164,7 @@ impl Compare {
             overview::text(subject, &comparison),
             comparison.text(),
             renewals.text(),
-            holes_text(subject)
+            gaps_text(subject)
         ))?;
         warn_if_busy(comparison.rounds);
         Ok(())
@@ -176,10 +180,6 @@ impl Compare {
 }
 
 /// Empty for a batch without gaps.
-fn holes_text(subject: &Subject) -> String {
-    subject
-        .holes
-        .as_ref()
-        .map(describe_holes)
-        .unwrap_or_default()
+fn gaps_text(subject: &Subject) -> String {
+    subject.gaps.as_ref().map(describe_gaps).unwrap_or_default()
 }

@@ -37,9 +37,10 @@ pub(super) const TICKET: [TicketResult; 2] = [
 
 /// Follows the number of rounds on its line.
 const TICKET_NOTE: &str = "\
-The ticket's are means on its author's machine.
-Our naive is faster than Java's because it copies the constant bytes of each
-object. Java also sorts and builds lease objects, as the last row does.";
+The Java times are the means that the
+ticket's author measured on another machine. They include sorting and building
+lease objects, so the last row does the same work. leasehold's naive is faster
+than Java's because it copies the bytes that are the same in every object.";
 
 const HEADER: [&str; 9] = [
     "\nformat",
@@ -66,7 +67,10 @@ pub(super) fn text(subject: &Subject, comparison: &Comparison) -> String {
                 if variant.format == Format::Naive && subject.batch.first_zone().is_some() =>
             {
                 rows.push(vec![variant.name(), count(naive_bytes)]);
-                notes.push("naive can't store zones. Its size counts them as tables.".to_owned());
+                notes.push(
+                    "naive can't store distribution zones, so its size counts them as tables."
+                        .to_owned(),
+                );
             }
             Some(Err(error)) => notes.push(format!("{}: {error}", variant.name())),
             None => {}
@@ -85,7 +89,7 @@ pub(super) fn text(subject: &Subject, comparison: &Comparison) -> String {
     let rounds = comparison.rounds.count;
     if subject.is_ticket {
         text += &ticket_table(comparison);
-        text += &format!("\nOur times are from {rounds} rounds. {TICKET_NOTE}\n");
+        text += &format!("\nleasehold's times are from {rounds} rounds. {TICKET_NOTE}\n");
     } else {
         text += &format!("The times are from {rounds} rounds.\n");
     }
@@ -131,13 +135,16 @@ fn ticket_table(comparison: &Comparison) -> String {
     }
     if let Some(entry) = &comparison.with_objects {
         rows.push(vec![
-            "our compact, from and to lease objects".to_owned(),
+            "compact in leasehold, with lease objects".to_owned(),
             count(entry.bytes as u64),
             format!("{} µs", decimal(entry.serialize.median * 1e6, 0)),
             format!("{} µs", decimal(entry.deserialize.median * 1e6, 0)),
         ]);
     }
-    table(&["against the ticket", "bytes", "write", "read"], rows)
+    table(
+        &["compared with the ticket", "bytes", "write", "read"],
+        rows,
+    )
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use leasehold_compare::renewals::DeltaSeries;
 use leasehold_compare::timing::Timing;
 use leasehold_format::codec::Format;
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_metadata::records::SizeRow;
+use leasehold_metadata::records::SizeRecord;
 use leasehold_scenario::Scenario;
 use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::renewal_delta_bytes;
@@ -68,8 +68,8 @@ impl RenewalComparison {
         let series = changes
             .into_iter()
             .map(|changed| RenewalSeries::measure(batch, changed, snapshot_every));
-        let bookkeeping_bytes = if ForecastRules::of(scenario.model).stores_size_rows {
-            SizeRow::bookkeeping_of_renewal(batch)
+        let bookkeeping_bytes = if ForecastRules::of(scenario.model).stores_size_records {
+            SizeRecord::bookkeeping_of_renewal(batch)
         } else {
             0
         };
@@ -133,7 +133,7 @@ impl RenewalComparison {
         let bookkeeping = match self.bookkeeping_bytes {
             0 => String::new(),
             _ => format!(
-                "keys, size rows and heartbeats add {} per day\n",
+                "Keys, size records and heartbeats add {} per day.\n",
                 bytes(self.bookkeeping_bytes_per_day())
             ),
         };
@@ -163,7 +163,7 @@ mod tests {
         let batch = Workload::Steady.with_tables(1);
         for model in Model::ALL {
             let text = RenewalComparison::measure(&batch, 0, &Scenario::of_model(model, 3)).text();
-            assert_eq!(text.contains("size rows"), model == Model::Leasehold);
+            assert_eq!(text.contains("size records"), model == Model::Leasehold);
         }
     }
 

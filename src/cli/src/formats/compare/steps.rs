@@ -1,7 +1,7 @@
 //! `leasehold compare --steps`: what each step from `naive` to `compact` saves.
 
 use indicatif::ProgressBar;
-use leasehold_compare::holes::check_measurable;
+use leasehold_compare::gaps::check_measurable;
 use leasehold_compare::steps::verified_size;
 use leasehold_format::codec::steps::{LayoutStep, LayoutSteps};
 use leasehold_format::codec::{self, Format};
@@ -138,8 +138,8 @@ impl StepSizes {
         });
         let mut notes = String::new();
         if self.has_zones {
-            notes +=
-                "naive can't store zones. Here they follow its tables, after a count of 4 bytes.\n";
+            notes += "naive can't store distribution zones. For this table, their leases were added\nafter those of \
+                 the tables, with a count of 4 bytes.\n";
         }
         if self.variant == Format::CompactV2 {
             notes += &wrapped_text(COMPACT_V2_NOTE);
@@ -147,9 +147,10 @@ impl StepSizes {
         }
         format!(
             "{table}\n\
-             What a step saves depends on the steps before it. The right side shows the size\n\
-             of compact without that one step. + is in Ignite's code, but not in the ticket.\n\
-             Each layout was written, and read back to the same leases.\n{notes}"
+             What a step saves depends on the steps before it, so the last two columns show\n\
+             how large compact would be if only that step were left out. The step marked +\n\
+             is in Ignite's code, but not in the ticket. Each size is that of a real\n\
+             encoding, which was read back to the same leases.\n{notes}"
         )
     }
 

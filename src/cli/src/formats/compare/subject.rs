@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_compare::csv_leases;
-use leasehold_compare::holes::Holes;
+use leasehold_compare::gaps::Gaps;
 use leasehold_compare::zones::with_zones;
 use leasehold_format::bom::strip_bom;
 use leasehold_format::codec::breakdown::BatchProfile;
@@ -59,25 +59,26 @@ pub(super) struct SubjectArgs {
     /// File with a stored batch, the JSON lines of `leasehold decode`, or a CSV. `-` is standard input
     #[arg(conflicts_with = "workload", conflicts_with_all = GENERATOR_FLAGS)]
     file: Option<PathBuf>,
-    /// Data directory whose latest leases are the batch. An instance may be running on it
+    /// Measure the latest leases in this data directory. An instance may be running on it
     #[arg(long, value_name = "DIR",
           conflicts_with_all = ["file", "workload"], conflicts_with_all = GENERATOR_FLAGS)]
     data: Option<PathBuf>,
-    /// URL of a running instance whose latest leases are the batch
+    /// Measure the latest leases of the running instance at this URL
     #[arg(long, value_name = "URL",
           conflicts_with_all = ["file", "data", "workload"], conflicts_with_all = GENERATOR_FLAGS)]
     url: Option<String>,
     /// File with the token for this instance
     #[arg(long, hide_short_help = true, value_name = "FILE", requires = "url")]
     token_file: Option<PathBuf>,
-    /// Named workload. reference is the ticket's batch. Others are steady, churn, failover, large, ignite, and
-    /// from a simulated cluster run, pauses, forty-nodes, table-churn, restart-storm, creations, zones
+    /// Measure a named workload. The workload reference is the ticket's batch. The other generated workloads are
+    /// steady, churn, failover, large and ignite. These were taken from simulated clusters: run, pauses,
+    /// forty-nodes, table-churn, restart-storm, creations and zones
     #[arg(long, conflicts_with_all = GENERATOR_FLAGS)]
     workload: Option<Sample>,
-    /// Generated batch: maximum age of the tables [default: 10d]
+    /// Maximum age of the tables in a generated batch [default: 10d]
     #[arg(long, hide_short_help = true, value_name = "DURATION", value_parser = humantime::parse_duration)]
     age: Option<Duration>,
-    /// Generated batch: percentage of recently changed leases [default: 0]
+    /// Percentage of recently changed leases in a generated batch [default: 0]
     #[arg(long, hide_short_help = true, value_name = "PERCENT", value_parser = clap::value_parser!(u64).range(0..=100))]
     churn: Option<u64>,
     #[command(flatten)]
@@ -92,7 +93,7 @@ pub(super) struct Subject {
     /// Whether it is the batch of IGNITE-23496.
     pub is_ticket: bool,
     /// The gaps between the partitions of the given batch, if it has any.
-    pub holes: Option<Holes>,
+    pub gaps: Option<Gaps>,
 }
 
 impl SubjectArgs {
@@ -236,7 +237,7 @@ impl Subject {
         }
         Ok(Self {
             name,
-            holes: Holes::of(&batch),
+            gaps: Gaps::of(&batch),
             batch,
             is_ticket: false,
         })
@@ -258,9 +259,9 @@ impl Subject {
         // A CSV comes from another system, whose numbers often count through the whole cluster. Their gaps would hide
         // what the formats save.
         let mut batch = csv_leases::parse(text).context(input.name())?;
-        let holes = Holes::remove_from(&mut batch);
+        let gaps = Gaps::remove_from(&mut batch);
         Ok(Self {
-            holes,
+            gaps,
             ..Self::new(input.name(), batch)?
         })
     }

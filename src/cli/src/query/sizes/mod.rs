@@ -15,10 +15,10 @@ use leasehold_daemon::server::api::table_sizes::TableSizesQuery;
 use leasehold_format::model::ids::ObjectId;
 use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::catalog::record::ClusterKind;
-use leasehold_metadata::records::SizeRow;
+use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::sizes::{BucketWidth, MergedRange, SizeReport, SizeSummary};
-use leasehold_text::size_rows;
+use leasehold_text::size_records;
 
 use crate::args::parse_revision;
 use crate::output::{
@@ -35,20 +35,23 @@ const MAX_ROWS_OF_ALL: u64 = 100;
 
 /// Show what is stored, and how much that saves
 ///
-/// The first line compares all that was stored with the naive format. The first table shows what
-/// whole batches take in the formats naive, compact and columnar, and how long one takes to write
-/// and to read. The second table shows the sizes over time, also for earlier runs. The command
-/// queries the instance that runs on the data directory. If there is none, it reads the directory.
+/// The command queries the instance that runs on the data directory. If there is none, it reads the directory
+/// itself.
 ///
-/// "Stored" means all keys and values that were written up to the last batch: batches with their headers, heartbeats, outages, settings
-/// and this history of sizes. The disk gets more, because a store adds indexes and rewrites pages.
+/// The first line compares everything that was stored with the naive format. The first table shows how large the
+/// batches would be if each were stored whole as naive, compact or columnar, and how long a batch takes to write
+/// and to read. The second table shows the sizes over time, including earlier runs.
 ///
-/// A size with ≈ is estimated from samples, because the batches were not stored whole in that
-/// format. A run stores a sample about once a minute, or above --speed 25 at least once a simulated hour.
-/// The times are the means of the samples in the range.
+/// "Stored" counts all keys and values that were written up to the last batch. Besides the batches and their
+/// headers, these are heartbeats, outages, settings and the size records from which this report is made. More than
+/// that is written to the disk, because a store adds indexes and rewrites pages.
 ///
-/// The sizes of single batches are kept for a day, or for the time of retain-sizes in the file of
-/// --config. After that only their sums of 10 minutes remain.
+/// A size marked ≈ is estimated from samples, because the batches were not stored whole in that format. The times
+/// are the means of these samples. A run takes a sample about once a minute. Above --speed 25, it takes at least
+/// one in each simulated hour.
+///
+/// The sizes of single batches are kept for a day, and are then merged into sums of 10 minutes. To keep them
+/// longer, set retain-sizes in the cluster's --config file.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     leasehold sizes --by 1d\n  \
@@ -59,16 +62,17 @@ const MAX_ROWS_OF_ALL: u64 = 100;
     leasehold sizes --since 1h --csv > sizes.csv\n  \
     leasehold sizes --url http://127.0.0.1:7117 --by 1h --json")]
 pub(crate) struct Sizes {
-    /// Show how much of the latest batch this table or zone takes, for example table/7 or zone/1
+    /// Show how much of the latest batch this table or distribution zone takes, for example table/7 or zone/1
     table: Option<ObjectId>,
     #[command(flatten)]
     source: SourceArgs,
-    /// Sum up the batches in buckets of this width, for example 10m, 1h or 1d. Buckets begin at
-    /// multiples of it since 1970-01-01 UTC, so weeks begin on Thursday. With `table`, show the
-    /// largest tables of the latest batch
+    /// Add up the batches in buckets of this duration, for example 10m, 1h or 1d. Buckets are counted from
+    /// 1970-01-01 UTC, so weeks begin on Thursday. `--by table` instead shows the largest tables of the latest
+    /// batch
     #[arg(long, value_name = "DURATION|table", value_parser = parse_grouping)]
     by: Option<Grouping>,
-    /// For sizes by table: use the batch at this revision. Its history must not be compacted
+    /// Show the sizes by table for the batch at this revision. This works only as long as the store keeps that
+    /// history
     #[arg(long, value_name = "R", value_parser = parse_revision)]
     revision: Option<u64>,
     #[command(flatten)]
@@ -153,7 +157,7 @@ impl Sizes {
             self.range.resolve(newest_time(&source)?)?
         };
         if let Some(last) = self.last {
-            let rows = source.last_size_rows(last as usize, until)?;
+            let rows = source.last_size_records(last as usize, until)?;
             if rows.len() < last as usize
                 && let Some(merged) = source
                     .size_report(0, until, BucketWidth::ForCount(1))?
@@ -223,7 +227,7 @@ impl Sizes {
         if missing > 0 {
             warn(format_args!(
                 "the instance has merged {} before they were read: --by shows their sums",
-                counted(missing, "row")
+                counted(missing, "size record")
             ));
         }
         if let Some(merged) = report.merged.filter(|_| self.csv) {
@@ -235,7 +239,7 @@ impl Sizes {
     fn print_row_table(
         &self,
         source: &Source,
-        rows: &[SizeRow],
+        rows: &[SizeRecord],
         summary: &SizeSummary,
     ) -> Result<(), CommandError> {
         self.print_result(source, summary)?;
@@ -252,7 +256,7 @@ impl Sizes {
             if let Some(note) = text::describe_wider_buckets(report) {
                 warn(note);
             }
-            return print_with(|out| size_rows::write_bucket_csv(out, &report.buckets));
+            return print_with(|out| size_records::write_bucket_csv(out, &report.buckets));
         }
         self.print_result(source, &report.summary)?;
         print_with(|out| text::write_buckets(out, report, self.wide))?;
@@ -302,7 +306,7 @@ impl Sizes {
         match source {
             Source::Store(store) if matches!(read_catalog(&**store), Ok(Some(catalog)) if catalog.record().kind == ClusterKind::Imported) => {
                 print(
-                    "\"Stored\" includes leasehold's heartbeats and size rows. Ignite stores none.\n",
+                    "\"Stored\" includes leasehold's heartbeats and size records. Ignite stores none.\n",
                 )
             }
             _ => Ok(()),
@@ -310,7 +314,7 @@ impl Sizes {
     }
 }
 
-/// The size of the latest batch in each format. Size rows can be read although that batch is damaged, so an error is a warning.
+/// The size of the latest batch in each format. Size records can be read although that batch is damaged, so an error is a warning.
 fn format_sizes(source: &Source) -> Option<Formats> {
     match source.format_sizes() {
         Ok(formats) => Some(formats),
@@ -326,7 +330,7 @@ fn format_sizes(source: &Source) -> Option<Formats> {
 
 /// Time of the newest batch, milliseconds since the Unix epoch; 0 if there is none.
 fn newest_time(source: &Source) -> Result<u64, CommandError> {
-    if let Some(row) = source.last_size_rows(1, None)?.pop() {
+    if let Some(row) = source.last_size_records(1, None)?.pop() {
         return Ok(row.time);
     }
     let merged = source.size_report(0, None, BucketWidth::ForCount(1))?;
@@ -348,7 +352,7 @@ fn warn_if_range_is_exceeded(merged: MergedRange, since: u64, until: Option<u64>
     let ends: Vec<_> = from.into_iter().chain(to).collect();
     if !ends.is_empty() {
         warn(format_args!(
-            "old sizes are merged into 10 minutes, so the sums include the batches\n{} UTC",
+            "old sizes are kept as sums of 10 minutes, so the report\nincludes the batches {} UTC",
             ends.join(" ")
         ));
     }
@@ -366,19 +370,19 @@ impl RowExport {
         if is_json {
             print("{\"rows\":[")?;
         } else {
-            print(&size_rows::csv_header())?;
+            print(&size_records::csv_header())?;
         }
         Ok(Self { is_json, rows: 0 })
     }
 
-    fn write(&mut self, rows: &[SizeRow]) -> Result<(), CommandError> {
+    fn write(&mut self, rows: &[SizeRecord]) -> Result<(), CommandError> {
         let is_first_page = self.rows == 0;
         self.rows += rows.len() as u64;
         print_with(|out| {
             if self.is_json {
-                size_rows::write_json_elements(out, rows, is_first_page)
+                size_records::write_json_elements(out, rows, is_first_page)
             } else {
-                size_rows::write_csv(out, rows)
+                size_records::write_csv(out, rows)
             }
         })
     }

@@ -7,7 +7,7 @@ use leasehold_daemon::server::api::batches::{BatchesQuery, MAX_ROWS};
 use leasehold_daemon::server::api::sizes::SizesQuery;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_metadata::records;
-use leasehold_metadata::records::SizeRow;
+use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::{BucketWidth, SizeReport};
 use leasehold_text::time::PastTime;
 
@@ -46,16 +46,16 @@ impl Source {
     }
 
     /// The newest single row before `until`.
-    pub(crate) fn last_size_row(&self, until: u64) -> Result<Option<SizeRow>, CommandError> {
-        Ok(self.last_size_rows(1, Some(until))?.pop())
+    pub(crate) fn last_size_record(&self, until: u64) -> Result<Option<SizeRecord>, CommandError> {
+        Ok(self.last_size_records(1, Some(until))?.pop())
     }
 
     /// The newest single rows before `until`, oldest first.
-    pub(super) fn last_size_rows(
+    pub(super) fn last_size_records(
         &self,
         count: usize,
         until: Option<u64>,
-    ) -> Result<Vec<SizeRow>, CommandError> {
+    ) -> Result<Vec<SizeRecord>, CommandError> {
         if count <= MAX_ROWS {
             let last = NonZero::new(count);
             let since = None;
@@ -75,7 +75,7 @@ impl Source {
         &self,
         since: u64,
         until: Option<u64>,
-        mut visit: impl FnMut(Vec<SizeRow>) -> Result<(), CommandError>,
+        mut visit: impl FnMut(Vec<SizeRecord>) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         let (last, mut since) = (None, Some(since));
         while since.is_some() {

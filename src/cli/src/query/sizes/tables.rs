@@ -11,7 +11,7 @@ pub(super) fn write_text(out: &mut impl Write, sizes: &TableSizes) -> io::Result
     let batch = sizes.batch;
     writeln!(
         out,
-        "The batch of revision {} has {} in compact: {}\n",
+        "The batch of revision {} takes {} as compact: {}\n",
         sizes.revision,
         bytes(batch.compact_bytes as f64),
         against_naive(batch.compact_bytes, batch.naive_bytes)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_daemon::server::api::Formats;
 use leasehold_format::codec::Format;
 use leasehold_metadata::catalog::duration::millis_text;
-use leasehold_metadata::records::SizeRow;
+use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::{
     FormatFigures, RangeEnd, SizeBucket, SizeReport, SizeSummary,
 };
@@ -22,7 +22,7 @@ const LINE_WIDTH: usize = 80;
 const MIN_BAR_WIDTH: usize = 4;
 
 /// Writes an empty line and a table of single rows, or nothing.
-pub(super) fn write_rows(out: &mut impl Write, rows: &[SizeRow], wide: bool) -> io::Result<()> {
+pub(super) fn write_rows(out: &mut impl Write, rows: &[SizeRecord], wide: bool) -> io::Result<()> {
     if rows.is_empty() {
         return Ok(());
     }
@@ -203,7 +203,7 @@ pub(super) fn write_result(
     writeln!(out, "{}", headline(summary))?;
     writeln!(
         out,
-        "{} in all, of which {} are keys, records of sizes and heartbeats\n",
+        "{} in all, including {} for keys and bookkeeping\n",
         size(summary.stored_bytes),
         size(summary.bookkeeping_bytes)
     )?;
@@ -221,7 +221,7 @@ pub(super) fn write_result(
         .write(out)?;
     writeln!(
         out,
-        "The formats show each batch as if whole. ≈ marks an estimate from samples."
+        "The first three rows show the sizes if every batch were stored whole.\nA size marked ≈ is estimated from samples."
     )
 }
 
@@ -365,7 +365,7 @@ mod tests {
                     granted: 1_000_000,
                     ..WriteCause::default()
                 };
-                let mut row = SizeRow::new(
+                let mut row = SizeRecord::new(
                     time,
                     cause,
                     (kind, Format::Columnar),

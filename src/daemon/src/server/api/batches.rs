@@ -42,11 +42,11 @@ const LINES_PER_CHUNK: usize = 16;
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BatchesQuery {
-    /// Number of newest rows, at most 10,000. Default: 100 without `since`.
+    /// Returns this number of the newest size records, at most 10,000. Without `since`, the default is 100.
     pub last: Option<NonZeroUsize>,
-    /// Only rows written at this time or later. Without `last`, the oldest 10,000 of them.
+    /// Only size records written at this time or later. Without `last`, the response has the oldest 10,000 of them.
     pub since: Option<u64>,
-    /// Only rows written before this time.
+    /// Only size records written before this time.
     pub until: Option<u64>,
 }
 
@@ -95,12 +95,13 @@ pub(crate) async fn formats(State(app): State<App>) -> Result<Json<Arc<Formats>>
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct BatchParameters {
-    /// `json`: one JSON object per lease and line. `stored`: the stored record, a snapshot or a delta. Others: all
-    /// leases in that format.
+    /// With `json`, the response has one line of JSON for each lease. With `stored`, it is the snapshot or the
+    /// delta as it was stored. With the name of a format, it has all leases in that format.
     #[serde(default, deserialize_with = "optional_text::deserialize")]
     #[schemars(with = "String", extend("enum" = BatchEncoding::names(), "default" = "json"))]
     format: Option<BatchEncoding>,
-    /// Returns the delta with this number instead of the last record, or for 0 the snapshot. Implies `format=stored`.
+    /// Returns the delta with this number instead of the last one. The number 0 selects the snapshot. Implies
+    /// `format=stored`.
     index: Option<u16>,
 }
 

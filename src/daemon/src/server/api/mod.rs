@@ -28,7 +28,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::{GroupId, GroupKind, NodeId, NodeName, ObjectId};
 use leasehold_format::model::lease::{Lease, LeaseState};
 use leasehold_metadata::outages::{Outage, OutageRecord, OutageStep};
-use leasehold_metadata::records::SizeRow;
+use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::SizeSummary;
 use leasehold_sketch::key::{MAX_KEY_LEN, RequestKey};
 use leasehold_sketch::split::{KeyShare, WeightDistribution, hot_keys, split};
@@ -60,14 +60,14 @@ pub struct OutageDetails {
     pub explanation: String,
     /// The steps, ascending by time.
     pub timeline: Vec<OutageStep>,
-    /// The tables and zones with partitions that were not served, ascending.
+    /// The tables and distribution zones with partitions that were not served, ascending.
     pub tables: Vec<AffectedTable>,
 }
 
-/// A table or zone in an outage.
+/// A table or distribution zone in an outage.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AffectedTable {
-    /// The table or zone.
+    /// The table or distribution zone.
     pub table: ObjectId,
     /// Number of its partitions that were not served.
     pub partitions: u64,
@@ -100,7 +100,7 @@ pub(crate) struct Health {
     /// What is wrong.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Number of partitions that a node serves. Fewer than `groups` do not make the instance unhealthy.
+    /// Number of partitions that a node serves. The process can be healthy even if some partitions are not served.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub served: Option<u64>,
     /// Number of partitions.
@@ -124,17 +124,17 @@ impl Health {
 /// `GET /v1/batches`
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Batches {
-    /// One row per stored batch, oldest first.
-    pub rows: Vec<SizeRow>,
-    /// Summary of these rows.
+    /// One size record for each stored batch, oldest first.
+    pub rows: Vec<SizeRecord>,
+    /// Summary of these size records.
     pub summary: SizeSummary,
     /// The value of `since` for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
 }
 
-impl From<Vec<SizeRow>> for Batches {
-    fn from(rows: Vec<SizeRow>) -> Self {
+impl From<Vec<SizeRecord>> for Batches {
+    fn from(rows: Vec<SizeRecord>) -> Self {
         Self {
             summary: SizeSummary::of(&rows),
             rows,
@@ -150,7 +150,7 @@ pub struct Leases {
     pub revision: u64,
     /// Cluster time to which the states refer.
     pub time: u64,
-    /// Leases, ordered by group.
+    /// Leases, ordered by group id.
     #[serde(serialize_with = "lease_entries::serialize")]
     pub leases: Vec<LeaseEntry>,
     /// The value of `after` for the next page. Null on the last page.
@@ -208,16 +208,16 @@ pub struct Tables {
     pub revision: u64,
     /// Names of the nodes.
     pub nodes: Vec<NodeName>,
-    /// Tables and zones, ordered by id.
+    /// Tables and distribution zones, ordered by id.
     pub tables: Vec<TableEntry>,
     /// The value of `after` for the next page. Null on the last page.
     pub next: Option<String>,
 }
 
-/// A table or zone.
+/// A table or distribution zone.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TableEntry {
-    /// Whether it is a table or a zone.
+    /// Whether it is a table or a distribution zone.
     pub kind: GroupKind,
     /// Its id.
     pub id: i32,
@@ -259,7 +259,8 @@ pub struct Formats {
     pub leases: u64,
     /// Size of the batch in each format, bytes. Null if the format cannot represent it.
     pub bytes: BTreeMap<String, Option<u64>>,
-    /// Estimated entropy of the batch, bytes: the limit of leasehold's model of leases. Another model can need less.
+    /// Estimated entropy of the batch, bytes. This is the smallest size that leasehold's statistical model of
+    /// leases allows. A different model could need less.
     pub entropy: u64,
 }
 
@@ -561,7 +562,7 @@ pub struct HotTables {
     pub cost: u64,
     /// Nodes, ordered by name.
     pub nodes: Vec<NodeCost>,
-    /// Tables and zones with the highest cost, highest first.
+    /// Tables and distribution zones with the highest cost, highest first.
     pub tables: Vec<HotTable>,
 }
 
@@ -574,7 +575,7 @@ pub struct HotTableDetails {
     pub window: Option<Window>,
     /// Time until node processes will have reported the present window, milliseconds. Null for simulated nodes.
     pub next_report_in_ms: Option<u64>,
-    /// The table or zone.
+    /// The table or distribution zone.
     pub table: HotTable,
 }
 
@@ -607,7 +608,7 @@ pub struct NodeCost {
     pub error: Option<String>,
 }
 
-/// Load of a table or zone.
+/// Load of a table or distribution zone.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HotTable {
     /// `table/7` or `zone/1`.
@@ -672,7 +673,7 @@ pub struct KeyCost {
     pub share: f64,
 }
 
-/// The begin of a part.
+/// The start of a part.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SplitPoint {
     /// First key of the part, escaped as in `hot`.

@@ -27,7 +27,7 @@ pub struct OutagesQuery {
     pub until: Option<u64>,
     /// Only outages of leases of this node.
     pub node: Option<String>,
-    /// Only outages of this table, zone or partition.
+    /// Only outages of this table, distribution zone or partition.
     #[serde(default, with = "optional_text")]
     #[schemars(with = "String", extend("pattern" = "^(table|zone)/-?[0-9]{1,9}(/[0-9]{1,9})?$"))]
     pub group: Option<GroupSelection>,

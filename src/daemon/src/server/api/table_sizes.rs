@@ -27,7 +27,7 @@ use crate::view::View;
 pub struct TableSizesQuery {
     /// The batch that was current at this revision. Default: the latest.
     pub revision: Option<Revision>,
-    /// List only this table or zone, such as `table/7` or `zone/1`.
+    /// List only this table or distribution zone, such as `table/7` or `zone/1`.
     #[schemars(with = "Option<String>")]
     pub table: Option<ObjectId>,
     /// List only this many of the largest. Default: all.
@@ -41,19 +41,19 @@ pub struct TableSizes {
     pub revision: Revision,
     /// The whole batch.
     pub batch: BatchPart,
-    /// The header of the batch, with the numbers of tables and zones.
+    /// The header of the batch, with the numbers of tables and distribution zones.
     pub header: BatchPart,
     /// The dictionary of nodes. The naive format has none.
     pub dictionary: BatchPart,
-    /// Number of tables and zones that are not listed.
+    /// Number of tables and distribution zones that are not listed.
     pub other_tables: u64,
-    /// The sum of the tables and zones that are not listed.
+    /// The sum of the tables and distribution zones that are not listed.
     pub others: BatchPart,
-    /// The tables and zones, the largest in `compact` first.
+    /// The tables and distribution zones, the largest in `compact` first.
     pub tables: Vec<TableSize>,
 }
 
-/// The part of a batch that belongs to one table or zone.
+/// The part of a batch that belongs to one table or distribution zone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TableSize {
     /// Its name, such as `table/7` or `zone/1`.
@@ -69,7 +69,7 @@ pub struct TableSize {
 pub struct BatchPart {
     /// Number of leases.
     pub leases: u64,
-    /// Size in the naive format, bytes. That format has no zones, so they count as tables.
+    /// Size in the naive format, bytes. That format has no distribution zones, so they count as tables.
     pub naive_bytes: u64,
     /// Size in the compact format, bytes.
     pub compact_bytes: u64,

@@ -91,7 +91,7 @@ function updateTables() {
   const { cost, tables, time, window } = hot;
   element('load').hidden = tables.length === 0;
   const age = time - (window?.end ?? time);
-  setText(element('hot-now'), `${count(cost)} in 10s${age > MAX_CURRENT_AGE ? `, ${duration(age)} ago` : ''}`);
+  setText(element('hot-now'), `total cost ${count(cost)} in 10s${age > MAX_CURRENT_AGE ? `, ${duration(age)} ago` : ''}`);
   const createRow = () =>
     create('li', 'hot', create('b'), create('span', 'bar', create('i')), create('span', 'share'), create('span', 'split'));
   updateList(element('hot-tables'), tables.length, createRow, (item, i) => {

@@ -170,7 +170,7 @@ function updateRow(item, node, i, groups) {
   const id = node.id ? `id ${node.id}` : 'no id';
   const details = isDriver() ? (['up', 'service-down'].includes(node.state) ? clock : 'does not report') : `${plural(node.starts, 'start')}, ${clock}`;
   const membership = isMember || part('.state').textContent === node.membership ? '' : `${node.membership}, `;
-  const kept = node.kept ? `keeps ${plural(node.kept.count, 'lease')} without another replica, ` : '';
+  const kept = node.kept ? `keeps ${plural(node.kept.count, 'lease')} that no other replica can take, ` : '';
   const trust = isMember && node.trusted_in_ms ? `gets its share in ${Math.ceil(node.trusted_in_ms / 1_000)}s, ` : '';
   setText(part('.details'), `${membership}${kept}${trust}${details}`);
   part('.details').title = `${membership}${kept}${trust}${details}, ${id}`;

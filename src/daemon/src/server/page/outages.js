@@ -29,7 +29,7 @@ const CAUSES = {
   'service-down': 'the service of NODES was down',
   'wrong-clock': 'wrong clock',
   'store-slow': 'store slow',
-  'store-away': 'store unavailable',
+  'store-unavailable': 'store unavailable',
   'store-lost-writes': 'store lost writes',
   'no-driver': 'no active driver',
   'offer-unanswered': 'offer not answered',
@@ -164,7 +164,7 @@ function showDetails(outage) {
     bar.style.setProperty('--from', String((previous - first) / length));
     bar.style.setProperty('--length', String(Math.max(0, step.time_ms - previous) / length));
   });
-  setText(element('outage-tables-now'), tables.length > 0 ? `${count(tables.length)}, each with the number of partitions that were hit` : 'None known');
+  setText(element('outage-tables-now'), tables.length > 0 ? `${count(tables.length)}, each with the number of affected partitions` : 'None known');
   const texts = tables.slice(0, MAX_TABLES).map(({ table, partitions }) => `${table}: ${count(partitions)}`);
   if (tables.length > MAX_TABLES) texts.push(`${count(tables.length - MAX_TABLES)} more`);
   updateList(element('outage-tables'), texts.length, () => create('li'), (item, i) => setText(item, texts[i]));

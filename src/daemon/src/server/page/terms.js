@@ -7,11 +7,11 @@ import { element, setText } from './dom.js';
 /** @type {Record<string, string>} */
 const EXPLANATIONS = {
   naive: 'One complete record per lease, with all names and ids. The other sizes are compared with this one.',
-  compact: 'The format of Apache Ignite 3: a dictionary of the nodes, and per table only differences.',
-  columnar: 'The smallest format. Most leases take less than a byte each.',
-  snapshot: 'A batch that contains all leases.',
-  stored: 'All keys and values that were committed, divided by the number of batches.',
-  bookkeeping: 'Everything that is stored with the batches: keys, size rows and heartbeats.',
+  compact: 'The format of Apache Ignite 3. It writes each node only once, and writes times and ids as differences.',
+  columnar: 'The smallest format. It compresses each field of the leases separately.',
+  snapshot: 'A batch that is stored whole, not as its changes.',
+  stored: 'The size of all stored keys and values, divided by the number of batches.',
+  bookkeeping: 'Everything that is stored with the batches: keys, size records and heartbeats.',
   unknown: 'The lease is valid, but its holder does not report to this driver. The holder may still serve.',
   margin:
     'Time left on the leases when their renewal was stored, minus the maximum clock skew. Below zero, a node with a ' +

@@ -100,7 +100,7 @@ pub(super) fn decode_micros(units: u64) -> Option<f64> {
     (units > 0).then(|| units as f64 / TIME_UNITS_PER_MICRO)
 }
 
-/// The sums of the [`FormatFigures`] of size rows, for one format.
+/// The sums of the [`FormatFigures`] of size records, for one format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct FormatSums {
     /// The sum of the sizes that are known or estimated.

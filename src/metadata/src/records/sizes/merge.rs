@@ -1,4 +1,4 @@
-//! Packing of old size rows, and merging of old packs into stored buckets.
+//! Packing of old size records, and merging of old packs into stored buckets.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::records::keys::{
     size_pack_key, time_in_key, time_range,
 };
 use crate::records::sizes::pack::{self, PackedRow};
-use crate::records::sizes::row::{SizeRow, check_not_earlier};
+use crate::records::sizes::row::{SizeRecord, check_not_earlier};
 use crate::records::sizes::sums::SizeSums;
 
 /// Width of a stored bucket, milliseconds. Buckets begin at its multiples.
@@ -29,10 +29,14 @@ pub(super) const fn bucket_start(time: u64) -> u64 {
 /// Decodes a stored bucket.
 pub(crate) fn decode_bucket(entry: &Entry) -> Result<SizeSums, RecordError> {
     let invalid = |reason: &dyn ToString| {
-        RecordError::invalid("merged size rows", entry.mod_revision, reason.to_string())
+        RecordError::invalid(
+            "merged size records",
+            entry.mod_revision,
+            reason.to_string(),
+        )
     };
-    let value = checked("merged size rows", entry)?;
-    check_not_earlier("merged size rows", entry)?;
+    let value = checked("merged size records", entry)?;
+    check_not_earlier("merged size records", entry)?;
     let sums = SizeSums::decode(value).map_err(|error| invalid(&error))?;
     let start = time_in_key(SIZE_BUCKET_PREFIX, &entry.key);
     let is_inside = |time| Some(bucket_start(time)) == start;
@@ -130,7 +134,7 @@ fn merge_packs(
     let mut buckets = BTreeMap::<u64, SizeSums>::new();
     for pack in packs {
         for entry in pack::unpack(&pack).unwrap_or_default() {
-            if let Ok(row) = SizeRow::from_entry(&entry) {
+            if let Ok(row) = SizeRecord::from_entry(&entry) {
                 buckets
                     .entry(bucket_start(row.time))
                     .or_default()

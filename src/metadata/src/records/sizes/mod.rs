@@ -1,6 +1,6 @@
 //! Sizes of the stored batches over time.
 //!
-//! Each batch is stored with a [`SizeRow`]. When the batch is compacted, the rows of its 10 minutes are packed into one value
+//! Each batch is stored with a [`SizeRecord`]. When the batch is compacted, the rows of its 10 minutes are packed into one value
 //! without loss. Later that pack is merged into a bucket, which has only their [`SizeSums`]. A [`SizeReport`] sums up rows,
 //! packs and buckets for a range of time.
 //!
@@ -27,7 +27,7 @@ pub use crate::records::sizes::report::{
     BucketWidth, MAX_BUCKETS, MIN_BUCKET_MS, MergedRange, ReportError, SizeBucket, SizeReport,
 };
 pub(crate) use crate::records::sizes::row::DELTA_FORMAT;
-pub use crate::records::sizes::row::{PACKED_AND_MERGED_BYTES, SizeRow};
+pub use crate::records::sizes::row::{PACKED_AND_MERGED_BYTES, SizeRecord};
 pub use crate::records::sizes::schedule::SampleSchedule;
 pub use crate::records::sizes::summary::{RangeEnd, SizeSummary};
 pub use crate::records::sizes::sums::SizeSums;

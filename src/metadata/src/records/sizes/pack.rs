@@ -1,4 +1,4 @@
-//! Packs: successive size rows in one value, without loss. docs/STORE.md describes the bytes.
+//! Packs: successive size records in one value, without loss. docs/STORE.md describes the bytes.
 //!
 //! A store needs much more time and space for 240 keys than for one value that has all their content.
 
@@ -15,10 +15,10 @@ const TAG: u8 = 1;
 /// Maximum number of rows in a pack.
 const MAX_PACKED_ROWS: usize = 2_000;
 
-/// No valid size row has more bytes.
+/// No valid size record has more bytes.
 const MAX_ROW_BYTES: usize = 126;
 
-/// A size row in a pack.
+/// A size record in a pack.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PackedRow {
     /// The time in the key of the row.
@@ -30,7 +30,7 @@ pub struct PackedRow {
 }
 
 impl PackedRow {
-    /// Returns `None` if the key or the length shows that the entry is no size row.
+    /// Returns `None` if the key or the length shows that the entry is no size record.
     pub(super) fn from_entry(entry: &Entry) -> Option<Self> {
         if !(1..=MAX_ROW_BYTES).contains(&entry.value.len()) {
             return None;
@@ -108,8 +108,14 @@ fn decode_row(
     let revision = revision.wrapping_add(reader.varint("revision")? as u64);
     let value = match (reader.ranged("length", 0..=MAX_ROW_BYTES as i64)?, previous) {
         (0, Some(previous)) => previous.value.clone(),
-        (0, None) => return Err(invalid(offset, "length", "the first row has no value")),
-        (length, _) => reader.take(length as usize, "size row")?.into(),
+        (0, None) => {
+            return Err(invalid(
+                offset,
+                "length",
+                "the first size record has no value",
+            ));
+        }
+        (length, _) => reader.take(length as usize, "size record")?.into(),
     };
     Ok(PackedRow {
         time,
@@ -118,9 +124,9 @@ fn decode_row(
     })
 }
 
-/// The size rows of a stored pack, as they were stored before.
+/// The size records of a stored pack, as they were stored before.
 pub(crate) fn unpack(pack: &Entry) -> Result<Vec<Entry>, RecordError> {
-    const WHAT: &str = "packed size rows";
+    const WHAT: &str = "packed size records";
     let rows = decode(checked(WHAT, pack)?)
         .map_err(|error| RecordError::invalid(WHAT, pack.mod_revision, error))?;
     Ok(rows.into_iter().map(PackedRow::into_entry).collect())

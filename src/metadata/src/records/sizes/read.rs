@@ -1,4 +1,4 @@
-//! Reading single size rows, packed or not. Times are milliseconds since the Unix epoch.
+//! Reading single size records, packed or not. Times are milliseconds since the Unix epoch.
 
 use leasehold_metastorage::store::{Entry, Metastorage, Range, StoreError};
 
@@ -6,7 +6,7 @@ use crate::records::keys::{RecordError, SIZE_PACK_PREFIX, SIZE_PREFIX, time_in_k
 use crate::records::read::ReadError;
 use crate::records::sizes::merge::{MERGED_BUCKET_MS, bucket_start};
 use crate::records::sizes::pack::unpack;
-use crate::records::sizes::row::SizeRow;
+use crate::records::sizes::row::SizeRecord;
 
 /// Number of rows, packs or buckets that are read at once.
 const ENTRIES_PER_PAGE: usize = 2_000;
@@ -17,7 +17,7 @@ const PACKS_PER_PAGE: usize = 16;
 /// [`read_last`] searches this much time first, because etcd reads a whole range to reverse it.
 const RECENT_MS: u64 = 10 * 60 * 1000;
 
-/// Reads the size rows written at `since` or later and before `until`, oldest first. With `last`, only this number of
+/// Reads the size records written at `since` or later and before `until`, oldest first. With `last`, only this number of
 /// the newest ones. May block.
 ///
 /// # Errors
@@ -27,7 +27,7 @@ pub fn read(
     since: u64,
     until: Option<u64>,
     last: Option<usize>,
-) -> Result<Vec<SizeRow>, ReadError> {
+) -> Result<Vec<SizeRecord>, ReadError> {
     let mut range = time_range(SIZE_PREFIX, since, until);
     range.reverse = true;
     range.limit = last;
@@ -41,16 +41,19 @@ pub fn read(
     let rows = entries
         .iter()
         .rev()
-        .map(SizeRow::from_entry)
+        .map(SizeRecord::from_entry)
         .filter_map(RecordError::skip_lost);
     Ok(rows.collect::<Result<_, _>>()?)
 }
 
-/// Reads the newest size row written before `until`. May block.
+/// Reads the newest size record written before `until`. May block.
 ///
 /// # Errors
 /// As [`read`].
-pub(crate) fn read_last(store: &dyn Metastorage, until: u64) -> Result<Option<SizeRow>, ReadError> {
+pub(crate) fn read_last(
+    store: &dyn Metastorage,
+    until: u64,
+) -> Result<Option<SizeRecord>, ReadError> {
     let recent = until.saturating_sub(RECENT_MS);
     match read(store, recent, Some(until), Some(1))?.pop() {
         None => Ok(read(store, 0, Some(recent), Some(1))?.pop()),
@@ -58,7 +61,7 @@ pub(crate) fn read_last(store: &dyn Metastorage, until: u64) -> Result<Option<Si
     }
 }
 
-/// Reads about `limit` of the oldest size rows written at `since` or later and before `until`. Also
+/// Reads about `limit` of the oldest size records written at `since` or later and before `until`. Also
 /// returns the `since` of the next page, if there may be more rows. May block.
 ///
 /// # Errors
@@ -68,7 +71,7 @@ pub fn read_page(
     since: u64,
     until: Option<u64>,
     limit: usize,
-) -> Result<(Vec<SizeRow>, Option<u64>), ReadError> {
+) -> Result<(Vec<SizeRecord>, Option<u64>), ReadError> {
     let mut range = time_range(SIZE_PREFIX, since, until);
     range.limit = Some(limit + 1);
     let unpacked = store.range(&range)?;
@@ -81,7 +84,7 @@ pub fn read_page(
     entries.truncate(limit + 1);
     let rows = entries
         .iter()
-        .map(SizeRow::from_entry)
+        .map(SizeRecord::from_entry)
         .filter_map(RecordError::skip_lost);
     let mut rows = rows.collect::<Result<Vec<_>, _>>()?;
     let Some(next) = entries

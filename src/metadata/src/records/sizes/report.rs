@@ -9,7 +9,7 @@ use crate::records::read::ReadError;
 use crate::records::sizes::formats::ComparedFormats;
 use crate::records::sizes::merge::{MERGED_BUCKET_MS, bucket_start, decode_bucket};
 use crate::records::sizes::read::{for_each_entry, pack_range, rows_in_pack};
-use crate::records::sizes::row::SizeRow;
+use crate::records::sizes::row::SizeRecord;
 use crate::records::sizes::summary::SizeSummary;
 use crate::records::sizes::sums::SizeSums;
 
@@ -38,13 +38,14 @@ pub enum BucketWidth {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct SizeReport {
-    /// Width of the buckets, milliseconds. Where rows are merged, it is rounded up to a multiple of 10 minutes.
+    /// Width of the buckets, milliseconds. Where size records have been merged, it is rounded up to a multiple of
+    /// 10 minutes.
     pub by_ms: u64,
     /// The buckets that have batches, oldest first.
     pub buckets: Vec<SizeBucket>,
     /// Sums of all buckets.
     pub summary: SizeSummary,
-    /// The batches whose rows are merged. Absent if there are none.
+    /// The batches whose size records have been merged. Absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub merged: Option<MergedRange>,
 }
@@ -53,7 +54,7 @@ pub struct SizeReport {
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct SizeBucket {
-    /// Begin, milliseconds since the Unix epoch.
+    /// Start, milliseconds since the Unix epoch.
     pub from_ms: u64,
     /// End, milliseconds since the Unix epoch.
     pub to_ms: u64,
@@ -63,20 +64,20 @@ pub struct SizeBucket {
     pub leases: u64,
     /// Size of all keys and values that were stored, bytes: the sum of `record_bytes` and `bookkeeping_bytes`.
     pub stored_bytes: u64,
-    /// Size of all records, bytes: whole batches and deltas.
+    /// Size of the stored snapshots and deltas, bytes.
     pub record_bytes: u64,
     /// Size of all batches in the naive format, bytes.
     pub naive_bytes: u64,
-    /// Size of the largest record, bytes.
+    /// Size of the largest stored snapshot or delta, bytes.
     pub largest_bytes: u64,
-    /// Size of everything but the records, bytes: keys, heartbeats, the history of sizes, outages and the cluster record.
+    /// Size of everything else, bytes: keys, heartbeats, size records, outages and the cluster record.
     pub bookkeeping_bytes: u64,
     /// The whole batches in three formats.
     pub formats: ComparedFormats,
 }
 
-/// The batches of a report that have no single rows any more. Ten merged minutes can't be divided, so these times can
-/// be outside the requested range. Then all sums include the batches up to them.
+/// The batches of a report whose size records have been merged into sums of 10 minutes. Such a sum can't be
+/// divided, so the report may include batches from outside the requested range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct MergedRange {
@@ -150,10 +151,11 @@ impl SizeReport {
             last_time: buckets.total.last.time,
             batches: buckets.total.batches,
         });
-        let mut add_row = |entry: &Entry| match RecordError::skip_lost(SizeRow::from_entry(entry)) {
-            Some(row) => buckets.add(&(&row?).into(), 1),
-            None => Ok(()),
-        };
+        let mut add_row =
+            |entry: &Entry| match RecordError::skip_lost(SizeRecord::from_entry(entry)) {
+                Some(row) => buckets.add(&(&row?).into(), 1),
+                None => Ok(()),
+            };
         let rows = range(SIZE_PREFIX, since);
         let packs = Range {
             at,

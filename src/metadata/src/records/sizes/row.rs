@@ -1,4 +1,4 @@
-//! [`SizeRow`]: how many bytes one stored batch took. docs/STORE.md describes its bytes.
+//! [`SizeRecord`]: how many bytes one stored batch took. docs/STORE.md describes its bytes.
 
 use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::codec::record::{format_code, header_size};
@@ -18,7 +18,7 @@ use crate::records::sizes::formats::{
     ComparedFormats, FormatFigures, decode_micros, encode_micros,
 };
 
-/// The `format` of a delta's size row.
+/// The `format` of a delta's size record.
 pub(crate) const DELTA_FORMAT: &str = "delta";
 
 /// First byte of a stored row or bucket. Earlier builds have written lower ones.
@@ -42,7 +42,7 @@ pub const PACKED_AND_MERGED_BYTES: u64 = 6;
 /// Size of one stored batch.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
-pub struct SizeRow {
+pub struct SizeRecord {
     /// Revision of the batch; 0 until it is stored.
     #[serde(default, skip_serializing_if = "is_unknown")]
     pub revision: Revision,
@@ -53,7 +53,7 @@ pub struct SizeRow {
     pub cause: String,
     /// Number of leases.
     pub leases: u64,
-    /// Number of leases that changed other than by being prolonged.
+    /// Number of leases that changed other than by being renewed.
     pub changed: u64,
     /// Number of these that belong to new or dropped tables.
     pub changed_for_tables: u64,
@@ -66,13 +66,14 @@ pub struct SizeRow {
     pub stored_bytes: u64,
     /// Size of the record, bytes: the whole batch or the delta, with its header.
     pub record_bytes: u64,
-    /// Size of everything else, bytes: keys, heartbeats, the history of sizes, outages and the cluster record.
+    /// Size of everything else, bytes: keys, heartbeats, size records, outages and the cluster record.
     pub bookkeeping_bytes: u64,
     /// Size of the whole batch in the naive format, bytes.
     pub naive_bytes: u64,
-    /// The whole batch in three formats. Only a row that was stored with a sample has times.
+    /// The whole batch in three formats. It has times only if a sample was stored with this size record.
     pub formats: ComparedFormats,
-    /// The part of `bookkeeping_bytes` that is not the record's key, this row, or the heartbeat of its transaction.
+    /// The part of `bookkeeping_bytes` that is not the batch's key, this size record, or the heartbeat of its
+    /// transaction.
     #[serde(skip)]
     other_bytes: u64,
 }
@@ -81,7 +82,7 @@ fn is_unknown(revision: &Revision) -> bool {
     *revision == 0
 }
 
-impl SizeRow {
+impl SizeRecord {
     /// Creates the row of a batch. `format` is that of whole batches.
     pub fn new(
         time: HybridTimestamp,
@@ -273,11 +274,12 @@ impl SizeRow {
     /// # Errors
     /// If the key or the value is not valid.
     pub fn from_entry(entry: &Entry) -> Result<Self, RecordError> {
-        let invalid = |reason: String| RecordError::invalid("size row", entry.mod_revision, reason);
+        let invalid =
+            |reason: String| RecordError::invalid("size record", entry.mod_revision, reason);
         let time = time_in_key(SIZE_PREFIX, &entry.key);
         let time = time.ok_or_else(|| invalid("the key has no time".to_owned()))?;
-        let value = checked("size row", entry)?;
-        check_not_earlier("size row", entry)?;
+        let value = checked("size record", entry)?;
+        check_not_earlier("size record", entry)?;
         let mut row = Self::decode(value).map_err(|error| invalid(error.to_string()))?;
         if row.changed_for_tables > row.changed {
             let reason = "it has more changes for tables than changes";
@@ -333,7 +335,7 @@ impl SizeRow {
                     decode_micros(u32::from_le_bytes(reader.array("read time")?).into());
             }
         }
-        reader.finish("size row")?;
+        reader.finish("size record")?;
         Ok(row)
     }
 }

@@ -1,4 +1,4 @@
-//! [`SampleSchedule`]: the batches whose size rows get a new sample of the formats.
+//! [`SampleSchedule`]: the batches whose size records get a new sample of the formats.
 
 use crate::records::request::WriteCause;
 

@@ -1,41 +1,41 @@
-//! [`SizeSummary`]: the sums of size rows with their means and rates, as commands and the HTTP API show them.
+//! [`SizeSummary`]: the sums of size records with their means and rates, as commands and the HTTP API show them.
 
 use leasehold_format::codec::Format;
 use serde::{Deserialize, Serialize};
 
 use crate::records::sizes::formats::ComparedFormats;
-use crate::records::sizes::row::{DELTA_FORMAT, SizeRow};
+use crate::records::sizes::row::{DELTA_FORMAT, SizeRecord};
 use crate::records::sizes::sums::{RowValues, SizeSums};
 
-/// Sums of some size rows. Unknown values are null.
+/// Sums of some size records. Unknown values are null.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct SizeSummary {
-    /// Number of stored batches, also those whose rows are merged.
+    /// Number of stored batches, including those whose size records have been merged.
     pub rows: u64,
-    /// Number of batches that prolonged leases.
+    /// Number of batches that renewed leases.
     pub renewals: u64,
-    /// Time of the first row, milliseconds since the Unix epoch.
+    /// Time of the first batch, milliseconds since the Unix epoch.
     pub first_time: Option<u64>,
-    /// Time of the last row, milliseconds since the Unix epoch.
+    /// Time of the last batch, milliseconds since the Unix epoch.
     pub last_time: Option<u64>,
     /// Longest time between two successive renewals, milliseconds.
     pub longest_renewal_gap_ms: Option<u64>,
     /// Size of all keys and values that were stored, bytes: the sum of `record_bytes` and `bookkeeping_bytes`.
     pub stored_bytes: u64,
-    /// Size of all records, bytes: whole batches and deltas.
+    /// Size of the stored snapshots and deltas, bytes.
     pub record_bytes: u64,
     /// The forms in which the batches were stored: some of `naive`, `compact`, `columnar` and `delta`.
     pub stored_as: Vec<String>,
     /// Number of whole batches.
     pub snapshots: u64,
-    /// Size of their records, bytes.
+    /// Size of the stored whole batches, bytes.
     pub snapshot_bytes: u64,
     /// Number of deltas.
     pub deltas: u64,
-    /// Size of their records, bytes.
+    /// Size of the stored deltas, bytes.
     pub delta_bytes: u64,
-    /// Size of everything stored in addition to the records, bytes: keys, heartbeats, the history of sizes, outages and
+    /// Size of everything that is stored besides the batches, bytes: keys, heartbeats, size records, outages and
     /// the cluster record.
     pub bookkeeping_bytes: u64,
     /// Size of all batches in the naive format, bytes.
@@ -48,8 +48,8 @@ pub struct SizeSummary {
     pub mean_stored_bytes: Option<f64>,
     /// `naive_bytes` divided by `stored_bytes`.
     pub ratio: Option<f64>,
-    /// Period of the rates per day, milliseconds: the time from the first row to the last. Null if that is less than a
-    /// minute, as are the rates.
+    /// Time from the first batch to the last, milliseconds. The rates per day are computed from it. If it is less
+    /// than a minute, this field and the rates are null.
     pub rate_period_ms: Option<u64>,
     /// Number of batches per day.
     pub batches_per_day: Option<f64>,
@@ -59,25 +59,26 @@ pub struct SizeSummary {
     pub naive_bytes_per_day: Option<f64>,
     /// `stored_bytes`, by what they were written for.
     pub bytes_by_purpose: BytesByPurpose,
-    /// The leases at the begin.
+    /// The leases at the start.
     pub first: Option<RangeEnd>,
     /// The leases at the end.
     pub last: Option<RangeEnd>,
 }
 
-/// What stored bytes were written for. A record with both kinds of changes is split in proportion to their numbers.
+/// The stored bytes, by the reason for which they were written. If a batch changes both holders and tables, its
+/// bytes are split in proportion to the numbers of these changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct BytesByPurpose {
-    /// Records that only prolong leases.
+    /// Records that only renew leases.
     pub renewals: u64,
-    /// Whole batches of the layout `delta`, and others that neither change nor prolong a lease.
+    /// Whole batches of the layout `delta`, and others that neither change nor renew a lease.
     pub snapshots: u64,
     /// Records that end leases of existing tables, or grant the next ones.
     pub holder_changes: u64,
     /// Records with the first leases of new tables, or that remove those of dropped tables.
     pub tables: u64,
-    /// Everything but the records.
+    /// Everything that is stored besides the batches.
     pub bookkeeping: u64,
 }
 
@@ -100,7 +101,7 @@ const MIN_RATE_PERIOD_MS: u64 = 60_000;
 
 impl SizeSummary {
     /// Sums up rows in ascending order of time.
-    pub fn of(rows: &[SizeRow]) -> Self {
+    pub fn of(rows: &[SizeRecord]) -> Self {
         Self::from(&SizeSums::of(rows))
     }
 }
@@ -185,11 +186,11 @@ mod tests {
     use crate::records::request::{RecordKind, WriteCause};
 
     /// A row of which half is the record.
-    fn row(time: u64, cause: &str, stored_bytes: u64) -> SizeRow {
+    fn row(time: u64, cause: &str, stored_bytes: u64) -> SizeRecord {
         let time = HybridTimestamp::new(time, 0).unwrap();
         let kind = (RecordKind::Full, Format::CompactV2);
         let naive_bytes = stored_bytes.saturating_mul(10);
-        let mut row = SizeRow::new(
+        let mut row = SizeRecord::new(
             time,
             WriteCause::default(),
             kind,

@@ -1,12 +1,12 @@
-//! [`SizeSums`]: exact sums of successive size rows.
+//! [`SizeSums`]: exact sums of successive size records.
 
 use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::codec::{DecodeError, Format};
 
 use crate::records::sizes::formats::{ComparedFormats, FormatSums};
-use crate::records::sizes::row::{SizeRow, TAG};
+use crate::records::sizes::row::{SizeRecord, TAG};
 
-/// Sums, maxima and the first and last values of successive size rows. The result does not depend on how the rows
+/// Sums, maxima and the first and last values of successive size records. The result does not depend on how the rows
 /// were grouped. Sums end at `u64::MAX`. Times are milliseconds since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SizeSums {
@@ -50,7 +50,7 @@ pub(super) struct Series<T> {
 }
 
 impl<T: Copy + Default> Series<T> {
-    fn of(row: &SizeRow, value: Option<T>) -> Self {
+    fn of(row: &SizeRecord, value: Option<T>) -> Self {
         value.map_or_else(Self::default, |value| Self {
             count: 1,
             bytes: row.record_bytes,
@@ -75,8 +75,8 @@ fn add(sum: &mut u64, number: u64) {
     *sum = sum.saturating_add(number);
 }
 
-impl From<&SizeRow> for SizeSums {
-    fn from(row: &SizeRow) -> Self {
+impl From<&SizeRecord> for SizeSums {
+    fn from(row: &SizeRecord) -> Self {
         let values = RowValues {
             time: row.time,
             leases: row.leases,
@@ -112,7 +112,7 @@ impl From<&SizeRow> for SizeSums {
 }
 
 /// A record with changes is split in proportion to their numbers. The renewal that comes with them is not counted.
-fn split_by_purpose(row: &SizeRow) -> [u64; 4] {
+fn split_by_purpose(row: &SizeRecord) -> [u64; 4] {
     let bytes = row.record_bytes;
     match row.changed {
         _ if row.is_snapshot => [0, bytes, 0, 0],
@@ -128,7 +128,7 @@ fn split_by_purpose(row: &SizeRow) -> [u64; 4] {
 
 impl SizeSums {
     /// Sums up rows in ascending order of time.
-    pub fn of(rows: &[SizeRow]) -> Self {
+    pub fn of(rows: &[SizeRecord]) -> Self {
         let mut sums = Self::default();
         for row in rows {
             sums.append(&row.into());

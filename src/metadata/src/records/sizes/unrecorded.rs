@@ -1,14 +1,14 @@
-//! [`UnrecordedBytes`]: what was stored between batches, until a size row includes it.
+//! [`UnrecordedBytes`]: what was stored between batches, until a size record includes it.
 
 use leasehold_metastorage::store::{Revision, WatchEvent};
 
 use crate::records::keys::{LEASE_PREFIX, SIZE_PREFIX};
 use crate::records::request::BatchWrite;
-use crate::records::sizes::row::SizeRow;
+use crate::records::sizes::row::SizeRecord;
 
-/// The bytes that a watch of all keys has delivered, minus the bytes that the size rows among them account for.
+/// The bytes that a watch of all keys has delivered, minus the bytes that the size records among them account for.
 ///
-/// These are heartbeats, outages, the cluster record, and rewritten old sizes. The next size row has them as bookkeeping. Each
+/// These are heartbeats, outages, the cluster record, and rewritten old sizes. The next size record has them as bookkeeping. Each
 /// driver watches the writes of all drivers, so the count is right after a takeover or a lost acknowledgement too.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct UnrecordedBytes {
@@ -34,7 +34,7 @@ impl UnrecordedBytes {
         {
             self.bytes += (entry.key.len() + entry.value.len()) as u64;
             if entry.key.starts_with(SIZE_PREFIX)
-                && let Ok(row) = SizeRow::from_entry(entry)
+                && let Ok(row) = SizeRecord::from_entry(entry)
             {
                 recorded = row.stored_bytes.saturating_add(recorded);
             }
@@ -48,7 +48,7 @@ impl UnrecordedBytes {
         (!event.changes.is_empty()).then_some(event)
     }
 
-    /// The bytes for the size row of this write. If the watch has not delivered the previous batch yet, the row of that batch
+    /// The bytes for the size record of this write. If the watch has not delivered the previous batch yet, the row of that batch
     /// may include them already, so they are left to a later row.
     pub const fn for_write(&self, write: &BatchWrite) -> u64 {
         if write.previous_revision <= self.revision {

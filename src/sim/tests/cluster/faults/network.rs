@@ -67,7 +67,7 @@ fn duplicated_messages_have_no_effect() {
 
 #[test]
 fn reordered_replies_delay_grants_and_cost_no_lease() {
-    let (_, usual_wait) = create_tables_during(run_with_watchers, "do = 'compact'");
+    let (_, usual_wait) = create_tables_during(run_with_watchers, "do = 'compact-history'");
     let reorder = "do = 'reorder'\nfrom = 'nodes'\nto = 'drivers'\ndelay = '3s'\nfor = '20s'";
     let (run, max_wait) = create_tables_during(run_with_watchers, reorder);
     assert!(

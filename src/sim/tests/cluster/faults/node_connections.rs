@@ -26,7 +26,10 @@ fn corrupted_packets_are_detected_and_the_node_reconnects() {
     let errors = protocol_errors(&run);
     assert!(errors > 20, "{errors}");
     run.assert_recovered(3.5);
-    assert_eq!(protocol_errors(&run_with_operation("do = 'compact'")), 0);
+    assert_eq!(
+        protocol_errors(&run_with_operation("do = 'compact-history'")),
+        0
+    );
 }
 
 #[test]

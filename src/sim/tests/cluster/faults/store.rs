@@ -141,7 +141,7 @@ fn watch_behind_a_compaction_rereads_the_leases() {
     let run = run_with_watchers(&[
         "at = '30s'\ndo = 'cut-watch'\ntarget = 'node1'\nfor = '10s'",
         CREATE_TABLES,
-        "at = '39s'\ndo = 'compact'",
+        "at = '39s'\ndo = 'compact-history'",
     ]);
     assert_eq!(resync_count(&run), 1);
     assert!(max_tracker_delay(&run, 0) > 8.9);

@@ -151,7 +151,7 @@ fn is_conflict(reply: &StoreReply) -> bool {
 }
 
 #[test]
-fn batch_size_row_and_heartbeat_are_written_in_one_transaction() {
+fn batch_size_record_and_heartbeat_are_written_in_one_transaction() {
     let (store, epoch) = store_with_deltas();
     renew(&store, epoch, state(&store), RecordKind::Snapshot);
     let revision = store.revision().unwrap();
@@ -307,7 +307,7 @@ fn leases_of_another_release_are_not_overwritten() {
 }
 
 #[test]
-fn only_the_active_driver_merges_old_size_rows() {
+fn only_the_active_driver_merges_old_size_records() {
     let (store, epoch) = store_with_deltas();
     let rows = || store.range(&Range::prefix(SIZE_PREFIX)).unwrap();
     for (epoch, left) in [(epoch + 100, 3), (epoch, 0)] {

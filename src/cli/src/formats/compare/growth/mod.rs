@@ -44,7 +44,7 @@ pub(super) struct GrowthArgs {
     #[arg(long, help_heading = HEADING, value_name = "N,…", value_delimiter = ',', value_parser = parse_leases,
           conflicts_with_all = OTHER_REPORTS, conflicts_with_all = GENERATOR_FLAGS)]
     leases: Vec<u32>,
-    /// Print CSV, a line for each number and format
+    /// Print CSV, with one line for each number of leases and each format
     #[arg(long, help_heading = HEADING, requires = "leases", conflicts_with = "json",
           conflicts_with_all = OTHER_REPORTS, conflicts_with_all = GENERATOR_FLAGS)]
     csv: bool,

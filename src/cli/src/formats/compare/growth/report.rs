@@ -90,7 +90,7 @@ impl Growth {
         } else {
             format!("{fewest} to {most}")
         };
-        format!("The times are medians of {rounds} rounds. The ratios compare with naive.")
+        format!("The times are medians of {rounds} rounds. The ratios are relative to naive.")
     }
 
     /// The warning for the first batch during which the machine was busy.

@@ -1,4 +1,4 @@
-//! [`Cliff`]: the smallest store latency, pause, delay, skew or loss at which a lease lapses, found by bisection.
+//! [`Tolerance`]: the smallest store latency, pause, delay, skew or loss at which a lease lapses, found by bisection.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub enum Cause {
 
 /// Where leases begin to lapse if one cause grows and the others stay as they are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-pub struct Cliff {
+pub struct Tolerance {
     /// The cause.
     pub cause: Cause,
     /// Unit of the values: `ms` or `percent`.
@@ -57,11 +57,11 @@ impl Cause {
         Self::MessageLoss,
     ];
 
-    /// Finds the cliff.
+    /// Finds the tolerance.
     ///
     /// # Errors
     /// If a simulation fails.
-    pub fn find_cliff(self, trial: &Trial) -> Result<Cliff, SimulationError> {
+    pub fn find_tolerance(self, trial: &Trial) -> Result<Tolerance, SimulationError> {
         let trial = trial.reduced().with_constant_delays();
         let (unit, max) = match self {
             Self::MessageLoss => ("percent", 100),
@@ -76,7 +76,7 @@ impl Cause {
                 low = middle + 1;
             }
         }
-        Ok(Cliff {
+        Ok(Tolerance {
             cause: self,
             unit,
             lapses_at: (low <= max).then_some(low),

@@ -1,11 +1,11 @@
-//! [`Holes`]: what the partitions without a lease add to a batch.
+//! [`Gaps`]: what the partitions without a lease add to a batch.
 //!
 //! The compact formats number the partitions of a table by position. Ids that count through a whole cluster, such as
-//! range ids, leave many holes, and would make these formats look much larger than they are.
+//! range ids, leave many gaps, and would make these formats look much larger than they are.
 
 use std::collections::BTreeMap;
 
-use leasehold_format::codec::breakdown::count_holes;
+use leasehold_format::codec::breakdown::count_gaps;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::lease::LeaseId;
@@ -13,14 +13,14 @@ use leasehold_metadata::counted::count;
 use serde::Serialize;
 use thiserror::Error;
 
-/// The sizes of a batch with holes, and without them.
+/// The sizes of a batch with gaps, and without them.
 #[derive(Serialize)]
-pub struct Holes {
+pub struct Gaps {
     /// Number of partitions without a lease, below the highest one of their table or zone.
     pub partitions: usize,
     /// By the name of the format. `naive` does not depend on the numbers of the partitions.
     pub formats: BTreeMap<&'static str, Sizes>,
-    /// Whether the holes were removed, so that all other measurements are of consecutive partitions.
+    /// Whether the gaps were removed, so that all other measurements are of consecutive partitions.
     pub is_renumbered: bool,
 }
 
@@ -29,38 +29,38 @@ pub struct Holes {
 pub struct Sizes {
     /// The batch as it is.
     pub bytes: Option<usize>,
-    /// With the partitions of each table and zone numbered from 0, without holes.
+    /// With the partitions of each table and zone numbered from 0, without gaps.
     pub consecutive_bytes: Option<usize>,
 }
 
-/// The formats whose size depends on the holes.
+/// The formats whose size depends on the gaps.
 pub const FORMATS: [Format; 2] = [Format::Compact, Format::Columnar];
 
-/// With more holes, the rounds of a measurement would take minutes and gigabytes.
-const MAX_MEASURED_HOLES: usize = 10_000_000;
+/// With more gaps, the rounds of a measurement would take minutes and gigabytes.
+const MAX_MEASURED_GAPS: usize = 10_000_000;
 
-/// A batch has this number of holes, which is too many to measure it in a compact format.
+/// A batch has this number of gaps, which is too many to measure it in a compact format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error(
     "{} partitions without a lease are too many to measure (the limit is {}): number the \
      partitions of each table from 0",
     count(*.0 as u64),
-    count(MAX_MEASURED_HOLES as u64)
+    count(MAX_MEASURED_GAPS as u64)
 )]
-pub struct TooManyHoles(usize);
+pub struct TooManyGaps(usize);
 
-/// Checks that a batch has few enough holes to be written and read many times in a compact format.
-pub fn check_measurable(batch: &LeaseBatch) -> Result<(), TooManyHoles> {
-    match count_holes(batch) {
-        ..=MAX_MEASURED_HOLES => Ok(()),
-        holes => Err(TooManyHoles(holes)),
+/// Checks that a batch has few enough gaps to be written and read many times in a compact format.
+pub fn check_measurable(batch: &LeaseBatch) -> Result<(), TooManyGaps> {
+    match count_gaps(batch) {
+        ..=MAX_MEASURED_GAPS => Ok(()),
+        gaps => Err(TooManyGaps(gaps)),
     }
 }
 
-impl Holes {
-    /// `None` if the batch has no holes.
+impl Gaps {
+    /// `None` if the batch has no gaps.
     pub fn of(batch: &LeaseBatch) -> Option<Self> {
-        let partitions = count_holes(batch);
+        let partitions = count_gaps(batch);
         if partitions == 0 {
             return None;
         }
@@ -80,13 +80,13 @@ impl Holes {
         })
     }
 
-    /// Numbers the partitions of each table and zone from 0. Returns the holes that the batch had, if any.
+    /// Numbers the partitions of each table and zone from 0. Returns the gaps that the batch had, if any.
     pub fn remove_from(batch: &mut LeaseBatch) -> Option<Self> {
-        let holes = Self::of(batch)?;
+        let gaps = Self::of(batch)?;
         *batch = with_consecutive_partitions(batch);
         Some(Self {
             is_renumbered: true,
-            ..holes
+            ..gaps
         })
     }
 }

@@ -1,8 +1,8 @@
-//! Size rows and buckets as CSV, and rows as JSON, for `sizes`. The rows arrive in pages, so a function writes only a part of the output.
+//! Size records and buckets as CSV, and rows as JSON, for `sizes`. The rows arrive in pages, so a function writes only a part of the output.
 
 use std::io::{self, Write};
 
-use leasehold_metadata::records::SizeRow;
+use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::{ComparedFormats, SizeBucket};
 
 use crate::time::rfc3339;
@@ -19,7 +19,7 @@ pub fn csv_header() -> String {
 }
 
 /// Writes one line of CSV for each row.
-pub fn write_csv(out: &mut dyn Write, rows: &[SizeRow]) -> io::Result<()> {
+pub fn write_csv(out: &mut dyn Write, rows: &[SizeRecord]) -> io::Result<()> {
     let mut text = Vec::new();
     for row in rows {
         write!(
@@ -85,7 +85,7 @@ fn write_format_columns(text: &mut Vec<u8>, formats: ComparedFormats) -> io::Res
 /// Writes the rows as elements of a JSON array, each on a new line. `is_first_page` says that the array has no element yet.
 pub fn write_json_elements(
     out: &mut dyn Write,
-    rows: &[SizeRow],
+    rows: &[SizeRecord],
     is_first_page: bool,
 ) -> io::Result<()> {
     let mut text = Vec::new();
