@@ -244,7 +244,7 @@ impl Verifier<'_> {
                 self.add_finding(revision, Some(&size_record.key), what);
             }
             (Some(size_record), Some((_, Some(checked)))) => {
-                self.check_batch_size(&checked, size_record)
+                self.check_batch_size(&checked, size_record);
             }
             _ => {}
         }
