@@ -115,8 +115,8 @@ impl Service {
     }
 }
 
-/// Runs the service. The node uses its address as its name, so that a client can connect to the holder that it is
-/// told to ask.
+/// Runs the service. The node uses its address as its name, so that a client can connect to the holder that a
+/// redirect names.
 pub(crate) async fn run(address: &str, directory: &str, drivers: &[String]) -> Result<()> {
     fs::create_dir_all(directory)?;
     let listener = TcpListener::bind(address).await?;
