@@ -23,7 +23,12 @@ pub fn documented_bytes(heading: &str) -> Vec<u8> {
     let (_, section) = text.split_once(&format!("### {heading}")).unwrap();
     let section = section.split("\n##").next().unwrap();
     let mut bytes = Vec::new();
-    for line in section.lines() {
+    // The section may have other tables as well.
+    let table = section
+        .lines()
+        .skip_while(|line| !line.starts_with("| offset |"))
+        .take_while(|line| line.starts_with('|'));
+    for line in table {
         let cells: Vec<_> = line.split('|').map(str::trim).collect();
         let [_, offset, hex, ..] = cells[..] else {
             continue;
