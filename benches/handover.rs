@@ -1,7 +1,7 @@
 //! For how long a node's share of 25,000 partitions is not served, against the same keys under an etcd lease.
 //!
 //! ```sh
-//! cargo bench --features etcd --bench handover      # needs etcd; about three minutes
+//! cargo bench --features etcd --bench handover      # needs etcd; about eight minutes
 //! ```
 //!
 //! Both systems run as processes and use the same etcd server, tuned for a fast failover. Times are taken in the
@@ -85,17 +85,18 @@ fn compare_systems() {
     let (mut rows, mut results) = (Vec::new(), Vec::new());
     for (end, title, timings) in [
         (End::Planned, "planned stop", "--lease-interval 5s"),
+        (End::Killed, "kill -9", "--lease-interval 5s"),
         (
             End::Killed,
-            "kill -9",
+            "kill -9, short leases",
             "--lease-interval 500ms --max-skew 20ms",
         ),
     ] {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for trial in 0..TRIALS {
-            let prefix = format!("{}-{trial}", end as u8);
+            let prefix = format!("{}-{trial}", rows.len());
             // The end comes at any moment between two renewals.
-            let mut delay = || Duration::from_millis(1_000 + random.below(1_000));
+            let mut delay = || Duration::from_millis(1_000 + random.below(2_500));
             ours.push(leasehold_trial(&server, &prefix, timings, end, delay()));
             theirs.push(etcd_trial(&server, &prefix, end, delay()));
         }

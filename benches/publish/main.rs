@@ -2,7 +2,7 @@
 //! the document. Also takes the README's picture of the dashboard. Only for Linux.
 //!
 //! ```sh
-//! cargo bench --features etcd --bench publish                     # about half an hour on a quiet machine
+//! cargo bench --features etcd --bench publish                     # up to an hour on a quiet machine
 //! cargo bench --features etcd --bench publish -- formats sweep    # only these; the others stay as they are stored
 //! cargo bench --features etcd --bench publish -- --stored         # measures nothing, and writes the document
 //! cargo test --features etcd --bench publish                      # checks that the document has the stored results
