@@ -35,6 +35,7 @@ fn healthy_cluster() {
             "crashes, the outage of 9 partitions lasts up to 6.7 s.",
             "If the only driver is down for 10 s, the outage lasts up to 16.",
             "limits are not exceeded until there are",
+            "a real driver accepts at most 625,000 partitions. This forecast",
             "rests on assumed settings",
         ],
     );
@@ -64,6 +65,14 @@ fn no_margin_an_endless_outage_and_growth() {
             "crashes, the cluster does NOT recover by itself",
             "request limit of 1.57 MB will be exceeded on 20",
         ],
+    );
+}
+
+#[test]
+fn more_partitions_than_a_real_driver_accepts() {
+    assert_verdict(
+        "--partitions 63000 --lease-interval 500ms --max-skew 20ms --store-latency 300ms",
+        &["at most 62,500 partitions. This cluster ALREADY has more."],
     );
 }
 
@@ -104,7 +113,7 @@ fn sweep_counts_its_cases_and_names_a_lease_interval() {
             "invalid or unsafe in 3 cases.",
             "18s is the shortest with enough time to spare at every store-latency",
             "the longest outage lasts between",
-            "does not check the store's limits",
+            "does not check the limits of the store",
             "rests on assumed settings",
         ],
     );

@@ -1,6 +1,7 @@
 //! The sentences with which `plan` begins. They sum up the forecast for one cluster, or for a sweep.
 
 use leasehold_format::model::time::{MAX_DRIFT_PPM, MICROS_PER_MILLI, Micros};
+use leasehold_metadata::records::capacity::max_groups_of_process;
 use leasehold_scenario::StoreMajority;
 use leasehold_sim::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost};
 use leasehold_sim::plan::rules::ForecastRules;
@@ -20,7 +21,8 @@ pub(crate) fn of_report(report: &Report<'_>) -> String {
     statements.extend(node_crash(report));
     statements.extend(other_failures(report));
     statements.extend(missing_standby(report));
-    statements.extend(limits(report));
+    statements.extend(store_limits(report));
+    statements.extend(driver_limit(report));
     let text: String = statements.iter().map(|text| paragraph(text)).collect();
     text + &misread_warning(report.trial)
 }
@@ -188,7 +190,7 @@ fn missing_standby(report: &Report<'_>) -> Option<String> {
 }
 
 /// The limits that the present cluster exceeds, or else the first limit that a growing cluster exceeds.
-fn limits(report: &Report<'_>) -> Vec<String> {
+fn store_limits(report: &Report<'_>) -> Vec<String> {
     let Some(cost) = report.storage.chosen() else {
         return vec!["The chosen format can NOT store these leases.".to_owned()];
     };
@@ -235,10 +237,27 @@ fn describe_limit(report: &Report<'_>, limit: &str, crossing: Crossing) -> Strin
         (Some(tables), _) => {
             format!(
                 "The store's limits are not exceeded until there are {tables} {objects}, as long as \
-                 a lease takes as many bytes as now. Failures and restarts make it larger."
+                 a lease takes as many bytes as now. Failures and restarts make leases larger."
             )
         }
     }
+}
+
+/// A growing cluster often reaches the driver's limit before those of the store.
+fn driver_limit(report: &Report<'_>) -> Option<String> {
+    let scenario = &report.trial.scenario;
+    if !ForecastRules::of(scenario.model).has_partition_limit {
+        return None;
+    }
+    let limit = max_groups_of_process(scenario.timings.lease_interval_ms);
+    let mut statement = format!(
+        "With this lease interval, a real driver accepts at most {} partitions.",
+        count(limit)
+    );
+    if report.trial.state.leases.len() as u64 > limit {
+        statement += " This cluster ALREADY has more.";
+    }
+    Some(statement)
 }
 
 /// The statements of the verdict on a sweep.
@@ -283,7 +302,7 @@ pub(crate) fn of_sweep(basis: &Basis, sweep: &Sweep, cells: &[Cell]) -> Vec<Stri
             counted(endless, "case")
         ));
     }
-    statements.push("A sweep does not check the store's limits.".to_owned());
+    statements.push("A sweep does not check the limits of the store or the driver.".to_owned());
     statements
 }
 

@@ -66,6 +66,11 @@ pub fn check_capacity(
     )))
 }
 
+/// The most partitions that a driver process accepts with this lease interval. Its format and its store may allow fewer.
+pub fn max_groups_of_process(lease_interval_ms: u64) -> u64 {
+    MAX_GROUPS_OF_PROCESS.min(MAX_GROUPS_PER_MS * lease_interval_ms)
+}
+
 /// A maximum number of partitions.
 struct Limit {
     groups: u64,
@@ -126,7 +131,7 @@ fn lowest_limit(store: &dyn Metastorage, catalog: &Catalog) -> Limit {
             "a driver would answer its nodes too late: use fewer partitions".to_owned(),
         );
         limit.lower_to(
-            MAX_GROUPS_PER_MS * interval_ms,
+            max_groups_of_process(interval_ms),
             format!(
                 "{too_late}: a longer --lease-interval allows up to {}",
                 count(MAX_GROUPS_OF_PROCESS)

@@ -12,6 +12,8 @@ pub struct ForecastRules {
     pub needs_group_majority: bool,
     /// The store also gets size records and heartbeats.
     pub stores_size_records: bool,
+    /// A real driver refuses a cluster with too many partitions, although a simulated driver does not.
+    pub has_partition_limit: bool,
     /// What a reader of the simulated times must know, in lines of at most 80 columns.
     pub caveat: Option<&'static str>,
     /// What real clusters did after failures, and simulations do not. Each is a line of at most 78 columns. The source is
@@ -27,6 +29,7 @@ impl ForecastRules {
                 has_random_timers: false,
                 needs_group_majority: false,
                 stores_size_records: true,
+                has_partition_limit: true,
                 caveat: None,
                 not_simulated: &[],
             },
@@ -34,6 +37,7 @@ impl ForecastRules {
                 has_random_timers: true,
                 needs_group_majority: true,
                 stores_size_records: false,
+                has_partition_limit: false,
                 caveat: Some(
                     "Ignite's detection, election and takeover times vary. Simulations use the\n\
                      medians, and the outages in `plan` cover the ranges. In a real cluster, 2 % of\n\
