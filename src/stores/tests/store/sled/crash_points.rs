@@ -307,8 +307,8 @@ fn each_documented_point_names_tests_that_exist() {
         }
     }
     let document = fs::read_to_string(root.join("docs/STORE.md")).unwrap();
-    let (_, section) = document.split_once("\n## Recovery\n").unwrap();
-    let (section, _) = section.split_once("\n## ").unwrap();
+    let (_, section) = document.split_once("\n### Recovery\n").unwrap();
+    let (section, _) = section.split_once("\n### ").unwrap();
     let is_point = |line: &&str| line.matches(" | ").count() == 3 && !line.ends_with("| test |");
     let points: Vec<_> = section.lines().filter(is_point).collect();
     assert!(!points.is_empty());
