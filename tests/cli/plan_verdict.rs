@@ -35,12 +35,14 @@ fn healthy_cluster() {
             "crashes, the outage of 9 partitions lasts up to 6.7 s.",
             "If the only driver is down for 10 s, the outage lasts up to 16.",
             "limits are not exceeded until there are",
-            "a real driver accepts at most 625,000 partitions. This forecast",
+            "a real driver accepts at most 625,000 partitions.",
             "rests on assumed settings",
         ],
     );
     assert!(verdict.starts_with("Leases are renewed in time, with 2.0 s to spare."));
-    assert!(!verdict.contains("NOT") && !verdict.contains("UNSAFE"));
+    for warning in ["NOT", "UNSAFE", "ALREADY"] {
+        assert!(!verdict.contains(warning), "{verdict}");
+    }
 }
 
 #[test]
