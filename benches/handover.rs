@@ -170,6 +170,11 @@ fn trial(arguments: impl Fn(usize) -> String, end: End, delay: Duration) -> f64 
         End::Killed => processes[0].0.kill().unwrap(),
     }
     let served_at = reports.wait_for(|counts| counts[1] + counts[2] == PARTITIONS);
+    let command = arguments(0);
+    assert!(
+        served_at >= killed_at,
+        "`{command}` lost its partitions before it was stopped: try again on a quiet machine"
+    );
     let stopped_at = match end {
         End::Planned => reports.until,
         End::Killed => killed_at,
@@ -178,10 +183,11 @@ fn trial(arguments: impl Fn(usize) -> String, end: End, delay: Duration) -> f64 
         stopped_at >= killed_at,
         "the last moment of serving is not reported"
     );
-    served_at
-        .checked_sub(stopped_at)
-        .expect("two processes have served") as f64
-        / 1e3
+    assert!(
+        served_at >= stopped_at,
+        "`{command}` and its successors have served at the same time"
+    );
+    (served_at - stopped_at) as f64 / 1e3
 }
 
 struct Reports {
@@ -316,7 +322,10 @@ async fn etcd_owner(number: usize, server: &str, prefix: &str) {
     let key = |partition: usize| format!("{prefix}/table/{}/{}", partition / 25, partition % 25);
     let own: Vec<_> = (number..PARTITIONS).step_by(3).map(key).collect();
     let mut watch = client.watch(key(0), None).await.unwrap();
-    take_keys(&client, &own, number, lease.id()).await;
+    // This part is not timed. If all transactions were sent at once, etcd could be too busy to renew the lease of owner 0.
+    for keys in own.chunks(KEYS_PER_TRANSACTION) {
+        take_keys(&client, keys, number, lease.id()).await;
+    }
     println!("serves {} {}", own.len(), uptime());
     if number == 0 {
         stop_requested().await;
