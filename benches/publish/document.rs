@@ -129,79 +129,80 @@ fn month_cell<'a>(outputs: &'a Outputs, row: &str, column: usize) -> &'a str {
     cells.nth(column).unwrap().trim()
 }
 
+/// The main results: a table of the formats, and a table that compares leasehold with etcd's own leases.
 fn summary(outputs: &Outputs) -> String {
+    format!(
+        "{}\n{}",
+        summary_of_formats(outputs),
+        summary_against_etcd(outputs)
+    )
+}
+
+fn summary_of_formats(outputs: &Outputs) -> String {
+    const FORMATS: [&str; 3] = ["naive", "compact", "columnar"];
     let table = |name| tables(outputs, name).remove(0);
-    let mut text = "| 25,000 leases | leasehold | peers |\n|---|---|---|\n".to_owned();
-    let mut add_row = |name: &str, own: String, peers: &[String]| {
-        text += &format!("| {name} | {own} | {} |\n", peers.join("; "));
+    let mut text = "| | `naive` | `compact` | `columnar` |\n|---|---:|---:|---:|\n".to_owned();
+    let mut add_row = |name: &str, cells: [&str; 3]| {
+        text += &format!("| {name} | {} |\n", cells.join(" | "));
     };
 
     let formats = table("formats").with_rows("workload", &["reference"]);
     let formats = formats.with_columns(&["format", "bytes", "write µs", "read µs"]);
-    let peers = ["compact", "naive", "pco"];
-    let bytes = |format| format!("`{format}` {}", formats.cell(format, "bytes"));
-    add_row(
-        "bytes of [the ticket's batch](#formats)",
-        bytes("columnar"),
-        &peers.map(bytes),
-    );
-    let times = |format| {
-        let [write, read] = ["write µs", "read µs"].map(|column| formats.cell(format, column));
-        format!("`{format}` {write} and {read}")
-    };
-    add_row(
-        "µs to write it and to read it",
-        times("columnar"),
-        &peers.map(times),
-    );
+    for (name, column) in [
+        (
+            "size of [the reference batch](#formats) of 25,000 leases, bytes",
+            "bytes",
+        ),
+        ("shortest time to write that batch, µs", "write µs"),
+        ("shortest time to read that batch, µs", "read µs"),
+    ] {
+        add_row(name, FORMATS.map(|format| formats.cell(format, column)));
+    }
 
     let month = |row, column| month_cell(outputs, row, column);
-    let batch = |format| format!("`{format}` {}", month(format, 1));
     add_row(
-        "a batch after [a month](#a-month), grown to 34,000 leases",
-        batch("columnar"),
-        &["compact", "naive"].map(batch),
+        "size of a batch of 34,000 leases after [a simulated month](#a-month)",
+        FORMATS.map(|format| month(format, 1)),
     );
-    let total = |format| format!("`{format}` {}", month(format, 2));
     add_row(
-        "stored in that month",
-        format!("`columnar` with deltas {}", month("stored", 1)),
-        &["compact", "naive"].map(total),
+        "all batches of that month, if each is stored whole",
+        FORMATS.map(|format| month(format, 2)),
     );
+    add_row(
+        "all batches of that month, stored with deltas",
+        ["", "", month("stored", 1)],
+    );
+    text
+}
 
-    let disk = table("disk");
-    let written = |format| format!("`{format}` {}", disk.cell(format, "written bytes"));
-    let name = "bytes [written to disk](#a-renewal-on-disk) for a renewal";
-    add_row(name, written("delta"), &["compact", "naive"].map(written));
-
+fn summary_against_etcd(outputs: &Outputs) -> String {
+    let mut text = "| median for 25,000 partitions, ms | leasehold | one etcd lease per node |\n|---|---:|---:|\n".to_owned();
     let designs = etcd_designs(outputs);
-    let time = |design| format!("{design} {}", designs.cell(design, "median ms"));
-    let peers = [
-        "one key per lease",
-        "one etcd lease per partition",
-        "one etcd lease per holder",
-    ];
-    let name = "ms for a renewal [on etcd](#leases-on-an-etcd)";
-    add_row(
-        name,
-        designs
-            .cell("one batch, layout delta", "median ms")
-            .to_owned(),
-        &peers.map(time),
+    text += &format!(
+        "| [renewal](#leases-on-an-etcd) of all leases (leasehold stores a delta in etcd) | {} | {} |\n",
+        designs.cell("one batch, layout delta", "median ms"),
+        designs.cell("one etcd lease per holder", "median ms"),
     );
-
-    let handover = table("handover");
-    for end in ["planned stop", "kill -9"] {
-        let median = |system| {
-            handover
-                .cell(&format!("{end}: {system}"), "median ms")
-                .to_owned()
-        };
-        let name = format!("ms [not served](#handover-against-etcd) after a {end}");
-        add_row(
-            &name,
+    let handover = tables(outputs, "handover").remove(0);
+    for (name, trial) in [
+        (
+            "[outage](#handover-against-etcd) after the planned stop of a node",
+            "planned stop",
+        ),
+        (
+            "outage after `kill -9`, with the default leases of 5 s (etcd: 1 s)",
+            "kill -9",
+        ),
+        (
+            "outage after `kill -9`, with leases of 500 ms and clocks within 20 ms (etcd: 1 s)",
+            "kill -9, short leases",
+        ),
+    ] {
+        let median = |system| handover.cell(&format!("{trial}: {system}"), "median ms");
+        text += &format!(
+            "| {name} | {} | {} |\n",
             median("leasehold"),
-            &[format!("etcd's leases {}", median("etcd"))],
+            median("etcd")
         );
     }
     text
