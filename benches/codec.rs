@@ -1,4 +1,4 @@
-//! Serializing and deserializing a batch in every format, to compare two commits: see docs/CONTRIBUTING.md.
+//! Encoding and decoding a batch in every format, to compare two commits: see docs/CONTRIBUTING.md.
 //! The bench `formats` compares the formats with each other.
 //!
 //! `cargo bench --bench codec`; `-- reference/25000` for a part; `-- --noplot` saves the time for the report.
@@ -51,7 +51,7 @@ fn codec(criterion: &mut Criterion) {
                 bencher.iter(|| black_box(batch.rows()).contiguous().into_owned());
             });
             for format in FORMATS {
-                serialize_and_deserialize(&mut group, format, &batch);
+                encode_and_decode(&mut group, format, &batch);
             }
         }
     }
@@ -70,21 +70,17 @@ fn live(criterion: &mut Criterion) {
         group.measurement_time(Duration::from_millis(300));
         group.warm_up_time(Duration::from_millis(100));
         for format in [Format::CompactV2, Format::Columnar] {
-            serialize_and_deserialize(&mut group, format, &batch);
+            encode_and_decode(&mut group, format, &batch);
         }
     }
 }
 
-fn serialize_and_deserialize(
-    group: &mut BenchmarkGroup<'_, WallTime>,
-    format: Format,
-    batch: &LeaseBatch,
-) {
+fn encode_and_decode(group: &mut BenchmarkGroup<'_, WallTime>, format: Format, batch: &LeaseBatch) {
     let bytes = codec::encode(format, batch).unwrap();
-    group.bench_function(BenchmarkId::new(format.name(), "serialize"), |bencher| {
+    group.bench_function(BenchmarkId::new(format.name(), "encode"), |bencher| {
         bencher.iter(|| codec::encode(format, black_box(batch)).unwrap());
     });
-    group.bench_function(BenchmarkId::new(format.name(), "deserialize"), |bencher| {
+    group.bench_function(BenchmarkId::new(format.name(), "decode"), |bencher| {
         bencher.iter(|| codec::decode_as(format, black_box(&bytes)).unwrap());
     });
 }

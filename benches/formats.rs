@@ -1,4 +1,4 @@
-//! Bytes of each format and of two general peers, and the times to write and read them: minimum and median of
+//! Bytes of each format and of two general peers, and the times to encode and decode them: minimum and median of
 //! interleaved rounds, as in `leasehold compare`.
 //!
 //! `cargo bench --bench formats`; `-- steady pauses` for some workloads; `-- --json`.
@@ -34,9 +34,9 @@ const HEADER: [&str; 7] = [
     "workload",
     "format",
     "bytes",
-    "write µs",
+    "encode µs",
     "median",
-    "read µs",
+    "decode µs",
     "median",
 ];
 
@@ -44,7 +44,7 @@ struct Measurement {
     workload: &'static str,
     format: &'static str,
     bytes: usize,
-    /// To write and to read.
+    /// To encode and to decode.
     times: [Timing; 2],
 }
 
@@ -128,7 +128,7 @@ fn compare(sample: Sample, budget: Duration) -> Vec<Measurement> {
     ]);
     let times = measure(tasks, budget, |_| ());
     let [min, median] = [times[0].min, times[0].median].map(|seconds| number(seconds * 1e6, 0));
-    eprintln!("{sample}: one table of columnar is read in {min} µs, median {median}");
+    eprintln!("{sample}: one table of columnar is decoded in {min} µs, median {median}");
     let results = sizes.into_iter().zip(times[1..].as_chunks().0);
     let workload = sample.name();
     results
@@ -155,8 +155,8 @@ fn draw(results: &[Measurement]) {
         }
     };
     let panels = [
-        panel("Write 25,000 leases", 0),
-        panel("Read 25,000 leases", 1),
+        panel("Encode 25,000 leases", 0),
+        panel("Decode 25,000 leases", 1),
     ];
     eprintln!("chart: {}", chart::write("formats.svg", &panels).display());
 }

@@ -41,16 +41,16 @@ const FORMAT: Format = Format::CompactV1;
 
 const HEADER: [&str; 5] = [
     "",
-    "write µs",
-    "read µs",
-    "Java / this, write",
-    "Java / this, read",
+    "encode µs",
+    "decode µs",
+    "Java / this, encode",
+    "Java / this, decode",
 ];
 
 #[derive(Clone, Copy, Serialize)]
 struct Times {
-    write_us: f64,
-    read_us: f64,
+    encode_us: f64,
+    decode_us: f64,
 }
 
 fn main() {
@@ -63,12 +63,16 @@ fn main() {
         RUST_TIME
     });
     let row = |name: &str, times: Times| {
-        let ratios =
-            java.map(|java| [java.write_us / times.write_us, java.read_us / times.read_us]);
+        let ratios = java.map(|java| {
+            [
+                java.encode_us / times.encode_us,
+                java.decode_us / times.decode_us,
+            ]
+        });
         let mut row = vec![
             name.to_owned(),
-            number(times.write_us, 0),
-            number(times.read_us, 0),
+            number(times.encode_us, 0),
+            number(times.decode_us, 0),
         ];
         row.extend(ratios.map_or_else(Default::default, |ratios| {
             ratios.map(|ratio| number(ratio, 1))
@@ -155,8 +159,8 @@ fn measure_java() -> Times {
         result.unwrap()["primaryMetric"]["score"].as_f64().unwrap()
     };
     Times {
-        write_us: mean("write"),
-        read_us: mean("read"),
+        encode_us: mean("encode"),
+        decode_us: mean("decode"),
     }
 }
 
@@ -166,19 +170,19 @@ fn measure_rust(time: Duration) -> [Times; 2] {
     let batch = Workload::Reference.generate();
     let leases: Vec<Lease> = batch.leases().collect();
     let bytes = encode(FORMAT, &batch).unwrap();
-    let read = || decode_as(FORMAT, black_box(&bytes)).unwrap().batch;
+    let decode = || decode_as(FORMAT, black_box(&bytes)).unwrap().batch;
     let with_objects = Times {
-        write_us: mean_us(time, || {
+        encode_us: mean_us(time, || {
             encode(
                 FORMAT,
                 &LeaseBatch::from_leases(black_box(&leases)).unwrap(),
             )
         }),
-        read_us: mean_us(time, || read().leases().collect::<Vec<_>>()),
+        decode_us: mean_us(time, || decode().leases().collect::<Vec<_>>()),
     };
     let with_rows = Times {
-        write_us: mean_us(time, || encode(FORMAT, black_box(&batch))),
-        read_us: mean_us(time, read),
+        encode_us: mean_us(time, || encode(FORMAT, black_box(&batch))),
+        decode_us: mean_us(time, decode),
     };
     [with_objects, with_rows]
 }

@@ -67,8 +67,8 @@ fn main() {
         for transfer in &transfers {
             let (write, read) = (|| transfer.write(), || transfer.read().unwrap());
             let (name, (bytes, memory)) = (transfer.name(), peak_memory(write));
-            steps.push((format!("write {name}"), Some((bytes, memory))));
-            steps.push((format!("read {name}"), Some((bytes, peak_memory(read).1))));
+            steps.push((format!("encode {name}"), Some((bytes, memory))));
+            steps.push((format!("decode {name}"), Some((bytes, peak_memory(read).1))));
             tasks.extend([task(write), task(read)]);
         }
         for ((step, sizes), time) in steps.into_iter().zip(measure(tasks, budget, |_| ())) {

@@ -1,5 +1,5 @@
-//! The four benchmarks of IGNITE-23496, which write and read its batch in `naive` and `compact`, and the same two for
-//! `columnar`.
+//! The four benchmarks of IGNITE-23496, which encode and decode a batch in `naive` and `compact`, and the same two for
+//! `columnar`. The ticket has no leases, so they use our generated workload `reference`.
 //!
 //! `cargo bench --bench ticket` writes a report with plots to `target/criterion/report/index.html`.
 //! `-- --save-baseline NAME` keeps the results, and `-- --baseline NAME` compares with them.
@@ -23,7 +23,7 @@ fn ticket(criterion: &mut Criterion) {
     let _heap_top = retain_freed_memory();
     let batch = Workload::Reference.generate();
 
-    let mut group = start_group(criterion, "serialize");
+    let mut group = start_group(criterion, "encode");
     for format in Format::COMPARED {
         group.bench_function(format.name(), |bencher| {
             bencher.iter(|| codec::encode(format, black_box(&batch)).unwrap());
@@ -31,7 +31,7 @@ fn ticket(criterion: &mut Criterion) {
     }
     group.finish();
 
-    let mut group = start_group(criterion, "deserialize");
+    let mut group = start_group(criterion, "decode");
     for format in Format::COMPARED {
         let bytes = codec::encode(format, &batch).unwrap();
         let variant = format.variant_for(&batch);

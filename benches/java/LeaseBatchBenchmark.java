@@ -14,6 +14,7 @@ import org.openjdk.jmh.annotations.*;
 @BenchmarkMode(Mode.AverageTime)
 @OutputTimeUnit(TimeUnit.MICROSECONDS)
 public class LeaseBatchBenchmark {
+    // The seed is fitted, so that the batch has the two sizes in IGNITE-23496.
     long state = 35750;
     LeaseBatch batch;
     byte[] bytes;
@@ -55,8 +56,8 @@ public class LeaseBatchBenchmark {
     }
 
     @Benchmark
-    public byte[] write() { return batch.bytes(); }
+    public byte[] encode() { return batch.bytes(); }
 
     @Benchmark
-    public LeaseBatch read() { return LeaseBatch.fromBytes(bytes); }
+    public LeaseBatch decode() { return LeaseBatch.fromBytes(bytes); }
 }

@@ -147,14 +147,14 @@ fn summary_of_formats(outputs: &Outputs) -> String {
     };
 
     let formats = table("formats").with_rows("workload", &["reference"]);
-    let formats = formats.with_columns(&["format", "bytes", "write µs", "read µs"]);
+    let formats = formats.with_columns(&["format", "bytes", "encode µs", "decode µs"]);
     for (name, column) in [
         (
-            "size of [the reference batch](#formats) of 25,000 leases, bytes",
+            "size of [the generated batch `reference`](#formats) of 25,000 leases, bytes",
             "bytes",
         ),
-        ("shortest time to write that batch, µs", "write µs"),
-        ("shortest time to read that batch, µs", "read µs"),
+        ("shortest time to encode that batch, µs", "encode µs"),
+        ("shortest time to decode that batch, µs", "decode µs"),
     ] {
         add_row(name, FORMATS.map(|format| formats.cell(format, column)));
     }

@@ -20,7 +20,7 @@ pub struct Case {
     pub columnar: Cost,
 }
 
-/// The size of a batch in one format, and the minimum times to write and read it.
+/// The size of a batch in one format, and the minimum times to encode and decode it.
 #[derive(Clone, Copy, Serialize)]
 pub struct Cost {
     pub bytes: usize,
@@ -60,19 +60,19 @@ struct Ratio {
 
 const RATIOS: [Ratio; 4] = [
     Ratio {
-        title: "write `compact`",
+        title: "encode `compact`",
         of: |case| case.compact.serialize_s / case.naive.serialize_s,
     },
     Ratio {
-        title: "read `compact`",
+        title: "decode `compact`",
         of: |case| case.compact.deserialize_s / case.naive.deserialize_s,
     },
     Ratio {
-        title: "write `columnar`",
+        title: "encode `columnar`",
         of: |case| case.columnar.serialize_s / case.naive.serialize_s,
     },
     Ratio {
-        title: "read `columnar`",
+        title: "decode `columnar`",
         of: |case| case.columnar.deserialize_s / case.naive.deserialize_s,
     },
 ];
@@ -90,7 +90,7 @@ pub fn table_of_cases(cases: &[Case]) -> String {
     table
 }
 
-/// A Markdown table with the slowest case for writing and for reading each format.
+/// A Markdown table with the slowest case for encoding and for decoding each format.
 pub fn table_of_worst_cases(cases: &[Case]) -> String {
     let mut table = "| | worst batch | time relative to `naive` |\n|---|---|---:|\n".to_owned();
     for Ratio { title, of } in RATIOS {

@@ -330,9 +330,10 @@ fn entry<'a>(compared: &'a Value, format: &str) -> &'a Value {
 }
 
 #[test]
-fn compare_has_the_published_sizes() {
+fn compare_has_the_sizes_that_reference_was_fitted_to() {
     let compared = compare(&["--workload", "reference"], b"");
     assert_eq!(compared["leases"], 25_000);
+    assert_eq!(compared["is_fitted_to_ticket"], true);
     assert!(compared["rounds"].is_u64() && compared["machine_was_busy"].is_boolean());
     assert_eq!(compared["version"], env!("CARGO_PKG_VERSION"));
     humantime::parse_rfc3339(compared["date"].as_str().unwrap()).unwrap();
@@ -346,7 +347,7 @@ fn compare_has_the_published_sizes() {
         let entry = entry(&compared, format);
         assert_eq!(entry["bytes"], bytes);
         assert_eq!(entry["bytes_per_day"], bytes * 34_560);
-        for time in ["serialize_us", "deserialize_us"] {
+        for time in ["encode_us", "decode_us"] {
             for figure in ["min", "median", "p99"] {
                 assert!(entry[time][figure].is_f64());
             }

@@ -1,4 +1,4 @@
-//! The result of IGNITE-23496 as a new user sees it: `compare`, `run` and `sizes`.
+//! The saving of `compact` as a new user sees it: `compare`, `run` and `sizes`.
 
 use std::fs;
 use std::path::Path;
@@ -28,13 +28,16 @@ fn cells<'a>(text: &'a str, name: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn bench_shows_our_figures_and_those_of_the_ticket_on_one_screen() {
+fn bench_says_that_its_batch_is_fitted_and_quotes_only_the_times_of_the_ticket() {
     let report = stdout_of(Path::new("."), 0, "bench");
     assert_fits_80_columns(&report);
-    assert!(report.lines().count() <= 22, "{report}");
-    assert!(report.starts_with("The batch of the ticket IGNITE-23496"));
+    assert!(report.lines().count() <= 23, "{report}");
+    assert!(report.starts_with("The workload reference, generated and fitted to"));
+    for size in ["4,712,658", "126,503"] {
+        assert_eq!(report.matches(size).count(), 1, "{report}");
+    }
     assert!(report.contains("\ncompact is 37× smaller than naive.\n"));
-    assert!(report.contains(" rounds.") && !report.contains("delta"));
+    assert!(report.contains(" rounds, without a store.") && !report.contains("delta"));
     assert_eq!(
         cells(&report, "format").join(" "),
         "bytes smaller median p99 faster median p99 faster"
@@ -53,8 +56,8 @@ fn bench_shows_our_figures_and_those_of_the_ticket_on_one_screen() {
         );
     }
     let ticket = |name| cells(&report, name).join(" ");
-    assert_eq!(ticket("naive in Java"), "4,712,658 21,362 µs 68,862 µs");
-    assert_eq!(ticket("compact in Java"), "126,503 4,019 µs 1,321 µs");
+    assert_eq!(ticket("naive in Java"), "21,362 µs 68,862 µs");
+    assert_eq!(ticket("compact in Java"), "4,019 µs 1,321 µs");
 }
 
 #[test]
@@ -307,12 +310,12 @@ fn running_cluster_is_compared_and_has_samples_and_metrics() {
         let rows = batches["rows"].as_array().unwrap();
         rows.iter()
             .map(|row| row["formats"].clone())
-            .rfind(|formats| formats["naive"]["write_us"].is_f64())
+            .rfind(|formats| formats["naive"]["encode_us"].is_f64())
             .ok_or("none yet")
     });
     assert_eq!(sample["naive"]["bytes"], 17_704);
     let metrics = get("/metrics");
-    for name in ["bytes", "serialize_seconds", "deserialize_seconds"] {
+    for name in ["bytes", "encode_seconds", "decode_seconds"] {
         for format in ["naive", "compact", "columnar"] {
             let series = format!("\nleasehold_batch_{name}{{format=\"{format}\"}} ");
             assert!(metrics.contains(&series), "{series} in {metrics}");

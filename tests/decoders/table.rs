@@ -414,8 +414,8 @@ fn size_records() -> [SizeRecord; 3] {
         let figures = FormatFigures {
             bytes: Some(152_085),
             is_estimate: true,
-            write_us: time,
-            read_us: time,
+            encode_us: time,
+            decode_us: time,
         };
         row.set_formats([figures; 3].into());
         row

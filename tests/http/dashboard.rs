@@ -114,7 +114,7 @@ fn first_screen_says_what_is_stored_and_how_much_it_saves() {
         r"^compact stored\d.*× smaller.* [µm]s.* [µm]s",
     );
     wait_for_text("format-columnar", "^columnar ≈ .*× smaller.* [µm]s.* [µm]s");
-    for id in ["sizes", "writes", "reads"] {
+    for id in ["sizes", "encoding", "decoding"] {
         wait_for_lines(id, 3);
     }
     let count_on_screen = |selector: &str| {
@@ -134,7 +134,7 @@ fn first_screen_says_what_is_stored_and_how_much_it_saves() {
     browser.value("import('./page/range.js').then((module) => module.zoom(1e9, 2e9))");
     wait_for_text("saving", "^No batches in this range$");
     wait_for_text("format-naive", "^naive – – –");
-    for id in ["sizes", "writes", "reads"] {
+    for id in ["sizes", "encoding", "decoding"] {
         wait_for_lines(id, 0);
     }
     browser.value("document.getElementById('reset-zoom').click()");

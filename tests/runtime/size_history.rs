@@ -139,7 +139,9 @@ fn each_hour_at_full_speed_has_a_sample_also_when_it_is_merged() {
     for bucket in report.buckets {
         for figures in bucket.formats.to_array() {
             assert!(
-                figures.bytes.is_some() && figures.write_us.is_some() && figures.read_us.is_some(),
+                figures.bytes.is_some()
+                    && figures.encode_us.is_some()
+                    && figures.decode_us.is_some(),
                 "{bucket:?}"
             );
         }

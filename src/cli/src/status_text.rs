@@ -60,11 +60,14 @@ pub(crate) fn detail_lines(
             against_naive(status.total_stored_bytes, status.total_naive_bytes),
         ));
     }
-    let last = match run_for {
-        Some(run_for) => Some(progress_line(status, run_for)),
-        None => time_line(status),
-    };
-    lines.extend(last);
+    if let Some(run_for) = run_for {
+        lines.push(progress_line(status, run_for));
+    } else {
+        if let Some(times) = describe_mean_commit(status) {
+            lines.push(format!("the average commit takes {times}"));
+        }
+        lines.extend(codec_line(status));
+    }
     if omitted_warnings > 0 {
         lines.push(format!(
             "{} not shown",
@@ -74,31 +77,49 @@ pub(crate) fn detail_lines(
     lines.join("\n")
 }
 
-/// The times of a whole batch in the stored format, and in the naive one.
-fn time_line(status: &Status) -> Option<String> {
+/// The mean real times of this process's commits, as the end of a sentence.
+fn describe_mean_commit(status: &Status) -> Option<String> {
+    let times = status.commit_times?;
+    let place = if times.is_sync_deferred {
+        " without fsync"
+    } else if status.store == "memory" {
+        " in memory"
+    } else {
+        ""
+    };
+    Some(format!(
+        "{} to encode and {} to store{place}",
+        rounded_micros(times.encode_us),
+        rounded_micros(times.store_us),
+    ))
+}
+
+/// The shortest times of the codec for a whole batch, in the stored format and in the naive one.
+fn codec_line(status: &Status) -> Option<String> {
     let formats = &status.format_sample.as_ref()?.formats;
     let times = |format: &FormatMeasurement| {
         Some((
-            rounded_micros(format.write_us?),
-            rounded_micros(format.read_us?),
+            rounded_micros(format.encode_us?),
+            rounded_micros(format.decode_us?),
         ))
     };
     // The names of the variants of `compact` begin with `compact`.
     let stored = formats
         .iter()
         .find(|format| status.format.starts_with(&format.format))?;
-    let (write, read) = times(stored)?;
-    let record = if has_deltas(status) {
-        "snapshot"
+    let (encode, decode) = times(stored)?;
+    let subject = if has_deltas(status) {
+        "a snapshot"
     } else {
-        "batch"
+        "codec alone"
     };
-    let mut line = format!("a {record} takes {write} to write, {read} to read");
+    let rounds = stored.rounds;
+    let mut line = format!("{subject}, best of {rounds}: encode {encode}, decode {decode}");
     let [naive, ..] = formats;
     if stored != naive
-        && let Some((write, read)) = times(naive)
+        && let Some((encode, decode)) = times(naive)
     {
-        line += &format!(" (naive: {write}, {read})");
+        line += &format!(" (naive: {encode}, {decode})");
     }
     Some(line)
 }
@@ -139,7 +160,7 @@ fn elapsed(status: &Status) -> String {
 /// The totals of a run, for its end.
 pub(crate) fn summary(status: &Status) -> String {
     format!(
-        "{}\n\nThe run covered {} of cluster time{}.\nIt ended with {} of {} served.{}{}{}",
+        "{}\n\nThe run covered {} of cluster time{}.\nIt ended with {} of {} served.{}{}{}{}",
         describe_result(status),
         elapsed(status),
         describe_real_time(status),
@@ -151,6 +172,7 @@ pub(crate) fn summary(status: &Status) -> String {
             .format_sample
             .as_ref()
             .map_or(String::new(), describe_formats),
+        describe_commits(status),
     )
 }
 
@@ -216,6 +238,13 @@ fn describe_outages(status: &Status) -> String {
     }
 }
 
+/// A sentence on the real times of the commits, on a new line. Empty if there was none.
+fn describe_commits(status: &Status) -> String {
+    describe_mean_commit(status).map_or(String::new(), |times| {
+        format!("\nThe average commit took {times}.")
+    })
+}
+
 /// A warning if Ignite would have read wrong holders. Otherwise empty.
 fn describe_misread_batches(status: &Status) -> String {
     if status.misread_batches == 0 {
@@ -234,9 +263,10 @@ fn describe_formats(sample: &FormatSample) -> String {
         .right("size", |row| {
             or_dash(row.bytes.map(|size| bytes(size as f64)))
         })
-        .right("write", |row| or_dash(row.write_us.map(rounded_micros)))
-        .right("read", |row| or_dash(row.read_us.map(rounded_micros)))
+        .right("encode", |row| or_dash(row.encode_us.map(rounded_micros)))
+        .right("decode", |row| or_dash(row.decode_us.map(rounded_micros)))
         .text();
+    text += "These times are of the codecs alone, and the best of up to 5 rounds.\n";
     for row in &sample.formats {
         if let Some(note) = &row.note {
             text += &wrapped_text(&format!("{}: {note}", row.format));
@@ -248,7 +278,7 @@ fn describe_formats(sample: &FormatSample) -> String {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_daemon::view::UnservedPeriod;
+    use leasehold_daemon::view::{CommitTimes, UnservedPeriod};
     use leasehold_format::codec::Format;
 
     use super::*;
@@ -279,8 +309,9 @@ mod tests {
         let measurement = |format: Format| FormatMeasurement {
             format: format.name().to_owned(),
             bytes: Some(177_920_194),
-            write_us: Some(34_567.8),
-            read_us: Some(34_567.8),
+            encode_us: Some(34_567.8),
+            decode_us: Some(34_567.8),
+            rounds: 5,
             note: Some("a reason ".repeat(12)),
         };
         let sample = FormatSample {
@@ -296,10 +327,18 @@ mod tests {
             total_stored_bytes: 100_000_000,
             total_naive_bytes: 177_920_194_000_000,
             format_sample: Some(sample),
+            commit_times: Some(CommitTimes {
+                commits: 1_036_800,
+                encode_us: 123.4,
+                store_us: 4_567.8,
+                is_sync_deferred: true,
+            }),
             ..Status::default()
         };
         for text in [detail_lines(&status, None, 12), summary(&status)] {
             output::assert_fits_80_columns(&text);
+            let commit = "123 µs to encode and 4.6 ms to store without fsync";
+            assert!(text.contains(commit) && text.contains("best of"), "{text}");
             let first = text.lines().next().unwrap();
             assert!(
                 first.contains("100.00 MB") && first.contains("1,780,000× smaller"),

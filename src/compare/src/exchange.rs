@@ -51,10 +51,10 @@ pub struct Entry {
     pub raw_bytes: u64,
     /// The size of all messages as they are sent.
     pub wire_bytes: u64,
-    /// The time to write all messages.
-    pub write: Timing,
-    /// The time to read all messages.
-    pub read: Timing,
+    /// The time to encode all messages.
+    pub encode: Timing,
+    /// The time to decode all messages.
+    pub decode: Timing,
 }
 
 /// Why the exchange can't be measured.
@@ -216,8 +216,8 @@ fn compare(
         encoding,
         raw_bytes,
         wire_bytes,
-        write: next(),
-        read: next(),
+        encode: next(),
+        decode: next(),
     };
     Ok(sizes.into_iter().map(entry).collect())
 }

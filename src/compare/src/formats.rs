@@ -1,4 +1,4 @@
-//! [`FormatTimes`]: the size of one batch in several formats, and the times to write and to read it.
+//! [`FormatTimes`]: the size of one batch in several formats, and the times to encode and to decode it.
 
 use std::hint::black_box;
 use std::io;
@@ -57,7 +57,7 @@ impl FormatVariant {
         format!("{}{}", self.format, if self.zstd { "+zstd" } else { "" })
     }
 
-    fn serialize(self, batch: &LeaseBatch) -> Result<Vec<u8>, VariantError> {
+    fn encode(self, batch: &LeaseBatch) -> Result<Vec<u8>, VariantError> {
         let bytes = codec::encode(self.format, batch)?;
         if self.zstd {
             Ok(zstd::bulk::compress(&bytes, ZSTD_LEVEL)?)
@@ -67,7 +67,7 @@ impl FormatVariant {
     }
 
     /// `size` is that of the uncompressed payload.
-    fn deserialize(self, bytes: &[u8], size: usize) -> Option<LeaseBatch> {
+    fn decode(self, bytes: &[u8], size: usize) -> Option<LeaseBatch> {
         let payload;
         let bytes = if self.zstd {
             payload = zstd::bulk::decompress(bytes, size).ok()?;
@@ -98,10 +98,10 @@ pub enum VariantError {
 pub struct Entry {
     /// The size of the payload.
     pub bytes: usize,
-    /// The time to write it.
-    pub serialize: Timing,
-    /// The time to read it.
-    pub deserialize: Timing,
+    /// The time to encode it.
+    pub encode: Timing,
+    /// The time to decode it.
+    pub decode: Timing,
 }
 
 /// The results of all variants, from the same rounds.
@@ -125,19 +125,19 @@ impl FormatTimes {
         objects_format: Option<Format>,
         on_progress: OnProgress<'_>,
     ) -> Self {
-        let serialize = |variant: FormatVariant| {
+        let encode = |variant: FormatVariant| {
             if variant.format.is_compact() {
                 check_measurable(batch)?;
             }
-            variant.serialize(batch)
+            variant.encode(batch)
         };
-        let serialized: Vec<_> = variants
+        let encoded: Vec<_> = variants
             .into_iter()
-            .map(|variant| (variant, serialize(variant)))
+            .map(|variant| (variant, encode(variant)))
             .collect();
         let mut tasks = vec![task(|| black_box(batch.rows()).contiguous().into_owned())];
         let mut size = 0;
-        for (variant, bytes) in &serialized {
+        for (variant, bytes) in &encoded {
             let Ok(bytes) = bytes else { continue };
             if !variant.zstd {
                 size = bytes.len();
@@ -147,8 +147,8 @@ impl FormatTimes {
                 format: variant.format.variant_for(batch),
                 ..*variant
             };
-            tasks.push(task(move || variant.serialize(black_box(batch))));
-            tasks.push(task(move || variant.deserialize(black_box(bytes), size)));
+            tasks.push(task(move || variant.encode(black_box(batch))));
+            tasks.push(task(move || variant.decode(black_box(bytes), size)));
         }
         let mut object_bytes = None;
         if let Some(format) = objects_format
@@ -165,10 +165,10 @@ impl FormatTimes {
         let copy = next_time();
         let mut next_entry = |bytes| Entry {
             bytes,
-            serialize: next_time(),
-            deserialize: next_time(),
+            encode: next_time(),
+            decode: next_time(),
         };
-        let entries = serialized
+        let entries = encoded
             .into_iter()
             .map(|(variant, bytes)| (variant, bytes.map(|bytes| next_entry(bytes.len()))))
             .collect();
@@ -181,16 +181,16 @@ impl FormatTimes {
     }
 }
 
-/// Writes the batch from a list of `Lease` values, and reads its `bytes` into such a list.
+/// Encodes the batch from a list of `Lease` values, and decodes its `bytes` into such a list.
 fn tasks_with_objects(format: Format, batch: &LeaseBatch, bytes: Vec<u8>) -> [Task<'static>; 2] {
     let leases: Vec<_> = batch.leases().collect();
-    let write = move || {
+    let encode = move || {
         let batch = LeaseBatch::from_leases(black_box(&leases)).ok()?;
         codec::encode(format, &batch).ok()
     };
-    let read = move || {
+    let decode = move || {
         let batch = codec::decode_as(format, black_box(&bytes)).ok()?.batch;
         Some(batch.leases().collect::<Vec<_>>())
     };
-    [task(write), task(read)]
+    [task(encode), task(decode)]
 }

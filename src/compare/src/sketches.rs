@@ -21,10 +21,10 @@ pub struct Entry {
     pub bytes: usize,
     /// That size divided by the size as JSON.
     pub ratio_to_json: f64,
-    /// The time to write the chunks.
-    pub serialize: Timing,
-    /// The time to read the chunks.
-    pub deserialize: Timing,
+    /// The time to encode the chunks.
+    pub encode: Timing,
+    /// The time to decode the chunks.
+    pub decode: Timing,
 }
 
 /// The decoder of an encoding refuses what its encoder has written.
@@ -60,8 +60,8 @@ pub fn compare(
             encoding: transfer.name(),
             bytes,
             ratio_to_json: bytes as f64 / json_bytes as f64,
-            serialize: next(),
-            deserialize: next(),
+            encode: next(),
+            decode: next(),
         }
     }))
 }

@@ -1,4 +1,4 @@
-//! [`FormatSampler`]: writes and reads the present leases in three formats, from time to time.
+//! [`FormatSampler`]: encodes and decodes the present leases in three formats, from time to time.
 //!
 //! The sampler has its own thread, and reads only the [`View`]. So it can't delay a driver or change a trace.
 //! `SampleRecorder` puts samples into the size records, where they outlast the process.
@@ -41,7 +41,7 @@ const MAX_ROUNDS_TIME: Duration = Duration::from_millis(100);
 /// If a sample has taken longer, the end of the process does not wait for another one.
 const MAX_FINAL_SAMPLE_TIME: Duration = Duration::from_millis(500);
 
-/// A larger `naive` batch is not written, because that would multiply the memory of the process.
+/// A larger `naive` batch is not encoded, because that would multiply the memory of the process.
 const MAX_NAIVE_BYTES: usize = 64 << 20;
 
 /// The thread that puts a new [`FormatSample`] into a view from time to time. It ends when the sampler is dropped.
@@ -115,13 +115,14 @@ fn sample(update: &LeaseUpdate) -> FormatSample {
     }
 }
 
-/// Writes and reads a batch in a format, up to `max_rounds` times. A round takes some milliseconds for 25,000 leases.
+/// Encodes and decodes a batch in a format, up to `max_rounds` times. A round takes some milliseconds for 25,000 leases.
 pub(crate) fn measure(format: Format, batch: &LeaseBatch, max_rounds: u32) -> FormatMeasurement {
     let mut measurement = FormatMeasurement {
         format: format.name().to_owned(),
         bytes: None,
-        write_us: None,
-        read_us: None,
+        encode_us: None,
+        decode_us: None,
+        rounds: 0,
         note: None,
     };
     if format == Format::Naive {
@@ -133,54 +134,54 @@ pub(crate) fn measure(format: Format, batch: &LeaseBatch, max_rounds: u32) -> Fo
                     .to_owned(),
             );
         } else if size > MAX_NAIVE_BYTES {
-            measurement.note = Some("above 64 MiB it is not written, to save memory".to_owned());
+            measurement.note = Some("above 64 MiB it is not encoded, to save memory".to_owned());
         }
     }
     if measurement.note.is_some() {
         return measurement;
     }
     match run_rounds(format.variant_for(batch), batch, max_rounds) {
-        Ok(round) => {
+        Ok((round, rounds)) => {
+            measurement.rounds = rounds;
             measurement.bytes = Some(round.bytes as u64);
-            measurement.write_us = Some(round.write.as_secs_f64() * 1e6);
-            measurement.read_us = Some(round.read.as_secs_f64() * 1e6);
+            measurement.encode_us = Some(round.encode.as_secs_f64() * 1e6);
+            measurement.decode_us = Some(round.decode.as_secs_f64() * 1e6);
         }
         Err(error) => measurement.note = Some(error),
     }
     measurement
 }
 
-/// The result of writing a batch and reading it again.
+/// The result of encoding a batch and decoding it again.
 struct Round {
     bytes: usize,
-    write: Duration,
-    read: Duration,
+    encode: Duration,
+    decode: Duration,
 }
 
-/// Returns the shortest times of some rounds, or why the format can't store the batch.
-fn run_rounds(format: Format, batch: &LeaseBatch, max_rounds: u32) -> Result<Round, String> {
+/// Returns the shortest times of some rounds and the number of these rounds, or why the format can't store the batch.
+fn run_rounds(format: Format, batch: &LeaseBatch, max_rounds: u32) -> Result<(Round, u32), String> {
     let start = now();
     let mut fastest = run_round(format, batch)?;
-    for _ in 1..max_rounds {
-        if start.elapsed() > MAX_ROUNDS_TIME {
-            break;
-        }
+    let mut rounds = 1;
+    while rounds < max_rounds && start.elapsed() <= MAX_ROUNDS_TIME {
+        rounds += 1;
         let round = run_round(format, batch)?;
-        fastest.write = fastest.write.min(round.write);
-        fastest.read = fastest.read.min(round.read);
+        fastest.encode = fastest.encode.min(round.encode);
+        fastest.decode = fastest.decode.min(round.decode);
     }
-    Ok(fastest)
+    Ok((fastest, rounds))
 }
 
 fn run_round(format: Format, batch: &LeaseBatch) -> Result<Round, String> {
     let start = now();
     let bytes = codec::encode(format, batch).map_err(|error| error.to_string())?;
-    let written = now();
+    let encoded_at = now();
     black_box(codec::decode_as(format, &bytes)).map_err(|error| error.to_string())?;
     Ok(Round {
         bytes: bytes.len(),
-        write: written - start,
-        read: written.elapsed(),
+        encode: encoded_at - start,
+        decode: encoded_at.elapsed(),
     })
 }
 
@@ -198,13 +199,13 @@ mod tests {
         let sizes = measurements.each_ref().map(|format| format.bytes);
         assert_eq!(sizes, [4_712_658, 126_503, 49_663].map(Some));
         for measurement in measurements {
-            assert!(measurement.write_us.is_some() && measurement.read_us.is_some());
+            assert!(measurement.encode_us.is_some() && measurement.decode_us.is_some());
             assert_eq!(measurement.note, None);
         }
     }
 
     #[test]
-    fn naive_has_a_size_but_no_times_if_it_is_not_written() {
+    fn naive_has_a_size_but_no_times_if_it_is_not_encoded() {
         let zones = "zones".parse::<Sample>().unwrap().batch().unwrap();
         for (batch, reason) in [
             (zones, "zones"),
@@ -212,7 +213,7 @@ mod tests {
         ] {
             let naive = measure(Format::Naive, &batch, MAX_ROUNDS);
             assert_eq!(naive.bytes, Some(codec::naive_size(&batch) as u64));
-            assert_eq!((naive.write_us, naive.read_us), (None, None));
+            assert_eq!((naive.encode_us, naive.decode_us), (None, None));
             assert!(naive.note.unwrap().contains(reason));
         }
     }

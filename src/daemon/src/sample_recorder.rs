@@ -97,8 +97,8 @@ impl SampleRecorder {
         let figures = measurements.each_ref().map(|measurement| FormatFigures {
             bytes: measurement.bytes,
             is_estimate: false,
-            write_us: measurement.write_us,
-            read_us: measurement.read_us,
+            encode_us: measurement.encode_us,
+            decode_us: measurement.decode_us,
         });
         self.sample = figures.into();
         self.sampled_leases = leases;

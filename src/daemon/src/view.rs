@@ -490,6 +490,8 @@ pub struct Status {
     pub decode_us: u64,
     /// Time that the store took to write the latest batch, microseconds.
     pub store_us: u64,
+    /// The real times of the batches that this process has committed. Null before the first one.
+    pub commit_times: Option<CommitTimes>,
     /// Margin of the latest renewal, milliseconds. This is the time that was left on the leases when the renewal
     /// was stored, minus the maximum clock skew. The model `ignite-3` also subtracts `clock-skew`.
     pub margin_ms: Option<i64>,
@@ -518,7 +520,30 @@ impl Status {
     }
 }
 
-/// The leases of one batch, written whole and read again in each of three formats.
+/// The mean real times of the batches that a process has committed, as whole batches or as deltas.
+#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct CommitTimes {
+    /// Number of commits.
+    pub commits: u64,
+    /// Mean time to encode a record and its checksum, microseconds.
+    pub encode_us: f64,
+    /// Mean time that the store took to write it, microseconds.
+    pub store_us: f64,
+    /// Whether `store_us` leaves out the sync to the disk, as it does on sled at full speed.
+    pub is_sync_deferred: bool,
+}
+
+impl CommitTimes {
+    /// Adds the times of a commit to the means.
+    pub(crate) fn add(&mut self, encode_time: Duration, store_time: Duration) {
+        self.commits += 1;
+        let commits = self.commits as f64;
+        self.encode_us += (encode_time.as_secs_f64() * 1e6 - self.encode_us) / commits;
+        self.store_us += (store_time.as_secs_f64() * 1e6 - self.store_us) / commits;
+    }
+}
+
+/// The leases of one batch, encoded whole and decoded again in each of three formats.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FormatSample {
     /// Cluster time of the batch, milliseconds since the Unix epoch.
@@ -531,17 +556,19 @@ pub struct FormatSample {
     pub formats: [FormatMeasurement; 3],
 }
 
-/// Size and times of a batch in one format. A time is the minimum of up to five rounds.
+/// Size and times of a batch in one format. The times are those of the codec alone, without a store.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FormatMeasurement {
     /// Name of the format.
     pub format: String,
     /// Size without the header of a stored record, bytes.
     pub bytes: Option<u64>,
-    /// Time to serialize the batch, microseconds.
-    pub write_us: Option<f64>,
-    /// Time to deserialize it, microseconds.
-    pub read_us: Option<f64>,
+    /// Shortest time to encode the batch, microseconds.
+    pub encode_us: Option<f64>,
+    /// Shortest time to decode it, microseconds.
+    pub decode_us: Option<f64>,
+    /// Number of rounds in which the times were measured, at most 5.
+    pub rounds: u32,
     /// Why the times, and perhaps the size, are null.
     pub note: Option<String>,
 }
@@ -991,6 +1018,18 @@ impl HistoryPins {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn commit_times_are_means() {
+        let mut times = CommitTimes::default();
+        for millis in [1, 2, 6] {
+            let time = Duration::from_millis(millis);
+            times.add(time, 2 * time);
+        }
+        assert_eq!(times.commits, 3);
+        assert_eq!(times.encode_us.round(), 3_000.0);
+        assert_eq!(times.store_us.round(), 6_000.0);
+    }
 
     #[test]
     fn states_have_the_names_that_the_api_describes() {

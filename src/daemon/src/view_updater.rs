@@ -225,6 +225,12 @@ impl ViewUpdater {
             let metrics = self.view.metrics();
             observe(&metrics.encode_time, write.encode_time);
             observe(&metrics.store_time, write.store_time);
+            let is_sync_deferred = self.view.store().defers_sync();
+            self.view.update_status(|status| {
+                let times = status.commit_times.get_or_insert_default();
+                times.add(write.encode_time, write.store_time);
+                times.is_sync_deferred = is_sync_deferred;
+            });
         }
     }
 

@@ -9,7 +9,7 @@ use crate::time::rfc3339;
 
 /// The last columns of both kinds of CSV.
 const FORMAT_COLUMNS: &str = "compact_bytes,compact_is_estimate,columnar_bytes,columnar_is_estimate,\
-    naive_write_us,naive_read_us,compact_write_us,compact_read_us,columnar_write_us,columnar_read_us";
+    naive_encode_us,naive_decode_us,compact_encode_us,compact_decode_us,columnar_encode_us,columnar_decode_us";
 
 /// The line that names the columns of [`write_csv`].
 pub fn csv_header() -> String {
@@ -74,8 +74,8 @@ fn write_format_columns(text: &mut Vec<u8>, formats: ComparedFormats) -> io::Res
         }
     }
     for figures in formats.to_array() {
-        match figures.write_us.zip(figures.read_us) {
-            Some((write_us, read_us)) => write!(text, ",{write_us},{read_us}")?,
+        match figures.encode_us.zip(figures.decode_us) {
+            Some((encode_us, decode_us)) => write!(text, ",{encode_us},{decode_us}")?,
             None => write!(text, ",,")?,
         }
     }

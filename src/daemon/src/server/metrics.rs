@@ -303,12 +303,12 @@ fn register_format_times(view: &View, registry: &mut Registry) {
             .filter_map(|format| Some((&format.format, micros(format)? / 1e6)));
         gauges("format", times)
     };
-    let help = "Time to serialize a recent batch whole, by format";
-    let times = seconds(|format| format.write_us);
-    registry.register_with_unit("batch_serialize", help, Unit::Seconds, times);
-    let help = "Time to deserialize a recent batch whole, by format";
-    let times = seconds(|format| format.read_us);
-    registry.register_with_unit("batch_deserialize", help, Unit::Seconds, times);
+    let help = "Shortest time to encode a recent batch whole, by format";
+    let times = seconds(|format| format.encode_us);
+    registry.register_with_unit("batch_encode", help, Unit::Seconds, times);
+    let help = "Shortest time to decode a recent batch whole, by format";
+    let times = seconds(|format| format.decode_us);
+    registry.register_with_unit("batch_decode", help, Unit::Seconds, times);
 }
 
 /// Traffic with node processes. Without node processes there are no series.

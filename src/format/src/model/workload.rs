@@ -15,8 +15,8 @@ use crate::model::row::Row;
 /// A named batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Workload {
-    /// The published benchmark batch of Apache Ignite: 25,000 leases at most 5 s old, half of them
-    /// with a candidate.
+    /// 25,000 leases at most 5 s old, half of them with a candidate. The batch is fitted to the two
+    /// sizes in Apache Ignite's ticket IGNITE-23496, which has no leases.
     Reference,
     /// 25,000 leases at most ten days old, all accepted and on the common expiration.
     Steady,
@@ -58,7 +58,7 @@ impl Workload {
     /// Generates the batch with another number of tables. Each has 25 partitions.
     pub fn with_tables(self, tables: u32) -> LeaseBatch {
         let config = match self {
-            Self::Reference => return reference(tables),
+            Self::Reference => return reference(tables, FITTED_SEED),
             Self::Steady => WorkloadConfig::new(43),
             Self::Churn => WorkloadConfig {
                 churn: Some(50),
@@ -83,8 +83,13 @@ impl fmt::Display for Workload {
     }
 }
 
-fn reference(tables: u32) -> LeaseBatch {
-    let mut random = SplitMix64::new(35750);
+/// We searched for this seed, and chose the names, ages and candidates in [`reference()`], so that the batch has exactly
+/// the two sizes in IGNITE-23496. The equal sizes are therefore no evidence that our formats are Ignite's. That
+/// evidence is in the test vectors, which Ignite's code wrote.
+const FITTED_SEED: u64 = 35_750;
+
+fn reference(tables: u32, seed: u64) -> LeaseBatch {
+    let mut random = SplitMix64::new(seed);
     let common = timestamp(1_729_500_005_000, 0);
     let nodes = [1, 2, 3].map(|i: u64| Incarnation {
         name: format!("metanode-{i:02}").into(),
@@ -302,9 +307,20 @@ impl Iterator for RenewalGenerator {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::{self, Format};
 
     #[test]
-    fn reference_has_the_published_counts() {
+    fn saving_of_reference_does_not_depend_on_the_fitted_seed() {
+        for seed in 1..=20 {
+            let batch = reference(1_000, seed);
+            let compact = codec::encode(Format::Compact, &batch).unwrap().len();
+            let saving = codec::naive_size(&batch) as f64 / compact as f64;
+            assert_eq!(saving.round(), 37.0, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn reference_has_the_counts_that_it_was_fitted_to() {
         let batch = Workload::Reference.generate();
         assert_eq!(batch.len(), 25_000);
         let candidates = batch.rows().iter().filter(|row| row.candidate().is_some());

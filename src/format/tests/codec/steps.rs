@@ -53,7 +53,7 @@ fn sizes_after_each_step(batch: &LeaseBatch) -> [usize; 11] {
 }
 
 #[test]
-fn batch_of_the_ticket_has_the_published_sizes() {
+fn steps_of_the_fitted_reference_batch_keep_their_sizes() {
     let batch = Workload::Reference.generate();
     assert_eq!(
         steps::encode(LayoutSteps::NONE, &batch).unwrap().len(),
@@ -257,6 +257,6 @@ fn chart_of_the_readme_has_the_present_sizes() {
     }
     bars.push(format_bar("compact", Format::Compact));
     bars.push(format_bar("columnar", Format::Columnar));
-    let svg = draw("Bytes of the ticket's 25,000 leases after each step", &bars);
+    let svg = draw("Bytes of 25,000 generated leases after each step", &bars);
     assert!(golden_file("../../docs/steps.svg", svg.as_bytes()) == svg.as_bytes());
 }

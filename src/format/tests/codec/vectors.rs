@@ -1,4 +1,4 @@
-//! Batches are encoded and decoded as in the vectors, which a reference implementation has written.
+//! Batches are encoded and decoded as in the vectors, which the code of Apache Ignite 3 has written.
 
 use leasehold_format::codec::{self, EncodeError, Format, breakdown};
 use leasehold_format::model::batch::LeaseBatch;

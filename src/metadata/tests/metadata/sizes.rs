@@ -112,8 +112,8 @@ fn arbitrary_rows() -> impl Strategy<Value = Vec<SizeRecord>> {
             let figures = FormatFigures {
                 bytes: (bytes % 4 != 0).then_some(bytes / 2),
                 is_estimate: true,
-                write_us: time,
-                read_us: time,
+                encode_us: time,
+                decode_us: time,
             };
             row.set_formats([figures; 3].into());
             row.add_bookkeeping(gap % 200);
@@ -213,8 +213,8 @@ fn stored_row_has_known_bytes() {
     let figures = FormatFigures {
         bytes: Some(50),
         is_estimate: true,
-        write_us: Some(1.5),
-        read_us: Some(25.6),
+        encode_us: Some(1.5),
+        decode_us: Some(25.6),
     };
     written.set_formats([figures; 3].into());
     written.add_bookkeeping(88);

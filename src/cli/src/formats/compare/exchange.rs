@@ -34,7 +34,7 @@ pub(super) fn run(batch: &LeaseBatch, all: bool, json: bool) -> Result<(), Comma
          The requests are sent to {NODES} nodes, as `replay` sends them. They cover {TABLES} tables\n\
          and {} keys, in a Zipf distribution with the exponent {ZIPF_EXPONENT}.\n\
          Version 1 is not shown, because it encodes these rows as version 2 does.\n\
-         The columns \"write\" and \"read\" show the fastest round, followed by the median.\n",
+         The columns \"encode\" and \"decode\" show the fastest round, followed by the median.\n",
         table(&counted(batch.len() as u64, "lease"), &leases),
         table(&title, &requests),
         count(KEYS as u64),
@@ -64,8 +64,8 @@ fn to_json(entry: &Entry) -> Value {
         "locality": entry.encoding.locality.name(),
         "raw_bytes": entry.raw_bytes,
         "wire_bytes": entry.wire_bytes,
-        "serialize_us": micros_json(entry.write),
-        "deserialize_us": micros_json(entry.read),
+        "encode_us": micros_json(entry.encode),
+        "decode_us": micros_json(entry.decode),
     })
 }
 
@@ -73,8 +73,8 @@ fn table(title: &str, entries: &[Entry]) -> String {
     Table::of(entries)
         .left(title, name)
         .right("bytes", |entry| count(entry.wire_bytes))
-        .time("write µs", |entry| entry.write)
-        .time("read µs", |entry| entry.read)
+        .time("encode µs", |entry| entry.encode)
+        .time("decode µs", |entry| entry.decode)
         .text()
 }
 

@@ -1,4 +1,4 @@
-//! [`Comparison`]: the size of one batch in several formats, and the times to write and to read it.
+//! [`Comparison`]: the size of one batch in several formats, and the times to encode and to decode it.
 
 use leasehold_compare::formats::{Entry, FormatTimes, FormatVariant, VariantError};
 use leasehold_compare::rounds::Rounds;
@@ -30,7 +30,7 @@ pub(super) struct Comparison {
     /// One copy of the rows.
     pub copy: Timing,
     pub rounds: Rounds,
-    /// For the ticket's batch: `compact` from a list of `Lease` values and back to one, as in Java.
+    /// For the workload `reference`: `compact` from a list of `Lease` values and back to one, as in Java.
     pub with_objects: Option<Entry>,
     /// Each variant with its result, or why it can't store the batch.
     pub entries: Vec<(FormatVariant, Result<Entry, VariantError>)>,
@@ -45,7 +45,7 @@ impl Comparison {
     ) -> Self {
         let batch = &subject.batch;
         let compact = Format::Compact.variant_for(batch);
-        let objects_format = subject.is_ticket.then_some(compact);
+        let objects_format = subject.is_reference.then_some(compact);
         let FormatTimes {
             copy,
             rounds,
@@ -122,8 +122,8 @@ impl Comparison {
         }
         let with_objects = self.with_objects.map(|entry| {
             json!({
-                "serialize_us": micros_json(entry.serialize),
-                "deserialize_us": micros_json(entry.deserialize),
+                "encode_us": micros_json(entry.encode),
+                "decode_us": micros_json(entry.decode),
             })
         });
         json!({
@@ -146,8 +146,8 @@ impl Comparison {
                 "bytes": entry.bytes,
                 "bytes_per_lease": self.per_lease(entry),
                 "ratio_to_naive": entry.bytes as f64 / self.naive_bytes as f64,
-                "serialize_us": micros_json(entry.serialize),
-                "deserialize_us": micros_json(entry.deserialize),
+                "encode_us": micros_json(entry.encode),
+                "decode_us": micros_json(entry.decode),
                 "bytes_per_day": self.stored_per_day(entry).round() as u64,
                 "sent_bytes_per_day": self.sent_per_day(entry).round() as u64,
             }),
@@ -182,18 +182,12 @@ impl Comparison {
         }
         let times = Table::of(&rows)
             .left("\nformat", |(variant, _)| variant.name())
-            .right("write\nmin", |(_, entry)| rounded_time(entry.serialize.min))
-            .right("\nmedian", |(_, entry)| {
-                rounded_time(entry.serialize.median)
-            })
-            .right("\np99", |(_, entry)| rounded_time(entry.serialize.p99))
-            .right("read\nmin", |(_, entry)| {
-                rounded_time(entry.deserialize.min)
-            })
-            .right("\nmedian", |(_, entry)| {
-                rounded_time(entry.deserialize.median)
-            })
-            .right("\np99", |(_, entry)| rounded_time(entry.deserialize.p99));
+            .right("encode\nmin", |(_, entry)| rounded_time(entry.encode.min))
+            .right("\nmedian", |(_, entry)| rounded_time(entry.encode.median))
+            .right("\np99", |(_, entry)| rounded_time(entry.encode.p99))
+            .right("decode\nmin", |(_, entry)| rounded_time(entry.decode.min))
+            .right("\nmedian", |(_, entry)| rounded_time(entry.decode.median))
+            .right("\np99", |(_, entry)| rounded_time(entry.decode.p99));
         format!(
             "layout full: {} whole batches are stored in a day.\nThe variant of compact is {}.\n\n{}{notes}\
              The estimated entropy of the batch is {} bytes.\n\n{}\
@@ -256,8 +250,8 @@ pub(super) mod tests {
         };
         let entry = Entry {
             bytes: 711_680_764,
-            serialize: time,
-            deserialize: time,
+            encode: time,
+            decode: time,
         };
         let variants = FormatVariant::all().into_iter();
         Comparison {

@@ -30,8 +30,12 @@ use crate::output::{CommandError, print, print_json};
 
 /// Benchmark size and speed of the formats (alias: bench)
 ///
-/// The command writes and reads one batch of leases in each format. Without arguments, it uses the batch of Apache
-/// Ignite's ticket IGNITE-23496, and also shows the figures from that ticket.
+/// The command encodes and decodes one batch of leases in each format. It uses no store, so the times are those of
+/// the codecs alone.
+///
+/// Without arguments, it generates the workload reference, and also quotes the times from Apache Ignite's ticket
+/// IGNITE-23496. That ticket gives counts and two sizes, but no leases. We chose the shape and the seed of reference
+/// so that it has these two sizes, so the match is no evidence that the formats are right.
 ///
 /// You can instead measure a file, a named workload, or the latest batch of a cluster. If you give a size such as
 /// --tables, the command generates a batch like that of `leasehold run`: the tables were created one after the
@@ -50,7 +54,7 @@ use crate::output::{CommandError, print, print_json};
 /// command warns you if the machine was too busy for reliable times.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  leasehold compare                        the batch of IGNITE-23496
+  leasehold compare                        25,000 generated leases
   leasehold compare --steps                what each step of the ticket saves
   leasehold compare --leases 1000,25000,1000000 --html growth.html
   leasehold compare --data mine            the leases of a cluster
@@ -110,7 +114,7 @@ impl Compare {
         }
         let (subject, basis) = self.subject.load(given)?;
         if self.exchange {
-            return exchange::run(&subject.batch, self.all || !subject.is_ticket, self.json);
+            return exchange::run(&subject.batch, self.all || !subject.is_reference, self.json);
         }
         if self.steps {
             return self.print_steps(&subject);
@@ -150,7 +154,8 @@ impl Compare {
         json["granted_within_ms"] = json!(subject.granted_within_ms());
         json["delta"] = renewals.json();
         json["gaps"] = json!(subject.gaps);
-        json["ticket"] = json!(subject.is_ticket.then_some(TICKET));
+        json["is_fitted_to_ticket"] = json!(subject.is_reference);
+        json["ticket"] = json!(subject.is_reference.then_some(TICKET));
         print_results(basis.add_to_json(SETTINGS, json))?;
         warn_if_busy(comparison.rounds);
         Ok(())

@@ -1,4 +1,4 @@
-//! The default report of `compare`: the formats against `naive`, and the figures of the ticket.
+//! The default report of `compare`: the formats against `naive`, and the times in the ticket.
 
 use leasehold_compare::formats::{Entry, FormatVariant};
 use leasehold_format::codec::Format;
@@ -14,42 +14,43 @@ use crate::output::{count, decimal, rounded_time, table, wrapped_text};
 #[derive(Clone, Copy, Serialize)]
 pub(super) struct TicketResult {
     format: &'static str,
-    bytes: u64,
-    serialize_us: u64,
-    deserialize_us: u64,
+    encode_us: u64,
+    decode_us: u64,
 }
 
 /// The results before and after the ticket's change.
 pub(super) const TICKET: [TicketResult; 2] = [
     TicketResult {
         format: Format::Naive.name(),
-        bytes: 4_712_658,
-        serialize_us: 21_362,
-        deserialize_us: 68_862,
+        encode_us: 21_362,
+        decode_us: 68_862,
     },
     TicketResult {
         format: Format::Compact.name(),
-        bytes: 126_503,
-        serialize_us: 4_019,
-        deserialize_us: 1_321,
+        encode_us: 4_019,
+        decode_us: 1_321,
     },
 ];
 
+const FITTED_NOTE: &str = "\
+The ticket has no leases, so we chose the shape and the seed of this batch to
+give its two sizes. Older leases save less, as --workload steady shows.";
+
 /// Follows the number of rounds on its line.
 const TICKET_NOTE: &str = "\
-The Java times are the means that the
-ticket's author measured on another machine. They include sorting and building
-lease objects, so the last row does the same work. leasehold's naive is faster
-than Java's because it copies the bytes that are the same in every object.";
+Java's are the means
+that the ticket's author measured on another machine. They include sorting and
+building lease objects, as the last row does. leasehold's naive is faster than
+Java's because it copies the bytes that are the same in every object.";
 
 const HEADER: [&str; 9] = [
     "\nformat",
     "\nbytes",
     "\nsmaller",
-    "write\nmedian",
+    "encode\nmedian",
     "\np99",
     "\nfaster",
-    "read\nmedian",
+    "decode\nmedian",
     "\np99",
     "\nfaster",
 ];
@@ -87,11 +88,13 @@ pub(super) fn text(subject: &Subject, comparison: &Comparison) -> String {
     }
     text += &format!("\n{}\n", table(&HEADER, rows));
     let rounds = comparison.rounds.count;
-    if subject.is_ticket {
+    if subject.is_reference {
         text += &ticket_table(comparison);
-        text += &format!("\nleasehold's times are from {rounds} rounds. {TICKET_NOTE}\n");
+        text += &format!(
+            "\n{FITTED_NOTE}\nleasehold's times are from {rounds} rounds, without a store. {TICKET_NOTE}\n"
+        );
     } else {
-        text += &format!("The times are from {rounds} rounds.\n");
+        text += &format!("The times are from {rounds} rounds, without a store.\n");
     }
     for note in notes {
         text += &wrapped_text(&note);
@@ -113,38 +116,34 @@ fn row(variant: FormatVariant, entry: &Entry, comparison: &Comparison) -> Vec<St
         variant.name(),
         count(entry.bytes as u64),
         ratios.size,
-        rounded_time(entry.serialize.median),
-        rounded_time(entry.serialize.p99),
-        ratios.write,
-        rounded_time(entry.deserialize.median),
-        rounded_time(entry.deserialize.p99),
-        ratios.read,
+        rounded_time(entry.encode.median),
+        rounded_time(entry.encode.p99),
+        ratios.encode,
+        rounded_time(entry.decode.median),
+        rounded_time(entry.decode.p99),
+        ratios.decode,
     ]
 }
 
-/// The ticket's figures with all their digits, and our medians for the same work.
+/// The ticket's times with all their digits, and our medians for the same work. Its sizes are left out, because the
+/// batch is fitted to them.
 fn ticket_table(comparison: &Comparison) -> String {
     let mut rows = Vec::new();
     for result in TICKET {
         rows.push(vec![
             format!("{} in Java", result.format),
-            count(result.bytes),
-            format!("{} µs", count(result.serialize_us)),
-            format!("{} µs", count(result.deserialize_us)),
+            format!("{} µs", count(result.encode_us)),
+            format!("{} µs", count(result.decode_us)),
         ]);
     }
     if let Some(entry) = &comparison.with_objects {
         rows.push(vec![
             "compact in leasehold, with lease objects".to_owned(),
-            count(entry.bytes as u64),
-            format!("{} µs", decimal(entry.serialize.median * 1e6, 0)),
-            format!("{} µs", decimal(entry.deserialize.median * 1e6, 0)),
+            format!("{} µs", decimal(entry.encode.median * 1e6, 0)),
+            format!("{} µs", decimal(entry.decode.median * 1e6, 0)),
         ]);
     }
-    table(
-        &["compared with the ticket", "bytes", "write", "read"],
-        rows,
-    )
+    table(&["compared with the ticket", "encode", "decode"], rows)
 }
 
 #[cfg(test)]

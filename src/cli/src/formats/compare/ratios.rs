@@ -8,8 +8,8 @@ use leasehold_text::numbers::factor;
 #[derive(Default)]
 pub(super) struct Ratios {
     pub size: String,
-    pub write: String,
-    pub read: String,
+    pub encode: String,
+    pub decode: String,
 }
 
 impl Ratios {
@@ -20,8 +20,8 @@ impl Ratios {
         }
         Self {
             size: factor(naive.bytes as f64 / entry.bytes as f64),
-            write: factor(naive.serialize.median / entry.serialize.median),
-            read: factor(naive.deserialize.median / entry.deserialize.median),
+            encode: factor(naive.encode.median / entry.encode.median),
+            decode: factor(naive.decode.median / entry.decode.median),
         }
     }
 }
@@ -39,15 +39,15 @@ mod tests {
             median,
             p99: 100.0,
         };
-        let entry = |bytes, write, read| Entry {
+        let entry = |bytes, encode, decode| Entry {
             bytes,
-            serialize: timing(write),
-            deserialize: timing(read),
+            encode: timing(encode),
+            decode: timing(decode),
         };
         let compact = FormatVariant::plain(Format::Compact);
         let ratios = Ratios::of(compact, &entry(10, 8.0, 2.0), &entry(370, 4.0, 9.0));
         assert_eq!(
-            [ratios.size, ratios.write, ratios.read],
+            [ratios.size, ratios.encode, ratios.decode],
             ["37×", "0.50×", "4.5×"]
         );
     }

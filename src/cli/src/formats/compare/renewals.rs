@@ -128,8 +128,8 @@ impl RenewalComparison {
             });
         let times = Table::of(series)
             .left("leases granted", |row| count(row.changed as u64))
-            .time("write µs", |row| row.make)
-            .time("read µs", |row| row.apply);
+            .time("encode µs", |row| row.make)
+            .time("decode µs", |row| row.apply);
         let bookkeeping = match self.bookkeeping_bytes {
             0 => String::new(),
             _ => format!(

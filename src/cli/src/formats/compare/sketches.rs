@@ -37,8 +37,8 @@ pub(super) fn run(all: bool, json: bool) -> Result<(), CommandError> {
                 "encoding": entry.encoding,
                 "bytes": entry.bytes,
                 "ratio_to_json": entry.ratio_to_json,
-                "serialize_us": micros_json(entry.serialize),
-                "deserialize_us": micros_json(entry.deserialize),
+                "encode_us": micros_json(entry.encode),
+                "decode_us": micros_json(entry.decode),
             })
         });
         return print_results(json!({"sketches": entries.collect::<Vec<_>>()}));
@@ -51,7 +51,7 @@ fn text(entries: &[Entry], title: &str) -> String {
         .left(title, |entry| entry.encoding.to_owned())
         .right("bytes", |entry| count(entry.bytes as u64))
         .right("of json", |entry| decimal(entry.ratio_to_json, 2))
-        .time("write µs", |entry| entry.serialize)
-        .time("read µs", |entry| entry.deserialize)
+        .time("encode µs", |entry| entry.encode)
+        .time("decode µs", |entry| entry.decode)
         .text()
 }

@@ -45,8 +45,8 @@ pub(super) const GENERATOR_FLAGS: [&str; 9] = [
 /// The settings that change a generated batch.
 const SIZE_SETTINGS: [&str; 5] = ["tables", "partitions", "zones", "zone-partitions", "nodes"];
 
-/// The batch that the benchmark of IGNITE-23496 generates.
-const TICKET_WORKLOAD: Sample = Sample::Synthetic(Workload::Reference);
+/// The default batch, which is fitted to the sizes in IGNITE-23496.
+const REFERENCE: Sample = Sample::Synthetic(Workload::Reference);
 
 pub(super) const MAX_LEASES: u64 = 4_000_000;
 const DEFAULT_AGE: Duration = Duration::from_secs(10 * 86_400);
@@ -70,9 +70,9 @@ pub(super) struct SubjectArgs {
     /// File with the token for this instance
     #[arg(long, hide_short_help = true, value_name = "FILE", requires = "url")]
     token_file: Option<PathBuf>,
-    /// Measure a named workload. The workload reference is the ticket's batch. The other generated workloads are
-    /// steady, churn, failover, large and ignite. These were taken from simulated clusters: run, pauses,
-    /// forty-nodes, table-churn, restart-storm, creations and zones
+    /// Measure a named workload. These are generated: reference (fitted to the sizes in IGNITE-23496), steady,
+    /// churn, failover, large and ignite. These were taken from simulated clusters: run, pauses, forty-nodes,
+    /// table-churn, restart-storm, creations and zones
     #[arg(long, conflicts_with_all = GENERATOR_FLAGS)]
     workload: Option<Sample>,
     /// Maximum age of the tables in a generated batch [default: 10d]
@@ -90,16 +90,16 @@ pub(super) struct Subject {
     /// Its file, directory, URL or workload.
     pub name: String,
     pub batch: LeaseBatch,
-    /// Whether it is the batch of IGNITE-23496.
-    pub is_ticket: bool,
+    /// Whether it is the workload `reference`.
+    pub is_reference: bool,
     /// The gaps between the partitions of the given batch, if it has any.
     pub gaps: Option<Gaps>,
 }
 
 impl SubjectArgs {
-    /// The workload of `--workload`, or else the ticket's.
+    /// The workload of `--workload`, or else `reference`.
     pub(crate) fn workload(&self) -> Sample {
-        self.workload.unwrap_or(TICKET_WORKLOAD)
+        self.workload.unwrap_or(REFERENCE)
     }
 
     /// Returns the batch, and the settings of its cluster below the given ones.
@@ -239,7 +239,7 @@ impl Subject {
             name,
             gaps: Gaps::of(&batch),
             batch,
-            is_ticket: false,
+            is_reference: false,
         })
     }
 
@@ -267,15 +267,19 @@ impl Subject {
     }
 
     pub(crate) fn of_workload(workload: Sample) -> Result<Self, CommandError> {
-        let is_ticket = workload == TICKET_WORKLOAD;
-        let name = if is_ticket {
-            format!("The batch of the ticket IGNITE-23496 (workload {workload})")
-        } else {
-            format!("The workload {workload}")
+        let is_reference = workload == REFERENCE;
+        let name = match workload {
+            REFERENCE => {
+                format!(
+                    "The workload {workload}, generated and fitted to the sizes in IGNITE-23496"
+                )
+            }
+            Sample::Live(_) => format!("The workload {workload}, from a simulated cluster"),
+            _ => format!("The workload {workload}, generated"),
         };
         let batch = workload.batch().context(workload)?;
         Ok(Self {
-            is_ticket,
+            is_reference,
             ..Self::new(name, batch)?
         })
     }

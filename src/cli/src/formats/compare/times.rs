@@ -20,7 +20,7 @@ pub(super) fn with_progress<T>(measure: impl FnOnce(OnProgress<'_>) -> T) -> T {
 }
 
 impl<'a, T> Table<'a, T> {
-    /// Adds two columns of microseconds: the minimum under `name`, such as `write µs`, and the median.
+    /// Adds two columns of microseconds: the minimum under `name`, such as `encode µs`, and the median.
     pub(super) fn time(self, name: &'a str, timing: impl Fn(&T) -> Timing + Copy + 'a) -> Self {
         self.right(name, move |row| micros(timing(row).min))
             .right("median", move |row| micros(timing(row).median))
@@ -69,7 +69,7 @@ pub(super) fn warn_if_busy(rounds: Rounds) {
     }
 }
 
-/// The value of a field such as `serialize_us`.
+/// The value of a field such as `encode_us`.
 pub(super) fn micros_json(timing: Timing) -> Value {
     json!({"min": timing.min * 1e6, "median": timing.median * 1e6, "p99": timing.p99 * 1e6})
 }

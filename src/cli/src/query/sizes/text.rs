@@ -167,8 +167,8 @@ struct FormatRow {
     latest: String,
     range: String,
     per_day: String,
-    write: String,
-    read: String,
+    encode: String,
+    decode: String,
 }
 
 /// Writes the headline and the table of formats for at least one batch, in at most 9 lines.
@@ -188,8 +188,8 @@ pub(super) fn write_result(
             latest: latest.map_or_else(dash, size),
             range: marked_size(figures, 1.0),
             per_day: marked_size(figures, ranges_per_day),
-            write: figures.write_us.map_or_else(dash, rounded_micros),
-            read: figures.read_us.map_or_else(dash, rounded_micros),
+            encode: figures.encode_us.map_or_else(dash, rounded_micros),
+            decode: figures.decode_us.map_or_else(dash, rounded_micros),
         });
     }
     rows.push(FormatRow {
@@ -214,9 +214,9 @@ pub(super) fn write_result(
         .right(&range, |row| row.range.clone())
         .right("per day", |row| row.per_day.clone())
         .only_if(summary.rate_period_ms.is_some())
-        .right("write", |row| row.write.clone())
+        .right("encode", |row| row.encode.clone())
         .only_if(has_times)
-        .right("read", |row| row.read.clone())
+        .right("decode", |row| row.decode.clone())
         .only_if(has_times)
         .write(out)?;
     writeln!(
@@ -352,8 +352,8 @@ mod tests {
         let figures = FormatFigures {
             bytes: Some(177_920_194),
             is_estimate: true,
-            write_us: Some(123_456.7),
-            read_us: Some(123_456.7),
+            encode_us: Some(123_456.7),
+            decode_us: Some(123_456.7),
         };
         let rows = [(0, RecordKind::Snapshot), (1, RecordKind::Delta)]
             .into_iter()

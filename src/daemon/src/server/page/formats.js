@@ -1,5 +1,5 @@
 // @ts-check
-// The first panel: size, write time and read time of a batch in three formats, as a table and as charts of the selected range.
+// The first panel: the size of a batch and the times to encode and decode it, in three formats, as a table and as charts of the selected range.
 
 import { coveredBuckets } from './bucket-charts.js';
 import { chart, drawLabels, highestWithoutOutlier, ink, rem } from './chart.js';
@@ -15,7 +15,7 @@ import { onChange } from './redraw.js';
  * @typedef {{ time: number, formats: (Figures & { format: string, note: string | null })[] }} FormatSample
  * @typedef {Record<string, Figures | undefined>} Batch the figures of one batch, by the names of `LINES`
  * @typedef {{ time: number, batch: Batch }} Point
- * @typedef {'bytes' | 'write_us' | 'read_us'} Field
+ * @typedef {'bytes' | 'encode_us' | 'decode_us'} Field
  */
 
 /** The rows of the table, and the lines of the charts. */
@@ -27,15 +27,15 @@ const LINES = [
 ];
 
 /** The columns of the table. @type {Field[]} */
-const FIELDS = ['bytes', 'write_us', 'read_us'];
+const FIELDS = ['bytes', 'encode_us', 'decode_us'];
 
 export function startFormats() {
   for (const { name } of LINES) {
     element(`format-${name}`).append(...FIELDS.map(() => create('td', '', create('b', '', '–'), ' ', create('small'))));
   }
   startChart('sizes', 'bytes', sizePoints);
-  startChart('writes', 'write_us', timePoints);
-  startChart('reads', 'read_us', timePoints);
+  startChart('encoding', 'encode_us', timePoints);
+  startChart('decoding', 'decode_us', timePoints);
   onChange(['history'], updateTable);
 }
 
@@ -71,7 +71,7 @@ const sizePoints = () =>
 
 /** A point for each bucket that has a sample, and for a newer sample. @returns {Point[]} */
 function timePoints() {
-  const sampled = buckets().filter((bucket) => Object.values(bucket.formats).some((figures) => figures.write_us));
+  const sampled = buckets().filter((bucket) => Object.values(bucket.formats).some((figures) => figures.encode_us));
   const points = sampled.map((bucket) => ({ time: bucket.from_ms, batch: bucket.formats }));
   const live = liveSample();
   if (live && live.time >= (sampled.at(-1)?.to_ms ?? 0)) points.push(live);
@@ -123,7 +123,7 @@ function startChart(id, field, currentPoints) {
       filter: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits,
       values: (/** @type {any} */ _, /** @type {number[]} */ splits) => splits.map(isSize ? bytes : micros),
     },
-    times: field === 'read_us',
+    times: field === 'decode_us',
     labelWidth: 6,
     outages: isSize ? 'all' : 'few',
     draw: (u) => {
@@ -176,5 +176,14 @@ function updateTable() {
   if (whole && comparison(whole, summary.naive_bytes) !== comparison(summary.stored_bytes, summary.naive_bytes)) {
     notes.push('The headline also counts keys and bookkeeping.');
   }
+  notes.push('The times are those of the codecs alone: each sample is the best of up to five rounds.', ...describeCommits());
   setText(element('formats-notes'), notes.join(' '));
+}
+
+/** A sentence on the real time of a commit, or none if this process has not committed a batch. */
+function describeCommits() {
+  const times = cluster.status?.commit_times;
+  if (!times) return [];
+  const sync = times.is_sync_deferred ? ', without fsync' : '';
+  return [`On average, a real commit takes ${micros(times.encode_us)} to encode and ${micros(times.store_us)} to store${sync}.`];
 }

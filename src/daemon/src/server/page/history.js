@@ -9,7 +9,7 @@ import { isZoomed, selection, setStoredRange } from './range.js';
 import { notify, onChange } from './redraw.js';
 
 /**
- * @typedef {{ bytes: number | null, is_estimate?: boolean, write_us?: number | null, read_us?: number | null }} Figures
+ * @typedef {{ bytes: number | null, is_estimate?: boolean, encode_us?: number | null, decode_us?: number | null }} Figures
  * @typedef {{ from_ms: number, to_ms: number, batches: number, leases: number, stored_bytes: number,
  *   naive_bytes: number, formats: Record<string, Figures> }} Bucket
  * @typedef {{ rows: number, first_time: number | null, last_time: number | null, stored_bytes: number,

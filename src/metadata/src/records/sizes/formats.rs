@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Times are stored as whole tenths of a microsecond.
 const TIME_UNITS_PER_MICRO: f64 = 10.0;
 
-/// The sizes and times of one or more batches, if each were written whole in each of three formats.
+/// The sizes and times of one or more batches, if each were encoded whole in each of three formats.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct ComparedFormats {
@@ -25,12 +25,12 @@ pub struct FormatFigures {
     pub bytes: Option<u64>,
     /// Whether the size is estimated from samples. It is exact for batches that were stored whole in this format.
     pub is_estimate: bool,
-    /// Time to serialize one batch, microseconds: the mean of the samples. Absent if there is no sample.
+    /// Time to encode one batch, microseconds: the mean of the samples. Absent if there is no sample.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub write_us: Option<f64>,
-    /// Time to deserialize one batch, microseconds: the mean of the samples. Absent if there is no sample.
+    pub encode_us: Option<f64>,
+    /// Time to decode one batch, microseconds: the mean of the samples. Absent if there is no sample.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub read_us: Option<f64>,
+    pub decode_us: Option<f64>,
 }
 
 impl ComparedFormats {
@@ -43,7 +43,7 @@ impl ComparedFormats {
     pub fn has_times(&self) -> bool {
         self.to_array()
             .iter()
-            .any(|figures| figures.write_us.is_some())
+            .any(|figures| figures.encode_us.is_some())
     }
 
     /// Estimates the sizes of a batch of `leases` from these figures, which are those of a batch of `sampled_leases`. The
@@ -65,8 +65,8 @@ impl ComparedFormats {
     #[must_use]
     pub fn without_times(self) -> Self {
         Self::from(self.to_array().map(|figures| FormatFigures {
-            write_us: None,
-            read_us: None,
+            encode_us: None,
+            decode_us: None,
             ..figures
         }))
     }
@@ -111,10 +111,10 @@ pub(super) struct FormatSums {
     pub estimates: u64,
     /// Number of rows with times.
     pub samples: u64,
-    /// The sum of their times to write, in the unit of [`encode_micros`].
-    pub write_time: u64,
-    /// The sum of their times to read, in the same unit.
-    pub read_time: u64,
+    /// The sum of their times to encode, in the unit of [`encode_micros`].
+    pub encode_time: u64,
+    /// The sum of their times to decode, in the same unit.
+    pub decode_time: u64,
 }
 
 impl FormatSums {
@@ -128,9 +128,9 @@ impl FormatSums {
                 naive_bytes
             },
             estimates: figures.is_estimate.into(),
-            samples: figures.write_us.is_some().into(),
-            write_time: encode_micros(figures.write_us).into(),
-            read_time: encode_micros(figures.read_us).into(),
+            samples: figures.encode_us.is_some().into(),
+            encode_time: encode_micros(figures.encode_us).into(),
+            decode_time: encode_micros(figures.decode_us).into(),
         }
     }
 
@@ -141,8 +141,8 @@ impl FormatSums {
             .saturating_add(later.unknown_naive_bytes);
         self.estimates = self.estimates.saturating_add(later.estimates);
         self.samples = self.samples.saturating_add(later.samples);
-        self.write_time = self.write_time.saturating_add(later.write_time);
-        self.read_time = self.read_time.saturating_add(later.read_time);
+        self.encode_time = self.encode_time.saturating_add(later.encode_time);
+        self.decode_time = self.decode_time.saturating_add(later.decode_time);
     }
 
     /// The figures of batches that have `naive_bytes` in the naive format together. Batches without a size are assumed to save
@@ -154,8 +154,8 @@ impl FormatSums {
         FormatFigures {
             bytes,
             is_estimate: bytes.is_some() && (self.estimates > 0 || self.unknown_naive_bytes > 0),
-            write_us: mean(self.write_time),
-            read_us: mean(self.read_time),
+            encode_us: mean(self.encode_time),
+            decode_us: mean(self.decode_time),
         }
     }
 }
@@ -169,8 +169,8 @@ mod tests {
         let exact = FormatFigures {
             bytes: Some(10),
             is_estimate: false,
-            write_us: Some(1.5),
-            read_us: Some(2.5),
+            encode_us: Some(1.5),
+            decode_us: Some(2.5),
         };
         let mut sums = FormatSums::of(exact, 100);
         assert_eq!(sums.figures(100), exact);

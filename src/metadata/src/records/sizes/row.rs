@@ -262,8 +262,8 @@ impl SizeRecord {
         // Times have a fixed length, so that a simulation stores as many bytes on a slow machine as on a fast one.
         if self.formats.has_times() {
             for figures in self.formats.to_array() {
-                value.extend(encode_micros(figures.write_us).to_le_bytes());
-                value.extend(encode_micros(figures.read_us).to_le_bytes());
+                value.extend(encode_micros(figures.encode_us).to_le_bytes());
+                value.extend(encode_micros(figures.decode_us).to_le_bytes());
             }
         }
         with_checksum(&value)
@@ -329,10 +329,10 @@ impl SizeRecord {
         columnar.bytes = Some(number("columnar bytes")?);
         if causes & TIMES_FLAG != 0 {
             for figures in [naive, compact, columnar] {
-                figures.write_us =
-                    decode_micros(u32::from_le_bytes(reader.array("write time")?).into());
-                figures.read_us =
-                    decode_micros(u32::from_le_bytes(reader.array("read time")?).into());
+                figures.encode_us =
+                    decode_micros(u32::from_le_bytes(reader.array("encode time")?).into());
+                figures.decode_us =
+                    decode_micros(u32::from_le_bytes(reader.array("decode time")?).into());
             }
         }
         reader.finish("size record")?;

@@ -194,7 +194,7 @@ impl SizeSums {
     /// The measured times. They are stored last, and with a fixed length for the same reason as in a row.
     fn times(&mut self) -> impl Iterator<Item = &mut u64> {
         let sampled = self.formats.iter_mut().filter(|sums| sums.samples > 0);
-        sampled.flat_map(|sums| [&mut sums.write_time, &mut sums.read_time])
+        sampled.flat_map(|sums| [&mut sums.encode_time, &mut sums.decode_time])
     }
 
     /// All numbers but the measured times, in the order in which they are stored.

@@ -21,13 +21,13 @@ const CHARTS: [Chart; 3] = [
         label: bytes,
     },
     Chart {
-        title: "Time to write it",
-        value: |entry| entry.serialize.median,
+        title: "Time to encode it",
+        value: |entry| entry.encode.median,
         label: rounded_time,
     },
     Chart {
-        title: "Time to read it",
-        value: |entry| entry.deserialize.median,
+        title: "Time to decode it",
+        value: |entry| entry.decode.median,
         label: rounded_time,
     },
 ];

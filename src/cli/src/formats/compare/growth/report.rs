@@ -15,11 +15,11 @@ use crate::output::{CommandError, Context, StatusLineGuard, count, counted, roun
 
 /// The names of the columns of [`Growth::table_rows`].
 pub(super) const HEADER: [&str; 8] = [
-    "format", "leases", "bytes", "smaller", "write", "faster", "read", "faster",
+    "format", "leases", "bytes", "smaller", "encode", "faster", "decode", "faster",
 ];
 
-const CSV_HEADER: &str = "leases,format,bytes,serialize_min_us,serialize_median_us,serialize_p99_us,\
-    deserialize_min_us,deserialize_median_us,deserialize_p99_us,rounds,machine_was_busy\n";
+const CSV_HEADER: &str = "leases,format,bytes,encode_min_us,encode_median_us,encode_p99_us,\
+    decode_min_us,decode_median_us,decode_p99_us,rounds,machine_was_busy\n";
 
 /// The result of one format with one number of leases.
 pub(super) struct Point {
@@ -75,7 +75,7 @@ impl Growth {
 
     pub(crate) fn title(&self) -> String {
         format!(
-            "The workload {}, in tables of {PARTITIONS_PER_TABLE} partitions.",
+            "The generated workload {}, in tables of {PARTITIONS_PER_TABLE} partitions.",
             self.workload
         )
     }
@@ -117,10 +117,10 @@ impl Growth {
                     count(point.leases.into()),
                     count(point.entry.bytes as u64),
                     ratios.size,
-                    rounded_time(point.entry.serialize.median),
-                    ratios.write,
-                    rounded_time(point.entry.deserialize.median),
-                    ratios.read,
+                    rounded_time(point.entry.encode.median),
+                    ratios.encode,
+                    rounded_time(point.entry.decode.median),
+                    ratios.decode,
                 ]);
             }
         }
@@ -137,7 +137,7 @@ impl Growth {
         for point in &self.points {
             let entry = point.entry;
             csv += &format!("{},{},{}", point.leases, point.variant.name(), entry.bytes);
-            for timing in [entry.serialize, entry.deserialize] {
+            for timing in [entry.encode, entry.decode] {
                 for seconds in [timing.min, timing.median, timing.p99] {
                     csv += &format!(",{:.3}", seconds * 1e6);
                 }
@@ -154,8 +154,8 @@ impl Growth {
                 "leases": point.leases,
                 "format": point.variant.name(),
                 "bytes": point.entry.bytes,
-                "serialize_us": micros_json(point.entry.serialize),
-                "deserialize_us": micros_json(point.entry.deserialize),
+                "encode_us": micros_json(point.entry.encode),
+                "decode_us": micros_json(point.entry.decode),
                 "rounds": point.rounds.count,
                 "machine_was_busy": point.rounds.interference.is_some(),
             })
