@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use leasehold_daemon::view::Status;
 use leasehold_test_util::eventually;
@@ -204,6 +205,51 @@ fn rate_is_that_of_the_selected_range() {
     let [hour, day] = ["stored_bytes", "stored_bytes_per_day"]
         .map(|name| number(&sizes, &format!("/summary/{name}")));
     assert_close("bytes per day", 24.0 * hour, &[day]);
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn rate_leaves_out_the_time_in_which_the_cluster_was_stopped() {
+    let folder = folder();
+    let mut rates = Vec::new();
+    for day in ["2027-01-01", "2027-01-03"] {
+        let output = Command::new("faketime")
+            .args([day, env!("CARGO_BIN_EXE_leasehold")])
+            .args(format!("{RUN} --tables 4 --format columnar --for 5m").split(' '))
+            .env("DONT_FAKE_MONOTONIC", "1")
+            .current_dir(folder.path())
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let sizes = json(folder.path(), 0, "sizes --json");
+        rates.push(number(&sizes, "/summary/batches_per_day"));
+    }
+    assert_close("batches per day", 34_560.0, &rates);
+}
+
+#[test]
+fn latest_batch_has_the_size_that_it_would_be_stored_with_although_deltas_keep_old_nodes() {
+    let folder = folder();
+    let folder = folder.path();
+    let scenario = "tables = 4\noperation = [{ at = '10s', every = '20s', do = 'restart-node' }]";
+    fs::write(folder.join("my.toml"), scenario).unwrap();
+    let run = format!("{RUN} my.toml --for 65s --format compact");
+    stdout_of(folder, 0, &format!("{run} --layout full --data whole"));
+    let whole = json(folder, 0, "sizes --data whole --last 1 --json");
+    let stored = number(&whole, "/rows/0/formats/compact/bytes");
+
+    let summary = json(folder, 0, &format!("{run} --layout delta --json"));
+    let sizes = json(folder, 0, "sizes --last 1 --json");
+    let by_table = json(folder, 0, "sizes --by table --json");
+    let compared = json(folder, 0, "compare --steps --data leasehold-data --json");
+    let shown = [
+        number(&summary, "/format_sample/formats/1/bytes"),
+        number(&sizes, "/formats/bytes/compact"),
+        number(&sizes, "/rows/0/formats/compact/bytes"),
+        number(&by_table, "/batch/compact_bytes"),
+        number(&compared, "/compact_bytes"),
+    ];
+    assert_close("latest batch", stored, &shown);
 }
 
 #[test]

@@ -80,6 +80,7 @@ fn sizes_are_read_from_a_directory() {
         "format",
         "formats",
         "is_snapshot",
+        "is_startup",
         "leases",
         "naive_bytes",
         "record_bytes",

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use leasehold_test_util::eventually;
+use leasehold_test_util::{RunningProcess, eventually, send_signal};
 use serde_json::{Value, json};
 
 use crate::check::{folder, json, leasehold, stdout_of, text};
@@ -268,6 +268,7 @@ fn summary_and_sizes_begin_with_the_same_result() {
     let sizes = json(folder.path(), 0, "sizes --json");
     let [naive, stored] =
         ["naive_bytes", "stored_bytes"].map(|name| sizes["summary"][name].as_f64().unwrap());
+    assert!(summary.lines().take(2).eq(table.lines().take(2)), "{table}");
     let result = format!("as compact: {:.0}× smaller than naive", naive / stored);
     for output in [&summary, &table] {
         assert_fits_80_columns(output);
@@ -293,6 +294,61 @@ fn summary_and_sizes_begin_with_the_same_result() {
         cells(&table, "columnar").contains(&"≈") && !cells(&table, "compact").contains(&"≈"),
         "{table}"
     );
+}
+
+#[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
+fn summary_names_all_formats_of_the_run_as_sizes_does() {
+    let folder = folder();
+    let [log, summary] = ["log", "summary"].map(|name| folder.path().join(name));
+    let mut command = program();
+    command
+        .args("run --tables 4 --speed 20 --listen 127.0.0.1:0".split(' '))
+        .current_dir(folder.path())
+        .stdout(fs::File::create(&summary).unwrap())
+        .stderr(fs::File::create(&log).unwrap());
+    let mut process = RunningProcess(command.spawn().unwrap());
+    let url = eventually("the run has started", || {
+        let messages = fs::read_to_string(&log).unwrap();
+        let (_, rest) = messages.split_once("listening on ").ok_or("not yet")?;
+        let (url, _) = rest.split_once('\n').ok_or("not yet")?;
+        Ok::<_, &str>(url.to_owned())
+    });
+    let wait_for = |forms: Value| {
+        eventually("batches are stored", || {
+            let sizes = json(folder.path(), 0, "sizes --json");
+            let is_stored = sizes["summary"]["stored_as"] == forms;
+            is_stored.then_some(()).ok_or("not yet")
+        });
+    };
+    wait_for(json!(["compact"]));
+    ureq::patch(format!("{url}/v1/store"))
+        .send_json(json!({"format": "naive"}))
+        .unwrap();
+    wait_for(json!(["naive", "compact"]));
+    send_signal(process.0.id(), "INT");
+    process.0.wait().unwrap();
+
+    let summary = fs::read_to_string(&summary).unwrap();
+    assert!(summary.contains(" as naive and compact: "), "{summary}");
+    let sizes = stdout_of(folder.path(), 0, "sizes");
+    assert!(sizes.contains(" as naive and compact: "), "{sizes}");
+}
+
+#[test]
+fn summary_as_json_has_the_sums_of_sizes() {
+    for flags in ["--json", "--json --log-format json"] {
+        let folder = folder();
+        let summary = json(folder.path(), 0, &format!("{RUN} {flags}"));
+        let sizes = json(folder.path(), 0, "sizes --json");
+        for field in ["rows", "stored_bytes", "naive_bytes", "stored_as"] {
+            assert_eq!(summary["stored"][field], sizes["summary"][field], "{field}");
+        }
+        assert_eq!(summary["elapsed_ms"], 60_000);
+        assert_eq!([&summary["partitions"], &summary["served"]], [100, 100]);
+        assert_eq!(summary["outages"], 0);
+        assert_eq!(summary["commit_times"]["commits"], sizes["summary"]["rows"]);
+    }
 }
 
 #[test]

@@ -149,6 +149,59 @@ fn each_hour_at_full_speed_has_a_sample_also_when_it_is_merged() {
     }
 }
 
+/// Runs a scenario of 5 minutes, and compares the estimates of each batch with its real sizes.
+fn assert_each_estimate_is_near(operations: &str, cluster: &str) {
+    let store = Arc::new(MemoryStore::new());
+    let scenario = format!("operation = [{operations}]\nretain = '1h'\n{cluster}");
+    run(&open_store(store.clone()), &scenario, Speed::Max, 300);
+    for row in sizes::read(&*store, 0, None, None).unwrap() {
+        let state = records::read(&*store, Some(row.revision)).unwrap().unwrap();
+        let whole = state.batch().clone().normalized();
+        for (format, figures) in Format::COMPARED.into_iter().zip(row.formats.to_array()) {
+            let real = codec::encode(format, &whole).unwrap().len();
+            let error = figures.bytes.unwrap() as f64 / real as f64 - 1.0;
+            assert!(error.abs() <= 0.1, "{scenario}\n{format}: {real}, {row:?}");
+        }
+    }
+}
+
+#[test]
+fn each_estimate_is_near_while_a_cluster_grows_in_each_batch() {
+    let growth = "{ at = '1s', every = '2s', do = 'create-tables' }";
+    assert_each_estimate_is_near(growth, "tables = 1");
+}
+
+#[test]
+fn each_estimate_is_near_while_a_cluster_shrinks() {
+    let drops = "{ at = '20s', every = '5s', do = 'drop-tables' }";
+    assert_each_estimate_is_near(drops, "tables = 60");
+}
+
+#[test]
+fn each_estimate_is_near_during_faults() {
+    let faults = "{ at = '30s', every = '50s', do = 'restart-node' },
+        { at = '2m', do = 'restart-driver' },
+        { at = '3m', do = 'stall-store', for = '20s' },
+        { at = '4m', do = 'crash-node' }";
+    for cluster in ["replicas = 1", "drivers = 2\nbalance = 'count'"] {
+        assert_each_estimate_is_near(faults, &format!("tables = 60\n{cluster}"));
+    }
+}
+
+#[test]
+fn times_are_sampled_again_when_a_cluster_has_grown() {
+    let store = Arc::new(MemoryStore::new());
+    let scenario = "tables = 1\noperation = [{ at = '1s', every = '2s', do = 'create-tables' }]";
+    run(&open_store(store.clone()), scenario, Speed::Max, 300);
+    let mut sampled = 0;
+    for row in sizes::read(&*store, 0, None, None).unwrap() {
+        if row.formats.has_times() {
+            sampled = row.leases;
+        }
+        assert!(row.leases - sampled <= row.leases / 10, "{row:?}");
+    }
+}
+
 #[test]
 fn estimates_are_near_the_sizes_of_the_encoded_batches() {
     let store = Arc::new(MemoryStore::new());

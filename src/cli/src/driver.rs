@@ -168,7 +168,7 @@ impl DriverArgs {
             .runtime
             .spawn(StatisticsPoller::new(nodes, context.command_queue.clone(), polling).run());
         // A real driver logs each warning, so these counts stay empty.
-        context.run(event_loop, view, &RepeatedWarnings::default())
+        context.run(event_loop, view, &RepeatedWarnings::default(), false)
     }
 }
 

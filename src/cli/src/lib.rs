@@ -40,5 +40,6 @@ mod service;
 mod signals;
 mod status_text;
 mod store_bench;
+mod stored_text;
 
 pub use crate::program::main;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::Value;
 use tokio::runtime::Runtime;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
@@ -63,8 +64,17 @@ pub(crate) fn print_summary_text(summary: &str) -> Result<(), CommandError> {
         tracing::info!("{summary}");
         return Ok(());
     }
-    let summary = format!("{summary}\n");
-    output_queue::with_timeout(move || output::print(&summary)).unwrap_or(Ok(()))
+    print_unless_blocked(format!("{summary}\n"))
+}
+
+/// Prints a final summary to standard output as JSON, whatever the format of the log. Gives up if the output is not read.
+pub(crate) fn print_summary_json(summary: &Value) -> Result<(), CommandError> {
+    output_queue::flush();
+    print_unless_blocked(format!("{summary:#}\n"))
+}
+
+fn print_unless_blocked(text: String) -> Result<(), CommandError> {
+    output_queue::with_timeout(move || output::print(&text)).unwrap_or(Ok(()))
 }
 
 /// Flags of commands that write a log.

@@ -84,6 +84,9 @@ pub(crate) struct Run {
     /// what is created and dropped
     #[arg(long)]
     change_cluster: bool,
+    /// Print the final summary as JSON
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     service: ServiceArgs,
 }
@@ -165,7 +168,7 @@ impl Run {
         let (event_loop, view) = self
             .service
             .event_loop(&context, recovered, "run", self.speed, run_for)?;
-        context.run(event_loop, view, &repeated)
+        context.run(event_loop, view, &repeated, self.json)
     }
 
     fn plan(

@@ -255,12 +255,13 @@ impl ServiceContext {
     }
 
     /// Runs the event loop on its own thread, and the server on the runtime, until a signal or the
-    /// end of the event loop. Then prints a summary, with the counts of the `repeated` warnings.
+    /// end of the event loop. Then prints the counts of the `repeated` warnings, and a summary as text or as JSON.
     pub(crate) fn run(
         self,
         mut event_loop: EventLoop,
         view: Arc<View>,
         repeated: &RepeatedWarnings,
+        json: bool,
     ) -> Result<(), CommandError> {
         let Self {
             runtime,
@@ -339,7 +340,13 @@ impl ServiceContext {
         }
         result?;
         sampler.finish();
-        live::print_summary_text(&status_text::summary(&view.status()))
+        let status = view.status();
+        let stored = view.size_summary();
+        if json {
+            live::print_summary_json(&status_text::summary_json(&status, &stored))
+        } else {
+            live::print_summary_text(&status_text::summary(&status, &stored))
+        }
     }
 }
 

@@ -5,11 +5,14 @@ use std::time::Duration;
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::view::{FormatMeasurement, FormatSample, Status};
 use leasehold_metadata::catalog::settings::Layout;
+use leasehold_metadata::records::sizes::SizeSummary;
+use serde_json::{Value, json};
 
 use crate::output::{
     Table, against_naive, bytes, count, counted, decimal, factor, misread_warning, rounded_micros,
     short_duration, wrapped_text,
 };
+use crate::stored_text::describe_stored;
 
 /// Width of the progress bar, characters.
 const BAR_WIDTH: usize = 20;
@@ -158,10 +161,10 @@ fn elapsed(status: &Status) -> String {
 }
 
 /// The totals of a run, for its end.
-pub(crate) fn summary(status: &Status) -> String {
+pub(crate) fn summary(status: &Status, stored: &SizeSummary) -> String {
     format!(
         "{}\n\nThe run covered {} of cluster time{}.\nIt ended with {} of {} served.{}{}{}{}",
-        describe_result(status),
+        describe_result(stored),
         elapsed(status),
         describe_real_time(status),
         count(status.served),
@@ -176,22 +179,32 @@ pub(crate) fn summary(status: &Status) -> String {
     )
 }
 
-fn describe_result(status: &Status) -> String {
-    if status.total_stored_bytes == 0 {
+/// The figures of the [`summary`], for `--json`. `stored` has the fields of `summary` in `sizes --json`.
+pub(crate) fn summary_json(status: &Status, stored: &SizeSummary) -> Value {
+    json!({
+        "stored": stored,
+        "elapsed_ms": status.elapsed_ms,
+        "real_us": status.real_us,
+        "tables": status.tables,
+        "partitions": status.groups,
+        "served": status.served,
+        "outages": status.outages + status.open_outages,
+        "open_outages": status.open_outages,
+        "longest_outage_ms": longest_outage_ms(status),
+        "misread_batches": status.misread_batches,
+        "format_sample": status.format_sample,
+        "commit_times": status.commit_times,
+    })
+}
+
+fn describe_result(stored: &SizeSummary) -> String {
+    if stored.rows == 0 {
         return "No batch was stored.".to_owned();
     }
-    let deltas = if has_deltas(status) {
-        " with deltas"
-    } else {
-        ""
-    };
     format!(
-        "Stored {} as {}{deltas}: {}.\nIn the naive format, the {} would have taken {}.",
-        bytes(status.total_stored_bytes as f64),
-        status.format,
-        against_naive(status.total_stored_bytes, status.total_naive_bytes),
-        counted(status.batches, "batch"),
-        bytes(status.total_naive_bytes as f64),
+        "{}\nIn the naive format, these batches would have taken {}.",
+        describe_stored(stored),
+        bytes(stored.naive_bytes as f64),
     )
 }
 
@@ -207,11 +220,17 @@ fn describe_real_time(status: &Status) -> String {
     )
 }
 
+/// The longest outage, which may still be going on, milliseconds.
+fn longest_outage_ms(status: &Status) -> u64 {
+    let present = status.outage.filter(|outage| outage.to.is_none());
+    let longest = present.map_or(0, |outage| outage.longest_ms);
+    status.longest_outage_ms.max(longest)
+}
+
 /// Number of outages and the longest time without a server, or that there was no outage.
 fn describe_outages(status: &Status) -> String {
     let present = status.outage.filter(|outage| outage.to.is_none());
-    let longest = present.map_or(0, |outage| outage.longest_ms);
-    let longest = status.longest_outage_ms.max(longest);
+    let longest = longest_outage_ms(status);
     match (status.outages + status.open_outages, status.outage) {
         // A planned move, or an outage that is not certain yet.
         (0, Some(period)) => format!(
@@ -335,13 +354,20 @@ mod tests {
             }),
             ..Status::default()
         };
-        for text in [detail_lines(&status, None, 12), summary(&status)] {
+        let stored = SizeSummary {
+            rows: status.batches,
+            stored_as: vec!["columnar".to_owned(), "delta".to_owned()],
+            stored_bytes: status.total_stored_bytes,
+            naive_bytes: status.total_naive_bytes,
+            ..SizeSummary::default()
+        };
+        for text in [detail_lines(&status, None, 12), summary(&status, &stored)] {
             output::assert_fits_80_columns(&text);
             let commit = "123 µs to encode and 4.6 ms to store without fsync";
             assert!(text.contains(commit) && text.contains("best of"), "{text}");
             let first = text.lines().next().unwrap();
             assert!(
-                first.contains("100.00 MB") && first.contains("1,780,000× smaller"),
+                text.contains("100.00 MB") && first.contains("1,780,000× smaller"),
                 "{text}"
             );
         }

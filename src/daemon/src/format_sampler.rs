@@ -1,7 +1,7 @@
 //! [`FormatSampler`]: encodes and decodes the present leases in three formats, from time to time.
 //!
 //! The sampler has its own thread, and reads only the [`View`]. So it can't delay a driver or change a trace.
-//! `SampleRecorder` puts samples into the size records, where they outlast the process.
+//! `SampleRecorder` puts the times of some samples into the size records, where they outlast the process.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -106,7 +106,9 @@ fn pause_after(sample_time: Duration) -> Duration {
 }
 
 fn sample(update: &LeaseUpdate) -> FormatSample {
-    let measurements = Format::COMPARED.map(|format| measure(format, &update.batch, MAX_ROUNDS));
+    // After deltas, the dictionary can have nodes that a whole batch would leave out.
+    let batch = update.batch.clone().normalized();
+    let measurements = Format::COMPARED.map(|format| measure(format, &batch, MAX_ROUNDS));
     FormatSample {
         time: update.time.physical(),
         revision: update.revision,

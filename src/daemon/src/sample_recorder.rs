@@ -1,12 +1,12 @@
-//! `SampleRecorder`: adds the sizes and times of three formats to the size records that this process stores.
+//! `SampleRecorder`: adds the times of three formats to some of the size records that this process stores.
 //!
-//! A sample is part of a size record, and not a write of its own. So it creates no revision, and no driver notices it.
+//! The times are part of a size record, and not a write of their own. So they create no revision, and no driver notices them.
 
 use std::sync::Arc;
 
 use leasehold_format::codec::Format;
 use leasehold_metadata::records::request::BatchWrite;
-use leasehold_metadata::records::sizes::{ComparedFormats, FormatFigures, SampleSchedule};
+use leasehold_metadata::records::sizes::{ComparedFormats, FormatFigures};
 use leasehold_metastorage::store::Revision;
 
 use crate::clock::Speed;
@@ -16,6 +16,12 @@ use crate::view::{FormatMeasurement, View};
 /// Above this speed, the samples of the thread would be minutes of cluster time apart.
 const MAX_SPEED_FOR_THREAD: f64 = 25.0;
 
+/// The first round warms the caches. Each further round would slow a simulation by more than 1 %.
+const ROUNDS_IN_EVENT_LOOP: u32 = 2;
+
+/// The pause after the first sample of a cluster with a new size, milliseconds. It then doubles with each sample.
+const FIRST_PAUSE_MS: u64 = 5_000;
+
 /// Where the samples are taken.
 enum SampleSource {
     /// On the thread of the `FormatSampler`, which puts the latest one into this view. It delays no renewal.
@@ -24,83 +30,91 @@ enum SampleSource {
     EventLoop,
 }
 
-/// The first round warms the caches. Each further round would slow a simulation by more than 1 %.
-const ROUNDS_IN_EVENT_LOOP: u32 = 2;
+impl SampleSource {
+    /// Each interval of this length that has a batch gets a sample, milliseconds of cluster time.
+    const fn interval_ms(&self) -> u64 {
+        match self {
+            Self::Thread(_) => 60_000,
+            Self::EventLoop => 3_600_000,
+        }
+    }
+}
 
-/// Estimates the sizes of each batch from the latest sample, and adds the times of that sample to some of the batches.
+/// Chooses the size records that get times, and finds a sample for them.
 pub(crate) struct SampleRecorder {
     source: SampleSource,
-    schedule: SampleSchedule,
-    sample: ComparedFormats,
-    sampled_leases: u64,
-    /// The revision of the last sample that was taken from the view.
-    sampled_revision: Option<Revision>,
-    /// Whether the next stored row gets the times of the sample.
-    are_times_due: bool,
+    last: Option<RecordedSample>,
+}
+
+/// The latest sample that was added to a size record.
+#[derive(Clone, Copy)]
+struct RecordedSample {
+    /// Time of that record, milliseconds since the Unix epoch.
+    time: u64,
+    leases: u64,
+    /// The revision of the sampled batch, if the sample is from the thread.
+    revision: Option<Revision>,
+    /// The time until the next sample, milliseconds.
+    pause_ms: u64,
 }
 
 impl SampleRecorder {
     pub(crate) fn new(view: Arc<View>, speed: Speed) -> Self {
-        let (source, schedule) = match speed {
-            Speed::Times(factor) if factor <= MAX_SPEED_FOR_THREAD => {
-                (SampleSource::Thread(view), SampleSchedule::each_minute())
-            }
-            _ => (SampleSource::EventLoop, SampleSchedule::each_hour()),
+        let source = match speed {
+            Speed::Times(factor) if factor <= MAX_SPEED_FOR_THREAD => SampleSource::Thread(view),
+            _ => SampleSource::EventLoop,
         };
-        Self {
-            source,
-            schedule,
-            sample: ComparedFormats::default(),
-            sampled_leases: 0,
-            sampled_revision: None,
-            are_times_due: false,
-        }
+        Self { source, last: None }
     }
 
-    /// The figures for the size record of a write.
-    pub(crate) fn figures_for(&mut self, write: &BatchWrite) -> ComparedFormats {
-        let leases = write.batch.len();
-        let is_due = self
-            .schedule
-            .on_batch(write.time.physical(), write.cause, leases);
-        self.are_times_due |= is_due;
-        if let SampleSource::Thread(view) = &self.source {
-            if let Some(sample) = view.format_sample()
-                && self.sampled_revision != Some(sample.revision)
-            {
-                self.sampled_revision = Some(sample.revision);
-                self.set_sample(sample.leases, &sample.formats);
+    /// The times for the size record of a write, without sizes. Most records get none.
+    pub(crate) fn times_for(&mut self, write: &BatchWrite) -> Option<ComparedFormats> {
+        let time = write.time.physical();
+        let leases = write.batch.len() as u64;
+        let interval_ms = self.source.interval_ms();
+        let mut pause_ms = FIRST_PAUSE_MS;
+        if let Some(last) = self.last.filter(|last| is_similar(last.leases, leases)) {
+            let is_new_interval = time / interval_ms != last.time / interval_ms;
+            if time < last.time + last.pause_ms && !is_new_interval {
+                return None;
             }
-        } else if is_due {
-            let measurements =
-                Format::COMPARED.map(|format| measure(format, &write.batch, ROUNDS_IN_EVENT_LOOP));
-            self.set_sample(leases as u64, &measurements);
+            pause_ms = (2 * last.pause_ms).min(interval_ms);
         }
-        let figures = self.sample.scaled(self.sampled_leases, leases as u64);
-        if self.are_times_due {
-            figures
-        } else {
-            figures.without_times()
-        }
-    }
-
-    /// Takes the figures of a row that was stored.
-    pub(crate) fn on_stored(&mut self, figures: &ComparedFormats) {
-        if figures.has_times() {
-            self.are_times_due = false;
-            // Times that were stored twice would count twice in the means.
-            self.sample = self.sample.without_times();
-        }
-    }
-
-    fn set_sample(&mut self, leases: u64, measurements: &[FormatMeasurement; 3]) {
-        let figures = measurements.each_ref().map(|measurement| FormatFigures {
-            bytes: measurement.bytes,
-            is_estimate: false,
-            encode_us: measurement.encode_us,
-            decode_us: measurement.decode_us,
+        let (measurements, revision) = match &self.source {
+            SampleSource::Thread(view) => {
+                let sample = view.format_sample()?;
+                let revision = Some(sample.revision);
+                // Times that were stored twice would count twice in the means.
+                let is_recorded = self.last.is_some_and(|last| last.revision == revision);
+                if is_recorded || !is_similar(sample.leases, leases) {
+                    return None;
+                }
+                (sample.formats, revision)
+            }
+            SampleSource::EventLoop => {
+                let measure = |format| measure(format, &write.batch, ROUNDS_IN_EVENT_LOOP);
+                (Format::COMPARED.map(measure), None)
+            }
+        };
+        self.last = Some(RecordedSample {
+            time,
+            leases,
+            revision,
+            pause_ms,
         });
-        self.sample = figures.into();
-        self.sampled_leases = leases;
+        Some(measurements.map(times_of).into())
+    }
+}
+
+/// Whether the times of a batch with `sampled` leases can stand for a batch with `leases`. They may differ by a tenth.
+const fn is_similar(sampled: u64, leases: u64) -> bool {
+    sampled.abs_diff(leases) <= leases / 10
+}
+
+fn times_of(measurement: FormatMeasurement) -> FormatFigures {
+    FormatFigures {
+        encode_us: measurement.encode_us,
+        decode_us: measurement.decode_us,
+        ..FormatFigures::default()
     }
 }

@@ -13,8 +13,8 @@ use leasehold_embed::clock::monotonic as now;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_metadata::outages::{OutageProgress, OutageRecord};
 use leasehold_metadata::records::cluster::RECORD_KEY;
-use leasehold_metadata::records::request::{StoreReply, StoreRequest};
-use leasehold_metadata::records::sizes::{ComparedFormats, UnrecordedBytes};
+use leasehold_metadata::records::request::{BatchWrite, StoreReply, StoreRequest};
+use leasehold_metadata::records::sizes::{ComparedFormats, SizeEstimator, UnrecordedBytes};
 use leasehold_metadata::records::watch::{WatchDecoder, WatchedRevision};
 use leasehold_metadata::records::{self, ReadError, SizeRecord, StoredState, outages, size_key};
 use leasehold_metastorage::faulty::{FaultyStore, StoreFaults};
@@ -97,6 +97,10 @@ pub(crate) struct StoreClient {
     threads: Option<Threads>,
     history_pins: HistoryPins,
     samples: SampleRecorder,
+    /// The calls that write a batch use it, so that the event loop does not wait for a sample.
+    size_estimator: Arc<Mutex<SizeEstimator>>,
+    /// Whether this process has stored a renewal.
+    has_renewed: bool,
     /// The stored bytes that no size record includes yet. The watch counts them.
     unrecorded: Arc<Mutex<UnrecordedBytes>>,
     /// Drivers' requests that are running on threads.
@@ -220,6 +224,8 @@ impl StoreClient {
         Ok(Self {
             store,
             samples,
+            size_estimator: Arc::default(),
+            has_renewed: false,
             unrecorded: Arc::clone(&watcher.unrecorded),
             watcher: Some(watcher),
             threads: None,
@@ -287,11 +293,13 @@ impl StoreClient {
             });
         }
         let additions = match &call.request {
-            StoreRequest::Write(write) => RowAdditions {
-                formats: self.samples.figures_for(write),
+            StoreRequest::Write(write) => Some(RowAdditions {
+                size_estimator: Arc::clone(&self.size_estimator),
+                times: self.samples.times_for(write),
                 unrecorded_bytes: lock(&self.unrecorded).for_write(write),
-            },
-            _ => RowAdditions::default(),
+                is_startup: !self.has_renewed,
+            }),
+            _ => None,
         };
         self.run(StoreEvent::CallCompleted, |store| {
             execute_call(store, call, additions)
@@ -360,7 +368,7 @@ impl StoreClient {
         let revision = write.row.revision;
         let mut stored = Vec::new();
         if write.is_stored() {
-            self.samples.on_stored(&write.row.formats);
+            self.has_renewed |= write.is_renewal;
             write.stored_at = Some(ReplyTime {
                 real: now(),
                 cluster_ms: time,
@@ -483,34 +491,50 @@ fn is_optional(request: &StoreRequest) -> bool {
 }
 
 /// What this process adds to the size record of a batch.
-#[derive(Default)]
 struct RowAdditions {
-    formats: ComparedFormats,
+    size_estimator: Arc<Mutex<SizeEstimator>>,
+    times: Option<ComparedFormats>,
     unrecorded_bytes: u64,
+    is_startup: bool,
 }
 
-fn lock(unrecorded: &Mutex<UnrecordedBytes>) -> MutexGuard<'_, UnrecordedBytes> {
-    unrecorded.lock().unwrap_or_else(PoisonError::into_inner)
+impl RowAdditions {
+    /// Completes the size record of a write. After many changes, this encodes the whole batch in two formats.
+    fn add_to(&self, row: &mut SizeRecord, write: &BatchWrite) {
+        let mut estimator = lock(&self.size_estimator);
+        // Another driver may have stored the batches before the first one of an epoch.
+        if write.previous_time.is_none() {
+            estimator.reset();
+        }
+        let mut formats = estimator.estimate(&write.batch, write.cause.changed());
+        if let Some(times) = self.times {
+            formats.set_times(times);
+        }
+        row.set_formats(formats);
+        row.add_bookkeeping(self.unrecorded_bytes);
+        row.is_startup = self.is_startup;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn execute_call(
     store: &dyn Metastorage,
     call: StoreCall,
-    additions: RowAdditions,
+    additions: Option<RowAdditions>,
 ) -> Box<CompletedCall> {
     let id = call.call_id();
     let is_optional = is_optional(&call.request);
     let (mut write, mut encoded) = (None, None);
-    if let StoreRequest::Write(batch) = &call.request {
+    if let (StoreRequest::Write(batch), Some(additions)) = (&call.request, additions) {
         let began = now();
         encoded = records::encode(batch).ok();
         let encode_time = began.elapsed();
         let row = match &mut encoded {
             Some(encoded) => {
-                encoded.size_record.set_formats(additions.formats);
-                encoded
-                    .size_record
-                    .add_bookkeeping(additions.unrecorded_bytes);
+                additions.add_to(&mut encoded.size_record, batch);
                 encoded.size_record.clone()
             }
             None => SizeRecord::of(batch, batch.format, 0),

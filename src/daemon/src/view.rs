@@ -18,6 +18,7 @@ use leasehold_metadata::catalog::settings::StoreSettings;
 use leasehold_metadata::catalog::tables::Tables;
 use leasehold_metadata::outages::{Outage, OutageRecord};
 use leasehold_metadata::records::SizeRecord;
+use leasehold_metadata::records::sizes::{SizeSummary, SizeSums};
 use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
 use leasehold_sketch::statistics::KeySnapshot;
 use parking_lot::{Mutex, RwLock};
@@ -66,6 +67,8 @@ pub struct View {
     tables: RwLock<Tables>,
     settings: RwLock<Arc<ProcessSettings>>,
     renewals: RwLock<VecDeque<Renewal>>,
+    /// The sums of the batches that were stored since this process started.
+    sizes: RwLock<SizeSums>,
     timeline: RwLock<Timeline>,
     open_outages: RwLock<Vec<Arc<OutageRecord>>>,
     exchange: RwLock<Arc<Exchange>>,
@@ -139,6 +142,7 @@ impl View {
             tables: RwLock::default(),
             settings: RwLock::default(),
             renewals: RwLock::default(),
+            sizes: RwLock::default(),
             timeline: RwLock::default(),
             open_outages: RwLock::default(),
             exchange: RwLock::default(),
@@ -257,6 +261,16 @@ impl View {
             renewals.pop_front();
         }
         renewals.push_back(renewal);
+    }
+
+    /// The sizes of the batches that were stored since this process started.
+    pub fn size_summary(&self) -> SizeSummary {
+        SizeSummary::from(&*self.sizes.read())
+    }
+
+    /// Adds the size record of a stored batch.
+    pub(crate) fn add_size_record(&self, row: &SizeRecord) {
+        self.sizes.write().append(&row.into());
     }
 
     /// The latest sample of the formats.

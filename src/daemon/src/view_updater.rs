@@ -521,6 +521,7 @@ impl ViewUpdater {
                 margin_ms = renewal.map(|renewal| renewal.margin_ms),
                 "batch stored"
             );
+            self.view.add_size_record(&row);
             self.view.update_status(|status| {
                 status.record_bytes = row.record_bytes;
                 status.naive_bytes = row.naive_bytes;

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_format::codec::breakdown::count_gaps;
 use leasehold_format::codec::record::encode_record;
-use leasehold_format::codec::{self, Decoded, Format, naive_size};
+use leasehold_format::codec::{Decoded, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_metadata::catalog::tables::MAX_GROUPS;
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
-use leasehold_metadata::records::sizes::{ComparedFormats, SampleSchedule};
+use leasehold_metadata::records::sizes::SizeEstimator;
 use leasehold_metadata::records::{
     BATCH_KEY, HEARTBEAT_BYTES, HEARTBEAT_KEY, SizeRecord, encode_time, size_key,
 };
@@ -30,10 +28,7 @@ pub(crate) struct History {
     batches: Option<ImportedBatches>,
     /// Groups whose first lease is not accepted yet.
     new_groups: GroupSet,
-    sample_schedule: SampleSchedule,
-    /// The sizes of the last sampled batch. An import measures no times.
-    sample: ComparedFormats,
-    sampled_leases: u64,
+    sizes: SizeEstimator,
 }
 
 /// What is known of at least one stored batch.
@@ -57,9 +52,7 @@ impl History {
             time: HybridTimestamp::MIN,
             batches: None,
             new_groups: GroupSet::default(),
-            sample_schedule: SampleSchedule::each_minute(),
-            sample: ComparedFormats::default(),
-            sampled_leases: 0,
+            sizes: SizeEstimator::default(),
         })
     }
 
@@ -123,7 +116,7 @@ impl History {
         let bytes = record.len() as u64;
         let mut row = SizeRecord::new(self.time, cause, kind, batch.len(), bytes, naive_bytes);
         row.revision = revision;
-        row.set_formats(self.estimate_sizes(&batch, cause));
+        row.set_formats(self.sizes.estimate(&batch, cause.changed()));
         if let Some(batches) = &self.batches {
             let heartbeats = revision.saturating_sub(batches.last.revision + 1);
             row.add_bookkeeping(heartbeats * HEARTBEAT_BYTES as u64);
@@ -154,25 +147,6 @@ impl History {
         let size_record = new_entry(revision, size_key(self.time), row_value.into());
         self.writer
             .append(revision, vec![snapshot, size_record, self.heartbeat()])
-    }
-
-    /// Estimates the sizes of the next batch in `compact` and `columnar`. Encoding each batch would slow the import.
-    fn estimate_sizes(&mut self, batch: &LeaseBatch, cause: WriteCause) -> ComparedFormats {
-        if self
-            .sample_schedule
-            .on_batch(self.time.physical(), cause, batch.len())
-        {
-            let size = |format| Some(codec::encode(format, batch).ok()?.len() as u64);
-            // `compact` has a byte for each missing partition, so a single lease can take hundreds of megabytes.
-            self.sample.compact.bytes = if count_gaps(batch) as u64 > MAX_GROUPS {
-                None
-            } else {
-                size(Format::Compact)
-            };
-            self.sample.columnar.bytes = size(Format::Columnar);
-            self.sampled_leases = batch.len() as u64;
-        }
-        self.sample.scaled(self.sampled_leases, batch.len() as u64)
     }
 
     fn heartbeat(&self) -> Entry {

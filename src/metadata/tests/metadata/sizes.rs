@@ -117,6 +117,7 @@ fn arbitrary_rows() -> impl Strategy<Value = Vec<SizeRecord>> {
             };
             row.set_formats([figures; 3].into());
             row.add_bookkeeping(gap % 200);
+            row.is_startup = gap % 5 == 0;
             row
         });
         rows.collect()

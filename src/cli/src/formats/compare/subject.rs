@@ -164,7 +164,8 @@ impl SubjectArgs {
             }
         };
         live::abort_on_signal()?;
-        Ok(Some((Subject::new(name, batch)?, basis)))
+        // After deltas, the dictionary can have nodes that a whole batch would leave out.
+        Ok(Some((Subject::new(name, batch.normalized())?, basis)))
     }
 
     fn generate(&self, cluster: &ClusterShape) -> Result<LeaseBatch, CommandError> {

@@ -39,16 +39,21 @@ const MAX_ROWS_OF_ALL: u64 = 100;
 /// itself.
 ///
 /// The first line compares everything that was stored with the naive format. The first table shows how large the
-/// batches would be if each were stored whole as naive, compact or columnar, and how long a batch takes to write
-/// and to read. The second table shows the sizes over time, including earlier runs.
+/// batches would be if each were stored whole as naive, compact or columnar, and how long the average batch takes
+/// to encode and to decode. The second table shows the sizes over time, including earlier runs.
 ///
 /// "Stored" counts all keys and values that were written up to the last batch. Besides the batches and their
 /// headers, these are heartbeats, outages, settings and the size records from which this report is made. More than
 /// that is written to the disk, because a store adds indexes and rewrites pages.
 ///
-/// A size marked ≈ is estimated from samples, because the batches were not stored whole in that format. The times
-/// are the means of these samples. A run takes a sample about once a minute. Above --speed 25, it takes at least
-/// one in each simulated hour.
+/// A size marked ≈ is estimated, because the batches were not stored whole in that format. A sample of the real size
+/// is taken whenever changes or the age of the leases may have moved it by 5 %.
+///
+/// "Per day" is the mean rate of the selected range. It leaves out the times in which the cluster was stopped, and
+/// the batches up to the first renewal after each start. It is no forecast: for that, use `leasehold plan`.
+///
+/// The times don't include the store. They are means of samples, and each sample is the best of up to five rounds.
+/// A run takes one about once a minute. Above --speed 25, it takes at least one in each simulated hour.
 ///
 /// The sizes of single batches are kept for a day, and are then merged into sums of 10 minutes. To keep them
 /// longer, set retain-sizes in the cluster's --config file.

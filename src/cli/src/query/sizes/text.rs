@@ -12,9 +12,10 @@ use leasehold_metadata::records::sizes::{
 };
 
 use crate::output::{
-    Table, against_naive, bytes, count, counted, decimal, renewals_among_them, rounded_micros,
-    short_duration, table, utc, utc_seconds, wrapped_text,
+    Table, bytes, count, counted, decimal, renewals_among_them, rounded_micros, short_duration,
+    table, utc, utc_seconds, wrapped_text,
 };
+use crate::stored_text::describe_stored;
 
 const LINE_WIDTH: usize = 80;
 
@@ -171,7 +172,7 @@ struct FormatRow {
     decode: String,
 }
 
-/// Writes the headline and the table of formats for at least one batch, in at most 9 lines.
+/// Writes the headline and the table of formats for at least one batch, in about 11 lines.
 pub(super) fn write_result(
     out: &mut impl Write,
     summary: &SizeSummary,
@@ -200,13 +201,7 @@ pub(super) fn write_result(
     });
     let has_times = summary.formats.has_times();
     let range = format!("in {}", period(summary));
-    writeln!(out, "{}", headline(summary))?;
-    writeln!(
-        out,
-        "{} in all, including {} for keys and bookkeeping\n",
-        size(summary.stored_bytes),
-        size(summary.bookkeeping_bytes)
-    )?;
+    writeln!(out, "{}\n", describe_stored(summary))?;
     Table::of(&rows)
         .left("", |row| row.name.to_owned())
         .right("latest batch", |row| row.latest.clone())
@@ -219,28 +214,39 @@ pub(super) fn write_result(
         .right("decode", |row| row.decode.clone())
         .only_if(has_times)
         .write(out)?;
+    write_method(out, summary)
+}
+
+/// Says how the figures in the table of formats were found.
+fn write_method(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
     writeln!(
         out,
-        "The first three rows show the sizes if every batch were stored whole.\nA size marked ≈ is estimated from samples."
-    )
+        "The first three rows assume whole batches. ≈ marks an estimate from samples."
+    )?;
+    if let Some(period_ms) = summary.rate_period_ms {
+        writeln!(
+            out,
+            "Per day is the mean of the {} in which the cluster was up and running.",
+            rounded_duration(period_ms)
+        )?;
+    }
+    if summary.formats.has_times() {
+        writeln!(
+            out,
+            "Times are of the codecs alone: means of samples, each the best of a few rounds."
+        )?;
+    }
+    Ok(())
 }
 
-fn headline(summary: &SizeSummary) -> String {
-    let forms: Vec<_> = summary.stored_as.iter().map(String::as_str).collect();
-    let form = match forms[..] {
-        ["delta"] => "as deltas".to_owned(),
-        [format] => format!("as {format}"),
-        [format, "delta"] => format!("as {format} with deltas"),
-        _ => "in several formats".to_owned(),
-    };
-    let saving = against_naive(summary.stored_bytes, summary.naive_bytes);
-    format!("{} stored {form}: {saving}", counted(summary.rows, "batch"))
-}
-
-/// The time from the first batch to the last. It is rounded, so that the batches of an hour show `1h`.
+/// The time from the first batch to the last.
 fn period(summary: &SizeSummary) -> String {
     let times = summary.first_time.zip(summary.last_time);
-    let millis = times.map_or(0, |(first, last)| last.saturating_sub(first));
+    rounded_duration(times.map_or(0, |(first, last)| last.saturating_sub(first)))
+}
+
+/// A duration that is rounded so that the batches of an hour show `1h`.
+fn rounded_duration(millis: u64) -> String {
     let unit = match millis {
         ..1_000 => 1,
         1_000..570_000 => 1_000,

@@ -265,8 +265,9 @@ pub struct Formats {
 }
 
 impl Formats {
-    /// Encodes a batch in each format.
+    /// Encodes a batch in each format, as a driver would store it whole.
     pub fn of(revision: u64, batch: &LeaseBatch) -> Self {
+        let batch = &batch.clone().normalized();
         let size = |format| match format {
             Format::Naive => Some(codec::naive_size(batch) as u64),
             _ => Some(codec::encode(format, batch).ok()?.len() as u64),

@@ -173,7 +173,7 @@ fn read_as_compact(
     {
         return Ok(record.payload.to_vec());
     }
-    codec::encode(Format::Compact, state.batch())
+    codec::encode(Format::Compact, &state.batch().clone().normalized())
         .map_err(|error| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))
 }
 

@@ -25,10 +25,11 @@ pub struct FormatFigures {
     pub bytes: Option<u64>,
     /// Whether the size is estimated from samples. It is exact for batches that were stored whole in this format.
     pub is_estimate: bool,
-    /// Time to encode one batch, microseconds: the mean of the samples. Absent if there is no sample.
+    /// Time to encode the average batch, microseconds, without a store. It is the mean of the samples, scaled to the
+    /// size of that batch. Absent if there is no sample.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encode_us: Option<f64>,
-    /// Time to decode one batch, microseconds: the mean of the samples. Absent if there is no sample.
+    /// Time to decode the average batch, microseconds. It is calculated like `encode_us`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decode_us: Option<f64>,
 }
@@ -46,29 +47,13 @@ impl ComparedFormats {
             .any(|figures| figures.encode_us.is_some())
     }
 
-    /// Estimates the sizes of a batch of `leases` from these figures, which are those of a batch of `sampled_leases`. The
-    /// times stay as they are.
-    #[must_use]
-    pub fn scaled(self, sampled_leases: u64, leases: u64) -> Self {
-        Self::from(self.to_array().map(|figures| {
-            FormatFigures {
-                bytes: figures
-                    .bytes
-                    .and_then(|bytes| scale(bytes, leases, sampled_leases)),
-                is_estimate: true,
-                ..figures
-            }
-        }))
-    }
-
-    /// Only the sizes.
-    #[must_use]
-    pub fn without_times(self) -> Self {
-        Self::from(self.to_array().map(|figures| FormatFigures {
-            encode_us: None,
-            decode_us: None,
-            ..figures
-        }))
+    /// Takes the times of `sample`, and keeps the sizes.
+    pub fn set_times(&mut self, sample: Self) {
+        let own = [&mut self.naive, &mut self.compact, &mut self.columnar];
+        for (figures, sampled) in own.into_iter().zip(sample.to_array()) {
+            figures.encode_us = sampled.encode_us;
+            figures.decode_us = sampled.decode_us;
+        }
     }
 }
 
@@ -83,7 +68,7 @@ impl From<[FormatFigures; 3]> for ComparedFormats {
 }
 
 /// `number` times `numerator` divided by `denominator`; `None` if the denominator is 0.
-fn scale(number: u64, numerator: u64, denominator: u64) -> Option<u64> {
+pub(super) fn scale(number: u64, numerator: u64, denominator: u64) -> Option<u64> {
     let scaled = (u128::from(number) * u128::from(numerator)).checked_div(denominator.into())?;
     Some(u64::try_from(scaled).unwrap_or(u64::MAX))
 }
@@ -109,8 +94,8 @@ pub(super) struct FormatSums {
     pub unknown_naive_bytes: u64,
     /// Number of estimated sizes.
     pub estimates: u64,
-    /// Number of rows with times.
-    pub samples: u64,
+    /// The size in the naive format of the batches whose rows have times. It is 0 only if there are none.
+    pub sampled_naive_bytes: u64,
     /// The sum of their times to encode, in the unit of [`encode_micros`].
     pub encode_time: u64,
     /// The sum of their times to decode, in the same unit.
@@ -128,7 +113,11 @@ impl FormatSums {
                 naive_bytes
             },
             estimates: figures.is_estimate.into(),
-            samples: figures.encode_us.is_some().into(),
+            sampled_naive_bytes: if figures.encode_us.is_some() {
+                naive_bytes.max(1)
+            } else {
+                0
+            },
             encode_time: encode_micros(figures.encode_us).into(),
             decode_time: encode_micros(figures.decode_us).into(),
         }
@@ -140,17 +129,23 @@ impl FormatSums {
             .unknown_naive_bytes
             .saturating_add(later.unknown_naive_bytes);
         self.estimates = self.estimates.saturating_add(later.estimates);
-        self.samples = self.samples.saturating_add(later.samples);
+        self.sampled_naive_bytes = self
+            .sampled_naive_bytes
+            .saturating_add(later.sampled_naive_bytes);
         self.encode_time = self.encode_time.saturating_add(later.encode_time);
         self.decode_time = self.decode_time.saturating_add(later.decode_time);
     }
 
-    /// The figures of batches that have `naive_bytes` in the naive format together. Batches without a size are assumed to save
-    /// as much as the others.
-    pub(super) fn figures(&self, naive_bytes: u64) -> FormatFigures {
+    /// The figures of a number of `batches` that have `naive_bytes` in the naive format together. Batches without a size are
+    /// assumed to save as much as the others.
+    pub(super) fn figures(&self, batches: u64, naive_bytes: u64) -> FormatFigures {
         let known_naive_bytes = naive_bytes.saturating_sub(self.unknown_naive_bytes);
         let bytes = scale(self.bytes, naive_bytes, known_naive_bytes);
-        let mean = |sum: u64| decode_micros(sum.checked_div(self.samples)?);
+        // Samples are more frequent while a cluster grows, so their plain mean would be that of too small a batch.
+        let mean = |sum: u64| {
+            let time_of_all = scale(sum, naive_bytes, self.sampled_naive_bytes)?;
+            decode_micros(time_of_all.checked_div(batches)?)
+        };
         FormatFigures {
             bytes,
             is_estimate: bytes.is_some() && (self.estimates > 0 || self.unknown_naive_bytes > 0),
@@ -165,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batch_without_a_size_makes_the_sum_an_estimate() {
+    fn batch_without_figures_is_estimated_in_proportion_to_its_naive_size() {
         let exact = FormatFigures {
             bytes: Some(10),
             is_estimate: false,
@@ -173,16 +168,17 @@ mod tests {
             decode_us: Some(2.5),
         };
         let mut sums = FormatSums::of(exact, 100);
-        assert_eq!(sums.figures(100), exact);
+        assert_eq!(sums.figures(1, 100), exact);
 
         let unknown = FormatSums::of(FormatFigures::default(), 300);
-        assert_eq!(unknown.figures(300), FormatFigures::default());
+        assert_eq!(unknown.figures(1, 300), FormatFigures::default());
         sums.append(&unknown);
         let expected = FormatFigures {
             bytes: Some(40),
             is_estimate: true,
-            ..exact
+            encode_us: Some(3.0),
+            decode_us: Some(5.0),
         };
-        assert_eq!(sums.figures(400), expected);
+        assert_eq!(sums.figures(2, 400), expected);
     }
 }

@@ -13,7 +13,7 @@ use crate::records::keys::{
 };
 use crate::records::sizes::pack::{self, PackedRow};
 use crate::records::sizes::row::{SizeRecord, check_not_earlier};
-use crate::records::sizes::sums::SizeSums;
+use crate::records::sizes::sums::{BUCKET_TAG, SizeSums};
 
 /// Width of a stored bucket, milliseconds. Buckets begin at its multiples.
 pub const MERGED_BUCKET_MS: u64 = 10 * 60 * 1000;
@@ -36,7 +36,7 @@ pub(crate) fn decode_bucket(entry: &Entry) -> Result<SizeSums, RecordError> {
         )
     };
     let value = checked("merged size records", entry)?;
-    check_not_earlier("merged size records", entry)?;
+    check_not_earlier("merged size records", entry, BUCKET_TAG)?;
     let sums = SizeSums::decode(value).map_err(|error| invalid(&error))?;
     let start = time_in_key(SIZE_BUCKET_PREFIX, &entry.key);
     let is_inside = |time| Some(bucket_start(time)) == start;

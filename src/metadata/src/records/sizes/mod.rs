@@ -4,20 +4,21 @@
 //! without loss. Later that pack is merged into a bucket, which has only their [`SizeSums`]. A [`SizeReport`] sums up rows,
 //! packs and buckets for a range of time.
 //!
-//! The process that executes a write adds two things to its row, because the driver does not have them: the
-//! [`UnrecordedBytes`] of other writes, and the [`FormatFigures`] of the formats that are not stored.
+//! The process that executes a write adds what the driver does not know to its row: the [`UnrecordedBytes`] of other
+//! writes, the [`FormatFigures`] of the formats that are not stored, and whether the process is still starting.
 
+mod estimator;
 mod formats;
 mod merge;
 pub mod pack;
 mod read;
 mod report;
 mod row;
-mod schedule;
 mod summary;
 mod sums;
 mod unrecorded;
 
+pub use crate::records::sizes::estimator::SizeEstimator;
 pub use crate::records::sizes::formats::{ComparedFormats, FormatFigures};
 pub use crate::records::sizes::merge::MERGED_BUCKET_MS;
 pub(crate) use crate::records::sizes::merge::{decode_bucket, merge_transaction};
@@ -28,7 +29,6 @@ pub use crate::records::sizes::report::{
 };
 pub(crate) use crate::records::sizes::row::DELTA_FORMAT;
 pub use crate::records::sizes::row::{PACKED_AND_MERGED_BYTES, SizeRecord};
-pub use crate::records::sizes::schedule::SampleSchedule;
 pub use crate::records::sizes::summary::{RangeEnd, SizeSummary};
 pub use crate::records::sizes::sums::SizeSums;
 pub use crate::records::sizes::unrecorded::UnrecordedBytes;

@@ -21,8 +21,8 @@ use crate::records::sizes::formats::{
 /// The `format` of a delta's size record.
 pub(crate) const DELTA_FORMAT: &str = "delta";
 
-/// First byte of a stored row or bucket. Earlier builds have written lower ones.
-pub(super) const TAG: u8 = 3;
+/// First byte of a stored row. Earlier builds have written lower ones.
+const TAG: u8 = 3;
 
 /// The tag, the causes and the format.
 const HEADER_BYTES: usize = 3;
@@ -32,6 +32,9 @@ const DELTA_CODE: u8 = 0;
 
 /// Added to the code of a format for a snapshot of the layout `delta`.
 const SNAPSHOT_FLAG: u8 = 0x80;
+
+/// Added to the code of the format if the process was still starting.
+const STARTUP_FLAG: u8 = 0x40;
 
 /// Added to the bits of the causes if the row ends with the times of a sample.
 const TIMES_FLAG: u8 = 0x80;
@@ -61,6 +64,9 @@ pub struct SizeRecord {
     pub format: String,
     /// Whether the batch was stored whole in the layout `delta`.
     pub is_snapshot: bool,
+    /// Whether the process that stored the batch was still starting: it had not stored a renewal before. The rates per
+    /// day leave out such a batch and the time before it, in which the cluster may have been stopped.
+    pub is_startup: bool,
     /// Size of all keys and values that were stored with the batch and since the previous one, bytes: the sum of
     /// `record_bytes` and `bookkeeping_bytes`.
     pub stored_bytes: u64,
@@ -102,6 +108,7 @@ impl SizeRecord {
             changed_for_tables: cause.for_tables.into(),
             format: format.map_or(DELTA_FORMAT, Format::name).to_owned(),
             is_snapshot: kind == RecordKind::Snapshot,
+            is_startup: false,
             stored_bytes: 0,
             record_bytes,
             bookkeeping_bytes: 0,
@@ -252,10 +259,15 @@ impl SizeRecord {
                 causes |= 1 << bit;
             }
         }
-        let code = self.whole_format().map_or(DELTA_CODE, format_code);
-        let flag = if self.is_snapshot { SNAPSHOT_FLAG } else { 0 };
+        let mut code = self.whole_format().map_or(DELTA_CODE, format_code);
+        if self.is_snapshot {
+            code |= SNAPSHOT_FLAG;
+        }
+        if self.is_startup {
+            code |= STARTUP_FLAG;
+        }
         let mut value = Vec::with_capacity(64);
-        value.extend([TAG, causes, code | flag]);
+        value.extend([TAG, causes, code]);
         for number in self.numbers() {
             reader::put(&mut value, number as i64);
         }
@@ -279,7 +291,7 @@ impl SizeRecord {
         let time = time_in_key(SIZE_PREFIX, &entry.key);
         let time = time.ok_or_else(|| invalid("the key has no time".to_owned()))?;
         let value = checked("size record", entry)?;
-        check_not_earlier("size record", entry)?;
+        check_not_earlier("size record", entry, TAG)?;
         let mut row = Self::decode(value).map_err(|error| invalid(error.to_string()))?;
         if row.changed_for_tables > row.changed {
             let reason = "it has more changes for tables than changes";
@@ -298,6 +310,8 @@ impl SizeRecord {
         if tag != TAG {
             return Err(invalid(0, "tag", format!("{tag} instead of {TAG}")));
         }
+        let is_startup = code & STARTUP_FLAG != 0;
+        let code = code & !STARTUP_FLAG;
         let has_code = |format: &Format| format_code(*format) == code & !SNAPSHOT_FLAG;
         let format = Format::ALL.into_iter().find(has_code);
         if format.is_none() && code != DELTA_CODE {
@@ -313,6 +327,7 @@ impl SizeRecord {
             changed_for_tables: number("changed for tables")?,
             format: format.map_or(DELTA_FORMAT, Format::name).to_owned(),
             is_snapshot: code & SNAPSHOT_FLAG != 0,
+            is_startup,
             record_bytes: number("record bytes")?,
             naive_bytes: number("naive bytes")?,
             other_bytes: number("other bytes")?,
@@ -340,12 +355,16 @@ impl SizeRecord {
     }
 }
 
-/// Fails if an earlier build has written a row or a bucket. The error calls the value `what`.
-pub(super) fn check_not_earlier(what: &'static str, entry: &Entry) -> Result<(), RecordError> {
+/// Fails if an earlier build has written a row or a bucket, with a tag below `present_tag`. The error calls the value `what`.
+pub(super) fn check_not_earlier(
+    what: &'static str,
+    entry: &Entry,
+    present_tag: u8,
+) -> Result<(), RecordError> {
     if entry
         .value
         .first()
-        .is_some_and(|tag| (1..TAG).contains(tag))
+        .is_some_and(|tag| (1..present_tag).contains(tag))
     {
         let reason = "an earlier build wrote it: use that build, or a new data directory";
         return Err(RecordError::unsupported(what, entry.mod_revision, reason));

@@ -48,8 +48,9 @@ pub struct SizeSummary {
     pub mean_stored_bytes: Option<f64>,
     /// `naive_bytes` divided by `stored_bytes`.
     pub ratio: Option<f64>,
-    /// Time from the first batch to the last, milliseconds. The rates per day are computed from it. If it is less
-    /// than a minute, this field and the rates are null.
+    /// The time of which the rates per day are the mean, milliseconds. It is the time from the first batch to the last,
+    /// without the times in which the cluster was stopped or starting. If it is less than a minute, this field and the
+    /// rates are null.
     pub rate_period_ms: Option<u64>,
     /// Number of batches per day.
     pub batches_per_day: Option<f64>,
@@ -112,11 +113,9 @@ impl From<&SizeSums> for SizeSummary {
             return Self::default();
         }
         let stored_bytes = sums.stored_bytes();
-        let period = Some(sums.last.time.saturating_sub(sums.first.time));
-        let period = period.filter(|period| *period >= MIN_RATE_PERIOD_MS);
-        // The first row only marks the start: N rows span N - 1 intervals.
-        let per_day =
-            |total: u64, first| Some(divide(total.saturating_sub(first), period?)? * MS_PER_DAY);
+        let running = sums.running;
+        let period = Some(running.time_ms).filter(|period| *period >= MIN_RATE_PERIOD_MS);
+        let per_day = |total: u64| Some(divide(total, period?)? * MS_PER_DAY);
         let end = |values: RowValues, [leases, bytes]: [u64; 2]| RangeEnd {
             leases: values.leases,
             bytes_per_lease: divide(bytes, leases),
@@ -144,9 +143,9 @@ impl From<&SizeSums> for SizeSummary {
             mean_stored_bytes: divide(stored_bytes, sums.batches),
             ratio: divide(sums.naive_bytes, stored_bytes),
             rate_period_ms: period,
-            batches_per_day: per_day(sums.batches, 1),
-            stored_bytes_per_day: per_day(stored_bytes, sums.first.stored_bytes),
-            naive_bytes_per_day: per_day(sums.naive_bytes, sums.first.naive_bytes),
+            batches_per_day: per_day(running.batches),
+            stored_bytes_per_day: per_day(running.stored_bytes),
+            naive_bytes_per_day: per_day(running.naive_bytes),
             bytes_by_purpose: BytesByPurpose {
                 renewals,
                 snapshots,
@@ -229,6 +228,26 @@ mod tests {
         let per_day = summary.stored_bytes_per_day.unwrap();
         let expected = 500.0 / 64_000.0 * MS_PER_DAY;
         assert!((per_day - expected).abs() < 1.0, "{per_day}");
+    }
+
+    #[test]
+    fn daily_rates_leave_out_starts_and_the_time_before_them() {
+        const DAY: u64 = 86_400_000;
+        let startup = |time| {
+            let mut row = row(time, "grant", 1_000_000);
+            row.is_startup = true;
+            row
+        };
+        let summary = SizeSummary::of(&[
+            startup(1),
+            startup(1_000),
+            row(31_000, "renewal", 100),
+            startup(DAY),
+            row(DAY + 30_000, "renewal", 100),
+        ]);
+        assert_eq!(summary.rate_period_ms, Some(60_000));
+        assert_eq!(summary.stored_bytes_per_day.unwrap().round(), 288_000.0);
+        assert_eq!(summary.batches_per_day.unwrap().round(), 2_880.0);
     }
 
     #[test]

@@ -4,7 +4,10 @@ use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::codec::{DecodeError, Format};
 
 use crate::records::sizes::formats::{ComparedFormats, FormatSums};
-use crate::records::sizes::row::{SizeRecord, TAG};
+use crate::records::sizes::row::SizeRecord;
+
+/// First byte of a stored bucket. Earlier builds have written lower ones.
+pub(super) const BUCKET_TAG: u8 = 4;
 
 /// Sums, maxima and the first and last values of successive size records. The result does not depend on how the rows
 /// were grouped. Sums end at `u64::MAX`. Times are milliseconds since the Unix epoch.
@@ -13,6 +16,9 @@ pub struct SizeSums {
     pub(super) batches: u64,
     pub(super) first: RowValues,
     pub(super) last: RowValues,
+    /// Whether the first row [is part of a start](SizeRecord::is_startup).
+    first_is_startup: bool,
+    pub(super) running: RunningSums,
     pub(super) max_leases: u64,
     pub(super) largest_bytes: u64,
     pub(super) naive_bytes: u64,
@@ -38,6 +44,26 @@ pub(super) struct RowValues {
     pub leases: u64,
     pub stored_bytes: u64,
     pub naive_bytes: u64,
+}
+
+/// The sums behind the rates per day. Each row counts together with the time since the row before it, so the first row does
+/// not count. Neither do the rows of a start, because the cluster may have been stopped before them, and because they grant
+/// leases that are not granted again every day.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct RunningSums {
+    pub time_ms: u64,
+    pub batches: u64,
+    pub stored_bytes: u64,
+    pub naive_bytes: u64,
+}
+
+impl RunningSums {
+    fn append(&mut self, later: &Self) {
+        add(&mut self.time_ms, later.time_ms);
+        add(&mut self.batches, later.batches);
+        add(&mut self.stored_bytes, later.stored_bytes);
+        add(&mut self.naive_bytes, later.naive_bytes);
+    }
 }
 
 /// The batches of one kind. All values are 0 if there is none.
@@ -88,6 +114,8 @@ impl From<&SizeRecord> for SizeSums {
             batches: 1,
             first: values,
             last: values,
+            first_is_startup: row.is_startup,
+            running: RunningSums::default(),
             max_leases: row.leases,
             largest_bytes: row.record_bytes,
             naive_bytes: row.naive_bytes,
@@ -140,7 +168,16 @@ impl SizeSums {
     pub fn append(&mut self, later: &Self) {
         if self.batches == 0 {
             self.first = later.first;
+            self.first_is_startup = later.first_is_startup;
+        } else if later.batches > 0 && !later.first_is_startup {
+            self.running.append(&RunningSums {
+                time_ms: later.first.time.saturating_sub(self.last.time),
+                batches: 1,
+                stored_bytes: later.first.stored_bytes,
+                naive_bytes: later.first.naive_bytes,
+            });
         }
+        self.running.append(&later.running);
         if later.batches > 0 {
             self.last = later.last;
         }
@@ -187,13 +224,16 @@ impl SizeSums {
 
     pub(super) fn formats(&self) -> ComparedFormats {
         self.formats
-            .map(|sums| sums.figures(self.naive_bytes))
+            .map(|sums| sums.figures(self.batches, self.naive_bytes))
             .into()
     }
 
     /// The measured times. They are stored last, and with a fixed length for the same reason as in a row.
     fn times(&mut self) -> impl Iterator<Item = &mut u64> {
-        let sampled = self.formats.iter_mut().filter(|sums| sums.samples > 0);
+        let sampled = self
+            .formats
+            .iter_mut()
+            .filter(|sums| sums.sampled_naive_bytes > 0);
         sampled.flat_map(|sums| [&mut sums.encode_time, &mut sums.decode_time])
     }
 
@@ -216,7 +256,7 @@ impl SizeSums {
                 &mut sums.bytes,
                 &mut sums.unknown_naive_bytes,
                 &mut sums.estimates,
-                &mut sums.samples,
+                &mut sums.sampled_naive_bytes,
             ]
         });
         let sums = [
@@ -233,6 +273,10 @@ impl SizeSums {
             &mut renewals.first,
             &mut renewals.last,
             &mut self.longest_renewal_gap_ms,
+            &mut self.running.time_ms,
+            &mut self.running.batches,
+            &mut self.running.stored_bytes,
+            &mut self.running.naive_bytes,
         ];
         let sums = sums.into_iter().chain(&mut self.purposes);
         sums.chain(ends)
@@ -244,7 +288,7 @@ impl SizeSums {
 
     /// Returns the value of a stored bucket.
     pub fn encode(mut self) -> Vec<u8> {
-        let mut value = vec![TAG];
+        let mut value = vec![BUCKET_TAG, self.first_is_startup.into()];
         for number in self.numbers() {
             reader::put(&mut value, *number as i64);
         }
@@ -261,10 +305,21 @@ impl SizeSums {
     pub fn decode(value: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(value);
         match reader.u8("tag")? {
-            TAG => {}
-            tag => return Err(invalid(0, "tag", format!("{tag} instead of {TAG}"))),
+            BUCKET_TAG => {}
+            tag => return Err(invalid(0, "tag", format!("{tag} instead of {BUCKET_TAG}"))),
         }
         let mut sums = Self::default();
+        match reader.u8("start flag")? {
+            0 => {}
+            1 => sums.first_is_startup = true,
+            flag => {
+                return Err(invalid(
+                    1,
+                    "start flag",
+                    format!("{flag} instead of 0 or 1"),
+                ));
+            }
+        }
         for number in sums.numbers() {
             *number = reader.varint("sums")? as u64;
         }
@@ -279,7 +334,7 @@ impl SizeSums {
         if is_consistent {
             Ok(sums)
         } else {
-            Err(invalid(1, "sums", "they contradict each other"))
+            Err(invalid(2, "sums", "they contradict each other"))
         }
     }
 }

@@ -1,0 +1,180 @@
+//! [`SizeEstimator`]: the sizes that successive batches would have in `compact` and `columnar`.
+
+use leasehold_format::codec::breakdown::count_gaps;
+use leasehold_format::codec::{self, Format};
+use leasehold_format::model::batch::LeaseBatch;
+
+use crate::catalog::tables::MAX_GROUPS;
+use crate::records::sizes::formats::{ComparedFormats, scale};
+
+/// A sample is used until changes or ageing may have moved a size by this much.
+const MAX_DRIFT_PERCENT: u64 = 5;
+
+/// The bytes that the change of one lease can usually add to a batch: a start of its own.
+const BYTES_PER_CHANGE: u64 = 4;
+
+/// The bytes that even a single change can add to a batch in `columnar`, because it may need another column.
+const BYTES_PER_COLUMN: u64 = 64;
+
+/// A sample is used for at most this long, milliseconds of cluster time.
+const MAX_SAMPLE_AGE_MS: u64 = 3_600_000;
+
+/// Estimates the sizes of successive batches, because encoding each of them in every format would take too long.
+///
+/// It encodes some batches, the samples, and scales their sizes to the number of leases in the batches that follow. It takes a
+/// new sample as soon as the last one may be off by 5 %. That depends only on the batches, so the estimates are the same on
+/// every machine and at every speed.
+#[derive(Debug, Default)]
+pub struct SizeEstimator {
+    sample: Option<SizeSample>,
+}
+
+impl SizeEstimator {
+    /// Returns the sizes of the next batch, in which `changed` leases have changed other than by a renewal. The figures have
+    /// no times. A size is missing if the format can't store the batch.
+    pub fn estimate(&mut self, batch: &LeaseBatch, changed: u32) -> ComparedFormats {
+        if let Some(sample) = &mut self.sample {
+            sample.changed_since += u64::from(changed);
+        }
+        self.sample.take_if(|sample| sample.is_outdated(batch));
+        let sample = self.sample.get_or_insert_with(|| SizeSample::of(batch));
+        let mut formats = ComparedFormats::default();
+        for (figures, bytes) in [
+            (&mut formats.compact, sample.compact_bytes),
+            (&mut formats.columnar, sample.columnar_bytes),
+        ] {
+            figures.bytes = bytes.map(|bytes| {
+                // Batches without leases all have the same size.
+                scale(bytes, batch.len() as u64, sample.leases).unwrap_or(bytes)
+            });
+            figures.is_estimate = true;
+        }
+        formats
+    }
+
+    /// Forgets the sample. Call this if the next batch does not follow the last one, because other batches were stored in
+    /// between.
+    pub fn reset(&mut self) {
+        self.sample = None;
+    }
+}
+
+/// The real sizes of one batch.
+#[derive(Debug)]
+struct SizeSample {
+    compact_bytes: Option<u64>,
+    columnar_bytes: Option<u64>,
+    leases: u64,
+    own_expirations: u64,
+    /// The common expiration from which on the leases are too old for this sample, milliseconds since the Unix epoch.
+    aged_at: u64,
+    /// Number of changes of leases since the sample.
+    changed_since: u64,
+}
+
+impl SizeSample {
+    fn of(batch: &LeaseBatch) -> Self {
+        // After deltas, the dictionary can have nodes that a whole batch would leave out.
+        let whole = batch.clone().normalized();
+        let size = |format| Some(codec::encode(format, &whole).ok()?.len() as u64);
+        // `compact` has a byte for each missing partition, so a single lease can take hundreds of megabytes.
+        let compact_bytes = if count_gaps(batch) as u64 > MAX_GROUPS {
+            None
+        } else {
+            size(Format::Compact)
+        };
+        Self {
+            compact_bytes,
+            columnar_bytes: size(Format::Columnar),
+            leases: batch.len() as u64,
+            own_expirations: count_own_expirations(batch),
+            aged_at: aged_at(batch),
+            changed_since: 0,
+        }
+    }
+
+    fn is_outdated(&self, batch: &LeaseBatch) -> bool {
+        // The leases of a node that is down are not renewed. That is no change, but they then need their own expiration.
+        let not_renewed = count_own_expirations(batch).abs_diff(self.own_expirations);
+        let drift_bytes = match self.changed_since + not_renewed {
+            0 => 0,
+            changes => BYTES_PER_COLUMN + changes * BYTES_PER_CHANGE,
+        };
+        let has_changed = [self.compact_bytes, self.columnar_bytes]
+            .into_iter()
+            .flatten()
+            .any(|bytes| drift_bytes * 100 > bytes * MAX_DRIFT_PERCENT);
+        has_changed || batch.common_expiration().physical() >= self.aged_at
+    }
+}
+
+fn count_own_expirations(batch: &LeaseBatch) -> u64 {
+    let counts = batch.own_expirations().map(|(_, _, count)| count as u64);
+    counts.sum()
+}
+
+/// The common expiration at which renewals alone will have made a batch noticeably larger, milliseconds since the Unix epoch.
+///
+/// `compact` stores the duration of each lease as a varint, which needs another byte after 16 s, 35 minutes and 3 days. A
+/// lease takes at least 4 bytes, so the batch has grown by at most 5 % when a fifth of the leases has reached such a step.
+fn aged_at(batch: &LeaseBatch) -> u64 {
+    let expiration = batch.common_expiration().physical();
+    let mut steps = Vec::with_capacity(batch.len());
+    for row in batch.rows().iter() {
+        let start = row.start().physical();
+        let duration = expiration.saturating_sub(start);
+        // A byte of a varint has 7 bits, and the varint of a duration stores that number plus 1.
+        let bytes = (duration + 1).ilog2() / 7 + 1;
+        steps.push(start + (1 << (7 * bytes)) - 1);
+    }
+    let latest = expiration + MAX_SAMPLE_AGE_MS;
+    if steps.is_empty() {
+        return latest;
+    }
+    let (_, step, _) = steps.select_nth_unstable(batch.len() / 5);
+    latest.min(*step)
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_format::model::workload::Workload;
+
+    use super::*;
+
+    /// Estimates the next batch, and compares the result with the real sizes.
+    fn assert_is_near(estimator: &mut SizeEstimator, batch: &LeaseBatch, changed: u32) {
+        let formats = estimator.estimate(batch, changed);
+        for (format, figures) in [
+            (Format::Compact, formats.compact),
+            (Format::Columnar, formats.columnar),
+        ] {
+            let real = codec::encode(format, &batch.clone().normalized())
+                .unwrap()
+                .len();
+            let error = figures.bytes.unwrap() as f64 / real as f64 - 1.0;
+            assert!(error.abs() <= 0.05, "{format}: {figures:?}, really {real}");
+        }
+    }
+
+    #[test]
+    fn estimates_follow_a_cluster_that_changes_in_each_batch() {
+        let mut estimator = SizeEstimator::default();
+        for tables in (0..100).chain((0..99).rev()) {
+            assert_is_near(&mut estimator, &Workload::Steady.with_tables(tables), 25);
+        }
+    }
+
+    #[test]
+    fn estimates_follow_the_age_of_the_leases_with_few_samples() {
+        let mut estimator = SizeEstimator::default();
+        let mut batch = Workload::Reference.with_tables(10);
+        let mut samples = Vec::new();
+        for _ in 0..1_000 {
+            batch.set_common_expiration(batch.common_expiration().plus_millis(2_500));
+            assert_is_near(&mut estimator, &batch, 0);
+            samples.push(estimator.sample.as_ref().unwrap().aged_at);
+        }
+        samples.dedup();
+        assert!(samples.len() < 10, "{samples:?}");
+    }
+}
