@@ -78,6 +78,30 @@ fn report_says_what_was_not_checked() {
 }
 
 #[test]
+fn passing_check_fits_one_screen_and_all_adds_the_rest() {
+    let folder = folder();
+    for arguments in [
+        "small.toml --seeds 30",
+        "small.toml --seeds 10 --model ignite-3",
+        "--tables 2 --model ignite-3 --do crash-node --for 2m",
+    ] {
+        let report = stdout_of(folder.path(), 0, &format!("check {arguments}"));
+        assert!(report.lines().count() <= 23, "{report}");
+        assert!(
+            report.lines().all(|line| line.chars().count() <= 80),
+            "{report}"
+        );
+        let all = stdout_of(folder.path(), 0, &format!("check {arguments} --all"));
+        let (answer, _) = report.split_once("\n\n").unwrap();
+        assert!(all.starts_with(answer), "{all}");
+        for detail in ["margin of a renewal", "Injected faults", "Settings"] {
+            assert!(all.contains(detail) && !report.contains(detail), "{report}");
+        }
+        assert!(!report.contains("(!)"), "{report}");
+    }
+}
+
+#[test]
 fn report_of_a_single_fault_recommends_to_repeat_it() {
     let folder = folder();
     let one =

@@ -125,7 +125,7 @@ fn all_commands_agree_about_a_cluster_with_unusual_settings() {
 
 #[test]
 fn heal_adds_no_fault() {
-    let check = "check tests/data/faults/heal-without-faults.toml --seeds 20";
+    let check = "check tests/data/faults/heal-without-faults.toml --seeds 20 --all";
     let report = stdout_of(Path::new("."), 0, check);
     assert!(!report.contains("effects of the faults"), "{report}");
 }

@@ -69,7 +69,7 @@ fn every_answer_shows_the_stored_settings() {
     run(path, &format!("{UNUSUAL} --for 1m"));
     stdout_of(path, 0, "backup --data d saved");
     stdout_of(path, 0, "restore saved --data restored");
-    for command in ["check --seeds 1", "plan", "compare --all"] {
+    for command in ["check --seeds 1 --all", "plan", "compare --all"] {
         let answer = stdout_of(path, 0, &format!("{command} --data restored"));
         let (_, rest) = answer.split_once("Settings (* means assumed)").unwrap();
         let settings = rest.split("\n\n").next().unwrap();
@@ -267,8 +267,8 @@ fn one_file_serves_all_commands() {
     fs::write(path.join("my.toml"), file).unwrap();
     stdout_of(path, 0, "run my.toml");
     for command in [
-        "check",
-        "check --config",
+        "check --all",
+        "check --all --config",
         "plan --config",
         "compare --config",
     ] {
@@ -281,7 +281,7 @@ fn one_file_serves_all_commands() {
 fn swarm_draws_no_given_setting() {
     let folder = folder();
     let command =
-        "check small.toml --store-latency 7ms --detection 4s --replay 3 --save saved.toml";
+        "check small.toml --store-latency 7ms --detection 4s --replay 3 --save saved.toml --all";
     assert!(stdout_of(folder.path(), 0, command).contains("network-delay random"));
     let saved = fs::read_to_string(folder.path().join("saved.toml")).unwrap();
     assert!(

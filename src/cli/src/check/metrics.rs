@@ -57,7 +57,11 @@ type Count = (&'static str, &'static str, u64);
 fn usual_counts(measures: &RunMetrics) -> [Count; 9] {
     [
         ("batches written", "batches", measures.batches),
-        ("bytes written", "written_bytes", measures.written_bytes),
+        (
+            "bytes of these batches",
+            "written_bytes",
+            measures.written_bytes,
+        ),
         (
             "bytes in the naive format",
             "naive_bytes",
@@ -189,9 +193,22 @@ pub(crate) fn to_text(measures: &RunMetrics) -> String {
             let _ = write!(text, "\n{}", counts.text());
         }
     }
+    text
+}
+
+/// Sentences on results that the author of a fixed schedule may not expect. A random schedule has them all the time.
+pub(crate) fn describe_surprises(measures: &RunMetrics) -> String {
+    let mut text = String::new();
+    if measures.without_majority > 0 {
+        text.push_str(
+            "Some partitions ended without a majority, so a database could not commit there.\n",
+        );
+    }
     if let Some(first) = &measures.first_refusal {
-        text.push('\n');
-        text.push_str(&paragraph(&format!("The first refusal was: {first}")));
+        text.push_str(&paragraph(&format!(
+            "The cluster refused {}. The first refusal was: {first}",
+            counted(measures.refusals, "operation")
+        )));
     }
     text
 }
@@ -277,11 +294,6 @@ pub(crate) fn describe_by_replicas(measures: &RunMetrics, catalog: &Catalog) -> 
 pub(crate) fn describe_objects(measures: &RunMetrics, catalog: Option<&Catalog>) -> String {
     let mut objects: Vec<_> = measures.object_outages.iter().collect();
     let mut text = String::new();
-    if measures.without_majority > 0 {
-        text.push_str(
-            "Some partitions ended without a majority, so a database could not commit there.\n",
-        );
-    }
     for kind in [GroupKind::Table, GroupKind::Zone] {
         let ids: Vec<_> = objects
             .iter()

@@ -61,6 +61,7 @@ use crate::{live, scenarios};
 #[command(after_help = "Examples:
   leasehold check                              600 seeds of the scenario swarm
   leasehold check --seeds 10000 --jobs 2       10,000 of them, on two threads
+  leasehold check --all                        with all measurements
   leasehold check --for 1h --seeds 10          ten seeds of an hour each
   leasehold check --time-limit 10m             as many seeds as fit in that time
   leasehold check day                          a scenario with a fixed schedule
@@ -129,8 +130,9 @@ pub(crate) struct Check {
     /// End the transcript or the page before this cluster time
     #[arg(long, hide_short_help = true, value_name = "TIME", requires = "view", value_parser = humantime::parse_duration)]
     until: Option<Duration>,
-    /// Include routine events in the transcript: ticks, heartbeats, idle progress
-    #[arg(long, hide_short_help = true, requires = "view")]
+    /// Also print the measurements, the recorded outages, the injected faults and the settings. A transcript or a page
+    /// then includes routine events: ticks, heartbeats and idle progress
+    #[arg(long)]
     all: bool,
     /// Save the schedule of the replayed seed as a scenario file
     #[arg(long, value_name = "FILE", requires = "replay")]
@@ -365,6 +367,7 @@ impl Check {
             jobs,
             elapsed,
             is_interrupted: interrupt.signal().is_some(),
+            show_all: self.all,
             show_histograms: self.histograms,
             show_invariants: self.invariants,
         }
@@ -412,7 +415,7 @@ impl Check {
         } else {
             output::print(&match violation {
                 Some(violation) => violation.to_text(info),
-                None => report::to_text(info, summary) + &basis.to_last_section(SIMULATED),
+                None => report::to_text(info, summary, basis),
             })
         }
     }

@@ -16,6 +16,7 @@ use leasehold_sim::explanation::{Explanation, TimelineEntry};
 use leasehold_sim::shrink::ShrinkResult;
 use serde_json::{Value, json};
 
+use crate::basis::{Basis, SIMULATED};
 use crate::build_info;
 use crate::check::{expectations, metrics, outages};
 use crate::output::{
@@ -52,6 +53,7 @@ pub(crate) struct CampaignInfo<'a> {
     pub jobs: usize,
     pub elapsed: Duration,
     pub is_interrupted: bool,
+    pub show_all: bool,
     pub show_histograms: bool,
     pub show_invariants: bool,
 }
@@ -251,34 +253,76 @@ fn describe_result(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
     }
 }
 
-/// How much was simulated, and how much of it had to be free of outages.
+/// How much of the time had to be free of outages. Empty without faults.
+fn describe_required_service(summary: &CampaignSummary) -> String {
+    let time = summary.partition_time;
+    if time.total_ms == 0 {
+        return String::new();
+    }
+    let percent = decimal(time.demanded_ms as f64 * 100.0 / time.total_ms as f64, 1);
+    paragraph(&format!(
+        "From the first fault until the end of the faults, the checker required the average \
+         partition to be served for {percent} % of the time. For the rest of the time, the \
+         faults justified an outage."
+    ))
+}
+
+/// How much was simulated and tested.
 fn describe_extent(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
     let mut text = paragraph(&format!(
-        "Simulated {} of cluster time in {} s on {}.",
+        "Simulated {} of cluster time with {} in {} s on {}.",
         short_duration(Duration::from_secs(summary.elapsed_us / 1_000_000)),
+        counted(count_faults(summary), "fault"),
         decimal(info.elapsed.as_secs_f64(), 1),
         counted(info.jobs as u64, "thread"),
     ));
+    let tested = summary.checks.values().filter(|(times, _)| *times > 0);
+    let mut invariants = format!(
+        "The events tested {} of the {} invariants.",
+        tested.count(),
+        Invariant::ALL.len()
+    );
+    if let exempt @ 1.. = exemptions(info.model).count() {
+        let model = info.model.name();
+        let _ = write!(invariants, " {model} does not promise {exempt} of them.");
+    }
+    text.push_str(&paragraph(&invariants));
     let _ = writeln!(
         text,
         "The trace of {} has the hash {:016x}.",
         counted(summary.events, "event"),
         summary.trace_hash
     );
-    let time = summary.partition_time;
-    if time.total_ms > 0 {
-        let percent = decimal(time.demanded_ms as f64 * 100.0 / time.total_ms as f64, 1);
-        text.push_str(&paragraph(&format!(
-            "From the first fault until the end of the faults, the checker required the average \
-             partition to be served for {percent} % of the time. For the rest of the time, the \
-             faults justified an outage."
-        )));
+    text
+}
+
+/// The report of a campaign without a violation: the answer, and then the parts that the flags ask for.
+pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary, basis: &Basis) -> String {
+    let mut text = describe_answer(info, summary);
+    let _ = write!(text, "\n{}", describe_extent(info, summary));
+    if info.show_all {
+        text.push_str(&describe_details(info, summary));
+    }
+    if info.show_invariants {
+        let _ = write!(text, "\n{}", checks_table(summary));
+    }
+    if info.show_histograms {
+        let histograms = metrics::histograms(&summary.measures);
+        let _ = writeln!(text, "\n{}", histograms.trim_end());
+    }
+    if info.show_all {
+        let _ = write!(text, "\n{}", basis.to_last_section(SIMULATED));
+    } else {
+        for note in basis.notes(SIMULATED) {
+            let _ = writeln!(text, "{note}");
+        }
+        text.push_str("Use --all for the measurements, the faults and the assumed settings.\n");
     }
     text
 }
 
-/// The report of a campaign without a violation. It ends with an empty line.
-pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
+/// The result, the outages, and everything that limits what the result means.
+fn describe_answer(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
     let mut text = paragraph(&describe_result(info, summary));
     for (omission, seeds) in omissions(info, summary) {
         text.push_str(&paragraph(&format!(
@@ -287,54 +331,79 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Str
             omission.description()
         )));
     }
-    if summary.seeds > 0 {
-        text.push_str(&metrics::describe_outages(&summary.measures));
-        text.extend(
-            info.catalog
-                .iter()
-                .map(|catalog| metrics::describe_by_replicas(&summary.measures, catalog)),
+    if summary.seeds == 0 {
+        return text;
+    }
+    let measures = &summary.measures;
+    text.push_str(&metrics::describe_outages(measures));
+    if let Some(catalog) = &info.catalog {
+        text.push_str(&metrics::describe_by_replicas(measures, catalog));
+    }
+    if info.has_random_schedule {
+        text.push_str(&describe_required_service(summary));
+    } else {
+        text.push_str(&metrics::describe_surprises(measures));
+    }
+    if let Some(node) = &info.first_driver_host {
+        text.push_str(&paragraph(&format!(
+            "The driver is assumed to start on {node}, and to fail with that node."
+        )));
+    }
+    text.push_str(&describe_store_majority(info, summary));
+    text.push_str(&describe_misread_batches(summary));
+    if !info.has_random_schedule && has_few_outages(summary) {
+        text.push_str(if info.show_objects {
+            PLAN_HINT
+        } else {
+            REPEAT_HINT
+        });
+    }
+    if !info.expectations.is_empty() {
+        let _ = write!(text, "\n{}", expectations::to_text(&info.expectations));
+    }
+    text
+}
+
+/// What `--all` adds. Each part begins with an empty line.
+fn describe_details(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
+    if summary.seeds == 0 {
+        return String::new();
+    }
+    let measures = &summary.measures;
+    let mut text = String::new();
+    if !info.has_random_schedule && summary.partition_time.total_ms > 0 {
+        let _ = write!(text, "\n{}", describe_required_service(summary));
+    }
+    text.push_str(&outages::to_text(summary));
+    if info.show_objects {
+        text.push_str(&metrics::describe_objects(
+            measures,
+            info.catalog.as_deref(),
+        ));
+    }
+    let _ = write!(text, "\n{}", metrics::to_text(measures));
+    if let Some(first) = measures
+        .first_refusal
+        .as_ref()
+        .filter(|_| info.has_random_schedule)
+    {
+        let _ = write!(
+            text,
+            "\n{}",
+            paragraph(&format!("The first refusal was: {first}"))
         );
-        if let Some(node) = &info.first_driver_host {
-            text.push_str(&paragraph(&format!(
-                "The driver is assumed to start on {node}, and to fail with that node."
-            )));
-        }
-        text.push_str(&describe_store_majority(info, summary));
-        text.push_str(&describe_misread_batches(summary));
-        if !info.has_random_schedule && has_few_outages(summary) {
-            text.push_str(if info.show_objects {
-                PLAN_HINT
-            } else {
-                REPEAT_HINT
-            });
-        }
-        if !info.expectations.is_empty() {
-            let _ = write!(text, "\n{}", expectations::to_text(&info.expectations));
-        }
-        text.push_str(&outages::to_text(summary));
-        if info.show_objects {
-            text.push_str(&metrics::describe_objects(
-                &summary.measures,
-                info.catalog.as_deref(),
-            ));
-        }
-        let _ = writeln!(text, "\n{}", metrics::to_text(&summary.measures));
     }
     for (title, is_fault) in [("Injected faults", true), ("Other operations", false)] {
         let operations = operation_counts(summary, |action| action.is_fault() == is_fault);
         if !operations.is_empty() {
-            let _ = writeln!(text, "{title}:\n{operations}\n");
+            let _ = writeln!(text, "\n{title}:\n{operations}");
         }
     }
-    if info.show_invariants {
-        text.push_str(&checks_table(summary));
-        text.push('\n');
-    }
     let unchecked = unchecked_invariants(summary);
-    if !unchecked.is_empty() && summary.seeds > 0 {
+    if !unchecked.is_empty() {
         let _ = writeln!(
             text,
-            "These invariants were not tested, because no event could have violated them:\n{}\n",
+            "\nThese invariants were not tested, because no event could have violated them:\n{}",
             wrapped_list(unchecked.into_iter().map(str::to_owned))
         );
     }
@@ -346,12 +415,9 @@ pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Str
             .left("reason (none of them concerns safety)", |(_, reason)| {
                 (*reason).to_owned()
             });
-        let _ = writeln!(text, "{}", table.text());
+        let _ = write!(text, "\n{}", table.text());
     }
-    if info.show_histograms {
-        text.push_str(&metrics::histograms(&summary.measures));
-    }
-    text + &describe_extent(info, summary) + "\n"
+    text
 }
 
 /// What was not checked, and in how many seeds. Random schedules often wait for events that do not occur.
@@ -395,16 +461,20 @@ fn describe_misread_batches(summary: &CampaignSummary) -> String {
     misread_warning(&batches) + "\n"
 }
 
-/// Whether partitions were not served, but the runs had few faults.
-fn has_few_outages(summary: &CampaignSummary) -> bool {
+/// Number of injected faults in all runs.
+fn count_faults(summary: &CampaignSummary) -> u64 {
     let faults = summary
         .operations
         .iter()
         .filter(|(action, _)| action.is_fault());
-    let faults: u64 = faults.map(|(_, (times, _))| times).sum();
+    faults.map(|(_, (times, _))| times).sum()
+}
+
+/// Whether partitions were not served, but the runs had few faults.
+fn has_few_outages(summary: &CampaignSummary) -> bool {
     summary.measures.unserved.count() > 0
         && !summary.operations.is_empty()
-        && faults < MIN_FAULTS * summary.seeds
+        && count_faults(summary) < MIN_FAULTS * summary.seeds
 }
 
 /// How often each of the selected operations was executed.
