@@ -244,8 +244,9 @@ fn repeating_operations_keep_their_schedule_until_they_are_ended() {
                     { at = '5s', every = '1m', do = 'hotspot', node = 'node3' }]";
     fs::write(path.join("my.toml"), scenario).unwrap();
     run(path, "my.toml --for 30s");
-    for tables in [12, 12, 13] {
-        assert!(run(path, "--for 30s").contains("`create-tables every 1m`"));
+    for (position, tables) in [("30s", 12), ("1m", 12), ("1m 30s", 13)] {
+        let continuing = format!("continuing the scenario my.toml at {position},");
+        assert!(run(path, "--for 30s").contains(&continuing));
         assert_eq!(metadata(path).tables.last_id, tables);
     }
     let refused = leasehold(path, &format!("{RUN} --nodes 2 --change-cluster --for 1s"));
@@ -253,7 +254,7 @@ fn repeating_operations_keep_their_schedule_until_they_are_ended() {
         text(&refused.stderr).contains("add --end-operations"),
         "{refused:?}"
     );
-    assert!(run(path, "--end-operations --for 1s").contains("to none"));
+    assert!(run(path, "--end-operations --for 1s").contains("remaining operations are dropped"));
     run(path, "--for 2m");
     assert_eq!(metadata(path).tables.last_id, 13);
 }

@@ -17,7 +17,7 @@ use leasehold_metadata::records::{self, DELTA_PREFIX, decode_batch, sizes};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Range;
 use leasehold_scenario::Scenario;
-use leasehold_scenario::{SettingsFile, SimulationStart};
+use leasehold_scenario::{SettingsFile, SimulationStart, StartOptions};
 use leasehold_sim_runtime::SimulatedCluster;
 
 const SNAPSHOT_EVERY: u32 = 4;
@@ -41,7 +41,13 @@ fn run(store: &OpenStore, setting: Setting, seconds: u64) -> Status {
     let given = SettingsFile::parse(&scenario.to_toml().unwrap(), Origin::File, &[])
         .unwrap()
         .settings;
-    let plan = SimulationStart::plan(&*store.store, &given, false, &SystemEnvironment).unwrap();
+    let plan = SimulationStart::plan(
+        &*store.store,
+        &given,
+        &StartOptions::default(),
+        &SystemEnvironment,
+    )
+    .unwrap();
     let started = SimulatedCluster::start(plan, &*store.store, &SystemEnvironment);
     let recovered = started.unwrap().unwrap();
     let view = Arc::new(View::new(store.store.clone(), Status::default()));

@@ -11,7 +11,7 @@ use leasehold_metadata::records::cluster::{RECORD_KEY, read_catalog, swap_record
 use leasehold_metadata::start::StartError;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Metastorage, Op, Transaction};
-use leasehold_scenario::{Scenario, SettingsFile, SimulationStart};
+use leasehold_scenario::{Scenario, SettingsFile, SimulationStart, Source, StartOptions};
 use leasehold_sim::Simulation;
 use leasehold_sim_runtime::SimulatedCluster;
 
@@ -33,7 +33,17 @@ fn plan(
     let given = SettingsFile::parse(text, Origin::File, &[])
         .unwrap()
         .settings;
-    SimulationStart::plan(store, &given, change_cluster, &SystemEnvironment)
+    let source = given.is_given("operation").then(|| Source {
+        name: text.to_owned(),
+        path: None,
+        checksum: Some(Source::checksum_of(&given)),
+    });
+    let options = StartOptions {
+        source,
+        may_resize: change_cluster,
+        ends_scenario: false,
+    };
+    SimulationStart::plan(store, &given, &options, &SystemEnvironment)
 }
 
 #[test]

@@ -14,7 +14,7 @@ use leasehold_daemon::view::{Status, View};
 use leasehold_metadata::config::Origin;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Metastorage;
-use leasehold_scenario::{SettingsFile, SimulationStart};
+use leasehold_scenario::{SettingsFile, SimulationStart, StartOptions};
 use leasehold_sim_runtime::SimulatedCluster;
 use leasehold_test_util::eventually;
 
@@ -113,7 +113,8 @@ pub fn recover_cluster(store: &dyn Metastorage, scenario: &str) -> Recovered<Sim
     let given = SettingsFile::parse(scenario, Origin::File, &[])
         .unwrap()
         .settings;
-    let plan = SimulationStart::plan(store, &given, false, &SystemEnvironment).unwrap();
+    let plan =
+        SimulationStart::plan(store, &given, &StartOptions::default(), &SystemEnvironment).unwrap();
     let started = SimulatedCluster::start(plan, store, &SystemEnvironment);
     started.unwrap().unwrap()
 }

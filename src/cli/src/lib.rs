@@ -16,6 +16,7 @@ mod backup;
 mod basis;
 mod build_info;
 mod check;
+mod continuation;
 mod driver;
 mod formats;
 mod generation;

@@ -8,7 +8,7 @@ use leasehold_embed::clock::wall_clock;
 use leasehold_format::model::time::MICROS_PER_MILLI;
 use leasehold_stores::sled::is_catching_panic;
 
-use crate::args::given::Given;
+use crate::args::given::{Given, flag_names};
 use crate::backup::{Backup, Restore};
 use crate::check::Check;
 use crate::driver::DriverArgs;
@@ -81,7 +81,7 @@ impl Command {
             check_wall_clock()?;
         }
         match self {
-            Self::Run(command) => command.run(given),
+            Self::Run(command) => command.run(given, &flag_names(&program())),
             Self::Init(command) => command.run(&given),
             Self::Driver(command) => command.run(&given),
             Self::Node(command) => command.run(),

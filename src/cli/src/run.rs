@@ -12,13 +12,15 @@ use leasehold_metadata::config::Origin;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Metastorage;
-use leasehold_scenario::{Scenario, SimulationStart, describe_operations};
+use leasehold_scenario::{Scenario, SimulationStart, StartOptions};
 use leasehold_sim_runtime::SimulatedCluster;
 
 use crate::args::given::Given;
-use crate::output::{CommandError, bytes, counted, print_message, short_duration, wrapped_text};
+use crate::continuation;
+use crate::output::{
+    CommandError, bytes, counted, print_message, short_duration, warn, wrapped_text,
+};
 use crate::repeated_warnings::RepeatedWarnings;
-use crate::scenarios;
 use crate::service::{ServiceArgs, check_new_cluster};
 
 /// A run at full speed that stores more bytes than this says so first. sled writes about three times as much to the disk.
@@ -36,8 +38,11 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// scenario or with --format columnar, it mostly stores only the changes (deltas), which are far smaller.
 ///
 /// The cluster runs until you stop it. If you start it again with the same data directory, it continues with its
-/// stored state, settings and repeating operations. Any settings that you give replace the stored ones, but a
-/// different size or seed also needs --change-cluster.
+/// stored state and settings. Any settings that you give replace the stored ones, but a different size or seed also
+/// needs --change-cluster.
+///
+/// A scenario continues at its position, with or without its name, even after a crash. Each of its operations happens
+/// once. A fault that was going on when the run stopped ends early, but a node stays down after crash-node.
 ///
 /// To run real processes instead, see `leasehold driver`.
 #[derive(Debug, Args)]
@@ -67,8 +72,8 @@ printed only once, unless a log filter is given.")]
 pub(crate) struct Run {
     /// Scenario: a built-in name (see `leasehold scenarios`) or a file
     scenario: Option<String>,
-    /// End the repeating operations of the stored cluster
-    #[arg(long, hide_short_help = true, conflicts_with = "scenario")]
+    /// End the stored scenario instead of continuing it. If you also name a scenario, that one starts from its beginning
+    #[arg(long, hide_short_help = true)]
     end_operations: bool,
 
     /// Speed of cluster time: a multiple of real time, or max. With max, a crash of this process can lose the
@@ -76,7 +81,7 @@ pub(crate) struct Run {
     #[arg(long, value_name = "N|max", default_value = "1")]
     speed: Speed,
 
-    /// End after this cluster time, for example 90s or 1h [default: the scenario's, or never]
+    /// End after this cluster time, for example 90s or 1h. Without this flag, a run ends with its scenario, or never
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
     run_for: Option<Duration>,
 
@@ -92,7 +97,8 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub(crate) fn run(self, mut given: Given) -> Result<(), CommandError> {
+    /// `flags` are the keys that a scenario file may have in addition to its settings.
+    pub(crate) fn run(self, mut given: Given, flags: &[&str]) -> Result<(), CommandError> {
         let repeated = RepeatedWarnings::default();
         // The log of a service must have each warning at its time.
         let omits_repetitions = io::stderr().is_terminal() || self.speed == Speed::Max;
@@ -100,15 +106,6 @@ impl Run {
             .service
             .log
             .start_with(omits_repetitions.then(|| repeated.clone()))?;
-        let is_built_in = given
-            .scenario
-            .as_deref()
-            .is_some_and(scenarios::is_built_in);
-        if self.end_operations || (is_built_in && !given.settings.is_given("operation")) {
-            given
-                .settings
-                .set("operation", serde_json::json!([]), Origin::Flag);
-        }
         if self.service.store.name() == "etcd" {
             return Err(CommandError::Usage("a simulated cluster is stored in sled or in memory: for etcd use `leasehold driver`".to_owned()));
         }
@@ -118,13 +115,23 @@ impl Run {
         if matches!(read_catalog(&*context.store.store), Ok(None)) {
             set_default_format(&mut given)?;
         }
-        let context =
+        let mut context =
             context.reclaim_space(self.speed, |store| Ok(self.plan(store, &given)?.start))?;
         let store = &*context.store.store;
         let plan = self.plan(store, &given)?;
-        let notes = plan.start.notes.clone();
-        let has_stored_operations = plan.start.settings.origin("operation") == Origin::Stored;
-        let run_for = self.run_for.or(plan.scenario.duration);
+        if let Some(warning) = continuation::describe_changed_file(&plan, flags) {
+            warn(warning);
+        }
+        if self.run_for.is_none()
+            && let Some(text) = continuation::describe_end(&plan)
+        {
+            print_message(&text);
+            return Ok(());
+        }
+        let mut notes = plan.start.notes.clone();
+        notes.extend(continuation::describe_start(&plan));
+        let run_for = self.run_for.or(plan.progress.time_left(&plan.scenario));
+        context.position = continuation::position(&plan);
         let recovered = SimulatedCluster::start(plan, store, &SystemEnvironment)
             .map_err(|error| given.start_error(error))?
             .ok_or_else(|| {
@@ -146,10 +153,6 @@ impl Run {
             print_message("continuing from the stored state of the cluster");
         }
         let settings = recovered.machine.cluster().scenario();
-        if has_stored_operations && !settings.operations.is_empty() {
-            let operations = describe_operations(settings);
-            print_message(&format!("repeating until --end-operations: {operations}"));
-        }
         let leases = recovered.machine.cluster().catalog().tables().group_count();
         let place = self
             .service
@@ -176,13 +179,13 @@ impl Run {
         store: &dyn Metastorage,
         given: &Given,
     ) -> Result<SimulationStart, CommandError> {
-        let plan = SimulationStart::plan(
-            store,
-            &given.settings,
-            self.change_cluster,
-            &SystemEnvironment,
-        )
-        .map_err(|error| given.start_error(error))?;
+        let options = StartOptions {
+            source: given.source.clone(),
+            may_resize: self.change_cluster,
+            ends_scenario: self.end_operations,
+        };
+        let plan = SimulationStart::plan(store, &given.settings, &options, &SystemEnvironment)
+            .map_err(|error| given.start_error(error))?;
         check_balance(&plan)?;
         Ok(plan)
     }

@@ -8,7 +8,7 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 use leasehold_metadata::config::Origin;
 use leasehold_scenario::Scenario;
-use leasehold_scenario::{FileError, SettingsFile};
+use leasehold_scenario::{FileError, SettingsFile, Source};
 use leasehold_stores::files::NewDirectories;
 use serde_json::{Value, json};
 
@@ -88,8 +88,26 @@ fn find(name: &str) -> Option<&'static (&'static str, &'static str)> {
         .find(|(known, _)| *known == name)
 }
 
-pub(crate) fn is_built_in(name: &str) -> bool {
+fn is_built_in(name: &str) -> bool {
     find(name).is_some()
+}
+
+/// The source of a loaded scenario. `None` for a file without operations and without an end, which only has settings.
+pub(crate) fn source(name: &str, file: &SettingsFile) -> Option<Source> {
+    let is_scenario = ["operation", "duration", "heal"]
+        .iter()
+        .any(|key| file.settings.is_given(key));
+    is_scenario.then(|| Source {
+        name: name.to_owned(),
+        path: absolute_path(Path::new(name)).filter(|_| !is_built_in(name)),
+        checksum: Some(Source::checksum_of(&file.settings)),
+    })
+}
+
+/// The path under which a later run finds a file again. `None` for a pipe, and for a path that is not valid UTF-8.
+pub(crate) fn absolute_path(path: &Path) -> Option<PathBuf> {
+    let path = path.canonicalize().ok()?;
+    (path.is_file() && path.to_str().is_some()).then_some(path)
 }
 
 /// Loads a built-in scenario by name, or a file by path. It may also have the keys `flags`.

@@ -35,7 +35,7 @@ use crate::output::{CommandError, Context, print_message};
 use crate::query::ensure_restored;
 use crate::repeated_warnings::RepeatedWarnings;
 use crate::signals::Signals;
-use crate::status_text;
+use crate::status_text::{self, Position};
 
 /// Flags of `run` and `driver`.
 #[derive(Debug, Args)]
@@ -105,6 +105,7 @@ impl ServiceArgs {
             command_queue,
             commands,
             live,
+            position: Position::default(),
         })
     }
 
@@ -198,6 +199,8 @@ pub(crate) struct ServiceContext {
     commands: Receiver<Command>,
     /// Whether to show a status line.
     live: bool,
+    /// Where in its scenario the run starts, for the status line.
+    pub position: Position,
 }
 
 impl ServiceContext {
@@ -271,6 +274,7 @@ impl ServiceContext {
             command_queue,
             commands,
             live,
+            position,
             ..
         } = self;
         let run_for = event_loop.run_for();
@@ -314,6 +318,7 @@ impl ServiceContext {
                     bar.set_prefix(status_text::detail_lines(
                         &status,
                         run_for,
+                        position,
                         repeated.omitted(),
                     ));
                 }

@@ -17,6 +17,15 @@ use crate::stored_text::describe_stored;
 /// Width of the progress bar, characters.
 const BAR_WIDTH: usize = 20;
 
+/// The place in a scenario from which a run continues. The default is for a run that continues none.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Position {
+    /// The cluster time that earlier runs have covered.
+    pub start: Duration,
+    /// The length of the scenario, if it has one.
+    pub duration: Option<Duration>,
+}
+
 /// Time, batches and served partitions, within 80 columns. An error replaces the time and the batches.
 pub(crate) fn lease_line(status: &Status) -> String {
     let outage = status.outage.filter(|outage| outage.to.is_none());
@@ -52,6 +61,7 @@ pub(crate) fn lease_line(status: &Status) -> String {
 pub(crate) fn detail_lines(
     status: &Status,
     run_for: Option<Duration>,
+    position: Position,
     omitted_warnings: u64,
 ) -> String {
     let mut lines = Vec::new();
@@ -64,7 +74,7 @@ pub(crate) fn detail_lines(
         ));
     }
     if let Some(run_for) = run_for {
-        lines.push(progress_line(status, run_for));
+        lines.push(progress_line(status, run_for, position));
     } else {
         if let Some(times) = describe_mean_commit(status) {
             lines.push(format!("the average commit takes {times}"));
@@ -127,14 +137,18 @@ fn codec_line(status: &Status) -> Option<String> {
     Some(line)
 }
 
-fn progress_line(status: &Status, run_for: Duration) -> String {
+/// The position in the scenario or in the run, and the real time until the run ends.
+fn progress_line(status: &Status, run_for: Duration, position: Position) -> String {
     let elapsed = Duration::from_millis(status.elapsed_ms).min(run_for);
-    let done = elapsed.div_duration_f64(run_for.max(Duration::from_millis(1)));
+    let end = position.start.saturating_add(run_for);
+    let total = end.max(position.duration.unwrap_or_default());
+    let reached = position.start.saturating_add(elapsed);
+    let done = reached.div_duration_f64(total.max(Duration::from_millis(1)));
     let filled = "█".repeat((done * BAR_WIDTH as f64) as usize);
     let percent = (100.0 * done) as u32;
     let mut line = format!(
         "{filled:░<BAR_WIDTH$} {percent} % of {}",
-        short_duration(run_for)
+        short_duration(total)
     );
     // Cluster time can stand still during an error, for example while the disk is full.
     if status.error.is_none() && status.elapsed_ms > 0 && status.real_us > 0 {
@@ -361,7 +375,10 @@ mod tests {
             naive_bytes: status.total_naive_bytes,
             ..SizeSummary::default()
         };
-        for text in [detail_lines(&status, None, 12), summary(&status, &stored)] {
+        for text in [
+            detail_lines(&status, None, Position::default(), 12),
+            summary(&status, &stored),
+        ] {
             output::assert_fits_80_columns(&text);
             let commit = "123 µs to encode and 4.6 ms to store without fsync";
             assert!(text.contains(commit) && text.contains("best of"), "{text}");
@@ -382,18 +399,28 @@ mod tests {
             ..Status::default()
         };
         assert_eq!(
-            progress_line(&status, month),
+            progress_line(&status, month, Position::default()),
             "██░░░░░░░░░░░░░░░░░░ 10 % of 30d · 13,000× real time · 3m left"
         );
-        assert!(progress_line(&Status::default(), month).ends_with("░ 0 % of 30d"));
+        let continued = Position {
+            start: month / 2,
+            duration: Some(month),
+        };
+        for run_for in [month / 2, month / 10] {
+            let line = progress_line(&status, run_for, continued);
+            assert!(line.contains("░ 60 % of 30d"), "{line}");
+        }
+        assert!(
+            progress_line(&Status::default(), month, Position::default()).ends_with("░ 0 % of 30d")
+        );
         for extreme in [Duration::ZERO, Duration::MAX] {
-            assert!(progress_line(&status, extreme).contains(" 0 % of "));
+            assert!(progress_line(&status, extreme, Position::default()).contains(" 0 % of "));
         }
         let stopped = Status {
             error: Some("no space".to_owned()),
             ..status
         };
-        assert!(progress_line(&stopped, month).ends_with("░ 10 % of 30d"));
+        assert!(progress_line(&stopped, month, Position::default()).ends_with("░ 10 % of 30d"));
     }
 
     #[test]

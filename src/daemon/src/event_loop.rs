@@ -13,6 +13,7 @@ use leasehold_format::model::time::Micros;
 use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{Answer, CommandId};
 use leasehold_metadata::records::watch::WatchedRevision;
+use leasehold_metastorage::store::Metastorage;
 use leasehold_text::time::short_duration;
 use tracing::warn;
 
@@ -50,6 +51,8 @@ const STALL_DRAIN_TIME: Duration = Duration::from_millis(50);
 pub struct EventLoop {
     machine: Box<dyn StateMachine>,
     store: StoreClient,
+    /// The store without injected faults, for the progress of a scenario.
+    progress_store: Arc<dyn Metastorage>,
     view: ViewUpdater,
     clock: ScaledClock,
     speed: Speed,
@@ -94,6 +97,7 @@ impl EventLoop {
                 view.history_pins().clone(),
                 SampleRecorder::new(view.clone(), speed),
             )?,
+            progress_store: view.store().clone(),
             view: ViewUpdater::new(view, &mut recovered.machine, leases, speed),
             clock,
             last_visible_at: 0,
@@ -134,6 +138,13 @@ impl EventLoop {
         self.store
             .write_outages(self.view.outages.take_unstored(true));
         self.store.end_threads();
+        if result.is_ok()
+            && let Err(error) = self.machine.store_progress(&*self.progress_store, true)
+        {
+            warn!(
+                "the position in the scenario is not stored, so the next run continues a little earlier: {error}"
+            );
+        }
         self.view.on_end(&mut *self.machine, result)
     }
 
@@ -166,6 +177,7 @@ impl EventLoop {
                 return Ok(());
             }
             if let Some(call) = self.refused_call.take() {
+                self.store_progress();
                 self.send_store_call(call)?;
             } else if has_command && !timeout.is_zero() {
                 // The command has arrived before the next event was due.
@@ -271,7 +283,13 @@ impl EventLoop {
         Ok(())
     }
 
+    fn store_progress(&mut self) {
+        // A store that refuses the progress also refuses the writes of the drivers, which report the error.
+        let _ = self.machine.store_progress(&*self.progress_store, false);
+    }
+
     fn apply_outputs(&mut self, outputs: Vec<DaemonOutput>) -> Result<(), DaemonError> {
+        self.store_progress();
         for output in outputs {
             match output {
                 DaemonOutput::Store(call) => self.send_store_call(call)?,

@@ -16,7 +16,7 @@ use leasehold_metadata::records::StoredState;
 use leasehold_metadata::records::request::StoreReply;
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metadata::start::Started;
-use leasehold_metastorage::store::Revision;
+use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
 
 use crate::commands::{AdminRequest, DriverCommand};
 use crate::event::DaemonOutput;
@@ -83,6 +83,19 @@ pub trait StateMachine: Send {
 
     /// Starts a request. Returns the outputs that result at once. Its answer is among these or the later ones.
     fn execute(&mut self, at: Micros, id: CommandId, request: AdminRequest) -> Vec<DaemonOutput>;
+
+    /// Stores how far a simulation has come in its scenario, if that has changed or the run `has_stopped`. The event loop calls
+    /// this before it carries out outputs, so the progress is stored before the effects of an operation. May block.
+    ///
+    /// # Errors
+    /// If the store fails. The next call then tries again.
+    fn store_progress(
+        &mut self,
+        _store: &dyn Metastorage,
+        _has_stopped: bool,
+    ) -> Result<(), StoreError> {
+        Ok(())
+    }
 
     /// The time that an injected fault adds to each store call.
     fn injected_store_delay(&self) -> Micros {

@@ -9,6 +9,13 @@ impl Scenario {
     #[doc(hidden)]
     pub fn scaled(&self, percent: u32) -> Self {
         let mut scaled = self.clone();
+        // In a continued run, an earlier operation may have scaled the timings already.
+        if let Some(original) = &self.original
+            && self.has_any(&[Action::ScaleTimings])
+        {
+            scaled.timings = original.timings;
+            scaled.failures.detection_ms = original.detection_ms;
+        }
         let timings = &mut scaled.timings;
         for time in [
             &mut timings.lease_interval_ms,

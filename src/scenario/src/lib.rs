@@ -3,13 +3,14 @@
 //! Scenarios: the settings of a cluster, and a simulated world around it with its network, clocks, faults and expectations.
 //! This crate parses and validates them, and runs nothing. `leasehold-sim` runs a scenario.
 //!
-//! Begin at [`Scenario`]. [`SettingsFile`] reads a file, and [`SimulationStart`] continues a stored cluster. [`Operation`] is a
+//! Begin at [`Scenario`]. [`SettingsFile`] reads a file, and [`SimulationStart`] continues a stored cluster and its scenario. [`Operation`] is a
 //! fault or another event, and `swarm.rs` draws the operations of a seed.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
 mod config;
+mod definition;
 mod effect;
 mod error;
 mod expectation;
@@ -18,7 +19,9 @@ mod generator;
 mod incident;
 mod initial_state;
 mod operation;
+mod original_cluster;
 mod process;
+mod progress;
 mod scenario;
 mod sections;
 mod start;
@@ -27,18 +30,21 @@ mod swarm;
 mod tolerance;
 mod world_rules;
 
+pub use crate::definition::{Definition, Source};
 pub use crate::error::{FileError, ScenarioError};
 pub use crate::expectation::{Expectation, Limit, Measure, Unit};
 pub use crate::file::{OtherKey, SettingsFile};
 pub use crate::initial_state::{InitialState, holder_ids};
 pub use crate::operation::{Action, CrashPoint, Operation, Swarm, Trigger};
+pub use crate::original_cluster::OriginalCluster;
 pub use crate::process::{ACTIVE, Process, ProcessNames, ProcessSelector, STANDBY};
+pub use crate::progress::{NextRun, Progress, SentCommand};
 pub use crate::scenario::{Scenario, key_named, keys};
 #[doc(hidden)]
 pub use crate::sections::RETRANSMIT_DELAY;
 pub use crate::sections::{Clocks, Load, NetworkSettings};
 pub(crate) use crate::sections::{TableError, from_table, nearest_name};
-pub use crate::start::{SimulationStart, describe_operations};
+pub use crate::start::{PreviousScenario, SimulationStart, StartOptions};
 pub use crate::stored_scenario::{load_scenario, scenario_of_entries};
 #[doc(hidden)]
 pub use crate::tolerance::{ROUNDING, Tolerances};

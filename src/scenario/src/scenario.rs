@@ -26,6 +26,7 @@ use crate::error::ScenarioError;
 use crate::expectation::Expectation;
 use crate::initial_state::{InitialState, holder_ids};
 use crate::operation::{Action, Operation, Swarm};
+use crate::original_cluster::OriginalCluster;
 use crate::process::ProcessNames;
 use crate::sections::{Clocks, Load, NetworkSettings};
 use crate::world_rules::{StoreMajority, WorldRules};
@@ -119,6 +120,9 @@ settings! {
         /// The tables and leases that a simulation begins with. By default the cluster is new.
         #[serde(skip)]
         initial_state: Option<Arc<InitialState>> = None;
+        /// In a continued run, the cluster as it was at the start of the scenario.
+        #[serde(skip)]
+        original: Option<OriginalCluster> = None;
         /// Replaces the [nodes that drivers run on](Self::driver_hosts). Drivers beyond the list run alone.
         #[serde(skip)]
         chosen_driver_hosts: Option<Vec<NodeName>> = None;
@@ -274,16 +278,28 @@ impl Scenario {
         ProcessNames::new(&self.node_names, self.cluster.nodes, self.cluster.drivers)
     }
 
-    /// The names of the nodes and drivers, followed by the nodes that operations add.
+    /// The names of the nodes and drivers, followed by the nodes that operations add. In a continued run the nodes keep their
+    /// order, and the removed ones are included.
     #[doc(hidden)]
     pub fn all_process_names(&self) -> ProcessNames {
-        let mut names = self.process_names();
+        let present = self.process_names();
+        let mut names = match &self.original {
+            Some(OriginalCluster { nodes, .. }) => {
+                ProcessNames::new(nodes, nodes.len() as u32, self.cluster.drivers)
+            }
+            None => present.clone(),
+        };
         let additions = self
             .operations
             .iter()
             .filter(|operation| operation.action == Action::AddNode);
         for name in additions.filter_map(|operation| operation.node.as_deref()) {
             names.add_node(name);
+        }
+        if self.original.is_some() {
+            for name in present.nodes() {
+                names.add_node(name);
+            }
         }
         names
     }

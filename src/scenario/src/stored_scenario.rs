@@ -10,7 +10,6 @@ use leasehold_metadata::records::{self, HEARTBEAT_KEY, RecordError, StoredState,
 use leasehold_metadata::start::StartError;
 use leasehold_metastorage::store::{Entry, Metastorage, Range};
 
-use crate::start::workload_keys;
 use crate::{InitialState, Scenario};
 
 /// The stored cluster as the scenario of a simulation, and its settings. `None` if no leases are stored.
@@ -44,9 +43,6 @@ pub fn scenario_of_entries(entries: &[Entry]) -> Result<Option<(Scenario, Settin
     };
     let catalog = Catalog::decode(record.value.clone()).map_err(RecordError::Cluster)?;
     let mut settings = stored::to_layer(catalog.record());
-    for key in workload_keys() {
-        settings.remove(key.name);
-    }
     // Real drivers don't know their number.
     if catalog.record().kind == ClusterKind::Real {
         settings.remove("drivers");

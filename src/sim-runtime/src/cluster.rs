@@ -1,5 +1,6 @@
 //! [`SimulatedCluster`]: the state machine of `leasehold run`. It lets the daemon run a simulated cluster.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,10 +19,11 @@ use leasehold_metadata::catalog::command::{AdminError, CommandId};
 use leasehold_metadata::catalog::record::ClusterKind;
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::records::request::StoreReply;
+use leasehold_metadata::records::scenario::{self, DEFINITION_KEY, PROGRESS_KEY};
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metadata::start::{Environment, StartError};
-use leasehold_metastorage::store::Metastorage;
-use leasehold_scenario::{Scenario, SimulationStart};
+use leasehold_metastorage::store::{Metastorage, StoreError, Transaction};
+use leasehold_scenario::{Progress, Scenario, SimulationStart};
 use leasehold_sim::cluster::event::{ClusterEvent, ClusterOutput};
 use leasehold_sim::cluster::operations::ClusterRequest;
 use leasehold_sim::cluster::process::NodeProcess;
@@ -50,6 +52,10 @@ pub struct SimulatedCluster {
     settings: Arc<ProcessSettings>,
     /// Draws the latency of the store at full speed.
     latency_rng: ChaCha8Rng,
+    /// Indexes of the nodes that have started with the cluster.
+    first_nodes: BTreeSet<usize>,
+    /// The [number of changes](Cluster::progress_changes) in the stored progress. `None` if the scenario is not stored.
+    stored_changes: Option<u64>,
 }
 
 impl SimulatedCluster {
@@ -57,7 +63,7 @@ impl SimulatedCluster {
     /// cluster record since the start was planned. May block.
     ///
     /// # Errors
-    /// If the record can't be stored.
+    /// If the record or the scenario can't be stored.
     pub fn start(
         plan: SimulationStart,
         store: &dyn Metastorage,
@@ -67,6 +73,15 @@ impl SimulatedCluster {
         let Some(started) = plan.start.commit(store, environment)? else {
             return Ok(None);
         };
+        if let Some(definition) = &plan.definition {
+            store.invoke(Transaction {
+                success: vec![
+                    scenario::put(DEFINITION_KEY, definition),
+                    scenario::put(PROGRESS_KEY, &plan.progress),
+                ],
+                ..Transaction::default()
+            })?;
+        }
         let update = started.leases.to_update();
         // Processes may still run under the ids of real nodes.
         let has_real_nodes = started.catalog.record().kind == ClusterKind::Real;
@@ -77,14 +92,8 @@ impl SimulatedCluster {
         let catalog = started.catalog.clone();
         // A store can have lost its cluster record, and still have leases.
         let is_resumed = started.is_resumed || update.is_some();
-        let mut cluster = Cluster::restore(
-            catalog,
-            plan.scenario,
-            time,
-            &leases,
-            plan.past_turns,
-            is_resumed,
-        );
+        let mut cluster =
+            Cluster::restore(catalog, plan.scenario, plan.progress, &leases, is_resumed);
         if let Some(update) = &update {
             let event = WatchedRevision {
                 revision: update.revision,
@@ -94,15 +103,19 @@ impl SimulatedCluster {
             cluster.schedule_watch_event(time, &event);
             cluster.on_stored_leases(&update.batch, 0);
         }
-        Ok(Some(Recovered::new(Self::new(cluster), started, update)))
+        let machine = Self::new(cluster, plan.definition.is_some());
+        Ok(Some(Recovered::new(machine, started, update)))
     }
 
-    fn new(cluster: Cluster) -> Self {
+    fn new(cluster: Cluster, is_scenario_stored: bool) -> Self {
         let scenario = cluster.scenario();
+        let running = cluster.nodes().iter().filter(|node| node.id().is_some());
         Self {
             shown_scenario: scenario.clone(),
             settings: Arc::new(process_settings(scenario)),
             latency_rng: ChaCha8Rng::seed_from_u64(scenario.seed),
+            first_nodes: running.map(|node| node.index).collect(),
+            stored_changes: is_scenario_stored.then_some(0),
             cluster,
         }
     }
@@ -120,6 +133,28 @@ impl StateMachine for SimulatedCluster {
 
     fn first_all_served_at(&self) -> Option<Micros> {
         self.cluster.serving().first_all_served_at()
+    }
+
+    fn store_progress(
+        &mut self,
+        store: &dyn Metastorage,
+        has_stopped: bool,
+    ) -> Result<(), StoreError> {
+        let changes = self.cluster.progress_changes();
+        if let Some(stored_changes) = &mut self.stored_changes
+            && (has_stopped || *stored_changes != changes)
+        {
+            let progress = Progress {
+                has_stopped,
+                ..self.cluster.progress()
+            };
+            store.invoke(Transaction {
+                success: vec![scenario::put(PROGRESS_KEY, &progress)],
+                ..Transaction::default()
+            })?;
+            *stored_changes = changes;
+        }
+        Ok(())
     }
 
     fn injected_store_delay(&self) -> Micros {
@@ -229,8 +264,7 @@ impl StateMachine for SimulatedCluster {
                 kept: KeptLeases::of(self.cluster.kept_by(&node.name)),
                 trusted_in_ms: self.cluster.trusted_in_ms(&node.name),
                 leases: node.id().and_then(|id| held.get(&id).copied()).unwrap_or(0),
-                // The first nodes have started with the cluster.
-                starts: u64::from(node.index < self.cluster.scenario().cluster.nodes as usize),
+                starts: u64::from(self.first_nodes.contains(&node.index)),
                 clock_ahead_ms: ahead as f64 / 1e3,
             }
         };

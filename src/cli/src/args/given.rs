@@ -11,7 +11,7 @@ use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_metadata::start::StartError;
-use leasehold_scenario::{FileError, OtherKey, ScenarioError, SettingsFile};
+use leasehold_scenario::{FileError, OtherKey, ScenarioError, SettingsFile, Source};
 use toml::Value;
 
 use crate::args::settings::{COMMANDS, affects, given_flags};
@@ -27,6 +27,8 @@ pub(crate) struct Given {
     pub scenario: Option<String>,
     /// The file of `--config`.
     pub config: Option<String>,
+    /// The scenario, or else the file of `--config`, if it has something that a run can continue.
+    pub source: Option<Source>,
     /// Names and values of the flags for settings.
     pub flags: Vec<(&'static str, String)>,
 }
@@ -45,16 +47,7 @@ impl Given {
             flags: given_flags(matches),
             ..Self::default()
         };
-        let commands = COMMANDS
-            .iter()
-            .filter_map(|name| program.find_subcommand(name));
-        let flags = commands
-            .flat_map(Command::get_arguments)
-            .filter_map(Arg::get_long);
-        // In a file, `leases` would look like the size of the cluster, and all commands but `compare` would ignore it.
-        let flags: Vec<_> = flags
-            .filter(|name| !["config", "leases"].contains(name))
-            .collect();
+        let flags = flag_names(program);
         let mut files = Vec::new();
         if let Some(path) = matches.get_one::<PathBuf>("config") {
             let (file, scenario) = read_config(path, &flags)?;
@@ -67,6 +60,13 @@ impl Given {
             }
             given.scenario = given.scenario.or(scenario);
             given.config = Some(path.display().to_string());
+            if file.settings.is_given("operation") {
+                given.source = Some(Source {
+                    name: path.display().to_string(),
+                    path: scenarios::absolute_path(path),
+                    checksum: None,
+                });
+            }
             files.push((path.display().to_string(), file));
         }
         if let Some(name) = &given.scenario {
@@ -83,6 +83,7 @@ impl Given {
                     key.name
                 )));
             }
+            given.source = scenarios::source(name, &file).or(given.source);
             files.insert(0, (name.clone(), file));
         }
         for (name, file) in files {
@@ -164,6 +165,20 @@ impl From<ScenarioError> for CommandError {
     fn from(error: ScenarioError) -> Self {
         Self::Usage(error.to_string())
     }
+}
+
+/// The names of the flags that a file can have as keys.
+pub(crate) fn flag_names(program: &Command) -> Vec<&str> {
+    let commands = COMMANDS
+        .iter()
+        .filter_map(|name| program.find_subcommand(name));
+    let flags = commands
+        .flat_map(Command::get_arguments)
+        .filter_map(Arg::get_long);
+    // `leases` means another thing in `compare` than in `run` and `plan`, and the other commands would ignore it.
+    flags
+        .filter(|name| !["config", "leases"].contains(name))
+        .collect()
 }
 
 /// Reads the file of `--config`, and the scenario that it names.

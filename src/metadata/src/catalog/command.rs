@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 
 use leasehold_format::model::ids::{GroupId, NodeName};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use thiserror::Error;
 
@@ -27,7 +28,8 @@ pub enum AdminCommand {
 }
 
 /// A change of the cluster record.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum RecordChange {
     /// Create tables with the next free ids.
     CreateTables {
@@ -87,7 +89,8 @@ impl fmt::Display for RecordChange {
 }
 
 /// A change of a node's state. Repeating one has no effect.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum NodeCommand {
     /// Move its leases to other nodes.
     Drain,

@@ -158,6 +158,11 @@ impl ClusterRecord {
                 "its history is empty or not in ascending order".to_owned(),
             ));
         }
+        if self.settings.chosen.contains_key("operation") {
+            return Err(InvalidRecord(
+                "it has the operations of a scenario".to_owned(),
+            ));
+        }
         if self.earlier_lease_ms > Some(MAX_LEASE_INTERVAL_MS) {
             return Err(InvalidRecord("`earlier_lease_ms` is not valid".to_owned()));
         }

@@ -97,7 +97,7 @@ pub struct StoredSettings {
     pub assumed: Map<String, Value>,
     /// The lowest `max-skew` so far, milliseconds. Successive leases are at least this far apart.
     pub lowest_max_skew_ms: u64,
-    /// Cluster time from which the times of repeating operations count, microseconds; 0 without any.
+    /// Cluster time at which the stored scenario of `leasehold run` has started, microseconds; 0 without one.
     pub operations_from: u64,
 }
 

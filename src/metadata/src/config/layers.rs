@@ -65,6 +65,14 @@ impl Settings {
         values.collect()
     }
 
+    /// The CRC-32 of the names and the written values of those of these keys that are set.
+    pub fn checksum(&self, keys: impl Iterator<Item = &'static Key>) -> u32 {
+        let values = keys.filter_map(|key| Some((key.name, &self.0.get(key.name)?.value)));
+        let mut values = json!(values.collect::<BTreeMap<_, _>>());
+        values.sort_all_objects();
+        crc32fast::hash(values.to_string().as_bytes())
+    }
+
     /// The origin of a setting.
     pub fn origin(&self, name: &str) -> Origin {
         self.0

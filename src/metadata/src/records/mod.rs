@@ -16,6 +16,7 @@
 //! | `size-buckets/` + the same | `SizeSums` of the old size records of the 10 minutes from that time |
 //! | `outage/open/`, `outage/ended/` + number, 16 hexadecimal digits | an outage; see [`outages`] |
 //! | `outage/last` | the highest number of an outage, the latest end, and the time of this write |
+//! | `scenario/definition`, `scenario/progress` | the scenario of `leasehold run`, and its position; see [`scenario`] |
 //!
 //! The stored leases are the snapshot with all deltas applied, which are numbered from 1 without a
 //! gap. A new snapshot deletes the deltas before it. A delta that only renews replaces the last one if
@@ -47,6 +48,7 @@ mod read;
 pub mod renewals;
 pub mod request;
 pub(crate) mod retention;
+pub mod scenario;
 pub mod sizes;
 pub mod verify;
 pub mod watch;

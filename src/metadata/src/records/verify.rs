@@ -12,6 +12,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Revision, StoreError, WatchEvent};
 use serde::Serialize;
+use serde::de::IgnoredAny;
 
 use crate::catalog::Catalog;
 use crate::records::cluster::RECORD_KEY;
@@ -23,6 +24,7 @@ use crate::records::keys::{
 };
 use crate::records::outages::{self, OUTAGE_PREFIX};
 use crate::records::read::{ReadError, StoredState, read};
+use crate::records::scenario::{self, SCENARIO_PREFIX};
 use crate::records::sizes::{DELTA_FORMAT, SizeRecord, decode_bucket, for_each_entry, pack};
 
 /// Maximum number of findings in a report. Further ones are only counted.
@@ -141,6 +143,7 @@ impl Verifier<'_> {
             BATCH_KEY,
             DELTA_PREFIX,
             OUTAGE_PREFIX,
+            SCENARIO_PREFIX,
         ] {
             let entries = if key.ends_with(b"/") {
                 self.store.range(&Range {
@@ -257,6 +260,11 @@ impl Verifier<'_> {
         if !is_batch_key(key) {
             if key.starts_with(OUTAGE_PREFIX)
                 && let Err(error) = outages::check(entry)
+            {
+                self.add_finding(revision, Some(key), error.to_string());
+            }
+            if key.starts_with(SCENARIO_PREFIX)
+                && let Err(error) = scenario::decode::<IgnoredAny>(entry)
             {
                 self.add_finding(revision, Some(key), error.to_string());
             }

@@ -44,6 +44,12 @@ pub enum StartError {
     /// Stored data can't be read. It is not overwritten.
     #[error("{0}; nothing was changed. For details run `leasehold verify`")]
     Record(#[from] RecordError),
+    /// The stored scenario of a simulation can't be read, for this reason.
+    #[error(
+        "the stored scenario is damaged or of another build ({0})\n\
+         To continue the cluster without it, add --end-operations."
+    )]
+    DamagedScenario(String),
     /// The store has failed.
     #[error(transparent)]
     Store(#[from] StoreError),

@@ -43,7 +43,7 @@ pub struct Start {
     pub config: ClusterConfig,
     /// What changes in the stored cluster, for the user.
     pub notes: Vec<String>,
-    /// The record to store, without its new version.
+    /// The record to store, without its new version. It has no scenario, unless the caller sets `operations_from`.
     pub record: ClusterRecord,
     /// The cluster time at which a simulation continues.
     pub time: Micros,
@@ -160,6 +160,15 @@ impl Start {
             replaced,
             leases,
         })
+    }
+
+    /// Takes note of a cluster time that an earlier simulation has reached, microseconds since the Unix epoch. This one does not
+    /// start before it. If no driver has stored a time yet, it starts there, and not at the time of the wall clock.
+    pub fn continue_from(&mut self, time: Micros) {
+        self.time = match self.leases.time {
+            Some(_) => self.time.max(time),
+            None => time,
+        };
     }
 
     /// Whether the store has leases, and another record than that of this start.
@@ -279,7 +288,6 @@ fn change_record(
     let old = &record.settings;
     record.settings = StoredSettings {
         lowest_max_skew_ms: old.lowest_max_skew_ms.min(after.timings.max_skew_ms),
-        operations_from: old.operations_from,
         ..stored::to_stored(&after, settings, |name| old.assumed.contains_key(name))
     };
     for change in stored::describe_changes(stored_settings, settings)? {
@@ -303,15 +311,8 @@ fn change_record(
 /// The notes that only the operator of real processes gets when a stored cluster continues with this configuration.
 fn describe_real_changes(old: &Catalog, config: &ClusterConfig) -> Vec<String> {
     let mut notes = Vec::new();
-    let chosen = old.record().settings.chosen.keys().map(String::as_str);
-    let dropped: Vec<_> = chosen
-        .filter(|name| ClusterConfig::key_named(name).is_none())
-        .collect();
-    if !dropped.is_empty() {
-        let names = dropped.join(", ");
-        notes.push(format!(
-            "removing stored settings that real processes don't use: {names}"
-        ));
+    if old.record().settings.operations_from != 0 {
+        notes.push("ending the stored scenario: real processes don't run it".to_owned());
     }
     // A lease from a clock that is further ahead also lasts longer.
     let before = old.settings().timings;

@@ -49,22 +49,16 @@ impl Cluster {
         }
     }
 
-    /// Sends the command of an operation of the scenario.
-    pub(super) fn send_operation(&mut self, operation: &Operation, change: RecordChange) {
-        let id = self.command_ids.next();
-        self.operation_names.insert(id, operation.to_string());
-        self.send_command(
-            self.select_driver(operation),
-            id,
-            AdminCommand::Change(change),
-        );
-    }
-
     pub(super) fn on_answer(&mut self, id: CommandId, answer: Answer) {
         self.unanswered.remove(&id);
-        if let (Some(name), Err(error)) = (self.operation_names.remove(&id), &answer) {
-            self.ctx
-                .emit(ClusterEvent::OperationRefused(format!("{name}: {error}")));
+        let commands = &mut self.progress.commands;
+        if let Some(index) = commands.iter().position(|command| command.id == id) {
+            let operation = &self.ctx.scenario.operations[commands.remove(index).operation];
+            self.progress_changes += 1;
+            if let Err(error) = &answer {
+                let reason = format!("{operation}: {error}");
+                self.ctx.emit(ClusterEvent::OperationRefused(reason));
+            }
         }
         self.ctx.emit(ClusterEvent::Answered(id, answer));
     }
@@ -112,7 +106,8 @@ impl Cluster {
             }
             Action::MoveAssignments => {
                 let mut groups: Vec<_> = self.catalog.groups().collect();
-                let first = self.ctx.rng.random_range(0..groups.len().max(1));
+                let rng = self.target_rng.as_mut().unwrap_or(&mut self.ctx.rng);
+                let first = rng.random_range(0..groups.len().max(1));
                 groups.rotate_left(first);
                 groups.truncate(count as usize);
                 if !self.has_moves() {

@@ -22,6 +22,9 @@ impl Cluster {
                 self.leader(group);
             }
         }
+        if self.progress.crashed.remove(&self.nodes[index].name) {
+            self.progress_changes += 1;
+        }
         let id = self.ctx.draw_node_id();
         let node = &mut self.nodes[index];
         let incarnation = node.start(&self.ctx, id, self.catalog.record().identity.id);
@@ -252,8 +255,12 @@ impl Cluster {
     /// Schedules a restart of the nodes and then of the drivers, one after the other, with another release.
     ///
     /// Each waits until the previous process works again, and each driver also until another one could take
-    /// over.
-    pub(super) fn rolling_upgrade(&mut self, operation: &Operation, target: ProcessSelector) {
+    /// over. Returns when the last process works again.
+    pub(super) fn rolling_upgrade(
+        &mut self,
+        operation: &Operation,
+        target: ProcessSelector,
+    ) -> Micros {
         let exchange_version = operation.version.unwrap_or(SUPPORTED_VERSIONS.max);
         let downtime = micros(operation.down());
         let takeover = self.ctx.scenario.timings.takeover_ms * MICROS_PER_MILLI;
@@ -277,6 +284,7 @@ impl Cluster {
                 at += downtime + self.settling_time() + takeover;
             }
         }
+        at
     }
 
     /// Stops a process whose next start is with another release.

@@ -19,8 +19,8 @@
 //! * `clients`: requests to the leaseholders.
 //!
 //! The components share a `Context`. They own the rest of the state and don't use [`Cluster`], whose methods are
-//! here and in six more files: `routing` (messages between components), `lifecycle` (start, stop, membership),
-//! [`operations`] (faults), `mistakes` (of operators), `commands` (to drivers) and `packets` (the ends of connections). A [`Scenario`] describes a cluster
+//! here and in seven more files: `routing` (messages between components), `lifecycle` (start, stop, membership),
+//! [`operations`] (faults), `schedule` (their times), `mistakes` (of operators), `commands` (to drivers) and `packets` (the ends of connections). A [`Scenario`] describes a cluster
 //! and its operations.
 
 mod clients;
@@ -37,6 +37,7 @@ mod packets;
 pub mod process;
 pub(crate) mod queue;
 mod routing;
+mod schedule;
 pub mod serving;
 mod voters;
 
@@ -53,7 +54,7 @@ use leasehold_format::model::dictionary::DictionaryNode;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::random::SplitMix64;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_format::model::topology::Topology;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::command::CommandId;
@@ -62,7 +63,7 @@ use leasehold_metadata::records::request::StoreReply;
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metastorage::store::Revision;
 use leasehold_node::replica;
-use leasehold_scenario::{Process, ProcessNames, ProcessSelector, Scenario, Trigger, holder_ids};
+use leasehold_scenario::{Process, ProcessNames, ProcessSelector, Progress, Scenario, holder_ids};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -92,6 +93,9 @@ pub struct Cluster {
     report_rng: ChaCha8Rng,
     /// Generator for the delays of reads of the cluster record, so that they don't change other draws.
     poll_rng: ChaCha8Rng,
+    /// Generator for the random targets of operations. Each operation seeds it with its position, so that it picks the same
+    /// targets in a continued run. `None` in a checked simulation, which is never continued.
+    target_rng: Option<ChaCha8Rng>,
     network: Network,
     store: StoreProcess,
     names: ProcessNames,
@@ -111,8 +115,6 @@ pub struct Cluster {
     command_ids: SplitMix64,
     /// The driver of each command without an answer.
     unanswered: BTreeMap<CommandId, usize>,
-    /// The operations of the scenario among these.
-    operation_names: BTreeMap<CommandId, String>,
     moves_end_at: Micros,
     serving: ServingState,
     /// Indexes of the nodes that have applied leases or stopped since `serving` was updated.
@@ -121,14 +123,14 @@ pub struct Cluster {
     topology: Topology,
     /// Traffic of drivers that have stopped.
     stopped_traffic: TrafficCounts,
-    /// Index of the node that the next operation without a named node affects.
-    next_node_index: usize,
     /// Time at which all faults have ended.
     healed_at: Option<Micros>,
     /// Whether any driver has become active since the start.
     had_active_driver: bool,
-    /// Operations of the scenario that wait from a time on for their trigger, each with its index.
-    waiting_operations: Vec<(Micros, Trigger, usize)>,
+    /// The state of the scenario's operations. Its time and its position stay those of the start.
+    progress: Progress,
+    /// Number of changes of `progress`.
+    progress_changes: u64,
 }
 
 // The caller takes and handles events in a loop, and carries out the outputs. It reports the results with
@@ -141,26 +143,25 @@ impl Cluster {
             .initial_state
             .as_ref()
             .map(|state| state.leases.clone());
-        Self::restore(
-            Arc::new(scenario.catalog()),
-            scenario,
-            started_at,
-            &leases.unwrap_or_default(),
-            0,
-            false,
-        )
+        let catalog = Arc::new(scenario.catalog());
+        let progress = Progress::new(&scenario, started_at);
+        let leases = leases.unwrap_or_default();
+        Self {
+            target_rng: None,
+            ..Self::restore(catalog, scenario, progress, &leases, false)
+        }
     }
 
-    /// Starts a cluster from what is stored. The holders of `leases` keep their ids. `next_node_index` operations have
-    /// chosen a node in turn. `is_resumed` says whether the cluster has run before.
+    /// Starts a cluster from what is stored, at the time and the position of `progress`. That progress must belong to the
+    /// scenario. The holders of `leases` keep their ids. `is_resumed` says whether the cluster has run before.
     pub fn restore(
         catalog: Arc<Catalog>,
         scenario: Scenario,
-        started_at: Micros,
+        progress: Progress,
         leases: &LeaseBatch,
-        next_node_index: usize,
         is_resumed: bool,
     ) -> Self {
+        let started_at = progress.time;
         // A new cluster draws the same numbers whenever it starts, so that its run can be repeated. A resumed cluster must
         // not draw the ids of its earlier run again.
         let salt = if is_resumed {
@@ -190,6 +191,7 @@ impl Cluster {
         let mut cluster = Self {
             report_rng: ChaCha8Rng::seed_from_u64(scenario.seed ^ salt),
             poll_rng: ChaCha8Rng::seed_from_u64(!scenario.seed),
+            target_rng: Some(ChaCha8Rng::seed_from_u64(scenario.seed ^ salt)),
             network: Network::new(drivers_and_nodes),
             store: StoreProcess::default(),
             voters: Voters::new(scenario, &names),
@@ -209,16 +211,15 @@ impl Cluster {
             longest_lease_ms: scenario.timings.lease_interval_ms,
             command_ids: SplitMix64::new(scenario.seed ^ salt),
             unanswered: BTreeMap::new(),
-            operation_names: BTreeMap::new(),
             moves_end_at: 0,
             serving: ServingState::new(ctx.scenario.timings.max_skew_ms),
             topology: Topology::default(),
             changed_nodes: Vec::new(),
             stopped_traffic: TrafficCounts::default(),
-            next_node_index,
             healed_at: None,
             had_active_driver: false,
-            waiting_operations: Vec::new(),
+            progress,
+            progress_changes: 0,
             ctx,
         };
         cluster.start(&holder_ids(leases));
@@ -229,6 +230,9 @@ impl Cluster {
     fn start(&mut self, ids: &BTreeMap<&NodeName, NodeId>) {
         for index in self.member_indexes() {
             let node = &mut self.nodes[index];
+            if self.progress.crashed.contains(&node.name) {
+                continue;
+            }
             let drawn = self.ctx.draw_node_id();
             let id = ids.get(&node.name).copied().unwrap_or(drawn);
             let incarnation = node.start(&self.ctx, id, self.catalog.record().identity.id);
@@ -249,15 +253,7 @@ impl Cluster {
             self.ctx.schedule(now, Event::NodeReports);
         }
         self.clients.schedule_requests(&mut self.ctx);
-        // Nodes serve their initial leases before the first operation.
-        let earliest = Micros::from(self.ctx.scenario.initial_state.is_some());
-        for index in 0..self.ctx.scenario.operations.len() {
-            let at = micros(self.ctx.scenario.operations[index].at).max(earliest);
-            self.schedule_operation(now + at, index);
-        }
-        if let Some(heal) = self.ctx.scenario.heal {
-            self.ctx.schedule(now + micros(heal), Event::Heal);
-        }
+        self.start_operations();
     }
 
     /// Time of the next event. `None` if there is none.
@@ -420,6 +416,8 @@ impl Cluster {
     fn on_event(&mut self, event: Event) {
         let may_change_serving = event.may_change_serving();
         let first_output = self.ctx.outputs.len();
+        // The first takeover of a continued run is no event of the scenario, so it triggers no operation.
+        let may_trigger = self.had_active_driver || self.progress.position == 0;
         match event {
             Event::Driver { index, input, .. } => {
                 self.step_driver(index, DriverInput::Placement(input));
@@ -498,7 +496,9 @@ impl Cluster {
             Event::MemberChanged(index) => self.stop_node(index),
             Event::Heal => self.heal(),
         }
-        self.trigger_operations(first_output);
+        if may_trigger {
+            self.trigger_operations(first_output);
+        }
         let has_changes = !self.changed_nodes.is_empty();
         if self.update_wait_for_store()
             || may_change_serving

@@ -1,19 +1,17 @@
-//! Operations of a scenario, most of them faults, the end of all faults, and admin commands.
+//! What the operations of a scenario do, the end of all faults, and admin commands. `schedule.rs` decides when they run.
 
 use std::fmt;
 use std::time::Duration;
 
-use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::row::Row;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
 use leasehold_metadata::catalog::command::{
     AdminCommand, AdminError, AdminResult, CommandId, RecordChange,
 };
-use leasehold_metadata::records::request::StoreRequest;
 use leasehold_node::replica;
 use leasehold_scenario::{
-    ACTIVE, Action, CrashPoint, Operation, Process, ProcessSelector, STANDBY, Trigger,
+    ACTIVE, Action, CrashPoint, Operation, Process, ProcessSelector, STANDBY,
 };
 use rand::RngExt;
 
@@ -23,57 +21,21 @@ use crate::cluster::network::{FaultKind, LinkFault};
 use crate::cluster::process::{ActiveFaults, CrashTrigger, ServiceFault, SimulatedDriver};
 use crate::cluster::serving::Guard;
 
+/// What is left of an operation after it has run.
+pub(super) enum Effect {
+    /// The operation goes on until this time, which may be now.
+    Until(Micros),
+    /// The operation has changed a clock for good.
+    Endless,
+    /// The node with this index stays down.
+    Crashed(usize),
+    /// The caller must send this change to a driver. `None` if there is nothing to change.
+    Command(Option<RecordChange>),
+}
+
 /// Operations of the scenario.
 impl Cluster {
-    /// Schedules an operation of the scenario for a time, or for its first trigger from then on.
-    pub(super) fn schedule_operation(&mut self, at: Micros, index: usize) {
-        match self.ctx.scenario.operations[index].on {
-            Some(trigger) => self.waiting_operations.push((at, trigger, index)),
-            None => self.ctx.schedule(at, Event::Operation(index)),
-        }
-    }
-
-    /// Whether an operation has never run, because its trigger has not occurred.
-    pub(crate) fn has_untriggered_operation(&self) -> bool {
-        self.waiting_operations.iter().any(|&(at, _, index)| {
-            let operation = &self.ctx.scenario.operations[index];
-            operation
-                .every
-                .is_none_or(|every| at < self.started_at() + micros(operation.at + every))
-        })
-    }
-
-    /// Schedules the operations that wait for one of the outputs from this position on.
-    pub(super) fn trigger_operations(&mut self, first_output: usize) {
-        let ctx = &mut self.ctx;
-        self.waiting_operations.retain(|&(at, trigger, index)| {
-            let is_due = at <= ctx.now
-                && ctx
-                    .outputs
-                    .iter()
-                    .skip(first_output)
-                    .any(|output| is_trigger(trigger, output));
-            if is_due {
-                let delay = ctx.scenario.operations[index].after.map_or(0, micros);
-                ctx.schedule(ctx.now.saturating_add(delay), Event::Operation(index));
-            }
-            !is_due
-        });
-    }
-
-    pub(super) fn run_scheduled_operation(&mut self, index: usize) {
-        if self.healed_at.is_some() {
-            return;
-        }
-        let operation = self.ctx.scenario.operations[index].clone();
-        if let Some(period) = operation.every {
-            let next = self.ctx.now + micros(period);
-            self.schedule_operation(next, index);
-        }
-        self.run_operation(&operation);
-    }
-
-    fn run_operation(&mut self, operation: &Operation) {
+    pub(super) fn run_operation(&mut self, operation: &Operation) -> Effect {
         let executed = ClusterEvent::OperationExecuted(Box::new(operation.clone()));
         self.ctx.emit(executed);
         let duration = micros(operation.duration());
@@ -87,10 +49,14 @@ impl Cluster {
             Action::CrashNode => {
                 let node = self.select_node(operation);
                 self.crash_node(node);
+                return Effect::Crashed(node);
             }
             Action::StopNode => {
                 let node = self.select_node(operation);
                 self.shut_down_node(node, downtime, None);
+                // The node first waits for its leases to expire.
+                let interval = self.ctx.scenario.timings.lease_interval_ms * MICROS_PER_MILLI;
+                return Effect::Until(self.ctx.now + interval + downtime);
             }
             Action::StartNode => {
                 let node = self.select_node(operation);
@@ -101,13 +67,16 @@ impl Cluster {
                 for node in self.member_indexes() {
                     at = self.schedule_restart(node, at, downtime, None);
                 }
+                return Effect::Until(at);
             }
             Action::RestartStorm => {
                 let node = self.select_node(operation);
                 let interval = downtime + self.settling_time();
-                for restart in 0..Micros::from(operation.count()) {
+                let restarts = Micros::from(operation.count());
+                for restart in 0..restarts {
                     self.restart_node(node, restart * interval, downtime);
                 }
+                return Effect::Until(self.ctx.now + restarts * interval);
             }
             Action::PauseNode | Action::FreezeNode => {
                 let node = self.select_node(operation);
@@ -143,7 +112,10 @@ impl Cluster {
             | Action::Clog
             | Action::LagWatch
             | Action::CutWatch => self.add_link_fault(operation),
-            Action::StepClock | Action::DriftClock => self.change_clocks(operation),
+            Action::StepClock | Action::DriftClock => {
+                self.change_clocks(operation);
+                return Effect::Endless;
+            }
             Action::WrongClock => {
                 self.change_clocks(operation);
                 self.ctx.schedule(end, Event::FaultExpired);
@@ -194,7 +166,10 @@ impl Cluster {
                     self.restart_driver_with_host(index, downtime);
                 }
             }
-            Action::Upgrade => self.rolling_upgrade(operation, self.select(&operation.target)),
+            Action::Upgrade => {
+                let target = self.select(&operation.target);
+                return Effect::Until(self.rolling_upgrade(operation, target));
+            }
             Action::PauseDriver => {
                 if let Some(index) = self.select_driver(operation) {
                     match self.voters.host_of(index) {
@@ -226,11 +201,7 @@ impl Cluster {
             | Action::DrainNode
             | Action::ResumeNode
             | Action::AddNode
-            | Action::RemoveNode => {
-                if let Some(change) = self.change_of(operation) {
-                    self.send_operation(operation, change);
-                }
-            }
+            | Action::RemoveNode => return Effect::Command(self.change_of(operation)),
             Action::ZombieNode => {
                 let node = self.select_node(operation);
                 self.wake_zombie(node);
@@ -250,6 +221,14 @@ impl Cluster {
                 let node = self.select_node(operation);
                 self.begin_requests(node, end);
             }
+        }
+        let settings = operation.action.settings();
+        if settings.contains(&"for") {
+            Effect::Until(end)
+        } else if settings.contains(&"down") {
+            Effect::Until(self.ctx.now + downtime)
+        } else {
+            Effect::Until(self.ctx.now)
         }
     }
 
@@ -272,9 +251,9 @@ impl Cluster {
         let name = operation.node.as_deref();
         let named = name.and_then(|name| self.names.node(name).ok());
         named.unwrap_or_else(|| {
-            self.next_node_index += 1;
+            self.progress.turns += 1;
             let members = self.member_indexes();
-            (self.next_node_index - 1)
+            (self.progress.turns - 1)
                 .checked_rem(members.len())
                 .map_or(0, |index| members[index])
         })
@@ -449,7 +428,8 @@ impl Cluster {
         };
         let id = replica.incarnation().id;
         let rows = replica.batch().rows();
-        let first = self.ctx.rng.random_range(0..rows.len().max(1));
+        let rng = self.target_rng.as_mut().unwrap_or(&mut self.ctx.rng);
+        let first = rng.random_range(0..rows.len().max(1));
         let groups: Vec<_> = rows
             .iter_from(first)
             .chain(rows.iter().take(first))
@@ -459,7 +439,8 @@ impl Cluster {
             .collect();
         for group in groups {
             let replicas = self.catalog.assignment(group).stable;
-            let drawn = self.ctx.rng.random_range(0..2 * replicas.len().max(1));
+            let rng = self.target_rng.as_mut().unwrap_or(&mut self.ctx.rng);
+            let drawn = rng.random_range(0..2 * replicas.len().max(1));
             let candidate = replicas.get(drawn).map(|replica| replica.name.clone());
             let candidate = candidate.filter(|_| self.ctx.scenario.rules().hands_over_leases);
             let inputs = vec![replica::Input::Resign(group, candidate)];
@@ -482,6 +463,8 @@ impl Cluster {
         self.resume_all();
         self.resume_streams();
         self.moves_end_at = 0;
+        self.progress.ends.retain(|_, end| end.is_none());
+        self.progress_changes += 1;
         self.heal_nodes();
         self.heal_drivers();
     }
@@ -535,30 +518,6 @@ impl Cluster {
                 self.start_driver(index);
             }
         }
-    }
-}
-
-fn is_trigger(trigger: Trigger, output: &ClusterOutput) -> bool {
-    match output {
-        ClusterOutput::Store(call) => matches!(
-            (trigger, &call.request),
-            (Trigger::Takeover, StoreRequest::TakeEpoch { .. })
-                | (Trigger::Write, StoreRequest::Write(_))
-        ),
-        ClusterOutput::Event(ClusterEvent::Driver(_, DriverEvent::BatchStored { cause, .. })) => {
-            match trigger {
-                Trigger::Grant => cause.granted > 0,
-                Trigger::Publish => cause.published + cause.handed_over > 0,
-                Trigger::Denial => cause.denied > 0,
-                _ => false,
-            }
-        }
-        ClusterOutput::Event(ClusterEvent::Driver(_, DriverEvent::Active { .. })) => {
-            trigger == Trigger::Active
-        }
-        ClusterOutput::Event(ClusterEvent::Ready(_)) => trigger == Trigger::Ready,
-        ClusterOutput::Event(ClusterEvent::Done(..)) => trigger == Trigger::Done,
-        _ => false,
     }
 }
 

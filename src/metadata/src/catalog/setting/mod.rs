@@ -84,7 +84,7 @@ pub enum Scope {
     World,
     /// A part of the simulated world that is stored with the cluster.
     StoredWorld,
-    /// Simulated clients and operations. It is stored while operations repeat.
+    /// Simulated clients and operations.
     Workload,
     /// What a checked simulation draws and expects.
     Check,

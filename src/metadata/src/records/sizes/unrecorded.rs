@@ -4,12 +4,14 @@ use leasehold_metastorage::store::{Revision, WatchEvent};
 
 use crate::records::keys::{LEASE_PREFIX, SIZE_PREFIX};
 use crate::records::request::BatchWrite;
+use crate::records::scenario::SCENARIO_PREFIX;
 use crate::records::sizes::row::SizeRecord;
 
 /// The bytes that a watch of all keys has delivered, minus the bytes that the size records among them account for.
 ///
 /// These are heartbeats, outages, the cluster record, and rewritten old sizes. The next size record has them as bookkeeping. Each
-/// driver watches the writes of all drivers, so the count is right after a takeover or a lost acknowledgement too.
+/// driver watches the writes of all drivers, so the count is right after a takeover or a lost acknowledgement too. The keys of
+/// a scenario don't count, because a real cluster would not write them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct UnrecordedBytes {
     bytes: u64,
@@ -31,6 +33,7 @@ impl UnrecordedBytes {
             .changes
             .iter()
             .filter_map(|change| change.entry.as_ref())
+            .filter(|entry| !entry.key.starts_with(SCENARIO_PREFIX))
         {
             self.bytes += (entry.key.len() + entry.value.len()) as u64;
             if entry.key.starts_with(SIZE_PREFIX)

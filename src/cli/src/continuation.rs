@@ -1,0 +1,127 @@
+//! What `leasehold run` tells the user about the stored scenario.
+
+use std::time::Duration;
+
+use leasehold_scenario::{PreviousScenario, SimulationStart, Source};
+
+use crate::output::{counted, first_names, short_duration, wrapped_text};
+use crate::scenarios;
+use crate::status_text::Position;
+
+/// The source of the scenario, if the start continues the stored one.
+fn continued_source(plan: &SimulationStart) -> Option<&Source> {
+    match (&plan.previous, &plan.definition) {
+        (PreviousScenario::Continued { .. }, Some(definition)) => Some(&definition.source),
+        _ => None,
+    }
+}
+
+/// Where in its scenario the run starts.
+pub(crate) fn position(plan: &SimulationStart) -> Position {
+    match plan.previous {
+        PreviousScenario::Continued { .. } => Position {
+            start: Duration::from_micros(plan.progress.position),
+            duration: plan.scenario.duration,
+        },
+        _ => Position::default(),
+    }
+}
+
+/// What the user can do if the stored scenario has ended. `None` if the run has something left to do.
+pub(crate) fn describe_end(plan: &SimulationStart) -> Option<String> {
+    let source = continued_source(plan).filter(|_| plan.progress.has_ended(&plan.scenario))?;
+    let sentence = wrapped_text(&format!(
+        "The scenario {} has already ended, after {}. Nothing was changed.",
+        source.name,
+        short_duration(plan.scenario.duration?)
+    ));
+    Some(format!(
+        "{sentence}\n\
+         To go on past its end, with its repeating operations, add --for.\n\
+         To run the cluster without it, use --end-operations and name no scenario.\n\
+         To run it again, name it and choose another directory with --data."
+    ))
+}
+
+/// The warning that the file of the continued scenario now has other contents. `flags` are the other keys that it may have.
+pub(crate) fn describe_changed_file(plan: &SimulationStart, flags: &[&str]) -> Option<String> {
+    let source = continued_source(plan)?;
+    let checksum = source.checksum?;
+    // The stored scenario is complete, so its file may be deleted.
+    let path = source.path.as_ref().filter(|path| path.is_file())?;
+    let file = scenarios::load(path.to_str()?, flags);
+    if file.is_ok_and(|file| Source::checksum_of(&file.settings) == checksum) {
+        return None;
+    }
+    let advice = wrapped_text(
+        "The cluster keeps the stored version. To start the new version from its beginning, name the file and add \
+         --end-operations.",
+    );
+    Some(format!(
+        "{} has changed since it was started\n{advice}",
+        source.name
+    ))
+}
+
+/// The notes about the stored scenario with which a run starts.
+pub(crate) fn describe_start(plan: &SimulationStart) -> Vec<String> {
+    let mut notes = Vec::new();
+    match &plan.previous {
+        PreviousScenario::Missing => {}
+        PreviousScenario::Ended {
+            name,
+            position,
+            has_remaining_operations,
+        } => {
+            let mut note = format!("ending the scenario {name} at {}", position_text(*position));
+            if *has_remaining_operations {
+                note += ": its remaining operations are dropped";
+            }
+            notes.push(note);
+            if let Some(definition) = &plan.definition {
+                let name = &definition.source.name;
+                notes.push(format!("starting the scenario {name} from its beginning"));
+            }
+        }
+        PreviousScenario::Continued { interrupted } => {
+            notes.extend(describe_position(plan));
+            for operation in interrupted {
+                notes.push(format!(
+                    "`{operation}` was going on when the run stopped, and ends early"
+                ));
+            }
+            let crashed = plan.progress.crashed.iter().map(ToString::to_string);
+            let crashed: Vec<_> = crashed.collect();
+            if !crashed.is_empty() {
+                let names = first_names(&crashed);
+                notes.push(format!("still down after `crash-node`: {names}"));
+            }
+        }
+    }
+    notes.iter().map(|note| wrapped_text(note)).collect()
+}
+
+fn describe_position(plan: &SimulationStart) -> Option<String> {
+    let name = &continued_source(plan)?.name;
+    let position = position_text(Duration::from_micros(plan.progress.position));
+    let place = match plan.scenario.duration {
+        Some(duration) if plan.progress.has_ended(&plan.scenario) => {
+            format!("{position} (it ended at {})", short_duration(duration))
+        }
+        Some(duration) => format!("{position} of {}", short_duration(duration)),
+        None => position,
+    };
+    let mut note = format!("continuing the scenario {name} at {place}");
+    if plan.progress.executed > 0 {
+        note += &format!(", after {}", counted(plan.progress.executed, "operation"));
+    }
+    Some(note)
+}
+
+/// A position in whole seconds.
+fn position_text(position: Duration) -> String {
+    match position.as_secs() {
+        0 => "0s".to_owned(),
+        seconds => short_duration(Duration::from_secs(seconds)),
+    }
+}

@@ -1,0 +1,43 @@
+//! The keys in which `leasehold run` keeps its scenario. Their values are JSON with a checksum.
+//!
+//! They belong to the simulator and not to the cluster, so no driver reads them, and no size record counts them.
+
+use leasehold_metastorage::store::{Entry, Metastorage, Op};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::records::checksum::{with_checksum, without_checksum};
+use crate::records::keys::RecordError;
+use crate::records::read::ReadError;
+
+/// Prefix of the keys of the scenario.
+pub const SCENARIO_PREFIX: &[u8] = b"scenario/";
+/// Key of the operations and the simulated world.
+pub const DEFINITION_KEY: &[u8] = b"scenario/definition";
+/// Key of the position in the scenario.
+pub const PROGRESS_KEY: &[u8] = b"scenario/progress";
+
+/// The operation that stores a value under one of the keys of the scenario.
+pub fn put(key: &[u8], value: &impl Serialize) -> Op {
+    let json = serde_json::to_vec(value).unwrap_or_default();
+    Op::Put(key.into(), with_checksum(&json).into())
+}
+
+/// Reads one of the keys of the scenario. Returns `None` if it is missing. May block.
+///
+/// # Errors
+/// If the store fails, or the value is damaged or of another build.
+pub fn read<T: DeserializeOwned>(
+    store: &dyn Metastorage,
+    key: &[u8],
+) -> Result<Option<T>, ReadError> {
+    let entry = store.get(key, None)?;
+    Ok(entry.as_ref().map(decode).transpose()?)
+}
+
+/// Decodes the value of one of the keys of the scenario.
+pub(super) fn decode<T: DeserializeOwned>(entry: &Entry) -> Result<T, RecordError> {
+    let invalid = |reason: &str| RecordError::invalid("scenario", entry.mod_revision, reason);
+    let json = without_checksum(&entry.value).ok_or_else(|| invalid("its checksum is wrong"))?;
+    serde_json::from_slice(json).map_err(|error| invalid(&error.to_string()))
+}

@@ -1,0 +1,78 @@
+//! [`Definition`]: what `leasehold run` stores of a scenario, so that a later run can continue it.
+
+use std::path::PathBuf;
+
+use leasehold_format::model::time::Micros;
+use leasehold_metadata::catalog::setting::{Key, Scope};
+use leasehold_metadata::config::{Origin, Settings};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::{OriginalCluster, Scenario, keys};
+
+/// The parts of a scenario that the cluster record does not have.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Definition {
+    /// Cluster time at the start of the scenario, microseconds since the Unix epoch. The scenario counts only while the cluster
+    /// record has the same time in `operations_from`.
+    pub started_at: Micros,
+    /// Where the scenario came from.
+    pub source: Source,
+    /// The operations and the simulated world, as in a settings file.
+    pub settings: Map<String, Value>,
+    /// The cluster at the start of the scenario.
+    pub original: OriginalCluster,
+}
+
+/// The built-in scenario or the file that the operations of a run come from.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Source {
+    /// The name or the path, as the user has written it.
+    pub name: String,
+    /// The absolute path. `None` for a built-in scenario or a pipe.
+    pub path: Option<PathBuf>,
+    /// The [checksum](Settings::checksum) of the scenario. `None` for the file of `--config`, whose settings may change from run
+    /// to run. Only its operations must stay the same.
+    pub checksum: Option<u32>,
+}
+
+impl Source {
+    /// The checksum of the settings of a scenario file. Comments, the description and the expectations don't count, because
+    /// they have no effect on a run.
+    pub fn checksum_of(file: &Settings) -> u32 {
+        file.checksum(keys().filter(|key| key.scope != Scope::Check && key.name != "description"))
+    }
+
+    /// Whether both are the same file or the same built-in scenario, whatever their contents.
+    pub(crate) fn is_same_file(&self, other: &Self) -> bool {
+        self.path == other.path && (self.path.is_some() || self.name == other.name)
+    }
+}
+
+impl Definition {
+    /// The settings that a definition keeps: those that affect a run, and that the cluster record does not have.
+    pub(crate) fn keys() -> impl Iterator<Item = &'static Key> {
+        keys().filter(|key| {
+            matches!(key.scope, Scope::Workload | Scope::World | Scope::Process)
+                && !["seed", "node-names", "availability-zones"].contains(&key.name)
+        })
+    }
+
+    /// The values of a scenario for [`settings`](Self::settings), without those that `origins` only assumes.
+    pub(crate) fn values_of(scenario: &Scenario, origins: &Settings) -> Map<String, Value> {
+        let fields = serde_json::json!(scenario);
+        Self::keys()
+            .filter(|key| !origins.is_assumed(key.name))
+            .filter_map(|key| Some((key.name.to_owned(), key.read(&fields)?)))
+            .collect()
+    }
+
+    /// The stored settings as a layer.
+    pub(crate) fn to_layer(&self) -> Settings {
+        let mut layer = Settings::default();
+        for (name, value) in &self.settings {
+            layer.set(name, value.clone(), Origin::Stored);
+        }
+        layer
+    }
+}

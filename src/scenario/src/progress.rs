@@ -1,0 +1,165 @@
+//! [`Progress`]: how far a cluster has come in its scenario.
+//!
+//! A *position* is the cluster time that the scenario has run so far, in all runs together, in microseconds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::time::{Micros, micros};
+use leasehold_metadata::catalog::command::{CommandId, RecordChange};
+use leasehold_metadata::catalog::record::ClusterRecord;
+use serde::{Deserialize, Serialize};
+
+use crate::{Operation, Scenario};
+
+/// What a scenario has done, and what it does next. An operation is named by its index in the scenario.
+///
+/// `leasehold run` stores the progress after each operation, before any effect of that operation reaches the store. A crash
+/// loses only the latest writes, so the store never has an effect of an operation that its progress still lists as upcoming.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Progress {
+    /// The position that the scenario has reached.
+    pub position: Micros,
+    /// The cluster time at that position, microseconds since the Unix epoch.
+    pub time: Micros,
+    /// Whether the run has stopped at that position. A run that was killed may have gone on until its next operation.
+    pub has_stopped: bool,
+    /// Number of operations that have run, with all repetitions.
+    pub executed: u64,
+    /// Number of operations that have chosen the next node in turn.
+    pub turns: usize,
+    /// The next run of each operation. Those with the same position run in the order of this list.
+    pub upcoming: Vec<NextRun>,
+    /// The operations that wait for their trigger from a position on.
+    pub waiting: Vec<NextRun>,
+    /// The commands of operations that have no answer yet, oldest first.
+    pub commands: Vec<SentCommand>,
+    /// The position at which the latest run of an operation is over. `None` if its effect has no end, like a step of a clock.
+    pub ends: BTreeMap<usize, Option<Micros>>,
+    /// The nodes that stay down after `crash-node`.
+    pub crashed: BTreeSet<NodeName>,
+}
+
+/// The next run of an operation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NextRun {
+    /// Index of the operation.
+    pub operation: usize,
+    /// The position at which it is due.
+    pub position: Micros,
+}
+
+/// The command that an operation has sent to a driver.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SentCommand {
+    /// Index of the operation.
+    pub operation: usize,
+    /// The id with which the cluster record lists the command, once it is stored.
+    pub id: CommandId,
+    /// What the command changes.
+    pub change: RecordChange,
+}
+
+impl Progress {
+    /// The progress of a scenario that starts at a cluster time, microseconds since the Unix epoch.
+    pub fn new(scenario: &Scenario, time: Micros) -> Self {
+        let mut progress = Self {
+            time,
+            ..Self::default()
+        };
+        // Nodes serve their initial leases before the first operation.
+        let earliest = Micros::from(scenario.initial_state.is_some());
+        for (index, operation) in scenario.operations.iter().enumerate() {
+            let next = NextRun {
+                operation: index,
+                position: micros(operation.at).max(earliest),
+            };
+            match operation.on {
+                Some(_) => progress.waiting.push(next),
+                None => progress.upcoming.push(next),
+            }
+        }
+        progress
+    }
+
+    /// The position at a cluster time that is not before [`time`](Self::time).
+    pub const fn position_at(&self, time: Micros) -> Micros {
+        self.position.saturating_add(time.saturating_sub(self.time))
+    }
+
+    /// The cluster time at a position that is not before [`position`](Self::position).
+    pub const fn time_at(&self, position: Micros) -> Micros {
+        self.time
+            .saturating_add(position.saturating_sub(self.position))
+    }
+
+    /// The time from the position until the end of the scenario. `None` if the scenario has no `duration`.
+    pub fn time_left(&self, scenario: &Scenario) -> Option<Duration> {
+        let position = Duration::from_micros(self.position);
+        Some(scenario.duration?.saturating_sub(position))
+    }
+
+    /// Whether the scenario has reached its `duration`.
+    pub fn has_ended(&self, scenario: &Scenario) -> bool {
+        self.time_left(scenario) == Some(Duration::ZERO)
+    }
+
+    /// Whether the scenario has all operations that this progress names.
+    pub(crate) fn belongs_to(&self, scenario: &Scenario) -> bool {
+        let next = self.upcoming.iter().chain(&self.waiting);
+        next.map(|next| next.operation)
+            .chain(self.commands.iter().map(|command| command.operation))
+            .all(|index| index < scenario.operations.len())
+    }
+
+    /// The operations that will run again, or for the first time.
+    pub(crate) fn remaining(&self, scenario: &Scenario) -> Vec<Operation> {
+        let next = self.upcoming.iter().chain(&self.waiting);
+        next.filter_map(|next| scenario.operations.get(next.operation).cloned())
+            .collect()
+    }
+
+    /// Prepares a stored progress for a run that starts at `time`, the latest cluster time in the store. Returns the operations
+    /// that were still going on. They end, because the new run starts with new processes, links and clocks.
+    pub(crate) fn continue_at(
+        &mut self,
+        time: Micros,
+        scenario: &Scenario,
+        record: &ClusterRecord,
+    ) -> Vec<Operation> {
+        let heal = scenario.heal.map(micros);
+        if let Some(heal) = heal {
+            // At the position of `heal`, a first run comes before the end of the faults, and a repetition after it.
+            let is_first = |next: &NextRun| {
+                let operation = scenario.operations.get(next.operation);
+                operation.is_some_and(|operation| micros(operation.at) == next.position)
+            };
+            self.upcoming
+                .retain(|next| next.position < heal || (next.position == heal && is_first(next)));
+            if self.position >= heal {
+                self.waiting.clear();
+            }
+        }
+        if !self.has_stopped {
+            // The stored time comes from the clock of a driver, which can be ahead. The run has not passed its next
+            // operation, because it would have stored its progress then.
+            let due = self.upcoming.iter().map(|next| next.position);
+            let due = due.chain(heal.filter(|heal| *heal > self.position));
+            self.position = due.fold(self.position_at(time), Micros::min);
+        }
+        self.time = time;
+        self.has_stopped = false;
+        self.commands.retain(|command| {
+            let mut versions = record.history.iter();
+            !versions.any(|version| version.command == command.id)
+        });
+        self.crashed
+            .retain(|name| record.members.get(name).is_some());
+        std::mem::take(&mut self.ends)
+            .into_iter()
+            .filter(|(_, end)| end.is_none_or(|end| end > self.position))
+            .filter_map(|(index, _)| scenario.operations.get(index).cloned())
+            .collect()
+    }
+}

@@ -1,0 +1,174 @@
+//! When the operations of a scenario run, and the [`Progress`] from which a later run continues them.
+
+use leasehold_driver::messages::DriverEvent;
+use leasehold_format::model::random::SplitMix64;
+use leasehold_format::model::time::{Micros, micros};
+use leasehold_metadata::catalog::command::AdminCommand;
+use leasehold_metadata::records::request::StoreRequest;
+use leasehold_scenario::{NextRun, Progress, SentCommand, Trigger};
+use rand::SeedableRng;
+use rand::rngs::ChaCha8Rng;
+
+use crate::cluster::Cluster;
+use crate::cluster::event::{ClusterEvent, ClusterOutput, Event};
+use crate::cluster::operations::Effect;
+
+impl Cluster {
+    /// Schedules what the progress still has to do, and sends its unanswered commands again.
+    pub(super) fn start_operations(&mut self) {
+        for command in self.progress.commands.clone() {
+            self.send_operation(command);
+        }
+        for next in &self.progress.upcoming {
+            let at = self.progress.time_at(next.position);
+            self.ctx.schedule(at, Event::Operation(next.operation));
+        }
+        let heal = self.ctx.scenario.heal.map(micros);
+        if let Some(heal) = heal.filter(|heal| *heal >= self.progress.position) {
+            self.ctx.schedule(self.progress.time_at(heal), Event::Heal);
+        }
+    }
+
+    /// Whether an operation has never run, because its trigger has not occurred.
+    pub(crate) fn has_untriggered_operation(&self) -> bool {
+        self.progress.waiting.iter().any(|next| {
+            let operation = &self.ctx.scenario.operations[next.operation];
+            operation
+                .every
+                .is_none_or(|every| next.position < micros(operation.at + every))
+        })
+    }
+
+    /// Schedules the operations that wait for one of the outputs from this index on.
+    pub(super) fn trigger_operations(&mut self, first_output: usize) {
+        if self.progress.waiting.is_empty() {
+            return;
+        }
+        let position = self.progress.position_at(self.ctx.now);
+        for next in std::mem::take(&mut self.progress.waiting) {
+            let operation = &self.ctx.scenario.operations[next.operation];
+            let mut outputs = self.ctx.outputs.iter().skip(first_output);
+            let is_due = next.position <= position
+                && operation
+                    .on
+                    .is_some_and(|trigger| outputs.any(|output| is_trigger(trigger, output)));
+            if is_due {
+                let delay = operation.after.map_or(0, micros);
+                self.schedule_operation(next.operation, position.saturating_add(delay));
+            } else {
+                self.progress.waiting.push(next);
+            }
+        }
+    }
+
+    fn schedule_operation(&mut self, operation: usize, position: Micros) {
+        let at = self.progress.time_at(position);
+        self.ctx.schedule(at, Event::Operation(operation));
+        self.progress.upcoming.push(NextRun {
+            operation,
+            position,
+        });
+        self.progress_changes += 1;
+    }
+
+    pub(super) fn run_scheduled_operation(&mut self, index: usize) {
+        self.progress
+            .upcoming
+            .retain(|next| next.operation != index);
+        if self.healed_at.is_some() {
+            return;
+        }
+        let operation = self.ctx.scenario.operations[index].clone();
+        let position = self.progress.position_at(self.ctx.now);
+        if let Some(period) = operation.every {
+            let position = position + micros(period);
+            match operation.on {
+                Some(_) => self.progress.waiting.push(NextRun {
+                    operation: index,
+                    position,
+                }),
+                None => self.schedule_operation(index, position),
+            }
+        }
+        if let Some(rng) = &mut self.target_rng {
+            let seed = SplitMix64::new(self.ctx.scenario.seed ^ position).next();
+            *rng = ChaCha8Rng::seed_from_u64(seed ^ index as u64);
+        }
+        self.progress.executed += 1;
+        self.progress_changes += 1;
+        let effect = self.run_operation(&operation);
+        self.progress
+            .ends
+            .retain(|_, end| end.is_none_or(|end| end > position));
+        match effect {
+            Effect::Until(time) => {
+                let end = self.progress.position_at(time);
+                self.progress.ends.insert(index, Some(end));
+            }
+            Effect::Endless => {
+                self.progress.ends.insert(index, None);
+            }
+            Effect::Crashed(node) => {
+                let name = self.nodes[node].name.clone();
+                self.progress.crashed.insert(name);
+            }
+            Effect::Command(None) => {}
+            Effect::Command(Some(change)) => {
+                let command = SentCommand {
+                    operation: index,
+                    id: self.command_ids.next(),
+                    change,
+                };
+                self.progress.commands.push(command.clone());
+                self.send_operation(command);
+            }
+        }
+    }
+
+    /// Sends the command of an operation of the scenario.
+    fn send_operation(&mut self, command: SentCommand) {
+        let driver = self.select_driver(&self.ctx.scenario.operations[command.operation]);
+        self.send_command(driver, command.id, AdminCommand::Change(command.change));
+    }
+}
+
+#[doc(hidden)]
+impl Cluster {
+    /// The progress of the scenario at the current time.
+    pub fn progress(&self) -> Progress {
+        Progress {
+            position: self.progress.position_at(self.ctx.now),
+            time: self.ctx.now,
+            ..self.progress.clone()
+        }
+    }
+
+    /// A number that increases whenever the [`progress`](Self::progress) changes by more than its time and its position.
+    pub const fn progress_changes(&self) -> u64 {
+        self.progress_changes
+    }
+}
+
+fn is_trigger(trigger: Trigger, output: &ClusterOutput) -> bool {
+    match output {
+        ClusterOutput::Store(call) => matches!(
+            (trigger, &call.request),
+            (Trigger::Takeover, StoreRequest::TakeEpoch { .. })
+                | (Trigger::Write, StoreRequest::Write(_))
+        ),
+        ClusterOutput::Event(ClusterEvent::Driver(_, DriverEvent::BatchStored { cause, .. })) => {
+            match trigger {
+                Trigger::Grant => cause.granted > 0,
+                Trigger::Publish => cause.published + cause.handed_over > 0,
+                Trigger::Denial => cause.denied > 0,
+                _ => false,
+            }
+        }
+        ClusterOutput::Event(ClusterEvent::Driver(_, DriverEvent::Active { .. })) => {
+            trigger == Trigger::Active
+        }
+        ClusterOutput::Event(ClusterEvent::Ready(_)) => trigger == Trigger::Ready,
+        ClusterOutput::Event(ClusterEvent::Done(..)) => trigger == Trigger::Done,
+        _ => false,
+    }
+}

@@ -1,0 +1,336 @@
+//! A scenario that `leasehold run` continues after `--for`, a signal or a kill.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use leasehold_daemon::recovery::store_path;
+use leasehold_format::model::random::SplitMix64;
+use leasehold_metadata::catalog::record::ClusterRecord;
+use leasehold_metadata::records;
+use leasehold_metadata::records::cluster::read_catalog;
+use leasehold_metadata::records::scenario::{self, PROGRESS_KEY};
+use leasehold_metastorage::store::{Metastorage, Range, Transaction};
+use leasehold_scenario::{Progress, Scenario};
+use leasehold_stores::backup::BackupWriter;
+use leasehold_stores::sled::SledStore;
+use leasehold_test_util::{RunningProcess, send_signal, wait_until};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::check::{leasehold, stdout_of, text};
+use crate::support::{program, wait_for_instance};
+
+const RUN: &str = "run --speed max --listen 127.0.0.1:0";
+
+/// A folder with the scenario `my.toml`, for a cluster with few leases.
+fn folder_with(scenario: &str) -> TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    write_scenario(folder.path(), scenario);
+    folder
+}
+
+fn write_scenario(folder: &Path, scenario: &str) {
+    let text = format!("tables = 2\npartitions = 3\n{scenario}");
+    fs::write(folder.join("my.toml"), text).unwrap();
+}
+
+/// The log and the summary of a run with this exit code.
+fn output_of(folder: &Path, code: i32, flags: &str) -> String {
+    let output = leasehold(folder, &format!("{RUN} {flags}"));
+    let all = text(&output.stderr) + &text(&output.stdout);
+    assert_eq!(output.status.code(), Some(code), "{flags}: {all}");
+    all
+}
+
+fn run(folder: &Path, flags: &str) -> String {
+    output_of(folder, 0, flags)
+}
+
+fn assert_has(output: &str, part: &str) {
+    let unwrapped = output.replace('\n', " ");
+    assert!(unwrapped.contains(part), "no `{part}` in:\n{output}");
+}
+
+fn open(folder: &Path, data: &str) -> SledStore {
+    SledStore::open_existing(store_path(&folder.join(data))).unwrap()
+}
+
+fn record(folder: &Path, data: &str) -> ClusterRecord {
+    let catalog = read_catalog(&open(folder, data)).unwrap().unwrap();
+    catalog.record().clone()
+}
+
+fn progress(folder: &Path, data: &str) -> Progress {
+    let progress = scenario::read(&open(folder, data), PROGRESS_KEY);
+    progress.unwrap().unwrap()
+}
+
+/// Asserts that the directories `whole` and `split` have the same cluster, after the same operations.
+fn assert_same_result(folder: &Path) {
+    let [whole, split] = ["whole", "split"].map(|data| {
+        let record = record(folder, data);
+        let members = record.members.iter();
+        let members: Vec<_> = members.map(|(name, state)| (name.clone(), state)).collect();
+        let progress = progress(folder, data);
+        (
+            (record.version().number, members),
+            (record.tables, record.pinned, record.settings.chosen),
+            (progress.position, progress.executed, progress.turns),
+            (progress.upcoming, progress.crashed),
+        )
+    });
+    assert_eq!(whole, split);
+}
+
+/// The nodes that went down, in the order of a log.
+fn stopped_nodes(log: &str) -> Vec<&str> {
+    let lines = log
+        .lines()
+        .filter_map(|line| line.split_once("node down node="));
+    lines.map(|(_, name)| name).collect()
+}
+
+#[test]
+fn operation_after_the_stop_runs_in_the_next_run() {
+    let folder = folder_with(
+        "duration = '4m'\noperation = [{ at = '3m', do = 'stall-store', for = '20s' }]",
+    );
+    let path = folder.path();
+    assert_has(&run(path, "my.toml --for 2m"), "no outage");
+    let second = run(path, "--for 2m");
+    assert_has(&second, "continuing the scenario my.toml at 2m of 4m");
+    assert_has(&second, "There was 1 outage");
+
+    let revision = open(path, "leasehold-data").revision().unwrap();
+    for flags in ["my.toml", "--log info"] {
+        assert_has(&run(path, flags), "my.toml has already ended, after 4m");
+    }
+    assert_eq!(open(path, "leasehold-data").revision().unwrap(), revision);
+    let later = run(path, "--for 30s");
+    assert_has(&later, "at 4m (it ended at 4m), after 1 operation");
+    assert_has(&later, "no outage");
+    assert_has(&run(path, "my.toml --end-operations"), "There was 1 outage");
+}
+
+/// The scenario `month` in 30 minutes: a day becomes a minute, and the frequent operations come every few seconds.
+fn shortened_month() -> String {
+    let mut month = Scenario::parse(include_str!("../../sims/month.toml")).unwrap();
+    let shorten = |time: Duration| time / if time.as_secs() < 86_400 { 60 } else { 1_440 };
+    month.duration = month.duration.map(shorten);
+    for operation in &mut month.operations {
+        operation.at = shorten(operation.at);
+        operation.every = operation.every.map(shorten);
+        operation.down = operation.down.min(Some(Duration::from_secs(10)));
+    }
+    month.to_toml().unwrap()
+}
+
+/// Runs the directory `split` for at least this cluster time, and then sends a signal.
+fn interrupt(folder: &Path, flags: &str, seconds: u64, signal: &str) {
+    let mut command = program();
+    // The limited speed leaves time to send the signal long before the end.
+    let arguments = format!("run --speed 100 --listen 127.0.0.1:0 --data split {flags}");
+    command.current_dir(folder).args(arguments.split(' '));
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    let mut process = RunningProcess(command.spawn().unwrap());
+    let instance = wait_for_instance(&folder.join("split"), &mut process.0);
+    wait_until("the time has passed", || {
+        let response = ureq::get(format!("{}/v1/status", instance.url)).call();
+        let status: Value = response.unwrap().body_mut().read_json().unwrap();
+        status["elapsed_ms"].as_u64().unwrap() >= seconds * 1_000
+    });
+    send_signal(process.0.id(), signal);
+    process.0.wait().unwrap();
+}
+
+#[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
+fn interrupted_month_has_the_tables_nodes_and_operations_of_a_whole_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path();
+    fs::write(path.join("month.toml"), shortened_month()).unwrap();
+    let first = "month.toml --tables 10 --partitions 2 --nodes 4";
+    run(path, &format!("{first} --data whole"));
+
+    let seed = u64::from(std::process::id());
+    println!("the moments have the seed {seed}");
+    let mut random = SplitMix64::new(seed);
+    let mut seconds = || 1 + random.below(60);
+    interrupt(path, first, seconds(), "KILL");
+    interrupt(path, "month.toml", seconds(), "INT");
+    // This run adds the fifth node.
+    run(path, &format!("--data split --for {}s", 900 + seconds()));
+    interrupt(path, first, seconds(), "KILL");
+    interrupt(path, "--log error", seconds(), "KILL");
+    assert_has(&run(path, "month.toml --data split"), "of 30m, after ");
+
+    assert_same_result(path);
+    let record = record(path, "split");
+    assert_eq!((record.tables.last_id, record.members.count()), (70, 5));
+    stdout_of(path, 0, "verify --data split");
+}
+
+/// A kill leaves the store as it was at one of its revisions.
+#[test]
+fn command_runs_once_after_a_kill_at_any_revision() {
+    // With these clocks, the stored time is often ahead of the operations.
+    let folder = folder_with(
+        "duration = '10s'\nheal = '3s'\nclock-skew = '400ms'\nstore-latency = '30ms'\noperation = [\n\
+         { at = '1s', every = '1s', do = 'create-tables' },\n\
+         { at = '0s', on = 'active', after = '1500ms', do = 'create-tables', count = 2 }]",
+    );
+    let path = folder.path();
+    run(path, "my.toml --data whole");
+    let whole = open(path, "whole");
+    let first = whole.get(PROGRESS_KEY, None).unwrap().unwrap();
+    let revisions = first.create_revision..whole.revision().unwrap();
+    let mut unanswered = BTreeSet::new();
+    for revision in revisions {
+        let data = format!("killed-{revision}");
+        let mut backup = BackupWriter::new(Vec::new(), revision).unwrap();
+        let all = Range {
+            at: Some(revision),
+            ..Range::default()
+        };
+        for entry in whole.range(&all).unwrap() {
+            backup.add(&entry).unwrap();
+        }
+        fs::write(path.join("saved"), backup.finish().unwrap().1).unwrap();
+        stdout_of(path, 0, &format!("restore saved --data {data}"));
+        unanswered.extend(progress(path, &data).commands.iter().map(|sent| sent.id));
+        let log = run(path, &format!("--data {data}"));
+        let tables = record(path, &data).tables.last_id;
+        assert_eq!(tables, 6, "revision {revision}: {log}");
+    }
+    assert_eq!(unanswered.len(), 3);
+}
+
+#[test]
+fn operations_keep_their_order_and_their_targets() {
+    let folder = folder_with(
+        "duration = '3m'\nheal = '170s'\nnode-names = ['west', 'east', 'north', 'south']\nnodes = 4\n\
+         lease-interval = '4s'\noperation = [\n\
+         { at = '30s', every = '20s', do = 'restart-node', down = '1s' },\n\
+         { at = '10s', every = '40s', do = 'resign' },\n\
+         { at = '12s', do = 'add-node', node = 'center' },\n\
+         { at = '15s', do = 'scale-timings', percent = 200 },\n\
+         { at = '20s', do = 'remove-node', node = 'east' },\n\
+         { at = '63s', every = '20s', do = 'move-assignments', for = '1s' },\n\
+         { at = '100s', do = 'pause-node', node = 'east' },\n\
+         { at = '105s', on = 'takeover', do = 'create-tables' },\n\
+         { at = '140s', do = 'scale-timings', percent = 150 }]",
+    );
+    let path = folder.path();
+    let command = "my.toml --lease-interval 4s --log info";
+    let whole = run(path, &format!("{command} --data whole"));
+    let mut split = String::new();
+    for length in ["45s", "5s", "57s", "10s", "63s"] {
+        split += &run(path, &format!("{command} --data split --for {length}"));
+    }
+    assert!(!split.contains("changing"), "{split}");
+    assert!(stopped_nodes(&whole).len() > 5, "{whole}");
+    assert_eq!(stopped_nodes(&whole), stopped_nodes(&split));
+    assert_same_result(path);
+}
+
+#[test]
+fn fault_ends_with_its_run_but_a_crashed_node_stays_down() {
+    let folder = folder_with(
+        "clock-skew = '70ms'\noperation = [{ at = '10s', do = 'crash-node', node = 'node2' },\n\
+         { at = '11s', do = 'pause-node', node = 'node1', for = '1s' },\n\
+         { at = '25s', do = 'stall-store', for = '1h' },\n\
+         { at = '1m', do = 'start-node', node = 'node2' }]",
+    );
+    let path = folder.path();
+    run(path, "my.toml --for 40s");
+    let second = run(path, "--for 15s");
+    assert_has(&second, "`stall-store for 1h` was going on");
+    assert_has(&second, "still down after `crash-node`: node2");
+    assert_has(&second, "6 of 6 partitions served");
+    assert!(!second.contains("pause-node"), "{second}");
+    let leases = stdout_of(path, 0, "leases --json");
+    assert!(leases.contains("node1") && !leases.contains("node2"));
+
+    let third = run(path, "--for 10s");
+    assert!(!third.contains("was going on"), "{third}");
+    assert!(progress(path, "leasehold-data").crashed.is_empty());
+}
+
+#[test]
+fn interruption_does_not_let_leases_expire() {
+    for flags in ["--drivers 2", "--model ignite-3"] {
+        let folder = folder_with("duration = '1m'");
+        run(folder.path(), &format!("my.toml {flags} --for 19900ms"));
+        let starts = || {
+            let state = records::read(&open(folder.path(), "leasehold-data"), None);
+            let state = state.unwrap().unwrap();
+            Vec::from_iter(state.batch().leases().map(|lease| lease.start))
+        };
+        let before = starts();
+        // These runs stop just before a renewal.
+        for length in ["2300ms", "2400ms", "2450ms", "10s"] {
+            run(folder.path(), &format!("--for {length}"));
+        }
+        assert_eq!(starts(), before, "{flags}");
+    }
+}
+
+#[test]
+fn changed_file_is_not_continued_and_another_scenario_replaces_it() {
+    let scenario = "duration = '1m'\noperation = [{ at = '50s', do = 'create-tables' }]";
+    let folder = folder_with(scenario);
+    let path = folder.path();
+    run(path, "my.toml --for 10s");
+    write_scenario(path, &format!("# a comment\n{scenario}"));
+    assert_has(&run(path, "./my.toml --for 10s"), "at 10s of 1m");
+
+    write_scenario(path, &scenario.replace("50s", "1s"));
+    let refusal = output_of(path, 2, "my.toml");
+    assert_has(&refusal, "it has changed since it was started");
+    assert_has(&refusal, "add --end-operations");
+    assert_has(&run(path, "--for 10s"), "warning: ./my.toml has changed");
+    assert_eq!(record(path, "leasehold-data").tables.last_id, 2);
+
+    stdout_of(path, 0, "backup saved");
+    stdout_of(path, 0, "restore saved --data restored");
+    fs::remove_file(path.join("my.toml")).unwrap();
+    assert_has(&run(path, "--data restored"), "at 30s of 1m");
+    assert_eq!(record(path, "restored").tables.last_id, 3);
+
+    let other = run(path, "steady --tables 2 --partitions 3 --for 1m");
+    assert_has(&other, "./my.toml at 30s: its remaining operations are");
+    assert_eq!(record(path, "leasehold-data").tables.last_id, 2);
+}
+
+#[test]
+fn operations_of_a_settings_file_continue_while_its_settings_change() {
+    let operations = "operation = [{ at = '5s', do = 'create-tables' }]";
+    let folder = folder_with(operations);
+    let path = folder.path();
+    run(path, "--config my.toml --for 10s");
+    write_scenario(path, &format!("retain = '1h'\n{operations}"));
+    let second = run(path, "--config my.toml --for 10s");
+    assert_has(&second, "changing retain from 10m to 1h");
+    assert_eq!(record(path, "leasehold-data").tables.last_id, 3);
+    write_scenario(path, &operations.replace("5s", "6s"));
+    assert_has(
+        &output_of(path, 2, "--config my.toml --for 1s"),
+        "it has changed",
+    );
+}
+
+#[test]
+fn damaged_position_is_found_and_can_be_ended() {
+    let folder = folder_with("duration = '1m'");
+    let path = folder.path();
+    run(path, "my.toml --for 10s");
+    let junk = Transaction::put(PROGRESS_KEY, b"junk!".to_vec());
+    open(path, "leasehold-data").invoke(junk).unwrap();
+    assert_has(&stdout_of(path, 1, "verify"), "scenario/progress");
+    assert_has(&output_of(path, 1, "--for 1s"), "add --end-operations");
+    run(path, "--end-operations --for 1s");
+    assert!(!run(path, "--for 1s").contains("scenario"));
+}
