@@ -427,7 +427,10 @@ fn invalid_arguments_are_refused() {
         ("check --trace", "--replay <SEED>"),
         ("check --trace --seeds 1", "cannot be used with"),
         ("check --group table/1/0 --seeds 1", "--trace|--html"),
-        ("check --max-skew 1h", "max-skew = 1h: set a lower max-skew"),
+        (
+            "check --max-skew 1h",
+            "--lease-interval 5s --max-skew 750ms",
+        ),
         (
             "check --replay 1 --trace --node node9",
             "there is no `node9` among 3",

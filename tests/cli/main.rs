@@ -59,6 +59,7 @@ mod stored_settings;
 mod support;
 #[cfg(unix)]
 mod ticket;
+mod timings;
 #[cfg(unix)]
 mod tls;
 mod transcripts;

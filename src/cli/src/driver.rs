@@ -13,6 +13,7 @@ use leasehold_exchange::packet::BINARY_STATISTICS_VERSION;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_metadata::catalog::setting::Scope;
 use leasehold_metadata::config::ClusterConfig;
+use leasehold_metadata::config::Surroundings;
 use leasehold_metadata::start::{
     InitRequest, StartError, find_cluster, initialize, plan_driver, start_driver,
 };
@@ -77,9 +78,9 @@ impl DriverArgs {
         if !is_in_memory {
             remove_size(&mut given)?;
         }
-        let mut context = self
-            .service
-            .prepare(REAL_TIME, live, || check_new_cluster(&given))?;
+        let mut context = self.service.prepare(REAL_TIME, live, || {
+            check_new_cluster(&given, Surroundings::REAL)
+        })?;
         context.access.allow_nodes = true;
         let _instance_file = self.service.write_instance_file(&context.url)?;
         let is_shared = context.store.is_shared;

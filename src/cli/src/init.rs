@@ -10,6 +10,7 @@ use leasehold_daemon::clock::Speed;
 use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::recovery::{self, StoreKind, store_path};
 use leasehold_format::model::identity::ClusterId;
+use leasehold_metadata::config::Surroundings;
 use leasehold_metadata::start::{InitRequest, Initialized, initialize};
 
 use crate::args::given::Given;
@@ -66,12 +67,6 @@ impl Init {
     pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
         live::abort_on_signal()?;
         check_real_settings(given)?;
-        if !self.change_cluster {
-            check_new_cluster(given)?;
-        }
-        if let Some(id) = self.cluster_id.filter(|_| !self.yes) {
-            ask_drivers_stopped(id, false)?;
-        }
         let request = InitRequest {
             settings: given.settings.config_values(),
             cluster_id: self.cluster_id,
@@ -79,6 +74,14 @@ impl Init {
             longest_lease_ms: self.generation.longest_lease,
             change_cluster: self.change_cluster,
         };
+        if !self.change_cluster {
+            // In a request all settings have the same origin, so those of a file don't follow the flags.
+            given.check_timings(&request.validate()?, Surroundings::REAL)?;
+            check_new_cluster(given, Surroundings::REAL)?;
+        }
+        if let Some(id) = self.cluster_id.filter(|_| !self.yes) {
+            ask_drivers_stopped(id, false)?;
+        }
         let (cluster, place): (Initialized, _) = match self.target.running_instance()? {
             Some(driver) => (
                 driver.post("/v1/init", &request)?,

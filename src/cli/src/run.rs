@@ -192,7 +192,8 @@ impl Run {
 
     /// Validates the settings of a simulated cluster that is not stored yet.
     fn check_new_simulation(&self, mut given: Given) -> Result<(), CommandError> {
-        check_new_cluster(&given)?;
+        let surroundings = Scenario::from_settings(&given.settings)?.surroundings();
+        check_new_cluster(&given, surroundings)?;
         set_default_format(&mut given)?;
         self.plan(&MemoryStore::new(), &given).map(drop)
     }

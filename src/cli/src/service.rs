@@ -18,6 +18,7 @@ use leasehold_daemon::server::{Service, serve};
 use leasehold_daemon::state_machine::{Recovered, StateMachine};
 use leasehold_daemon::store_client::OpenStore;
 use leasehold_daemon::view::{Status, View};
+use leasehold_metadata::config::Surroundings;
 use leasehold_metadata::start::{Start, StartError};
 use leasehold_metastorage::faulty::StoreFaults;
 use leasehold_metastorage::store::Metastorage;
@@ -164,10 +165,14 @@ impl ServiceArgs {
 }
 
 /// Validates the settings of a cluster that is not stored yet.
-pub(crate) fn check_new_cluster(given: &Given) -> Result<(), CommandError> {
+pub(crate) fn check_new_cluster(
+    given: &Given,
+    surroundings: Surroundings,
+) -> Result<(), CommandError> {
     let config = given.settings.to_config()?;
     given.settings.check_snapshot_flag(&config)?;
     given.settings.check_size_flags(&config)?;
+    given.check_timings(&given.settings, surroundings)?;
     config.validate().map_err(|error| given.error(error))
 }
 

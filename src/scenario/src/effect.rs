@@ -31,6 +31,11 @@ impl Scenario {
         scaled
     }
 
+    /// Whether the timings are valid at this percentage.
+    fn can_scale(&self, percent: u32) -> bool {
+        self.scaled(percent).cluster_settings().validate(0).is_ok()
+    }
+
     /// Checks that a valid operation can have its effect. It may still find its process down when it runs.
     #[doc(hidden)]
     pub fn check_effect(
@@ -69,14 +74,11 @@ impl Scenario {
             {
                 OWN_MODEL
             }
-            Action::ScaleTimings
-                if self
-                    .scaled(operation.percent())
-                    .cluster_settings()
-                    .validate(0)
-                    .is_err() =>
-            {
-                "a percentage with which the timings are valid"
+            Action::ScaleTimings if !self.can_scale(operation.percent()) => {
+                let lower = Vec::from_iter(100..operation.percent());
+                let valid = lower.partition_point(|percent| self.can_scale(*percent));
+                let highest = lower.iter().take(valid).next_back().unwrap_or(&100);
+                &format!("a percentage with which the timings are valid, such as {highest}")
             }
             Action::LeaveNode if !self.world_rules().nodes_watch_store => {
                 "the membership service of --model ignite-3: use `partition` instead"

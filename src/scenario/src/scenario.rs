@@ -8,10 +8,7 @@ use std::time::Duration;
 
 use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_format::model::ids::{AvailabilityZone, NodeName};
-use leasehold_format::model::time::MICROS_PER_MILLI;
-use leasehold_metadata::catalog::duration::{
-    MAX_DURATION, duration_text, millis_text, optional_text,
-};
+use leasehold_metadata::catalog::duration::{MAX_DURATION, duration_text, optional_text};
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::node_names::UnknownNode;
 use leasehold_metadata::catalog::rules::{Model, Rules};
@@ -19,7 +16,7 @@ use leasehold_metadata::catalog::setting::{Key, check_ranges};
 use leasehold_metadata::catalog::settings::{BalanceConfig, Failures, StoreSettings};
 use leasehold_metadata::catalog::tables::Objects;
 use leasehold_metadata::catalog::timings::Timings;
-use leasehold_metadata::config::{ClusterConfig, ClusterShape, Exchange, Settings};
+use leasehold_metadata::config::{ClusterConfig, ClusterShape, Exchange, Settings, Surroundings};
 use leasehold_metadata::settings;
 
 use crate::error::ScenarioError;
@@ -344,7 +341,7 @@ impl Scenario {
         self.config().validate()?;
         check_ranges(world_keys(), self)?;
         self.network.validate()?;
-        self.validate_takeover()?;
+        self.config().validate_timings(self.surroundings())?;
         if self.duration.is_some_and(|duration| duration.is_zero()) {
             return invalid("duration must not be 0".to_owned());
         }
@@ -407,24 +404,13 @@ impl Scenario {
         Ok(())
     }
 
-    /// Checks that a standby can't miss the heartbeats of the active driver without a fault.
-    fn validate_takeover(&self) -> Result<(), ScenarioError> {
-        let timings = &self.timings;
-        let interval_ms = timings.heartbeat_ms.next_multiple_of(timings.tick_ms);
-        let variation_ms = 2 * (self.network.max_us - self.network.min_us) / MICROS_PER_MILLI;
-        let min_ms = interval_ms + variation_ms;
-        if self.cluster.drivers == 1
-            || !self.rules().restricts_timings
-            || timings.takeover_ms > min_ms
-        {
-            return Ok(());
+    /// What the timings must fit in this simulated world. Its clocks don't count, because a scenario may break their limit on purpose.
+    #[doc(hidden)]
+    pub fn surroundings(&self) -> Surroundings {
+        Surroundings {
+            delay_range_us: self.network.max_us.saturating_sub(self.network.min_us),
+            ..Surroundings::default()
         }
-        Err(ScenarioError::Invalid(format!(
-            "takeover = {} must be above heartbeat + 2 x the range of network-delay = {}: otherwise the drivers replace each \
-             other without any fault. Choose a longer takeover, and if necessary a longer lease-interval",
-            millis_text(timings.takeover_ms),
-            millis_text(min_ms)
-        )))
     }
 
     fn validate_availability_zones(&self, names: &ProcessNames) -> Result<(), ScenarioError> {

@@ -190,7 +190,8 @@ fn plan_cluster(
     options: &StartOptions,
     environment: &dyn Environment,
 ) -> Result<Start, StartError> {
-    Start::plan_simulation(store, given, options.may_resize, environment)
+    let surroundings = Scenario::from_settings(given)?.surroundings();
+    Start::plan_simulation(store, given, surroundings, options.may_resize, environment)
 }
 
 /// Lets cluster time go on from where the last run has stopped, which can be a renewal after its last write.

@@ -9,7 +9,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, Command};
 use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::catalog::limits::FixedLimits;
-use leasehold_metadata::config::{Origin, Settings};
+use leasehold_metadata::config::{Origin, Settings, Surroundings};
 use leasehold_metadata::start::StartError;
 use leasehold_scenario::{FileError, OtherKey, ScenarioError, SettingsFile, Source};
 use toml::Value;
@@ -144,6 +144,17 @@ impl Given {
             (None, Some(file)) => format!("{file}: {error}"),
             (None, None) => error.to_string(),
         })
+    }
+
+    /// Checks the times of `settings`, which include the given ones. The error names values that work.
+    pub(crate) fn check_timings(
+        &self,
+        settings: &Settings,
+        surroundings: Surroundings,
+    ) -> Result<(), CommandError> {
+        settings
+            .check_timings(surroundings)
+            .map_err(|error| self.error(error))
     }
 
     /// The error of a start. If the settings are invalid, it has the name of their file.

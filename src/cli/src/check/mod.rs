@@ -231,6 +231,8 @@ impl Check {
             scenario.expectations.clear();
         }
         let invalid = |error| self.given.error(error);
+        self.given
+            .check_timings(&settings, scenario.surroundings())?;
         scenario.validate_cluster_settings().map_err(invalid)?;
         if let Some(duration) = self.run_for {
             set_run_duration(&mut scenario, duration).map_err(|min| {

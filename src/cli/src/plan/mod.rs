@@ -168,6 +168,12 @@ impl Plan {
         if !self.availability_zone.is_empty() {
             scenario.availability_zones = self.given_zones(&scenario.process_names())?;
         }
+        let mut surroundings = scenario.surroundings();
+        // A sweep marks the cells in which the clocks differ too much.
+        if self.sweep.is_none() && basis.settings.is_given("clock-skew") {
+            surroundings.clock_skew_ms = scenario.clocks.max_offset_ms;
+        }
+        given.check_timings(&basis.settings, surroundings)?;
         scenario.validate().map_err(|error| given.error(error))?;
         match scenario.objects().into_values().map(u64::from).sum() {
             1..=MAX_PARTITIONS => Ok(basis),
@@ -225,13 +231,6 @@ impl Plan {
         trial: &'a Trial,
         mut failures: Vec<Failure>,
     ) -> Result<Report<'a>, CommandError> {
-        let max_skew_ms = trial.scenario.timings.max_skew_ms;
-        if trial.clock_skew_ms() > max_skew_ms {
-            return Err(CommandError::Usage(format!(
-                "if clocks differ by more than {max_skew_ms} ms, two nodes can serve the same partition: set \
-                 --max-skew to at least --clock-skew"
-            )));
-        }
         let capacity = self.capacity(&trial.scenario)?;
         if lapses_without_fault(trial).context("simulation")? {
             failures.clear();

@@ -64,9 +64,7 @@ impl ClusterSettings {
         let rules = self.model.rules();
         check_ranges(Self::keys(), self)?;
         self.store.validate(zones)?;
-        self.timings
-            .validate_with(rules.restricts_timings)
-            .map_err(|error| SettingError(error.to_string()))?;
+        self.validate_timings()?;
         let begin = self.balance.begin_percent;
         let end = self.balance.end_percent;
         if end >= begin {
@@ -74,13 +72,22 @@ impl ClusterSettings {
                 "balance: end_percent = {end} must be below begin_percent = {begin}"
             )));
         }
+        if self.balance.by == BalancePolicy::Count && !rules.hands_over_leases {
+            return Err(SettingError("balance = count needs --model leasehold: Ignite does not move leases for even shares".to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Checks that the times fit each other and the model.
+    pub(crate) fn validate_timings(&self) -> Result<(), SettingError> {
+        let rules = self.model.rules();
+        self.timings
+            .validate_with(rules.restricts_timings)
+            .map_err(|error| SettingError(error.to_string()))?;
         if self.failures.replace_after_ms.is_some() && !rules.hands_over_leases {
             return Err(SettingError(
                 "replace-after needs --model leasehold: with ignite-3 it is `never`".to_owned(),
             ));
-        }
-        if self.balance.by == BalancePolicy::Count && !rules.hands_over_leases {
-            return Err(SettingError("balance = count needs --model leasehold: Ignite does not move leases for even shares".to_owned()));
         }
         Ok(())
     }

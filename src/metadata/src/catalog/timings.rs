@@ -8,11 +8,15 @@ use thiserror::Error;
 use crate::catalog::duration::millis_text as text;
 use crate::settings;
 
+/// The highest maximum skew that works with the longest lease interval and the default tick, milliseconds.
+const MAX_SKEW_MS: u64 = (MAX_LEASE_INTERVAL_MS - 2_000) / 4;
+
 settings! {
     /// Timings of the lease protocol, in milliseconds.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Timings in "timings" {
-        /// How long a lease is valid. The driver renews it when half of that time has passed.
+        /// Lifetime of a lease, renewed at half this interval. To renew the leases every second, use 2s together with
+        /// --max-skew 150ms.
         lease_interval_ms: u64 = 5_000 => key("lease-interval", Millis, Cluster);
         /// Interval at which the driver checks all leases.
         tick_ms: u64 = 500 => key("tick", Millis, Cluster);
@@ -167,7 +171,7 @@ impl Timings {
             ("safe-time", safe_time),
             ("max-skew", skew),
         ] {
-            check(value > 0, format!("{name} must not be 0"))?;
+            check(value > 0, format!("{name} must be at least 1ms"))?;
         }
         check(
             (5_000..=3_600_000).contains(&acceptance_limit),
@@ -180,8 +184,9 @@ impl Timings {
         check(
             acceptance_limit > skew.saturating_mul(2) || skew >= interval / 2,
             format!(
-                "acceptance-limit = {} must be above 2 x max-skew: otherwise no node may accept a lease in time",
-                text(acceptance_limit)
+                "acceptance-limit = {} must be above 2 x max-skew = {}: otherwise no node may accept a lease in time",
+                text(acceptance_limit),
+                text(skew.saturating_mul(2))
             ),
         )?;
         // A lease is published after two writes, and a store that renews in time can take almost half an interval for each.
@@ -195,7 +200,10 @@ impl Timings {
         if !is_restricted {
             check(
                 tick.max(skew) < interval / 2,
-                format!("tick and max-skew must be below half of {given}"),
+                format!(
+                    "tick and max-skew must be below {}, half of {given}",
+                    text(interval / 2)
+                ),
             )?;
             check(
                 takeover <= longest,
@@ -203,15 +211,15 @@ impl Timings {
             )?;
         }
         // The other timings follow these two, so a formula would name values that the user has not set.
-        let too_short = format!("{given} is too short for max-skew = {}", text(skew));
+        let given_skew = format!("max-skew = {}", text(skew));
         let check = |is_valid, formula| {
             let error = match Self::min_lease_interval_ms(skew) {
                 min if min <= interval || !is_restricted => formula,
-                min if min > longest => format!("{too_short}: set a lower max-skew"),
-                min => format!(
-                    "{too_short}: set it to at least {}, or a lower max-skew",
-                    text(min)
+                min if min > longest => format!(
+                    "{given_skew} must be at most {}, even with the longest lease-interval",
+                    text(MAX_SKEW_MS)
                 ),
+                min => format!("{given} must be at least {} with {given_skew}", text(min)),
             };
             check(is_valid, error)
         };
@@ -335,6 +343,10 @@ mod tests {
                 assert_eq!(timings.validate(), Ok(()), "{timings:?}");
             }
         }
+        assert_eq!(
+            Timings::min_lease_interval_ms(MAX_SKEW_MS),
+            MAX_LEASE_INTERVAL_MS
+        );
         let short = default.with_lease_interval(3_000, 100);
         let times = (short.tick_ms, short.heartbeat_ms, short.takeover_ms);
         assert_eq!(times, (300, 300, 1_100));

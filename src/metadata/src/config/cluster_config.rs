@@ -17,9 +17,6 @@ use crate::catalog::timings::Timings;
 use crate::config::sections::{ClusterShape, Exchange};
 use crate::settings;
 
-/// Shortest detection time of a driver process, milliseconds.
-const MIN_PROCESS_DETECTION_MS: u64 = 100;
-
 settings! {
     /// All that `leasehold init` and `leasehold driver` can be given: the size of a cluster, the [`ClusterSettings`] that its
     /// drivers share, and the exchange of one process. A scenario adds a simulated world to it.
@@ -150,13 +147,8 @@ impl ClusterConfig {
     /// Checks that nodes and drivers can run in processes of their own.
     ///
     /// # Errors
-    /// If the model can only be simulated, or the detection time is too short.
+    /// If the model can only be simulated.
     pub fn validate_for_real_processes(&self) -> Result<(), SettingError> {
-        if self.failures.detection_ms < MIN_PROCESS_DETECTION_MS {
-            return Err(SettingError(format!(
-                "`detection` must be at least {MIN_PROCESS_DETECTION_MS}ms for real processes: their heartbeats can be that late"
-            )));
-        }
         if self.model.rules() != Rules::default() {
             return Err(SettingError(format!(
                 "the model {} needs all nodes and drivers in one process: for real processes, add --model leasehold",

@@ -7,7 +7,9 @@ mod cluster_config;
 mod layers;
 mod sections;
 pub mod stored;
+mod timing_advice;
 
 pub use crate::config::cluster_config::ClusterConfig;
 pub use crate::config::layers::{Origin, Settings};
 pub use crate::config::sections::{ClusterShape, Exchange};
+pub use crate::config::timing_advice::Surroundings;

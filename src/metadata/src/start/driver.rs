@@ -4,8 +4,7 @@ use leasehold_format::model::identity::ClusterId;
 use leasehold_metastorage::store::Metastorage;
 
 use crate::catalog::Catalog;
-use crate::catalog::record::ClusterKind;
-use crate::config::Settings;
+use crate::config::{Settings, Surroundings};
 use crate::records::cluster::read_catalog;
 use crate::records::copy::COPY_KEY;
 use crate::start::environment::Environment;
@@ -47,7 +46,7 @@ pub fn plan_driver(
 ) -> Result<Start, StartError> {
     let stored = StoredRecord::read(store)?;
     check_initialized(stored.catalog.as_ref())?;
-    let start = Start::plan(store, stored, given, ClusterKind::Real, false, environment)?;
+    let start = Start::plan(store, stored, given, Surroundings::REAL, false, environment)?;
     start.settings.check_snapshot_flag(&start.config)?;
     let stored = start.record.identity.id;
     match cluster_id {

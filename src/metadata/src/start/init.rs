@@ -9,8 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::catalog::error::SettingError;
-use crate::catalog::record::ClusterKind;
-use crate::config::{ClusterConfig, Origin, Settings};
+use crate::config::{ClusterConfig, Origin, Settings, Surroundings};
 use crate::records::LEASE_PREFIX;
 use crate::start::driver::check_restore_finished;
 use crate::start::environment::Environment;
@@ -58,7 +57,10 @@ pub struct Initialized {
 
 impl InitRequest {
     /// Checks the request by itself, and returns its settings.
-    fn validate(&self) -> Result<Settings, SettingError> {
+    ///
+    /// # Errors
+    /// If its fields don't fit each other, or a setting is unknown or has the wrong type.
+    pub fn validate(&self) -> Result<Settings, SettingError> {
         if self
             .cluster_id
             .is_some_and(|id| !self.old_drivers_stopped || id == ClusterId::default())
@@ -132,9 +134,15 @@ fn plan(
         None => StoredRecord::read(store)?,
     };
     let id = choose_id(store, &stored, request, environment)?;
-    let kind = ClusterKind::Real;
     let may_resize = request.change_cluster;
-    let mut start = Start::plan(store, stored, given, kind, may_resize, environment)?;
+    let mut start = Start::plan(
+        store,
+        stored,
+        given,
+        Surroundings::REAL,
+        may_resize,
+        environment,
+    )?;
     start.record.identity.id = id;
     if request.cluster_id.is_some() {
         let now_ms = environment.wall_clock_ms();

@@ -14,7 +14,7 @@ use crate::catalog::error::SettingError;
 use crate::catalog::members::MemberStates;
 use crate::catalog::record::{ClusterKind, ClusterRecord};
 use crate::catalog::settings::StoredSettings;
-use crate::config::{ClusterConfig, ClusterShape, Origin, Settings, stored};
+use crate::config::{ClusterConfig, ClusterShape, Origin, Settings, Surroundings, stored};
 use crate::records::capacity::check_capacity;
 use crate::records::cluster::{RECORD_KEY, swap_record};
 use crate::records::copy::{check_not_nested, confirm_not_nested};
@@ -74,6 +74,7 @@ impl Start {
     pub fn plan_simulation(
         store: &dyn Metastorage,
         given: &Settings,
+        surroundings: Surroundings,
         may_resize: bool,
         environment: &dyn Environment,
     ) -> Result<Self, StartError> {
@@ -82,21 +83,25 @@ impl Start {
         if old.is_some_and(|old| old.record().may_have_real_leases()) {
             return Err(StartError::RealCluster);
         }
-        let kind = ClusterKind::Simulated;
-        let start = Self::plan(store, stored, given, kind, may_resize, environment)?;
+        let start = Self::plan(store, stored, given, surroundings, may_resize, environment)?;
         start.settings.check_snapshot_flag(&start.config)?;
         Ok(start)
     }
 
-    /// Plans a start from the record that the caller has read and accepted. `kind` is `Simulated` or `Real`.
+    /// Plans a start from the record that the caller has read and accepted.
     pub(super) fn plan(
         store: &dyn Metastorage,
         replaced: StoredRecord,
         given: &Settings,
-        kind: ClusterKind,
+        surroundings: Surroundings,
         may_resize: bool,
         environment: &dyn Environment,
     ) -> Result<Self, StartError> {
+        let kind = if surroundings.is_real {
+            ClusterKind::Real
+        } else {
+            ClusterKind::Simulated
+        };
         if replaced.catalog.is_none() {
             check_not_nested(store)?;
         }
@@ -122,7 +127,7 @@ impl Start {
             let given = without_nodes(given, kind);
             stored_settings = settings_of(old.record(), kind);
             settings = stored::continue_with(&stored_settings, &given)?;
-            config = valid_config(&settings, kind)?;
+            config = valid_config(&settings, surroundings)?;
             record = old.record().clone();
             notes = change_record(&mut record, &stored_settings, &settings, &given, may_resize)?;
             if kind == ClusterKind::Real {
@@ -131,7 +136,7 @@ impl Start {
         } else {
             stored_settings = Settings::default();
             settings = given.clone();
-            config = valid_config(&settings, kind)?;
+            config = valid_config(&settings, surroundings)?;
             record = config.new_record();
             record.settings = stored::to_stored(&config, &settings, |_| false);
             if let Some(batch) = leases.batch().filter(|batch| !batch.is_empty()) {
@@ -231,12 +236,16 @@ impl Start {
     }
 }
 
-fn valid_config(settings: &Settings, kind: ClusterKind) -> Result<ClusterConfig, SettingError> {
+fn valid_config(
+    settings: &Settings,
+    surroundings: Surroundings,
+) -> Result<ClusterConfig, SettingError> {
     let config = settings.to_config()?;
-    config.validate()?;
-    if kind == ClusterKind::Real {
+    if surroundings.is_real {
         config.validate_for_real_processes()?;
     }
+    settings.check_timings(surroundings)?;
+    config.validate()?;
     Ok(config)
 }
 

@@ -2,7 +2,7 @@
 
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::members::MemberStates;
-use leasehold_metadata::config::Settings;
+use leasehold_metadata::config::{Settings, Surroundings};
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::copy::COPY_KEY;
 use leasehold_metadata::start::{
@@ -23,7 +23,13 @@ fn start(store: &MemoryStore, given: Value) -> Result<Started, StartError> {
 
 fn plan_simulation(store: &MemoryStore) -> Result<Start, StartError> {
     let environment = TestEnvironment::default();
-    Start::plan_simulation(store, &Settings::default(), false, &environment)
+    Start::plan_simulation(
+        store,
+        &Settings::default(),
+        Surroundings::default(),
+        false,
+        &environment,
+    )
 }
 
 #[test]
@@ -135,19 +141,21 @@ fn simulation_is_refused_where_real_nodes_may_hold_leases() {
 }
 
 #[test]
-fn simulated_cluster_loses_its_nodes_and_its_workload_when_it_becomes_real() {
+fn simulated_cluster_loses_its_nodes_and_its_scenario_when_it_becomes_real() {
     let store = MemoryStore::new();
     let mut simulation = plan_simulation(&store).unwrap();
-    let chosen = &mut simulation.record.settings.chosen;
-    chosen.insert("requests".to_owned(), 100.into());
+    simulation.record.settings.operations_from = simulation.time;
     simulation
         .commit(&store, &TestEnvironment::default())
         .unwrap();
     assert_eq!(catalog(&store).members().count(), 3);
 
     let notes = init(&store, &InitRequest::default()).unwrap().notes;
-    assert!(notes.concat().ends_with("don't use: requests"), "{notes:?}");
+    assert!(
+        notes.concat().contains("ending the stored scenario"),
+        "{notes:?}"
+    );
     let catalog = catalog(&store);
     assert_eq!(catalog.members().count(), 0);
-    assert!(!catalog.record().settings.chosen.contains_key("requests"));
+    assert_eq!(catalog.record().settings.operations_from, 0);
 }

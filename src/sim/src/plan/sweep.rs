@@ -310,7 +310,10 @@ fn apply(point: &Point, trial: &mut Trial) -> Result<(), String> {
         ));
     }
     if trial.clock_skew_ms() > max_skew {
-        return Err("the clock skew is more than max-skew".to_owned());
+        let skew = trial.clock_skew_ms();
+        return Err(format!(
+            "a clock skew of {skew} ms needs a max-skew of at least that"
+        ));
     }
     trial.scenario.validate().map_err(|error| error.to_string())
 }

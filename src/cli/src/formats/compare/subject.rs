@@ -17,7 +17,7 @@ use leasehold_format::model::workload::{Workload, WorkloadConfig};
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::config::ClusterShape;
 use leasehold_metadata::config::{Origin, Settings};
-use leasehold_scenario::key_named;
+use leasehold_scenario::{Scenario, key_named};
 use leasehold_text::json_lines;
 use serde_json::Value;
 
@@ -117,8 +117,17 @@ impl SubjectArgs {
         if has_batch {
             basis.scenario.cluster.tables = 0;
         }
-        // Only the leases matter, so the nodes need not be valid for a simulation.
+        // Of the timings, only these two matter: they give the number of renewals per day.
+        let timings = &mut basis.scenario.timings;
+        timings.tick_ms = timings.tick_ms.max(1);
+        if timings.lease_interval_ms == 0 {
+            return Err(given.error("lease-interval must be at least 1ms"));
+        }
+        // Only the leases matter, so the nodes and their clocks need not be valid for a simulation.
         let mut scenario = basis.scenario.clone();
+        let defaults = Scenario::of_model(scenario.model, 1);
+        scenario.timings = defaults.timings;
+        scenario.failures = defaults.failures;
         scenario.operations.clear();
         scenario.initial_state = None;
         scenario.node_names.clear();

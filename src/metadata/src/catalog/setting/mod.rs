@@ -215,6 +215,20 @@ impl Key {
         (self.check_fields)(fields).map_err(|error| SettingError(error.to_string()))
     }
 
+    /// Whether its field is a time in milliseconds.
+    pub(crate) const fn is_millis(&self) -> bool {
+        matches!(self.form, Form::Millis | Form::MillisOrNever)
+    }
+
+    /// Moves its value in serialized settings into its range, if it is a whole number.
+    pub(crate) fn clamp(&self, settings: &mut Value) {
+        if let (Some(Bounds { min, max }), [field]) = (self.range, self.fields)
+            && let Some(value) = settings[self.section][field].as_u64()
+        {
+            settings[self.section][field] = value.clamp(min, max).into();
+        }
+    }
+
     /// Writes a value into serialized settings.
     pub fn write(&self, value: &Value, settings: &mut Value) -> Result<(), SettingError> {
         let section = match self.section {
@@ -245,10 +259,7 @@ pub fn check_ranges(
             .is_some_and(|number| number < min as f64 || number > max as f64)
         {
             return Err(SettingError(
-                match value
-                    .as_u64()
-                    .filter(|_| matches!(key.form, Form::Millis | Form::MillisOrNever))
-                {
+                match value.as_u64().filter(|_| key.is_millis()) {
                     Some(time) => {
                         let [time, min, max] = [time, min, max].map(millis_text);
                         format!("{name} = {time} must be from {min} to {max}")
