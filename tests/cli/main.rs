@@ -35,6 +35,7 @@ mod ignite_forecast;
 #[cfg(unix)]
 mod ignite_server;
 mod import;
+mod leases_flag;
 #[cfg(target_os = "linux")]
 mod machine;
 mod manual;

@@ -10,12 +10,14 @@ use leasehold_format::codec::{Format, naive_row_size};
 use leasehold_metadata::catalog::settings::{BalancePolicy, Layout};
 use leasehold_metadata::config::Origin;
 use leasehold_metadata::records::cluster::read_catalog;
+use leasehold_metadata::start::StartError;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::{Scenario, SimulationStart, StartOptions};
 use leasehold_sim_runtime::SimulatedCluster;
 
 use crate::args::given::Given;
+use crate::args::leases::LeasesArgs;
 use crate::continuation;
 use crate::output::{
     CommandError, bytes, counted, print_message, short_duration, warn, wrapped_text,
@@ -52,6 +54,7 @@ const DAY: Duration = Duration::from_secs(86_400);
   leasehold run --speed max --for 1h             an hour, as fast as possible
   leasehold run month --speed max --data month   30 days with growth and faults
   leasehold run failover --speed 10              a scenario, 10 times as fast
+  leasehold run --leases 1000 --data small       a cluster of another size
   leasehold run --tables 2000 --change-cluster   adds tables to a stored cluster
   leasehold run --requests 2000 --balance load   with clients, balanced by load
   leasehold run --config leasehold.toml --speed 10
@@ -94,6 +97,8 @@ pub(crate) struct Run {
     json: bool,
     #[command(flatten)]
     service: ServiceArgs,
+    #[command(flatten)]
+    leases: LeasesArgs,
 }
 
 impl Run {
@@ -112,9 +117,11 @@ impl Run {
         let context = self.service.prepare(self.speed, live, || {
             self.check_new_simulation(given.clone())
         })?;
-        if matches!(read_catalog(&*context.store.store), Ok(None)) {
+        let stored = read_catalog(&*context.store.store).map_err(StartError::from)?;
+        if stored.is_none() {
             set_default_format(&mut given)?;
         }
+        self.leases.apply(&mut given.settings, stored.as_ref())?;
         let mut context =
             context.reclaim_space(self.speed, |store| Ok(self.plan(store, &given)?.start))?;
         let store = &*context.store.store;
@@ -129,6 +136,7 @@ impl Run {
             return Ok(());
         }
         let mut notes = plan.start.notes.clone();
+        notes.extend(self.leases.describe_difference(&plan.start.record.tables));
         notes.extend(continuation::describe_start(&plan));
         let run_for = self.run_for.or(plan.progress.time_left(&plan.scenario));
         context.position = continuation::position(&plan);
@@ -192,6 +200,7 @@ impl Run {
 
     /// Validates the settings of a simulated cluster that is not stored yet.
     fn check_new_simulation(&self, mut given: Given) -> Result<(), CommandError> {
+        self.leases.apply(&mut given.settings, None)?;
         let surroundings = Scenario::from_settings(&given.settings)?.surroundings();
         check_new_cluster(&given, surroundings)?;
         set_default_format(&mut given)?;

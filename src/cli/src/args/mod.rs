@@ -3,6 +3,7 @@
 pub(crate) mod environment;
 pub(crate) mod given;
 pub(crate) mod ignite;
+pub(crate) mod leases;
 pub(crate) mod settings;
 pub(crate) mod store;
 pub(crate) mod tls;

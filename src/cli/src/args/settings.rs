@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use crate::input::{MAX_SETTINGS_BYTES, read_text};
 
-const HEADING: &str = "Settings (a default applies if no file or stored cluster has a value)";
+pub(super) const HEADING: &str =
+    "Settings (a default applies if no file or stored cluster has a value)";
 
 /// The commands that take settings.
 pub(crate) const COMMANDS: &[&str] = &["run", "init", "driver", "check", "plan", "compare"];

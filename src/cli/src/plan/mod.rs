@@ -33,6 +33,7 @@ use leasehold_sim::plan::trial::Trial;
 use serde_json::{Value, json};
 
 use crate::args::given::Given;
+use crate::args::leases::LeasesArgs;
 use crate::basis::{Basis, ClusterArgs, SIMULATED};
 use crate::live;
 use crate::output::{
@@ -122,6 +123,8 @@ pub(crate) struct Plan {
     /// Let --html replace an existing file
     #[arg(long, hide_short_help = true, help_heading = SWEEP, requires = "html")]
     force: bool,
+    #[command(flatten)]
+    leases: LeasesArgs,
 }
 
 impl Plan {
@@ -129,8 +132,9 @@ impl Plan {
         if let Some(file) = &self.html {
             output::check_page_path(file, self.force)?;
         }
+        let mut models = given.for_each_model()?;
+        self.apply_leases(&mut models)?;
         let stored = self.cluster.load()?;
-        let models = given.for_each_model()?;
         let bases = models.iter().map(|given| self.basis(&stored, given));
         let mut bases: Vec<_> = bases.collect::<Result<_, _>>()?;
         live::abort_on_signal()?;
@@ -157,6 +161,40 @@ impl Plan {
                 "--sweep takes one model: run it once for each".to_owned(),
             )),
         }
+    }
+
+    /// Gives the cluster of each model the size of `--leases`.
+    fn apply_leases(&self, models: &mut [Given]) -> Result<(), CommandError> {
+        if !self.leases.is_given() {
+            return Ok(());
+        }
+        if let Some((flag, _)) = self.cluster.flag() {
+            return Err(CommandError::Usage(format!(
+                "--leases can't change the cluster of --{flag}: remove one of the two"
+            )));
+        }
+        // If only the distribution zones have leases in one model, that holds for all models.
+        let has_only_zones = |given: &&Given| {
+            Scenario::from_settings(&given.settings)
+                .is_ok_and(|scenario| scenario.has_only_zone_leases())
+        };
+        let Some(sized) = models.iter().find(has_only_zones).or(models.first()) else {
+            return Ok(());
+        };
+        let mut sized = sized.settings.clone();
+        self.leases.apply(&mut sized, None)?;
+        let config = sized.to_config()?;
+        // Only a valid size is small enough to list its tables. `basis` refuses any other.
+        if config.validate().is_ok()
+            && let Some(note) = self.leases.describe_difference(&config.new_record().tables)
+        {
+            print_message(&note);
+        }
+        sized.remove("model");
+        for given in models {
+            given.settings.add_layer(&sized)?;
+        }
+        Ok(())
     }
 
     /// The cluster with the given settings and without faults, validated.

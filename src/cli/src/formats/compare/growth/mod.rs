@@ -10,6 +10,7 @@ use clap::Args;
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::model::workload::Workload;
 
+use crate::args::leases::parse_count;
 use crate::formats::compare::growth::report::Growth;
 use crate::formats::compare::subject::{GENERATOR_FLAGS, MAX_LEASES};
 use crate::formats::compare::times::print_results;
@@ -102,13 +103,7 @@ impl GrowthArgs {
 }
 
 fn parse_leases(text: &str) -> Result<u32, String> {
-    // A leading zero is the rest of a number with thousands separators, such as 25,050.
-    match text.trim().parse() {
-        Ok(leases) if (1..=MAX_LEASES).contains(&u64::from(leases)) && !text.starts_with('0') => {
-            Ok(leases)
-        }
-        _ => Err(format!(
-            "expected numbers from 1 to {MAX_LEASES} without thousands separators, such as 1000,25000"
-        )),
-    }
+    parse_count(text, MAX_LEASES).ok_or_else(|| {
+        format!("expected numbers from 1 to {MAX_LEASES} without thousands separators, such as 1000,25000")
+    })
 }
