@@ -260,6 +260,19 @@ fn fault_ends_with_its_run_but_a_crashed_node_stays_down() {
 }
 
 #[test]
+fn operation_at_the_position_waits_for_the_new_driver() {
+    let folder = folder_with(
+        "duration = '1m'\noperation = [{ at = '20s', do = 'restart-driver' },\n\
+         { at = '1s', on = 'active', do = 'create-tables' }]",
+    );
+    let path = folder.path();
+    run(path, "my.toml --for 20s");
+    // Only the restart triggers the second operation, when the driver is back after 10 s.
+    assert_has(&run(path, "--for 5s --log info"), "driver down");
+    assert_eq!(record(path, "leasehold-data").tables.last_id, 2);
+}
+
+#[test]
 fn interruption_does_not_let_leases_expire() {
     for flags in ["--drivers 2", "--model ignite-3"] {
         let folder = folder_with("duration = '1m'");

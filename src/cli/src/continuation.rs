@@ -20,7 +20,10 @@ fn continued_source(plan: &SimulationStart) -> Option<&Source> {
 pub(crate) fn position(plan: &SimulationStart) -> Position {
     match plan.previous {
         PreviousScenario::Continued { .. } => Position {
-            start: Duration::from_micros(plan.progress.position),
+            // The time of the run includes the pause.
+            start: Duration::from_micros(
+                plan.progress.position.saturating_sub(plan.progress.pause),
+            ),
             duration: plan.scenario.duration,
         },
         _ => Position::default(),

@@ -138,7 +138,9 @@ impl Run {
         let mut notes = plan.start.notes.clone();
         notes.extend(self.leases.describe_difference(&plan.start.record.tables));
         notes.extend(continuation::describe_start(&plan));
+        let pause = Duration::from_micros(plan.progress.pause);
         let run_for = self.run_for.or(plan.progress.time_left(&plan.scenario));
+        let run_for = run_for.map(|time| time.saturating_add(pause));
         context.position = continuation::position(&plan);
         let recovered = SimulatedCluster::start(plan, store, &SystemEnvironment)
             .map_err(|error| given.start_error(error))?

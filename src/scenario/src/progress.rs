@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_format::model::ids::NodeName;
-use leasehold_format::model::time::{Micros, micros};
+use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
 use leasehold_metadata::catalog::command::{CommandId, RecordChange};
 use leasehold_metadata::catalog::record::ClusterRecord;
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,10 @@ pub struct Progress {
     pub position: Micros,
     /// The cluster time at that position, microseconds since the Unix epoch.
     pub time: Micros,
+    /// How long the scenario stands still from that time on, microseconds. A continued run may need this time to start.
+    pub pause: Micros,
+    /// Whether a driver has ever become active in this scenario.
+    pub had_active_driver: bool,
     /// Whether the run has stopped at that position. A run that was killed may have gone on until its next operation.
     pub has_stopped: bool,
     /// Number of operations that have run, with all repetitions.
@@ -85,12 +89,14 @@ impl Progress {
 
     /// The position at a cluster time that is not before [`time`](Self::time).
     pub const fn position_at(&self, time: Micros) -> Micros {
-        self.position.saturating_add(time.saturating_sub(self.time))
+        let passed = time.saturating_sub(self.time).saturating_sub(self.pause);
+        self.position.saturating_add(passed)
     }
 
     /// The cluster time at a position that is not before [`position`](Self::position).
     pub const fn time_at(&self, position: Micros) -> Micros {
         self.time
+            .saturating_add(self.pause)
             .saturating_add(position.saturating_sub(self.position))
     }
 
@@ -150,6 +156,12 @@ impl Progress {
         }
         self.time = time;
         self.has_stopped = false;
+        // An operation must not find the cluster without an active driver, or the nodes without their leases.
+        let timings = &scenario.timings;
+        let start_ms = timings.takeover_ms + timings.renewal_interval_ms();
+        let ready_at = self.position.saturating_add(start_ms * MICROS_PER_MILLI);
+        let first_due = self.upcoming.iter().map(|next| next.position).min();
+        self.pause = first_due.map_or(0, |due| ready_at.saturating_sub(due.max(self.position)));
         self.commands.retain(|command| {
             let mut versions = record.history.iter();
             !versions.any(|version| version.command == command.id)

@@ -127,7 +127,7 @@ pub struct Cluster {
     healed_at: Option<Micros>,
     /// Whether any driver has become active since the start.
     had_active_driver: bool,
-    /// The state of the scenario's operations. Its time and its position stay those of the start.
+    /// The state of the scenario's operations. Its time, its position and `had_active_driver` stay those of the start.
     progress: Progress,
     /// Number of changes of `progress`.
     progress_changes: u64,
@@ -417,7 +417,7 @@ impl Cluster {
         let may_change_serving = event.may_change_serving();
         let first_output = self.ctx.outputs.len();
         // The first takeover of a continued run is no event of the scenario, so it triggers no operation.
-        let may_trigger = self.had_active_driver || self.progress.position == 0;
+        let may_trigger = self.had_active_driver || !self.progress.had_active_driver;
         match event {
             Event::Driver { index, input, .. } => {
                 self.step_driver(index, DriverInput::Placement(input));

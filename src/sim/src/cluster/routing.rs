@@ -107,6 +107,7 @@ impl Cluster {
                     self.voters
                         .on_active(epoch, index, self.drivers[index].generation);
                     let is_takeover = std::mem::replace(&mut self.had_active_driver, true);
+                    self.progress_changes += 1;
                     for driver in self
                         .drivers
                         .iter_mut()

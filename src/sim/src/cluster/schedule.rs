@@ -139,6 +139,11 @@ impl Cluster {
         Progress {
             position: self.progress.position_at(self.ctx.now),
             time: self.ctx.now,
+            pause: self
+                .progress
+                .pause
+                .saturating_sub(self.ctx.now - self.started_at()),
+            had_active_driver: self.progress.had_active_driver || self.had_active_driver,
             ..self.progress.clone()
         }
     }
