@@ -336,6 +336,21 @@ fn operations_of_a_settings_file_continue_while_its_settings_change() {
 }
 
 #[test]
+fn summary_says_where_the_scenario_is_and_when_it_has_ended() {
+    let folder = folder_with("duration = '1m'");
+    let folder = folder.path();
+    assert_has(
+        &run(folder, "my.toml --for 20s"),
+        "The scenario is at 20s of 1m.",
+    );
+    assert_has(&run(folder, "--for 15s"), "The scenario is at 35s of 1m.");
+    assert_has(&run(folder, "my.toml"), "The scenario has ended.");
+    let summary = crate::check::json(folder, 0, "run --listen 127.0.0.1:0 --json");
+    assert_eq!(summary["scenario"]["has_ended"], true);
+    assert_eq!(summary["elapsed_ms"], 0);
+}
+
+#[test]
 fn damaged_position_is_found_and_can_be_ended() {
     let folder = folder_with("duration = '1m'");
     let path = folder.path();

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use leasehold_scenario::{PreviousScenario, SimulationStart, Source};
+use serde_json::{Value, json};
 
 use crate::output::{counted, first_names, short_duration, wrapped_text};
 use crate::scenarios;
-use crate::status_text::Position;
 
 /// The source of the scenario, if the start continues the stored one.
 fn continued_source(plan: &SimulationStart) -> Option<&Source> {
@@ -16,17 +16,53 @@ fn continued_source(plan: &SimulationStart) -> Option<&Source> {
     }
 }
 
-/// Where in its scenario the run starts.
-pub(crate) fn position(plan: &SimulationStart) -> Position {
-    match plan.previous {
-        PreviousScenario::Continued { .. } => Position {
-            // The time of the run includes the pause.
-            start: Duration::from_micros(
-                plan.progress.position.saturating_sub(plan.progress.pause),
-            ),
+/// A place in a scenario. The default is for a run without a scenario.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Position {
+    /// The cluster time that the scenario has run so far.
+    pub reached: Duration,
+    /// How long the scenario waits for the driver before it goes on.
+    pub pause: Duration,
+    /// The length of the scenario, if it has one.
+    pub duration: Option<Duration>,
+}
+
+impl Position {
+    /// Where in its scenario the run starts.
+    pub(crate) fn at_start(plan: &SimulationStart) -> Self {
+        Self {
+            reached: Duration::from_micros(plan.progress.position),
+            pause: Duration::from_micros(plan.progress.pause),
             duration: plan.scenario.duration,
-        },
-        _ => Position::default(),
+        }
+    }
+
+    /// The position after this much more cluster time.
+    pub(crate) fn after(self, elapsed: Duration) -> Self {
+        Self {
+            reached: self
+                .reached
+                .saturating_add(elapsed.saturating_sub(self.pause)),
+            pause: self.pause.saturating_sub(elapsed),
+            duration: self.duration,
+        }
+    }
+
+    pub(crate) fn has_ended(self) -> bool {
+        // The status rounds the time of a run down to whole milliseconds.
+        let left = self.duration.map(|end| end.saturating_sub(self.reached));
+        left.is_some_and(|left| left < Duration::from_millis(1))
+    }
+
+    /// The field `scenario` of `run --json`. Null if there is no scenario with an end.
+    pub(crate) fn to_json(self) -> Value {
+        self.duration.map_or(Value::Null, |duration| {
+            json!({
+                "position_ms": self.reached.as_millis() as u64,
+                "duration_ms": duration.as_millis() as u64,
+                "has_ended": self.has_ended(),
+            })
+        })
     }
 }
 
@@ -122,7 +158,7 @@ fn describe_position(plan: &SimulationStart) -> Option<String> {
 }
 
 /// A position in whole seconds.
-fn position_text(position: Duration) -> String {
+pub(crate) fn position_text(position: Duration) -> String {
     match position.as_secs() {
         0 => "0s".to_owned(),
         seconds => short_duration(Duration::from_secs(seconds)),

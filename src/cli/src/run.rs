@@ -15,10 +15,12 @@ use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::{Scenario, SimulationStart, StartOptions};
 use leasehold_sim_runtime::SimulatedCluster;
+use serde_json::json;
 
 use crate::args::given::Given;
 use crate::args::leases::LeasesArgs;
-use crate::continuation;
+use crate::continuation::{self, Position};
+use crate::live;
 use crate::output::{
     CommandError, bytes, counted, print_message, short_duration, warn, wrapped_text,
 };
@@ -129,19 +131,23 @@ impl Run {
         if let Some(warning) = continuation::describe_changed_file(&plan, flags) {
             warn(warning);
         }
+        let position = Position::at_start(&plan);
         if self.run_for.is_none()
             && let Some(text) = continuation::describe_end(&plan)
         {
             print_message(&text);
+            if self.json {
+                let summary = json!({"elapsed_ms": 0, "scenario": position.to_json()});
+                live::print_summary_json(&summary)?;
+            }
             return Ok(());
         }
         let mut notes = plan.start.notes.clone();
         notes.extend(self.leases.describe_difference(&plan.start.record.tables));
         notes.extend(continuation::describe_start(&plan));
-        let pause = Duration::from_micros(plan.progress.pause);
         let run_for = self.run_for.or(plan.progress.time_left(&plan.scenario));
-        let run_for = run_for.map(|time| time.saturating_add(pause));
-        context.position = continuation::position(&plan);
+        let run_for = run_for.map(|time| time.saturating_add(position.pause));
+        context.position = position;
         let recovered = SimulatedCluster::start(plan, store, &SystemEnvironment)
             .map_err(|error| given.start_error(error))?
             .ok_or_else(|| {

@@ -31,12 +31,13 @@ use tracing::info;
 use crate::args::AccessArgs;
 use crate::args::given::Given;
 use crate::args::store::StoreArgs;
+use crate::continuation::Position;
 use crate::live::{self, LogArgs};
 use crate::output::{CommandError, Context, print_message};
 use crate::query::ensure_restored;
 use crate::repeated_warnings::RepeatedWarnings;
 use crate::signals::Signals;
-use crate::status_text::{self, Position};
+use crate::status_text;
 
 /// Flags of `run` and `driver`.
 #[derive(Debug, Args)]
@@ -204,7 +205,7 @@ pub(crate) struct ServiceContext {
     commands: Receiver<Command>,
     /// Whether to show a status line.
     live: bool,
-    /// Where in its scenario the run starts, for the status line.
+    /// Where in its scenario the run starts, for the status line and the summary.
     pub position: Position,
 }
 
@@ -353,9 +354,9 @@ impl ServiceContext {
         let status = view.status();
         let stored = view.size_summary();
         if json {
-            live::print_summary_json(&status_text::summary_json(&status, &stored))
+            live::print_summary_json(&status_text::summary_json(&status, &stored, position))
         } else {
-            live::print_summary_text(&status_text::summary(&status, &stored))
+            live::print_summary_text(&status_text::summary(&status, &stored, position))
         }
     }
 }

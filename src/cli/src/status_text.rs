@@ -8,6 +8,7 @@ use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::records::sizes::SizeSummary;
 use serde_json::{Value, json};
 
+use crate::continuation::{Position, position_text};
 use crate::output::{
     Table, against_naive, bytes, count, counted, decimal, factor, misread_warning, rounded_micros,
     short_duration, wrapped_text,
@@ -16,15 +17,6 @@ use crate::stored_text::describe_stored;
 
 /// Width of the progress bar, characters.
 const BAR_WIDTH: usize = 20;
-
-/// The place in a scenario from which a run continues. The default is for a run that continues none.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Position {
-    /// The cluster time that earlier runs have covered.
-    pub start: Duration,
-    /// The length of the scenario, if it has one.
-    pub duration: Option<Duration>,
-}
 
 /// Time, batches and served partitions, within 80 columns. An error replaces the time and the batches.
 pub(crate) fn lease_line(status: &Status) -> String {
@@ -140,9 +132,9 @@ fn codec_line(status: &Status) -> Option<String> {
 /// The position in the scenario or in the run, and the real time until the run ends.
 fn progress_line(status: &Status, run_for: Duration, position: Position) -> String {
     let elapsed = Duration::from_millis(status.elapsed_ms).min(run_for);
-    let end = position.start.saturating_add(run_for);
+    let end = position.after(run_for).reached;
     let total = end.max(position.duration.unwrap_or_default());
-    let reached = position.start.saturating_add(elapsed);
+    let reached = position.after(elapsed).reached;
     let done = reached.div_duration_f64(total.max(Duration::from_millis(1)));
     let filled = "█".repeat((done * BAR_WIDTH as f64) as usize);
     let percent = (100.0 * done) as u32;
@@ -175,12 +167,13 @@ fn elapsed(status: &Status) -> String {
 }
 
 /// The totals of a run, for its end.
-pub(crate) fn summary(status: &Status, stored: &SizeSummary) -> String {
+pub(crate) fn summary(status: &Status, stored: &SizeSummary, position: Position) -> String {
     format!(
-        "{}\n\nThe run covered {} of cluster time{}.\nIt ended with {} of {} served.{}{}{}{}",
+        "{}\n\nThe run covered {} of cluster time{}.{}\nIt ended with {} of {} served.{}{}{}{}",
         describe_result(stored),
         elapsed(status),
         describe_real_time(status),
+        describe_position(status, position),
         count(status.served),
         counted(status.groups, "partition"),
         describe_outages(status),
@@ -194,11 +187,12 @@ pub(crate) fn summary(status: &Status, stored: &SizeSummary) -> String {
 }
 
 /// The figures of the [`summary`], for `--json`. `stored` has the fields of `summary` in `sizes --json`.
-pub(crate) fn summary_json(status: &Status, stored: &SizeSummary) -> Value {
+pub(crate) fn summary_json(status: &Status, stored: &SizeSummary, position: Position) -> Value {
     json!({
         "stored": stored,
         "elapsed_ms": status.elapsed_ms,
         "real_us": status.real_us,
+        "scenario": position.after(Duration::from_millis(status.elapsed_ms)).to_json(),
         "tables": status.tables,
         "partitions": status.groups,
         "served": status.served,
@@ -220,6 +214,20 @@ fn describe_result(stored: &SizeSummary) -> String {
         describe_stored(stored),
         bytes(stored.naive_bytes as f64),
     )
+}
+
+/// Whether the scenario has ended, on a new line. Empty if there is no scenario with an end.
+fn describe_position(status: &Status, start: Position) -> String {
+    let position = start.after(Duration::from_millis(status.elapsed_ms));
+    match position.duration {
+        Some(_) if position.has_ended() => "\nThe scenario has ended.".to_owned(),
+        Some(duration) => format!(
+            "\nThe scenario is at {} of {}.",
+            position_text(position.reached),
+            short_duration(duration)
+        ),
+        None => String::new(),
+    }
 }
 
 /// How long the run took, unless it ran in real time.
@@ -377,7 +385,7 @@ mod tests {
         };
         for text in [
             detail_lines(&status, None, Position::default(), 12),
-            summary(&status, &stored),
+            summary(&status, &stored, Position::default()),
         ] {
             output::assert_fits_80_columns(&text);
             let commit = "123 µs to encode and 4.6 ms to store without fsync";
@@ -403,8 +411,9 @@ mod tests {
             "██░░░░░░░░░░░░░░░░░░ 10 % of 30d · 13,000× real time · 3m left"
         );
         let continued = Position {
-            start: month / 2,
+            reached: month / 2,
             duration: Some(month),
+            ..Position::default()
         };
         for run_for in [month / 2, month / 10] {
             let line = progress_line(&status, run_for, continued);

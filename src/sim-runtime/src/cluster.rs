@@ -76,8 +76,8 @@ impl SimulatedCluster {
         if let Some(definition) = &plan.definition {
             store.invoke(Transaction {
                 success: vec![
-                    scenario::put(DEFINITION_KEY, definition),
-                    scenario::put(PROGRESS_KEY, &plan.progress),
+                    scenario::put(DEFINITION_KEY, definition)?,
+                    scenario::put(PROGRESS_KEY, &plan.progress)?,
                 ],
                 ..Transaction::default()
             })?;
@@ -149,7 +149,7 @@ impl StateMachine for SimulatedCluster {
                 ..self.cluster.progress()
             };
             store.invoke(Transaction {
-                success: vec![scenario::put(PROGRESS_KEY, &progress)],
+                success: vec![scenario::put(PROGRESS_KEY, &progress)?],
                 ..Transaction::default()
             })?;
             *stored_changes = changes;

@@ -2,7 +2,7 @@
 //!
 //! They belong to the simulator and not to the cluster, so no driver reads them, and no size record counts them.
 
-use leasehold_metastorage::store::{Entry, Metastorage, Op};
+use leasehold_metastorage::store::{Entry, Metastorage, Op, Reason, ReasonKind, StoreError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -18,9 +18,14 @@ pub const DEFINITION_KEY: &[u8] = b"scenario/definition";
 pub const PROGRESS_KEY: &[u8] = b"scenario/progress";
 
 /// The operation that stores a value under one of the keys of the scenario.
-pub fn put(key: &[u8], value: &impl Serialize) -> Op {
-    let json = serde_json::to_vec(value).unwrap_or_default();
-    Op::Put(key.into(), with_checksum(&json).into())
+///
+/// # Errors
+/// If the value has no form in JSON.
+pub fn put(key: &[u8], value: &impl Serialize) -> Result<Op, StoreError> {
+    let json = serde_json::to_vec(value).map_err(|error| {
+        StoreError::Invalid(Reason::new(ReasonKind::BadRequest, error.to_string()))
+    })?;
+    Ok(Op::Put(key.into(), with_checksum(&json).into()))
 }
 
 /// Reads one of the keys of the scenario. Returns `None` if it is missing. May block.
