@@ -187,10 +187,30 @@ impl Experiment {
         faults
     }
 
+    /// The part of `replace-after` that need not be simulated, milliseconds.
+    ///
+    /// Once the cluster has recovered from the fault, it only renews leases until the failed nodes are replaced. Leaving
+    /// out whole renewals changes nothing but the length of that wait.
+    fn skippable_wait_ms(&self) -> u64 {
+        let scenario = &self.trial.scenario;
+        let recovery_us = Budgets::of(scenario).recovery + self.duration.map_or(0, micros);
+        let needed_ms = 2 * recovery_us / MICROS_PER_MILLI;
+        let after_ms = scenario.failures.replace_after_ms.unwrap_or(0);
+        let idle_ms = after_ms.saturating_sub(needed_ms);
+        idle_ms - idle_ms % scenario.timings.renewal_interval_ms()
+    }
+
     /// Simulates the fault `at` microseconds after the start. Returns the outages that have ended, and the groups that are
-    /// not served again.
-    fn simulate(&self, at: Micros) -> Result<(EndedOutages, BTreeSet<GroupId>), SimulationError> {
+    /// not served again. Failed nodes are replaced `skipped_ms` early, and that time is added to the outages which end then.
+    fn simulate(
+        &self,
+        at: Micros,
+        skipped_ms: u64,
+    ) -> Result<(EndedOutages, BTreeSet<GroupId>), SimulationError> {
         let mut trial = self.trial.clone().with_constant_delays();
+        if let Some(after_ms) = &mut trial.scenario.failures.replace_after_ms {
+            *after_ms -= skipped_ms;
+        }
         trial.scenario.chosen_driver_hosts = Some(self.driver_host.iter().cloned().collect());
         let mut simulation = trial.start(self.faults(at))?;
         let mut outages = EndedOutages::default();
@@ -210,6 +230,12 @@ impl Experiment {
             recovered = Some(outages.groups.len());
             simulation.run_for(recovery, &mut outages)?;
         }
+        if let Some(after_ms) = trial.scenario.failures.replace_after_ms {
+            outages.extend_after(
+                at + after_ms * MICROS_PER_MILLI,
+                skipped_ms * MICROS_PER_MILLI,
+            );
+        }
         let unserved = simulation.cluster().serving().unserved();
         let lost = unserved
             .filter(|(_, unserved)| unserved.was_served)
@@ -220,7 +246,7 @@ impl Experiment {
     fn run(&self, after_renewal_us: Micros) -> Result<Impacts, SimulationError> {
         let trial = &self.trial;
         let at = self.trial.steady_from() + after_renewal_us;
-        let (mut outages, mut lost) = self.simulate(at)?;
+        let (mut outages, mut lost) = self.simulate(at, self.skippable_wait_ms())?;
         let is_stranded = |group: &GroupId| !trial.can_fail_over(*group, &self.nodes);
         // The simulation has no consensus, and serves a group without a majority.
         if ForecastRules::of(trial.scenario.model).needs_group_majority {
@@ -366,5 +392,55 @@ impl Experiment {
             skew: until(skew_over.unwrap_or(0)),
             negotiation: until(end),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_scenario::Scenario;
+
+    use super::*;
+
+    /// The crash of a node that has the only replica of its partitions.
+    fn crash(replace_after_ms: u64) -> Experiment {
+        let mut scenario = Scenario::default();
+        scenario.cluster.tables = 2;
+        scenario.cluster.replicas = 1;
+        scenario.failures.replace_after_ms = Some(replace_after_ms);
+        let trial = Trial::new(&scenario, None, Duration::ZERO);
+        Experiment {
+            nodes: trial.busiest_node(),
+            trial,
+            action: Action::CrashNode,
+            duration: None,
+            driver_host: None,
+            counted: Counted::All,
+            store_majority: StoreMajority::Kept,
+        }
+    }
+
+    #[test]
+    fn skipping_the_wait_for_a_replacement_changes_no_outage() {
+        let crash = crash(601_300);
+        let at = crash.trial.steady_from() + 700_000;
+        let [whole, shortened] = [0, crash.skippable_wait_ms()].map(|skipped_ms| {
+            let (outages, lost) = crash.simulate(at, skipped_ms).unwrap();
+            assert!(lost.is_empty());
+            let outages = outages.groups.iter();
+            Vec::from_iter(outages.map(|(_, outage)| (outage.longest, outage.back_at)))
+        });
+        assert!(whole[0].0 > 601_300_000);
+        assert_eq!(whole, shortened);
+    }
+
+    #[test]
+    fn long_wait_for_a_replacement_takes_no_more_events() {
+        let [minutes, day] = [300_000, 86_400_000].map(|after_ms| {
+            let crash = crash(after_ms);
+            let at = crash.trial.steady_from();
+            let (outages, _) = crash.simulate(at, crash.skippable_wait_ms()).unwrap();
+            outages.events
+        });
+        assert!(day <= 2 * minutes, "{day} events instead of {minutes}");
     }
 }

@@ -336,9 +336,32 @@ pub(super) struct EndedOutages {
     pub expirations: Vec<(GroupId, Micros)>,
     /// When a driver last became active, microseconds since the start.
     pub driver_active_at: Micros,
+    /// Number of simulated events.
+    #[cfg(test)]
+    pub events: u64,
+}
+
+impl EndedOutages {
+    /// Lets the outages that have ended after `time` end later by `delay`. Both are microseconds.
+    pub(super) fn extend_after(&mut self, time: Micros, delay: Micros) {
+        let groups: Vec<_> = self.groups.keys().copied().collect();
+        for group in groups {
+            if let Some(outage) = self.groups.get_mut(&group)
+                && outage.back_at > time
+            {
+                outage.back_at = outage.back_at.saturating_add(delay);
+                outage.longest = outage.longest.saturating_add(delay);
+            }
+        }
+    }
 }
 
 impl Observer for EndedOutages {
+    #[cfg(test)]
+    fn before_event(&mut self, _cluster: &Cluster, _event: &crate::cluster::event::Event) {
+        self.events += 1;
+    }
+
     fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
         for LeaseChange { old, new } in update.changes.iter() {
             let new = new
