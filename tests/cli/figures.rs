@@ -89,7 +89,7 @@ fn all_commands_agree_about_a_cluster_with_unusual_settings() {
     let intervals = [
         86_400.0 / number(&sizes, "/summary/batches_per_day"),
         86_400.0 / number(&compare, "/writes_per_day"),
-        86_400.0 / number(&plan, "/storage/renewals_per_day"),
+        86_400.0 / number(&plan, "/storage/batches_per_day"),
         3_600.0 / number(&check, "/measures/batches"),
         elapsed / (status.renewals - first.renewals) as f64,
     ];
@@ -115,12 +115,16 @@ fn all_commands_agree_about_a_cluster_with_unusual_settings() {
     assert_close("bytes per renewal", bytes, &per_renewal);
     let per_day = [
         number(&sizes, "/summary/stored_bytes_per_day") * share_of_records,
-        number(compared, "/bytes_per_day"),
-        number(planned, "/bytes_per_day"),
+        number(planned, "/bytes_per_day") - number(planned, "/bookkeeping_bytes_per_day"),
         number(&check, "/expectations/1/measured"),
         (status.snapshot_bytes - first.snapshot_bytes) as f64 * 86_400.0 / elapsed,
     ];
     assert_close("bytes per day", bytes * 86_400.0 / 9.0, &per_day);
+    assert_close(
+        "bytes per day with bookkeeping",
+        number(&sizes, "/summary/stored_bytes_per_day"),
+        &[compared, planned].map(|cost| number(cost, "/bytes_per_day")),
+    );
 }
 
 #[test]

@@ -208,7 +208,8 @@ fn compare_with_real_runs(is_selected: impl Fn(&str) -> bool) {
         }),
         (
             "bytes per day",
-            number("/storage/formats/4/bytes_per_day"),
+            number("/storage/formats/4/bytes_per_day")
+                - number("/storage/formats/4/bookkeeping_bytes_per_day"),
             &bytes_per_day,
         ),
     ];

@@ -346,7 +346,13 @@ fn compare_has_the_sizes_that_reference_was_fitted_to() {
     ] {
         let entry = entry(&compared, format);
         assert_eq!(entry["bytes"], bytes);
-        assert_eq!(entry["bytes_per_day"], bytes * 34_560);
+        // Bookkeeping adds about 100 bytes to a batch. Within a day, the age of a compact lease takes up to 2 more bytes.
+        let added = entry["bytes_per_day"].as_u64().unwrap() / 34_560 - bytes;
+        let for_ages = if format == "naive" { 0 } else { 50_000 };
+        assert!(
+            (for_ages * 9 / 10 + 80..for_ages + 130).contains(&added),
+            "{added}"
+        );
         for time in ["encode_us", "decode_us"] {
             for figure in ["min", "median", "p99"] {
                 assert!(entry[time][figure].is_f64());
@@ -394,7 +400,12 @@ fn compare_and_run_agree_about_a_new_cluster() {
             [field, "rows", "batches_per_day"].map(|name| stored[name].as_f64().unwrap());
         Value::from(bytes / batches * batches_per_day)
     };
-    is_close(&delta["bytes_per_day"], &per_day("record_bytes"));
+    let [total, bookkeeping] = [
+        &delta["bytes_per_day"],
+        &compared["delta"]["bookkeeping_bytes_per_day"],
+    ]
+    .map(|bytes| bytes.as_u64().unwrap());
+    is_close(&(total - bookkeeping).into(), &per_day("record_bytes"));
     let naive = entry(&compared, "naive");
     is_close(&naive["bytes_per_day"], &stored["naive_bytes_per_day"]);
 }

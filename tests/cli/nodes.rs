@@ -268,7 +268,7 @@ fn availability_zones_of_the_nodes_are_listed_and_planned_for() {
         table.contains("availability zone") && table.contains("west"),
         "{table}"
     );
-    let plan = String::from_utf8(run(&["plan", "--url", &instance.url]).stdout).unwrap();
+    let plan = String::from_utf8(run(&["plan", "--all", "--url", &instance.url]).stdout).unwrap();
     assert!(
         plan.contains("availability zone east") && !plan.contains("without any replica"),
         "{plan}"

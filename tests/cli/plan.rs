@@ -141,7 +141,7 @@ fn ignite_has_leases_per_zone_and_no_limits() {
         json(Path::new("."), 0, &format!("compare {cluster} --json"))["leases"],
         24
     );
-    assert_eq!(storage["overhead_bytes_per_day"], 0);
+    assert_eq!(compact["bookkeeping_bytes_per_day"], 0);
     assert!(storage["tables_per_day"].is_null() && compact["quota"].is_null());
     stdout_of(
         Path::new("."),
@@ -176,10 +176,11 @@ fn store_of_ignite_stops_with_half_of_its_nodes() {
     let [ignite, ours] = [0, 1].map(|model| &both["models"][model]["failures"][1]);
     assert_eq!([&ignite["worst"]["lost"], &ours["worst"]["lost"]], [100, 0]);
     assert_eq!(ignite["without_replica"], 0);
-    let text = |command: &str| stdout_of(Path::new("."), 0, command);
+    let text = |command: &str| stdout_of(Path::new("."), 0, &format!("{command} --all"));
     assert!(text(&format!("plan {flags}")).contains("zone 1\" stops the store of ignite-3"));
     assert!(
-        text("plan --tables 4 --model ignite-3 --nodes 9").contains("zone 1\" can stop the store")
+        text("plan --tables 4 --model ignite-3 --nodes 9 --availability-zone node1,node4,node7")
+            .contains("zone 1\" can stop the store")
     );
 
     let two_voters = text("plan --tables 1 --model ignite-3 --drivers 2");
@@ -204,27 +205,63 @@ fn check_says_that_the_store_of_ignite_stops_with_half_of_its_nodes() {
 
 #[test]
 fn batch_has_the_size_of_the_limit_at_the_forecast_number_of_tables() {
-    let storage =
-        &plan("--tables 20 --age 0s --tables-per-day 100 --max-request-bytes 100kB")["storage"];
-    for forecast in storage["formats"].as_array().unwrap().iter().take(4) {
+    let assert_size = |forecast: &Value, tables: u64, age: &str| {
+        let compare = format!("compare --json --changed 0 --tables {tables} --age {age}");
+        let sizes = json(Path::new("."), 0, &compare);
+        let mut formats = sizes["formats"].as_array().unwrap().iter();
+        let measured = formats.find(|entry| entry["format"] == forecast["format"]);
+        let size = measured.unwrap()["bytes"].as_u64().unwrap();
+        assert!(size.abs_diff(100_000) <= 10_000, "{size} {forecast}");
+    };
+    let cluster = "--tables 20 --max-request-bytes 100kB";
+    let storage = &plan(&format!("{cluster} --tables-per-day 100"))["storage"];
+    for forecast in storage["formats"].as_array().unwrap().iter().take(3) {
         let tables = number(&forecast["request_limit"]["tables"]);
         assert_eq!(
             forecast["request_limit"]["after_days"],
             (tables - 20) as f64 / 100.0
         );
-        let sizes = stdout_of(
-            Path::new("."),
-            0,
-            &format!(
-                "compare --json --changed 0 --tables {tables} --age {}s",
-                tables * 864
-            ),
+        assert_size(forecast, tables, &format!("{}s", tables * 864));
+    }
+    // `compare` creates its tables at random times, which matters to `columnar`. So does `plan` without a rate.
+    let columnar = &plan(cluster)["storage"]["formats"][3];
+    assert_size(
+        columnar,
+        number(&columnar["request_limit"]["tables"]),
+        "365d",
+    );
+}
+
+#[test]
+fn sweep_and_single_forecast_agree() {
+    for (cluster, interval, verdict, sentence) in [
+        (
+            "--store-latency 2s",
+            "4300ms",
+            "may-lapse",
+            "may NOT be renewed",
+        ),
+        ("--store-latency 1500ms", "6s", "tight", "That is tight"),
+        // Leases this short also shorten the detection.
+        ("--max-skew 20ms", "1s", "safe", "renewed in time, with"),
+    ] {
+        let cluster = format!("--tables 1 {cluster}");
+        let sweep = plan(&format!(
+            "{cluster} --sweep lease-interval=1ms..{interval}:2"
+        ));
+        let cell = &sweep["cells"][1];
+        assert_eq!(cell["verdict"], verdict);
+        let command = format!("plan {cluster} --lease-interval {interval}");
+        let single = stdout_of(Path::new("."), 0, &command).replace('\n', " ");
+        let megabytes = number(&cell["bytes_per_day"]) as f64 / 1e6;
+        let mut parts = vec![sentence.to_owned(), format!("stores {megabytes:.2} MB")];
+        if let Some(outage) = cell["node_outage_us"].as_f64() {
+            parts.push(format!("lasts up to {:.1} s.", outage / 1e6));
+        }
+        assert!(
+            parts.iter().all(|part| single.contains(part)),
+            "{parts:?} {single}"
         );
-        let sizes: Value = sizes.parse().unwrap();
-        let mut formats = sizes["formats"].as_array().unwrap().iter();
-        let measured = formats.find(|entry| entry["format"] == forecast["format"]);
-        let size = measured.unwrap()["bytes"].as_u64().unwrap();
-        assert!(size.abs_diff(100_000) <= 10_000, "{size} {forecast}");
     }
 }
 
@@ -248,7 +285,7 @@ fn default_report_fits_80_columns() {
 }
 
 fn assert_fits_80_columns(flags: &str) {
-    let report = stdout_of(Path::new("."), 0, &format!("plan --tables 9 {flags}"));
+    let report = stdout_of(Path::new("."), 0, &format!("plan --all --tables 9 {flags}"));
     assert!(
         report.lines().all(|line| line.chars().count() <= 80),
         "{report}"
@@ -342,7 +379,7 @@ fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
             &format!("{command} --nodes 6 --tables 10"),
         )
     };
-    let report = text("plan");
+    let report = text("plan --all");
     let crash = report.lines().find(|line| line.starts_with("crash of"));
     let crash: Vec<_> = crash.unwrap().split_whitespace().collect();
     assert_eq!(crash[3], "42");
@@ -360,7 +397,7 @@ fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
         "{check}"
     );
     // With one replica, no placement can avoid the zone.
-    let zone_loss = "plan --replicas 1 --availability-zone node1,node2,node3,node4";
+    let zone_loss = "plan --all --replicas 1 --availability-zone node1,node2,node3,node4";
     let report = text(&format!("{zone_loss} --replace-after never"));
     let row = report
         .lines()

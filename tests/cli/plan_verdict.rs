@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::check::{folder, stdout_of};
 
-/// Checks that the text before the first table has these parts in this order, and returns that text in one line.
+/// Checks that the answer fits on one screen and has these parts in this order. Returns it in one line.
 fn assert_verdict(flags: &str, parts: &[&str]) -> String {
     let folder = folder();
     fs::write(folder.path().join("drift.toml"), "clock-drift = 5000").unwrap();
@@ -14,9 +14,9 @@ fn assert_verdict(flags: &str, parts: &[&str]) -> String {
         report.lines().all(|line| line.chars().count() <= 80),
         "{report}"
     );
-    let (verdict, details) = report.split_once("Time to spare at each").unwrap();
-    assert!(details.contains("Settings (* means assumed)"), "{report}");
-    let verdict = verdict.replace('\n', " ");
+    assert!(report.lines().count() <= 24, "{report}");
+    assert!(report.contains("Use --all"), "{report}");
+    let verdict = report.replace('\n', " ");
     let mut rest = verdict.as_str();
     for part in parts {
         let Some((_, after)) = rest.split_once(part) else {
@@ -34,13 +34,17 @@ fn healthy_cluster() {
         &[
             "crashes, the outage of 9 partitions lasts up to 6.7 s.",
             "If the only driver is down for 10 s, the outage lasts up to 16.",
-            "limits are not exceeded until there are",
-            "a real driver accepts at most 625,000 partitions.",
+            "The cluster stores 3.",
+            "No limit is exceeded within a year.",
+            "limit of 625,000 partitions would be exceeded with 25,001 tables.",
+            "is calculated, and outages are simulated",
+            "Bytes are estimated",
+            "lease-interval 5s*",
             "rests on assumed settings",
         ],
     );
     assert!(verdict.starts_with("Leases are renewed in time, with 2.0 s to spare."));
-    for warning in ["NOT", "UNSAFE", "ALREADY"] {
+    for warning in ["NOT", "UNSAFE", "ALREADY", "EXCEEDED"] {
         assert!(!verdict.contains(warning), "{verdict}");
     }
 }
@@ -53,7 +57,7 @@ fn late_renewals_and_both_limits_exceeded() {
             "Leases are NOT renewed in time.",
             "Failures were not simulated",
             "request limit of 1.00 kB is ALREADY exceeded.",
-            "will be FULL after",
+            "quota of 10.00 kB will be EXCEEDED after",
         ],
     );
 }
@@ -65,6 +69,7 @@ fn no_margin_an_endless_outage_and_growth() {
         &[
             "Leases may NOT be renewed in time.",
             "crashes, the cluster does NOT recover by itself",
+            "limit of 625,000 partitions will be exceeded on 20",
             "request limit of 1.57 MB will be exceeded on 20",
         ],
     );
@@ -74,25 +79,51 @@ fn no_margin_an_endless_outage_and_growth() {
 fn more_partitions_than_a_real_driver_accepts() {
     assert_verdict(
         "--partitions 63000 --lease-interval 500ms --max-skew 20ms --store-latency 300ms",
-        &["at most 62,500 partitions. This cluster ALREADY has more."],
+        &["limit of 62,500 partitions is ALREADY exceeded."],
     );
 }
 
 #[test]
 fn each_model_has_its_verdict() {
     assert_verdict(
-        "--model ignite-3,leasehold --nodes 8 --drivers 1 --store-latency 1700ms",
+        "--model ignite-3,leasehold",
         &[
             "With the model ignite-3",
+            "lasts up to 32.5 s",
+            "With the model leasehold",
+            "Leases are renewed in time",
+            "partly fitted",
+            "rests on assumed settings",
+        ],
+    );
+}
+
+#[test]
+fn warnings_about_ignite() {
+    assert_verdict(
+        "--model ignite-3 --nodes 8 --drivers 1 --store-latency 1700ms",
+        &[
             "not enough for a real cluster",
             "the store may lose its majority",
             "NO STANDBY",
             "limits were not checked",
             "MISREAD BY IGNITE",
-            "With the model leasehold",
-            "Leases are renewed in time",
             "rests on assumed settings",
         ],
+    );
+}
+
+#[test]
+fn cluster_without_availability_zones_loses_none() {
+    let verdict = assert_verdict("--nodes 9 --replicas 1 --replace-after never", &[]);
+    assert!(!verdict.contains("zone"), "{verdict}");
+}
+
+#[test]
+fn long_wait_for_a_replacement_is_part_of_the_outage() {
+    assert_verdict(
+        "--replicas 1 --replace-after 1d",
+        &["crashes, the outage of 13 partitions lasts up to 86402.3 s."],
     );
 }
 
@@ -109,13 +140,12 @@ fn sweep_counts_its_cases_and_names_a_lease_interval() {
     assert_verdict(
         "--sweep lease-interval=2s..18s:3,store-latency=750ms..3s:3",
         &[
-            "in time in 5 of the 9 simulated cases",
-            "little or no time to spare in 1 case.",
-            "too late in 1 case.",
-            "invalid or unsafe in 3 cases.",
+            "in time in 5 of the 9 cases, but that is tight in 1.",
+            "They lapse in 1.",
+            "invalid in 3.",
             "18s is the shortest with enough time to spare at every store-latency",
-            "the longest outage lasts between",
-            "does not check the limits of the store",
+            "the longest outage lasts 9.0 s to 25.7 s.",
+            "MB or more in the next day",
             "rests on assumed settings",
         ],
     );
@@ -125,11 +155,12 @@ fn sweep_counts_its_cases_and_names_a_lease_interval() {
 fn sweep_without_a_good_case() {
     assert_verdict(
         "drift.toml --sweep lease-interval=5s..6s:2 --store-latency 1500ms --replicas 1 \
-         --replace-after never",
+         --replace-after never --quota-bytes 1kB",
         &[
             "UNSAFE",
             "None of these lease intervals has enough time to spare.",
             "In 2 cases, the cluster does NOT recover",
+            "In 2 cases, a limit is EXCEEDED",
         ],
     );
 }
@@ -139,8 +170,9 @@ fn given_settings_are_not_called_assumed() {
     let verdict = assert_verdict(
         "election.toml --sweep lease-interval=2s..5s:2 --model leasehold --nodes 3 --replicas 3 --drivers 1 \
          --max-skew 500ms --detection 1s --format columnar --layout delta \
-         --snapshot-every 64 --store-latency 1ms --network-delay 2ms --clock-skew 500ms",
+         --snapshot-every 64 --retain 10m --store-latency 1ms --network-delay 2ms --clock-skew 500ms",
         &["the longest outage lasts 6.7 s."],
     );
+    let verdict = verdict.replace("(* means assumed)", "");
     assert!(!verdict.contains("assumed"), "{verdict}");
 }

@@ -188,6 +188,11 @@ impl Basis {
         Ok(Self { scenario, settings })
     }
 
+    /// Whether any of the settings with these names is assumed.
+    pub(crate) fn assumes_any(&self, names: &[&str]) -> bool {
+        names.iter().any(|name| self.settings.is_assumed(name))
+    }
+
     /// The settings as in [`to_last_section`](Self::to_last_section), followed by an empty line.
     pub(crate) fn to_text(&self, names: &[&str]) -> String {
         self.to_last_section(names) + "\n"

@@ -46,7 +46,7 @@ fn forecast_names_the_partitions_that_three_dead_nodes_leave_unserved() {
         .map(|object| object["object_id"].as_i64().unwrap())
         .collect();
     assert!(!expected.is_empty());
-    let plan = run(&["plan", "--url", &driver.url]);
+    let plan = run(&["plan", "--all", "--url", &driver.url]);
     assert!(
         plan.status.success() && String::from_utf8_lossy(&plan.stdout).contains("nodes 6 "),
         "{plan:?}"

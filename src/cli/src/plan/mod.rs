@@ -3,6 +3,7 @@
 mod page;
 mod report;
 mod side_by_side;
+mod summary;
 mod sweep;
 mod verdict;
 
@@ -17,18 +18,18 @@ use std::time::Duration;
 use clap::Args;
 use leasehold_embed::clock::{monotonic, wall_clock};
 use leasehold_format::model::ids::{AvailabilityZone, NodeName};
-use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::time::{MICROS_PER_MILLI, SHORT_LEASE_MS};
 use leasehold_metadata::catalog::duration::parse_millis;
 use leasehold_metadata::catalog::setting::parse_bytes;
-use leasehold_metadata::config::Origin;
+use leasehold_metadata::config::{Origin, Settings, Surroundings};
 use leasehold_scenario::{ProcessNames, Scenario};
 use leasehold_sim::SimulationError;
 use leasehold_sim::plan::failures::Failure;
 use leasehold_sim::plan::margin::Margin;
 use leasehold_sim::plan::rules::ForecastRules;
 use leasehold_sim::plan::storage::{Capacity, StorageForecast};
-use leasehold_sim::plan::sweep::{Cell, Sweep};
-use leasehold_sim::plan::tolerances::{Cause, lapses_without_fault};
+use leasehold_sim::plan::sweep::{Cell, Point, Sweep};
+use leasehold_sim::plan::tolerances::Cause;
 use leasehold_sim::plan::trial::Trial;
 use serde_json::{Value, json};
 
@@ -57,11 +58,11 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Forecast late renewals, outages after failures, and stored bytes
 ///
-/// The report begins with a verdict. It says whether leases are renewed in time, how long the crash
-/// of a node interrupts the service, and whether the store's limits are exceeded.
+/// The answer fits on one screen. It says whether leases are renewed in time, how long the crash of
+/// a node interrupts the service, how much is stored in a day, and when a limit is exceeded.
 ///
-/// The details follow. They show how much latency, clock skew and message loss the cluster
-/// tolerates, and what happens if a driver or a whole availability zone fails. To compare many values
+/// With --all, the details follow. They show how much latency, clock skew and message loss the
+/// cluster tolerates, what each failure costs, and what each format stores. To compare many values
 /// of a setting instead, use --sweep.
 ///
 /// You can describe the cluster with flags, or read it from a data directory, a running driver or a
@@ -69,6 +70,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold plan                                   a cluster with 25,000 leases
+  leasehold plan --all                             the same, with all details
   leasehold plan --data mine --tables-per-day 20   a stored cluster that grows
   leasehold plan --model ignite-3,leasehold        two models side by side
   leasehold plan --model ignite-3 --sweep detection=2s..30s
@@ -83,36 +85,39 @@ pub(crate) struct Plan {
     #[command(flatten)]
     cluster: ClusterArgs,
     /// Nodes that form an availability zone and fail together. Repeat the flag for each availability zone. A stored cluster
-    /// keeps its replicas where they are, and a new cluster spreads them [default: the cluster's availability zones, or else every third node]
+    /// keeps its replicas where they are, and a new cluster spreads them [default: the cluster's availability zones, if it has any]
     #[arg(long, value_name = "NODE,…", conflicts_with = "sweep")]
     availability_zone: Vec<String>,
     /// Also simulate a node that pauses for this long [default with ignite-3: 10s]
     #[arg(long, value_name = "DURATION", value_parser = parse_pause, conflicts_with = "sweep")]
     pause: Option<u64>,
-    /// Print JSON
+    /// Also show the tolerances, each failure, each format and all settings. With --sweep, show all tables
+    #[arg(long)]
+    all: bool,
+    /// Print JSON, which includes everything that --all shows
     #[arg(long)]
     json: bool,
 
-    /// Maximum age of the tables. Leases of different ages take more bytes
+    /// Maximum age of the tables. By default the cluster is new, as in `run`. Leases of different ages take more bytes
     #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "DURATION", value_parser = humantime::parse_duration,
-          default_value = "10d", conflicts_with_all = ["data", "url"])]
+          default_value = "0s", conflicts_with_all = ["data", "url"])]
     age: Duration,
-    /// Number of new tables per day. The report then says on which date the store's limits are reached
-    #[arg(long, help_heading = STORAGE, value_name = "N", value_parser = parse_rate, conflicts_with = "sweep")]
+    /// Number of new tables per day. The forecast then includes their bytes, and says on which date a limit is exceeded
+    #[arg(long, help_heading = STORAGE, value_name = "N", value_parser = parse_rate)]
     tables_per_day: Option<f64>,
     /// Number of new distribution zones per day, for a cluster in which only distribution zones have leases
-    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "N", value_parser = parse_rate, conflicts_with = "sweep")]
+    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "N", value_parser = parse_rate)]
     zones_per_day: Option<f64>,
     /// Largest request that the store accepts [default: etcd's 1.5MiB, or no limit with ignite-3]
-    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes, conflicts_with = "sweep")]
+    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes)]
     max_request_bytes: Option<u64>,
     /// Largest size of the store [default: etcd's 2GiB, or no limit with ignite-3]
-    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes, conflicts_with = "sweep")]
+    #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes)]
     quota_bytes: Option<u64>,
 
     /// Compare many values of one or two settings. NAME is lease-interval, max-skew, detection, store-latency or network-delay. Each
     /// range has N values (8 by default), which grow by a constant factor
-    #[arg(long, help_heading = SWEEP, value_name = "NAME=FROM..TO[:N],…", conflicts_with = "retain")]
+    #[arg(long, help_heading = SWEEP, value_name = "NAME=FROM..TO[:N],…")]
     sweep: Option<Sweep>,
     /// Print CSV, with one line for each combination
     #[arg(long, help_heading = SWEEP, requires = "sweep", conflicts_with = "json")]
@@ -138,22 +143,16 @@ impl Plan {
         let bases = models.iter().map(|given| self.basis(&stored, given));
         let mut bases: Vec<_> = bases.collect::<Result<_, _>>()?;
         live::abort_on_signal()?;
-        let has_only_zones = bases
+        // All models get the same leases.
+        if bases
             .iter()
-            .any(|basis| basis.scenario.has_only_zone_leases());
-        let mut trials = Vec::new();
-        for Basis { scenario, settings } in &mut bases {
-            // All models get the same leases.
-            if has_only_zones {
-                scenario.cluster.tables = 0;
+            .any(|basis| basis.scenario.has_only_zone_leases())
+        {
+            for basis in &mut bases {
+                basis.scenario.cluster.tables = 0;
             }
-            let clock_skew_ms = settings
-                .is_given("clock-skew")
-                .then_some(scenario.clocks.max_offset_ms);
-            let trial = Trial::new(scenario, clock_skew_ms, self.age);
-            scenario.clocks.max_offset_ms = trial.clock_skew_ms();
-            trials.push(trial);
         }
+        let trials: Vec<_> = bases.iter_mut().map(|basis| self.trial(basis)).collect();
         match (&self.sweep, &bases[..], &trials[..]) {
             (None, ..) => self.print_reports(&bases, &trials),
             (Some(sweep), [basis], [trial]) => self.print_sweep(basis, trial, sweep),
@@ -199,19 +198,14 @@ impl Plan {
 
     /// The cluster with the given settings and without faults, validated.
     fn basis(&self, stored: &Basis, given: &Given) -> Result<Basis, CommandError> {
-        let mut basis = stored.with(&given.settings)?;
-        let scenario = &mut basis.scenario;
-        scenario.operations = Vec::new();
-        scenario.swarm = None;
-        if !self.availability_zone.is_empty() {
-            scenario.availability_zones = self.given_zones(&scenario.process_names())?;
-        }
-        let mut surroundings = scenario.surroundings();
-        // A sweep marks the cells in which the clocks differ too much.
-        if self.sweep.is_none() && basis.settings.is_given("clock-skew") {
-            surroundings.clock_skew_ms = scenario.clocks.max_offset_ms;
-        }
+        let basis = self.without_faults(stored.with(&given.settings)?)?;
+        let surroundings = match self.sweep {
+            // A sweep marks the cells in which the clocks differ too much.
+            Some(_) => basis.scenario.surroundings(),
+            None => surroundings_with_clocks(&basis),
+        };
         given.check_timings(&basis.settings, surroundings)?;
+        let scenario = &basis.scenario;
         scenario.validate().map_err(|error| given.error(error))?;
         match scenario.objects().into_values().map(u64::from).sum() {
             1..=MAX_PARTITIONS => Ok(basis),
@@ -221,6 +215,40 @@ impl Plan {
                 count(MAX_PARTITIONS)
             ))),
         }
+    }
+
+    /// Removes the operations of a cluster, and gives it the zones of `--availability-zone`.
+    fn without_faults(&self, mut basis: Basis) -> Result<Basis, CommandError> {
+        let scenario = &mut basis.scenario;
+        scenario.operations = Vec::new();
+        scenario.swarm = None;
+        if !self.availability_zone.is_empty() {
+            scenario.availability_zones = self.given_zones(&scenario.process_names())?;
+        }
+        Ok(basis)
+    }
+
+    /// The steady state of a cluster. Its basis gets the clock skew that the forecast assumes.
+    fn trial(&self, Basis { scenario, settings }: &mut Basis) -> Trial {
+        let clock_skew_ms = settings
+            .is_given("clock-skew")
+            .then_some(scenario.clocks.max_offset_ms);
+        let trial = Trial::new(scenario, clock_skew_ms, self.age);
+        scenario.clocks.max_offset_ms = trial.clock_skew_ms();
+        trial
+    }
+
+    /// The cluster of one combination of a sweep. It is the same as if the values of that combination were flags.
+    fn trial_at(&self, basis: &Basis, point: &Point) -> Result<Trial, CommandError> {
+        let mut flags = Settings::default();
+        for (setting, value) in point {
+            flags.set(setting.name(), setting.flag_value(*value), Origin::Flag);
+        }
+        let mut basis = self.without_faults(basis.with(&flags)?)?;
+        let config = basis.scenario.config();
+        config.validate_timings(surroundings_with_clocks(&basis))?;
+        basis.scenario.validate()?;
+        Ok(self.trial(&mut basis))
     }
 
     /// The zones of `--availability-zone`. Their names are numbers.
@@ -254,12 +282,13 @@ impl Plan {
             .map(|(basis, trial)| self.report(basis, trial, self.failures(trial, trials)?));
         match (&reports.collect::<Result<Vec<_>, _>>()?[..], self.json) {
             ([report], true) => output::print_json(&report.to_json()),
-            ([report], false) => output::print(&report_text(report)),
+            ([report], false) if self.all => output::print(&report_text(report)),
             (reports, true) => {
                 let models: Value = reports.iter().map(Report::to_json).collect();
                 output::print_json(&json!({ "models": models }))
             }
-            (reports, false) => output::print(&side_by_side::to_text(reports)),
+            (reports, false) if self.all => output::print(&side_by_side::to_text(reports)),
+            (reports, false) => output::print(&summary::of_reports(reports)),
         }
     }
 
@@ -270,10 +299,16 @@ impl Plan {
         mut failures: Vec<Failure>,
     ) -> Result<Report<'a>, CommandError> {
         let capacity = self.capacity(&trial.scenario)?;
-        if lapses_without_fault(trial).context("simulation")? {
+        let hour = trial.simulate_hour().context("simulation")?;
+        let margin = Margin::of(trial, &hour).context("simulation")?;
+        if margin.lapses_at_p99 {
             failures.clear();
         }
-        let hour = trial.simulate_hour().context("simulation")?;
+        let causes: &[Cause] = if self.all || self.json {
+            &Cause::ALL
+        } else {
+            &[]
+        };
         Ok(Report {
             basis,
             trial,
@@ -281,12 +316,12 @@ impl Plan {
                 Some(_) => trial.state.time.physical(),
                 None => wall_clock() / MICROS_PER_MILLI,
             },
-            margin: Margin::of(trial, &hour),
-            tolerances: simulate_all(trial, "tolerances", &Cause::ALL, &|cause| {
+            margin,
+            tolerances: simulate_all(trial, "tolerances", causes, &|cause| {
                 cause.find_tolerance(trial)
             })?,
             failures: simulate_all(trial, "failures", &failures, &|failure| failure.cost(trial))?,
-            storage: StorageForecast::of(trial, &hour, capacity),
+            storage: StorageForecast::of(trial, &hour, capacity).context("simulation")?,
         })
     }
 
@@ -307,10 +342,9 @@ impl Plan {
         })
     }
 
-    /// The crashes of a node, of availability zones and of the driver, a planned stop and a pause. `all` trials get
+    /// The crashes of a node, of each availability zone and of the driver, a planned stop and a pause. `all` trials get
     /// the same kinds.
     fn failures(&self, trial: &Trial, all: &[Trial]) -> Result<Vec<Failure>, CommandError> {
-        let names = trial.scenario.process_names();
         let node = trial.busiest_node();
         let mut failures = vec![Failure::Nodes {
             nodes: node.clone(),
@@ -319,11 +353,6 @@ impl Plan {
         for nodes in zones.values().filter(|nodes| !nodes.is_empty()) {
             failures.push(Failure::Nodes {
                 nodes: nodes.clone(),
-            });
-        }
-        if zones.is_empty() && names.nodes().len() > 3 {
-            failures.push(Failure::Nodes {
-                nodes: names.nodes().iter().step_by(3).cloned().collect(),
             });
         }
         let may_have_standby = |trial: &Trial| {
@@ -367,21 +396,32 @@ impl Plan {
                 "--{name} is also in --sweep: remove one"
             )));
         }
-        let mut cells = simulate_all(trial, "combinations", &sweep.points(), &|point| {
-            Cell::of(trial, point)
-        })?;
+        let capacity = self.capacity(&trial.scenario)?;
+        let forecast = |point: &Point| match self.trial_at(basis, point) {
+            Ok(trial) => Cell::of(point, &trial, capacity),
+            Err(CommandError::Usage(why) | CommandError::Failed(why)) => {
+                Ok(Cell::invalid(point, why))
+            }
+            Err(_) => Ok(Cell::invalid(point, String::new())),
+        };
+        let mut cells = simulate_all(trial, "combinations", &sweep.points(), &forecast)?;
         sweep.recommend(&mut cells);
+        // A short lease interval also shortens the detection and the election.
+        let has_short_leases = is_swept("lease-interval")
+            && sweep.rows.values.first() < Some(&(SHORT_LEASE_MS * MICROS_PER_MILLI));
         let mut fixed = SIMULATED.to_vec();
         fixed.retain(|name| match *name {
             "tick" | "takeover" => !is_swept("lease-interval") && !is_swept("max-skew"),
+            "detection" | "election" if has_short_leases => false,
             "clock-skew" if basis.settings.is_assumed(name) => !is_swept("max-skew"),
-            "retain" => false,
             name => !is_swept(name),
         });
-        let mut statements = verdict::of_sweep(basis, sweep, &cells);
-        statements.extend(verdict::assumptions(basis, &fixed));
-        let mut verdict: Vec<_> = statements.iter().map(|text| paragraph(text)).collect();
-        verdict.push(report::misread_warning(trial));
+        let mut paragraphs = verdict::of_sweep(basis, trial, sweep, &cells);
+        let verdict = paragraphs.concat();
+        let sources = verdict::sources(&[(trial, capacity)]);
+        let assumptions = verdict::assumptions(basis, &fixed);
+        let assumptions = assumptions.as_deref().map(paragraph).unwrap_or_default();
+        paragraphs.push(format!("{sources}{assumptions}"));
         // Each output is made even if the other one fails.
         let written = self.html.as_ref().map_or(Ok(()), |file| {
             let values: Vec<_> = basis
@@ -395,7 +435,7 @@ impl Plan {
             lines.extend(basis.notes(&fixed));
             output::write_file(
                 file,
-                page::to_html(&verdict, &lines, sweep, &cells).as_bytes(),
+                page::to_html(&paragraphs, &lines, sweep, &cells).as_bytes(),
                 self.force,
             )
         });
@@ -405,15 +445,28 @@ impl Plan {
                 output::print_json(&basis.add_to_json(&fixed, json))
             }
             (_, true) => output::print(&sweep::to_csv(&cells)),
-            _ => output::print(&format!(
-                "{}{}\n{}{}",
-                verdict.concat(),
+            _ if self.all => output::print(&format!(
+                "{verdict}\n{sources}{assumptions}{}\n{}{}",
                 sweep::to_text(sweep, &cells),
                 report::describe_cluster(trial),
                 basis.to_last_section(&fixed)
             )),
+            _ => {
+                let table = sweep::overview(sweep, &cells);
+                let answer = format!("{verdict}\n{table}");
+                output::print(&summary::of_answer(&answer, &sources, basis, trial, &fixed))
+            }
         })
     }
+}
+
+/// What the timings of a forecast must fit. Unlike a scenario of `check`, its clocks must stay within `max-skew`.
+fn surroundings_with_clocks(basis: &Basis) -> Surroundings {
+    let mut surroundings = basis.scenario.surroundings();
+    if basis.settings.is_given("clock-skew") {
+        surroundings.clock_skew_ms = basis.scenario.clocks.max_offset_ms;
+    }
+    surroundings
 }
 
 /// Runs a simulation for each input, on all cores, and shows the progress. Returns the results in order.
@@ -486,5 +539,12 @@ fn report_text(report: &Report<'_>) -> String {
     if let Some(assumptions) = verdict::assumptions(report.basis, SIMULATED) {
         cluster += &paragraph(&assumptions);
     }
-    [verdict::of_report(report), cluster, report.details()].join("\n")
+    let sources = verdict::sources_of_reports(std::slice::from_ref(report));
+    [
+        verdict::of_report(report),
+        sources,
+        cluster,
+        report.details(),
+    ]
+    .join("\n")
 }

@@ -2,12 +2,14 @@
 
 use std::fmt::Write;
 
-use leasehold_sim::plan::sweep::{Cell, Setting, Sweep, Verdict};
+use leasehold_sim::plan::margin::Verdict;
+use leasehold_sim::plan::sweep::{Cell, Setting, Sweep};
 
 use crate::output::bytes;
 use crate::page::{Page, escape, table_row, x_tick, x_title, y_tick};
 use crate::plan::report::{percent, short_time};
-use crate::plan::sweep::{TIGHT, errors, recommendation};
+use crate::plan::sweep::{errors, recommendation};
+use crate::plan::verdict::TIGHT;
 
 /// Minimum vertical distance between the labels of two rows in the chart, percent of its height.
 const LABEL_DISTANCE: f64 = 4.0;
@@ -74,9 +76,9 @@ fn heat_map(sweep: &Sweep, cells: &[Cell]) -> String {
         for cell in row {
             let margin = cell.margin_us.unwrap_or(0) as f64;
             let text = match cell.verdict {
-                Verdict::Invalid => "–".to_owned(),
-                Verdict::Lapses => escape(&percent(cell.unserved_percent.unwrap_or(0.0))),
-                Verdict::Tight | Verdict::Safe => format!("{:.1}", margin / 1e6),
+                None => "–".to_owned(),
+                Some(Verdict::Lapses) => escape(&percent(cell.unserved_percent.unwrap_or(0.0))),
+                Some(_) => format!("{:.1}", margin / 1e6),
             };
             let shade = 100.0 * (margin.max(0.0) / max_margin as f64).sqrt();
             let _ = write!(
@@ -230,10 +232,11 @@ fn describe(cell: &Cell) -> String {
 fn class(cell: &Cell) -> &'static str {
     match cell.verdict {
         _ if cell.is_recommended => "sensible",
-        Verdict::Invalid => "invalid",
-        Verdict::Lapses => "lapses",
-        Verdict::Tight => "tight",
-        Verdict::Safe => "safe",
+        None => "invalid",
+        Some(Verdict::Lapses) => "lapses",
+        Some(Verdict::MayLapse) => "may-lapse",
+        Some(Verdict::Tight) => "tight",
+        Some(Verdict::Safe) => "safe",
     }
 }
 

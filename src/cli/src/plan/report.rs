@@ -12,7 +12,7 @@ use leasehold_sim::plan::experiment::Impact;
 use leasehold_sim::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost, OutageRange};
 use leasehold_sim::plan::margin::{Margin, Term};
 use leasehold_sim::plan::rules::ForecastRules;
-use leasehold_sim::plan::storage::{Crossing, DAY_MS, FormatCost, StorageForecast};
+use leasehold_sim::plan::storage::{Crossing, FormatCost, StorageForecast};
 use leasehold_sim::plan::tolerances::{Cause, Tolerance};
 use leasehold_sim::plan::trial::Trial;
 use serde_json::{Value, json};
@@ -25,6 +25,8 @@ use crate::output::{
 
 /// No date is printed for a limit that is further away: 100 years.
 pub(crate) const MAX_DAYS: f64 = 36_525.0;
+
+const DAY_MS: f64 = 86_400_000.0;
 
 /// Longer node names are printed below the table of failures.
 const MAX_NAME_WIDTH: usize = 14;
@@ -86,6 +88,7 @@ pub(crate) struct Report<'a> {
     /// Time of the cluster's state, milliseconds since the Unix epoch.
     pub now_ms: u64,
     pub margin: Margin,
+    /// Empty if the answer does not show them.
     pub tolerances: Vec<Tolerance>,
     /// Empty if leases lapse without a failure.
     pub failures: Vec<FailureCost>,
@@ -117,7 +120,7 @@ impl Report<'_> {
         sections.extend(self.failures());
         sections.extend([
             heading("Bytes stored") + &self.sizes(),
-            heading("When the store's limits are exceeded") + &self.limits(),
+            heading("When a limit is exceeded") + &self.limits(),
             self.basis.to_last_section(SIMULATED),
         ]);
         sections.join("\n")
@@ -350,14 +353,8 @@ impl Report<'_> {
         }
         let cluster = self.trial.scenario.cluster;
         if self.trial.scenario.availability_zones.is_empty() {
-            let zone = if cluster.nodes > 3 {
-                "every third node"
-            } else {
-                "one node"
-            };
-            let _ = writeln!(
-                notes,
-                "An availability zone is assumed to have {zone} (--availability-zone)."
+            notes.push_str(
+                "To forecast the loss of an availability zone, add --availability-zone.\n",
             );
         }
         let catalog = &self.trial.state.catalog;
@@ -381,30 +378,23 @@ impl Report<'_> {
         let size = |size: u64| bytes(size as f64);
         let mut text = Table::of(&storage.formats)
             .left("format (* in use)", format_name)
-            .right("one\nrenewal", |cost| size(cost.bytes_per_renewal))
+            .right("batch of\na renewal", |cost| size(cost.bytes_per_renewal))
             .right("next\nday", |cost| size(cost.bytes_per_day))
             .right("next\n30 days", |cost| size(cost.bytes_per_month))
             .right(&retained, |cost| size(cost.bytes_retained))
             .right("sent in\nnext day", |cost| size(cost.sent_bytes_per_day))
             .only_if(rules.sends_previous_batch)
             .text();
-        let renewals = decimal(storage.renewals_per_day, 0);
+        let contents = if ForecastRules::of(self.trial.scenario.model).stores_size_records {
+            "The totals include keys, size records and heartbeats, as in `leasehold sizes`."
+        } else {
+            "Only the batches are counted, without keys or other data in the store."
+        };
         let _ = writeln!(
             text,
-            "\nThere are {renewals} renewals a day. The store only keeps the history shown here."
+            "\nThere are {} batches a day. The store deletes all but the history.\n{contents}",
+            decimal(storage.batches_per_day, 0)
         );
-        if ForecastRules::of(self.trial.scenario.model).stores_size_records {
-            text.push_str(&paragraph(&format!(
-                "Keys and bookkeeping add {} of writes a day. After {}, they take up a constant {}.",
-                size(storage.overhead_bytes_per_day),
-                short_duration(store.retain_sizes.max(store.retain)),
-                size(storage.overhead_bytes_retained),
-            )));
-        } else {
-            text.push_str(
-                "Only the batches are counted, without keys or other data in the store.\n",
-            );
-        }
         if rules.sends_previous_batch {
             text.push_str(&paragraph(&format!(
                 "More is sent than stored, because a request contains both the old and the new \
@@ -424,12 +414,10 @@ impl Report<'_> {
         } else {
             "--tables-per-day"
         };
+        let with_dates = capacity.tables_per_day.map_or("", |_| ", date");
         let header = |name, limit: Option<u64>| {
-            let date = capacity.tables_per_day.map_or("", |_| ", date");
-            format!(
-                "{name} of {}\n{objects}{date}",
-                bytes(limit.unwrap_or(0) as f64)
-            )
+            let limit = bytes(limit.unwrap_or(0) as f64);
+            format!("{name} of {limit}\n{objects}{with_dates}")
         };
         let request = header("request limit", capacity.max_request_bytes);
         let quota = header("quota", capacity.quota_bytes);
@@ -454,34 +442,53 @@ impl Report<'_> {
                     + "\n"
             }
         };
+        if ForecastRules::of(scenario.model).has_partition_limit {
+            text += &Table::of(&self.storage.formats)
+                .left("format (* in use)", format_name)
+                .right("a real driver accepts\npartitions", |cost| {
+                    count(cost.partition_limit.map_or(0, |crossing| crossing.limit))
+                })
+                .right(
+                    &format!("which is exceeded at\n{objects}{with_dates}"),
+                    |cost| cell(cost.partition_limit),
+                )
+                .text();
+            text.push('\n');
+        }
         if scenario.has_only_zone_leases() {
             text.push_str(
                 "New tables add no leases, because they use the leases of a distribution zone.\n",
             );
         }
         let Some(rate) = capacity.tables_per_day else {
-            return format!("{text}To get dates for a growing cluster, add {growth_flag} N.\n");
+            return text
+                + &paragraph(&format!(
+                    "The numbers of {objects} are for leases that are a year older than now. Failures \
+                     and restarts make leases larger. To get dates for a growing cluster, add \
+                     {growth_flag} N."
+                ));
         };
-        text.push_str(&paragraph(&format!(
-            "The number of {objects} grows by {rate} a day, starting on {}.",
-            date(self.now_ms)
-        )));
-        if let Some(chosen) = self.storage.chosen() {
-            let size =
-                chosen.bytes_per_renewal as f64 + 365.0 * rate * chosen.bytes_per_further_table;
-            let _ = writeln!(text, "A year later, a renewal will store {}.", bytes(size));
-        }
-        text
+        text + &paragraph(&format!(
+            "The number of {objects} grows by {rate} a day, at regular intervals from {} on. Failures \
+             and restarts make leases larger.",
+            self.date_after(0.0)
+        ))
+    }
+
+    /// The date some days after the time of the cluster's state.
+    pub(crate) fn date_after(&self, days: f64) -> String {
+        let time = utc(self.now_ms + (days * DAY_MS) as u64);
+        time.split(' ').next().unwrap_or_default().to_owned()
     }
 
     fn crossing(&self, crossing: Crossing) -> String {
         match (crossing.tables.map(count), crossing.after_days) {
             (None, None | Some(0.0)) => "already exceeded".to_owned(),
-            (None, Some(days)) => format!("full after {}", days_text(days)),
+            (None, Some(days)) => format!("after {}", days_text(days)),
             (Some(tables), None) => tables,
             (Some(tables), Some(days)) if days > MAX_DAYS => format!("{tables}, >100 years"),
             (Some(tables), Some(days)) => {
-                format!("{tables}, {}", date(self.now_ms + (days * DAY_MS) as u64))
+                format!("{tables}, {}", self.date_after(days))
             }
         }
     }
@@ -695,15 +702,7 @@ pub(crate) fn growing_objects(trial: &Trial) -> &'static str {
 
 /// A number of days as a duration: `3h 20m`.
 pub(crate) fn days_text(days: f64) -> String {
-    short_duration(Duration::from_secs((days * DAY_MS / 1e3).ceil() as u64))
-}
-
-pub(crate) fn date(time_ms: u64) -> String {
-    utc(time_ms)
-        .split(' ')
-        .next()
-        .unwrap_or_default()
-        .to_owned()
+    short_duration(Duration::from_secs((days * DAY_MS / 1e3).round() as u64))
 }
 
 fn seconds(time: Micros) -> String {

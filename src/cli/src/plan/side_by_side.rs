@@ -23,6 +23,7 @@ pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
         let title = format!("With the model {}", name(report));
         sections.push(heading(&title) + &verdict::of_report(report));
     }
+    sections.push(verdict::sources_of_reports(reports));
     let assumptions = reports
         .iter()
         .find_map(|report| verdict::assumptions(report.basis, SIMULATED));
@@ -35,7 +36,7 @@ pub(crate) fn to_text(reports: &[Report<'_>]) -> String {
     sections.extend(failure_sections(reports));
     sections.push(heading("Bytes stored") + &section(reports, "", sizes));
     for report in reports {
-        let title = format!("When the store's limits are exceeded in {}", name(report));
+        let title = format!("When a limit is exceeded in {}", name(report));
         sections.push(heading(&title) + &report.limits());
     }
     sections.push(settings_section(reports));
@@ -184,14 +185,14 @@ fn range(OutageRange { best, worst }: OutageRange) -> String {
 fn sizes(report: &Report<'_>) -> Vec<Row> {
     let sizes = report.storage.chosen().into_iter().flat_map(|cost| {
         [
-            ("stored by a renewal", cost.bytes_per_renewal),
+            ("batch of a renewal", cost.bytes_per_renewal),
             ("stored in the next day", cost.bytes_per_day),
+            (
+                "  of that, keys and bookkeeping",
+                cost.bookkeeping_bytes_per_day,
+            ),
             ("sent in the next day", cost.sent_bytes_per_day),
             ("kept as history", cost.bytes_retained),
-            (
-                "keys and bookkeeping per day",
-                report.storage.overhead_bytes_per_day,
-            ),
         ]
     });
     sizes

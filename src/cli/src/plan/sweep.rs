@@ -3,26 +3,30 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use leasehold_sim::plan::sweep::{Cell, Setting, Sweep, Verdict};
+use leasehold_sim::plan::margin::Verdict;
+use leasehold_sim::plan::storage::LimitKind;
+use leasehold_sim::plan::sweep::{Cell, Setting, Sweep};
 use serde_json::{Value, json};
 
-use crate::output::{bytes, paragraph, table};
+use crate::output::{Table, bytes, paragraph, table};
 use crate::plan::report::{heading, short_time};
+use crate::plan::verdict::TIGHT;
 
-/// Number of columns of values that fit 80 characters. Further ones get another table.
-const MAX_COLUMNS: usize = 8;
+/// The columns of a screen.
+const MAX_WIDTH: usize = 80;
 
-/// The columns of the CSV after the settings, as named in JSON.
-const FIELDS: [&str; 6] = [
+const SHORT_LEGEND: &str = "* is recommended, ! is tight, ? may lapse, and - has no figure.\n";
+
+/// The columns of the CSV after the settings, as named in JSON. Of a limit, it has only the kind.
+const FIELDS: [&str; 7] = [
     "verdict",
     "is_recommended",
     "margin_us",
     "unserved_percent",
     "node_outage_us",
     "bytes_per_day",
+    "exceeded_limit",
 ];
-
-pub(crate) const TIGHT: &str = "leases can lapse if a write is a tick late and twice as slow";
 
 /// What the recommended cells are.
 pub(crate) fn recommendation(sweep: &Sweep) -> &'static str {
@@ -40,57 +44,61 @@ pub(crate) fn errors(cells: &[Cell]) -> BTreeSet<&String> {
         .collect()
 }
 
+/// The table of the first screen. With one setting it has all figures, and with two settings the margins.
+pub(crate) fn overview(sweep: &Sweep, cells: &[Cell]) -> String {
+    let Some(columns) = &sweep.columns else {
+        let rows: Vec<_> = sweep.rows.values.iter().zip(cells).collect();
+        let table = Table::of(&rows)
+            .left(sweep.rows.setting.name(), |(value, _)| short_time(**value))
+            .right("margin, s", |(_, cell)| margin(cell))
+            .right("longest outage, s", |(_, cell)| outage(cell))
+            .right("stored in the next day", |(_, cell)| stored(cell))
+            .right("exceeded", |(_, cell)| exceeded_limit(cell))
+            .only_if(cells.iter().any(|cell| cell.exceeded_limit.is_some()));
+        return table.text() + SHORT_LEGEND;
+    };
+    format!(
+        "The margin of a renewal in seconds, with a column for each {}:\n{}{SHORT_LEGEND}",
+        columns.setting.name(),
+        grid(sweep, cells, &margin)
+    )
+}
+
+/// All tables.
 pub(crate) fn to_text(sweep: &Sweep, cells: &[Cell]) -> String {
-    let margin = |cell: &Cell| match (cell.verdict, cell.margin_us) {
-        (Verdict::Lapses, _) => "lapses".to_owned(),
-        (_, margin) => marked(
-            cell,
-            margin.map(|micros| format!("{:.2}", micros as f64 / 1e6)),
-        ),
+    let section = |title: &str, value: &dyn Fn(&Cell) -> String| {
+        let columns = sweep.columns.as_ref().map_or(String::new(), |axis| {
+            format!("Each column is for one value of {}.\n", axis.setting.name())
+        });
+        let grid = grid(sweep, cells, value);
+        format!("\n{}{columns}\n{grid}", heading(title))
     };
-    let outage = |cell: &Cell| match (cell.verdict, cell.node_outage_us) {
-        (Verdict::Safe | Verdict::Tight, None) => "no end".to_owned(),
-        (_, outage) => marked(
-            cell,
-            outage.map(|micros| format!("{:.1}", micros as f64 / 1e6)),
-        ),
-    };
-    let mut text = grid(
+    let mut text = section(
         "Time to spare at each renewal (the margin), in seconds",
-        sweep,
-        cells,
         &margin,
     );
     text += &legend(sweep, cells);
-    text += &grid(
+    text += &section(
         "Longest outage after the crash of a node, in seconds",
-        sweep,
-        cells,
         &outage,
     );
     text += "\nIf only some partitions can fail over, the table shows their outage.\n";
-    // Only the lease interval changes the size, and it is the same in a row.
-    let sizes = sweep
-        .rows
-        .values
-        .iter()
-        .zip(cells.chunks(sweep.width()))
-        .filter_map(|(value, row)| {
-            Some(vec![
-                short_time(*value),
-                bytes(row.iter().find_map(|cell| cell.bytes_per_day)? as f64),
-            ])
-        });
-    let sizes = table(&[sweep.rows.setting.name(), "per day"], sizes);
-    let _ = write!(text, "\n{}{sizes}", heading("Bytes stored"));
+    text += &section("Bytes stored in the next day", &stored);
+    if cells.iter().any(|cell| cell.exceeded_limit.is_some()) {
+        text += &section(
+            "The first limit that is exceeded within a year",
+            &exceeded_limit,
+        );
+    }
     text
 }
 
 /// Explains the marks in the tables.
 fn legend(sweep: &Sweep, cells: &[Cell]) -> String {
     let mut text = format!(
-        "\n! is tight: {TIGHT}.\n\
-         * is recommended: it is {}.\n\
+        "\n* is recommended: it is {}.\n\
+         ! is tight: {TIGHT}.\n\
+         ? may lapse: the slowest writes and messages leave no time to spare.\n\
          \"lapses\" means that leases expire because their renewal comes too late.\n",
         recommendation(sweep)
     );
@@ -100,47 +108,76 @@ fn legend(sweep: &Sweep, cells: &[Cell]) -> String {
     text
 }
 
-fn marked(cell: &Cell, value: Option<String>) -> String {
+fn margin(cell: &Cell) -> String {
+    match (cell.verdict, cell.margin_us) {
+        (Some(Verdict::Lapses), _) => "lapses".to_owned(),
+        (_, Some(margin)) => marked(cell, format!("{:.2}", margin as f64 / 1e6)),
+        (_, None) => "-".to_owned(),
+    }
+}
+
+fn outage(cell: &Cell) -> String {
+    match cell.node_outage_us {
+        Some(outage) => marked(cell, format!("{:.1}", outage as f64 / 1e6)),
+        None if cell.is_in_time() => "no end".to_owned(),
+        None => "-".to_owned(),
+    }
+}
+
+fn stored(cell: &Cell) -> String {
+    match (cell.verdict, cell.bytes_per_day) {
+        (_, None) => "-".to_owned(),
+        (Some(Verdict::Lapses), Some(size)) => format!("≥{}", bytes(size as f64)),
+        (_, Some(size)) => bytes(size as f64),
+    }
+}
+
+fn exceeded_limit(cell: &Cell) -> String {
+    let name = match cell.exceeded_limit.map(|crossing| crossing.kind) {
+        None => "-",
+        Some(LimitKind::Request) => "request",
+        Some(LimitKind::Quota) => "quota",
+        Some(LimitKind::Partitions) => "partitions",
+    };
+    name.to_owned()
+}
+
+fn marked(cell: &Cell, value: String) -> String {
     let mark = match cell.verdict {
-        Verdict::Tight => "!",
+        Some(Verdict::MayLapse) => "?",
+        Some(Verdict::Tight) => "!",
         _ if cell.is_recommended => "*",
         _ => "",
     };
-    value.map_or("-".to_owned(), |value| format!("{mark}{value}"))
+    format!("{mark}{value}")
 }
 
-fn grid(title: &str, sweep: &Sweep, cells: &[Cell], value: &dyn Fn(&Cell) -> String) -> String {
-    let mut text = format!("\n{}", heading(title));
+/// A table with one value for each cell, or several tables if its columns don't fit on a line.
+fn grid(sweep: &Sweep, cells: &[Cell], value: &dyn Fn(&Cell) -> String) -> String {
     let names = match &sweep.columns {
         None => vec![String::new()],
-        Some(axis) => {
-            let _ = writeln!(
-                text,
-                "Each column is for one value of {}.",
-                axis.setting.name()
-            );
-            axis.values.iter().map(|value| short_time(*value)).collect()
-        }
+        Some(axis) => axis.values.iter().map(|value| short_time(*value)).collect(),
     };
-    for (part, names) in names.chunks(MAX_COLUMNS).enumerate() {
-        let header: Vec<_> = [sweep.rows.setting.name()]
-            .into_iter()
-            .chain(names.iter().map(String::as_str))
-            .collect();
-        let rows = sweep
-            .rows
-            .values
-            .iter()
-            .zip(cells.chunks(sweep.width()))
-            .map(|(name, row)| {
-                [short_time(*name)]
-                    .into_iter()
-                    .chain(row.iter().skip(part * MAX_COLUMNS).map(value))
-                    .collect()
+    let tables = |columns: usize| {
+        let tables = names.chunks(columns).enumerate().map(|(part, names)| {
+            let header: Vec<_> = [sweep.rows.setting.name()]
+                .into_iter()
+                .chain(names.iter().map(String::as_str))
+                .collect();
+            let rows = sweep.rows.values.iter().zip(cells.chunks(sweep.width()));
+            let rows = rows.map(|(name, row)| {
+                let values = row.iter().skip(part * columns).take(columns).map(value);
+                [short_time(*name)].into_iter().chain(values).collect()
             });
-        let _ = write!(text, "\n{}", table(&header, rows));
-    }
-    text
+            table(&header, rows)
+        });
+        tables.collect::<Vec<_>>().join("\n")
+    };
+    (1..=names.len())
+        .rev()
+        .map(tables)
+        .find(|text| text.lines().all(|line| line.chars().count() <= MAX_WIDTH))
+        .unwrap_or_default()
 }
 
 pub(crate) fn to_json(settings: Value, cells: &[Cell]) -> Value {
@@ -172,6 +209,7 @@ pub(crate) fn to_csv(cells: &[Cell]) -> String {
         let values = names.iter().map(|name| match &cell[name] {
             Value::Null => String::new(),
             Value::String(text) => text.clone(),
+            Value::Object(_) => cell[name]["kind"].as_str().unwrap_or_default().to_owned(),
             value => value.to_string(),
         });
         let _ = writeln!(text, "{}", values.collect::<Vec<_>>().join(","));

@@ -1,18 +1,24 @@
 //! The sentences with which `plan` begins. They sum up the forecast for one cluster, or for a sweep.
 
+use std::cmp::Reverse;
+
 use leasehold_format::model::time::{MAX_DRIFT_PPM, MICROS_PER_MILLI, Micros};
-use leasehold_metadata::records::capacity::max_groups_of_process;
 use leasehold_scenario::StoreMajority;
 use leasehold_sim::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost};
+use leasehold_sim::plan::margin::Verdict;
 use leasehold_sim::plan::rules::ForecastRules;
-use leasehold_sim::plan::storage::{Crossing, DAY_MS};
-use leasehold_sim::plan::sweep::{Cell, Setting, Sweep, Verdict};
+use leasehold_sim::plan::storage::{Capacity, Crossing, LimitKind};
+use leasehold_sim::plan::sweep::{Cell, Setting, Sweep};
+use leasehold_sim::plan::trial::Trial;
 
 use crate::basis::Basis;
 use crate::output::{bytes, count, counted, paragraph};
 use crate::plan::report::{
-    MAX_DAYS, Report, date, days_text, growing_objects, misread_warning, percent, short_time,
+    MAX_DAYS, Report, days_text, growing_objects, misread_warning, percent, short_time,
 };
+
+/// Why a margin is [tight](Verdict::Tight).
+pub(crate) const TIGHT: &str = "leases can lapse if a write is a tick late and twice as slow";
 
 /// The verdict on one cluster. Each statement begins on a new line.
 pub(crate) fn of_report(report: &Report<'_>) -> String {
@@ -20,17 +26,53 @@ pub(crate) fn of_report(report: &Report<'_>) -> String {
     statements.push(renewals(report));
     statements.extend(node_crash(report));
     statements.extend(other_failures(report));
-    statements.extend(missing_standby(report));
-    statements.extend(store_limits(report));
-    statements.extend(driver_limit(report));
-    let text: String = statements.iter().map(|text| paragraph(text)).collect();
-    text + &misread_warning(report.trial)
+    statements.extend(missing_standby(report.basis));
+    statements.extend(stored_bytes(report));
+    statements.extend(limits(report));
+    to_paragraphs(&statements, report.trial).concat()
+}
+
+/// A paragraph for each statement, and the warning of misread batches.
+fn to_paragraphs(statements: &[String], trial: &Trial) -> Vec<String> {
+    let mut paragraphs: Vec<_> = statements.iter().map(|text| paragraph(text)).collect();
+    paragraphs.push(misread_warning(trial));
+    paragraphs
+}
+
+/// As [`sources`], for the verdicts of these reports.
+pub(crate) fn sources_of_reports(reports: &[Report<'_>]) -> String {
+    let forecasts = reports
+        .iter()
+        .map(|report| (report.trial, report.storage.capacity));
+    sources(&forecasts.collect::<Vec<_>>())
+}
+
+/// The paragraph that says where the figures of the verdicts on these clusters come from.
+pub(crate) fn sources(forecasts: &[(&Trial, Capacity)]) -> String {
+    let mut text =
+        "The time to spare is calculated, and outages are simulated, both for the worst \
+                    case. Bytes are estimated for a cluster without failures."
+            .to_owned();
+    for (trial, capacity) in forecasts {
+        let scenario = &trial.scenario;
+        let defaults = scenario.model.defaults(scenario.cluster.nodes);
+        let is_default = |limit: Option<u64>, default| limit.is_some() && limit == default;
+        if is_default(capacity.max_request_bytes, defaults.max_request_bytes)
+            || is_default(capacity.quota_bytes, defaults.quota_bytes)
+        {
+            text += " Unless you give them, the limits of the store are those of etcd.";
+        }
+        if ForecastRules::of(scenario.model).has_random_timers {
+            text += " The model of Ignite was partly fitted to real trials, and up to 5 % of crashes \
+                     take longer.";
+        }
+    }
+    paragraph(&text)
 }
 
 /// A statement if any of the settings with these names is assumed.
 pub(crate) fn assumptions(basis: &Basis, names: &[&str]) -> Option<String> {
-    let is_assumed = names.iter().any(|name| basis.settings.is_assumed(name));
-    is_assumed.then(|| {
+    basis.assumes_any(names).then(|| {
         "This forecast rests on assumed settings. They are marked with * under \"Settings\" below, \
          so check them against your cluster."
             .to_owned()
@@ -51,27 +93,26 @@ fn renewals(report: &Report<'_>) -> String {
     let scenario = &report.trial.scenario;
     let has_late_ticks = ForecastRules::of(scenario.model).has_random_timers;
     let tick_us = scenario.timings.tick_ms * MICROS_PER_MILLI;
-    if margin.has_lapsed {
-        format!(
+    let spare = rounded(margin.max_stall_us);
+    match margin.verdict {
+        Verdict::Lapses => format!(
             "Leases are NOT renewed in time. In a simulated hour without any failure, partitions \
              were not served for {} of the time.",
             percent(margin.unserved_percent)
-        )
-    } else if report.failures.is_empty() || margin.left_us < margin.delivery_us as i64 {
-        "Leases may NOT be renewed in time. No renewal was late in a simulated hour, but the \
-         slowest writes and messages leave no time to spare."
-            .to_owned()
-    } else if has_late_ticks && margin.max_stall_us < tick_us {
-        format!(
-            "Leases are renewed in time in the simulation, but with only {} to spare. That is not \
-             enough for a real cluster, in which some renewals come one tick late.",
-            rounded(margin.max_stall_us)
-        )
-    } else {
-        format!(
-            "Leases are renewed in time, with {} to spare.",
-            rounded(margin.max_stall_us)
-        )
+        ),
+        Verdict::MayLapse => {
+            "Leases may NOT be renewed in time. No renewal was late in a simulated hour, but the \
+             slowest writes and messages leave no time to spare."
+                .to_owned()
+        }
+        Verdict::Tight if has_late_ticks && margin.max_stall_us < tick_us => format!(
+            "Leases are renewed in time, but with only {spare} to spare. That is tight, and not \
+             enough for a real cluster, in which some renewals come one tick late."
+        ),
+        Verdict::Tight => format!(
+            "Leases are renewed in time, but with only {spare} to spare. That is tight: {TIGHT}."
+        ),
+        Verdict::Safe => format!("Leases are renewed in time, with {spare} to spare."),
     }
 }
 
@@ -112,9 +153,11 @@ fn node_crash(report: &Report<'_>) -> Vec<String> {
     statements
 }
 
-/// The failures from which the cluster may not recover, and the longest other outage if it exceeds that of a crash.
+/// The other failures of this cluster: the worst one from which it may not recover, and the longest outage if it
+/// exceeds that of a crash.
 fn other_failures(report: &Report<'_>) -> Vec<String> {
-    let mut statements = Vec::new();
+    let has_standby = report.trial.scenario.can_replace_driver();
+    let mut endless = Vec::new();
     let mut longest_us = report.failures.first().map_or(0, longest_outage);
     let mut longest_event = None;
     for (name, cost) in report.named_failures().skip(1) {
@@ -123,6 +166,9 @@ fn other_failures(report: &Report<'_>) -> Vec<String> {
                 [node] => format!("{node} crashes"),
                 _ => format!("{name} fails"),
             },
+            // The details also show what another number of drivers would change.
+            Failure::DriverWithStandby if !has_standby => continue,
+            Failure::OnlyDriver if has_standby => continue,
             Failure::DriverWithStandby => "a standby replaces the driver".to_owned(),
             Failure::OnlyDriver => format!(
                 "the only driver is down for {} s",
@@ -134,11 +180,21 @@ fn other_failures(report: &Report<'_>) -> Vec<String> {
             }
         };
         if let Some(statement) = endless_outage(&event, cost) {
-            statements.push(statement);
+            endless.push((lost_partitions(cost), statement));
         } else if longest_outage(cost) > longest_us {
             longest_us = longest_outage(cost);
             longest_event = Some(event);
         }
+    }
+    endless.sort_by_key(|(lost, _)| Reverse(*lost));
+    let mut statements = Vec::new();
+    match endless.as_slice() {
+        [] => {}
+        [(_, statement)] => statements.push(statement.clone()),
+        [(_, statement), others @ ..] => statements.push(format!(
+            "{statement} It may not recover from {} either.",
+            counted(others.len() as u64, "other failure")
+        )),
     }
     if let Some(event) = longest_event {
         statements.push(format!(
@@ -157,9 +213,14 @@ fn longest_outage(cost: &FailureCost) -> Micros {
     cost.outage.worst.unserved_us.max(stranded)
 }
 
+/// The number of partitions that are not served again.
+fn lost_partitions(cost: &FailureCost) -> usize {
+    cost.outage.worst.lost + cost.without_failover.map_or(0, |range| range.worst.lost)
+}
+
 /// A statement if the outage after `event` has no end, or may have none.
 fn endless_outage(event: &str, cost: &FailureCost) -> Option<String> {
-    let lost = cost.outage.worst.lost + cost.without_failover.map_or(0, |range| range.worst.lost);
+    let lost = lost_partitions(cost);
     if lost > 0 {
         Some(format!(
             "If {event}, the cluster does NOT recover by itself: {} will not be served until a \
@@ -175,8 +236,8 @@ fn endless_outage(event: &str, cost: &FailureCost) -> Option<String> {
     }
 }
 
-fn missing_standby(report: &Report<'_>) -> Option<String> {
-    let scenario = &report.basis.scenario;
+fn missing_standby(basis: &Basis) -> Option<String> {
+    let scenario = &basis.scenario;
     if !scenario.world_rules().store_runs_on_nodes || scenario.can_replace_driver() {
         return None;
     }
@@ -189,121 +250,177 @@ fn missing_standby(report: &Report<'_>) -> Option<String> {
     ))
 }
 
-/// The limits that the present cluster exceeds, or else the first limit that a growing cluster exceeds.
-fn store_limits(report: &Report<'_>) -> Vec<String> {
-    let Some(cost) = report.storage.chosen() else {
-        return vec!["The chosen format can NOT store these leases.".to_owned()];
-    };
-    let capacity = &report.storage.capacity;
-    let mut crossings = Vec::new();
-    for (name, limit, crossing) in [
-        (
-            "request limit",
-            capacity.max_request_bytes,
-            cost.request_limit,
-        ),
-        ("quota", capacity.quota_bytes, cost.quota),
-    ] {
-        if let (Some(limit), Some(crossing)) = (limit, crossing) {
-            crossings.push((format!("{name} of {}", bytes(limit as f64)), crossing));
-        }
+/// What the cluster stores in a day, now and at the end of the forecast.
+fn stored_bytes(report: &Report<'_>) -> Option<String> {
+    let cost = report.storage.chosen()?;
+    let mut amount = bytes(cost.bytes_per_day as f64);
+    if report.margin.has_lapsed {
+        // The leases that replace the lapsed ones are not estimated.
+        amount += " or more";
     }
-    if crossings.is_empty() {
-        return vec!["The store's limits were not checked, because none are set.".to_owned()];
-    }
-    // `None` stands for the present cluster, and sorts first.
-    crossings.sort_by_key(|(_, crossing)| crossing.tables);
-    let exceeded = crossings.partition_point(|(_, crossing)| crossing.tables.is_none());
-    crossings
-        .iter()
-        .take(exceeded.max(1))
-        .map(|(limit, crossing)| describe_limit(report, limit, *crossing))
-        .collect()
-}
-
-fn describe_limit(report: &Report<'_>, limit: &str, crossing: Crossing) -> String {
-    let objects = growing_objects(report.trial);
-    match (crossing.tables.map(count), crossing.after_days) {
-        (None, None | Some(0.0)) => format!("The store's {limit} is ALREADY exceeded."),
-        (None, Some(days)) => format!(
-            "The store will be FULL after {}, when the history exceeds its {limit}.",
-            days_text(days)
-        ),
-        (Some(tables), Some(days)) if days <= MAX_DAYS => format!(
-            "The store's {limit} will be exceeded on {}, when the cluster has grown to {tables} \
-             {objects}.",
-            date(report.now_ms + (days * DAY_MS) as u64)
-        ),
-        (Some(tables), _) => {
-            format!(
-                "The store's limits are not exceeded until there are {tables} {objects}, as long as \
-                 a lease takes as many bytes as now. Failures and restarts make leases larger."
-            )
-        }
-    }
-}
-
-/// A growing cluster often reaches the driver's limit before those of the store.
-fn driver_limit(report: &Report<'_>) -> Option<String> {
-    let scenario = &report.trial.scenario;
-    if !ForecastRules::of(scenario.model).has_partition_limit {
-        return None;
-    }
-    let limit = max_groups_of_process(scenario.timings.lease_interval_ms);
-    let mut statement = format!(
-        "With this lease interval, a real driver accepts at most {} partitions.",
-        count(limit)
-    );
-    if report.trial.state.leases.len() as u64 > limit {
-        statement += " This cluster ALREADY has more.";
+    let mut statement = stored_in_next_day(report.trial, &amount);
+    let later = cost.bytes_per_day_after_year;
+    if later.saturating_sub(cost.bytes_per_day) > cost.bytes_per_day / 10 {
+        statement += &format!(" In a year, it will be {} a day.", bytes(later as f64));
     }
     Some(statement)
 }
 
-/// The statements of the verdict on a sweep.
-pub(crate) fn of_sweep(basis: &Basis, sweep: &Sweep, cells: &[Cell]) -> Vec<String> {
-    let number = |verdict| cells.iter().filter(|cell| cell.verdict == verdict).count();
-    let in_time = number(Verdict::Safe) + number(Verdict::Tight);
-    let mut statements = Vec::from_iter(unsafe_drift(basis));
-    statements.push(format!(
-        "Leases are renewed in time in {in_time} of the {} simulated cases.",
-        cells.len()
-    ));
-    for (verdict, statement) in [
-        (
-            Verdict::Tight,
-            "However, there is little or no time to spare",
+fn stored_in_next_day(trial: &Trial, amount: &str) -> String {
+    if ForecastRules::of(trial.scenario.model).stores_size_records {
+        format!("The cluster stores {amount} in the next day, with all bookkeeping.")
+    } else {
+        format!("The cluster stores {amount} of batches in the next day, plus Ignite's other data.")
+    }
+}
+
+/// The limits that the cluster exceeds within the forecast, or else the first one that it would exceed later.
+fn limits(report: &Report<'_>) -> Vec<String> {
+    let Some(cost) = report.storage.chosen() else {
+        return vec!["The chosen format can NOT store these leases.".to_owned()];
+    };
+    let crossings = cost.crossings();
+    match crossings.first() {
+        None => vec!["The store's limits were not checked, because none are set.".to_owned()],
+        Some(first) if !first.is_within_forecast() => vec![format!(
+            "No limit is exceeded within a year. {}",
+            describe_crossing(report, first)
+        )],
+        Some(_) => crossings
+            .iter()
+            .filter(|crossing| crossing.is_within_forecast())
+            .map(|crossing| describe_crossing(report, crossing))
+            .collect(),
+    }
+}
+
+/// The name of a limit, with its value.
+fn describe_limit(crossing: &Crossing) -> String {
+    let size = bytes(crossing.limit as f64);
+    match crossing.kind {
+        LimitKind::Request => format!("store's request limit of {size}"),
+        LimitKind::Quota => format!("store's quota of {size}"),
+        LimitKind::Partitions => format!("driver's limit of {} partitions", count(crossing.limit)),
+    }
+}
+
+fn describe_crossing(report: &Report<'_>, crossing: &Crossing) -> String {
+    let limit = describe_limit(crossing);
+    let objects = growing_objects(report.trial);
+    match (crossing.tables.map(count), crossing.after_days) {
+        (None, None | Some(0.0)) => format!("The {limit} is ALREADY exceeded."),
+        (None, Some(days)) => {
+            let reason = match crossing.kind {
+                LimitKind::Quota => "unless history is deleted earlier",
+                LimitKind::Request | LimitKind::Partitions => "because older leases are larger",
+            };
+            format!(
+                "The {limit} will be EXCEEDED after {}, {reason}.",
+                days_text(days)
+            )
+        }
+        (Some(tables), Some(days)) if days <= MAX_DAYS => format!(
+            "The {limit} will be exceeded on {}, when the cluster has grown to {tables} {objects}.",
+            report.date_after(days)
         ),
-        (Verdict::Lapses, "Renewals come too late"),
-        (Verdict::Invalid, "The settings are invalid or unsafe"),
+        (Some(tables), _) => format!("The {limit} would be exceeded with {tables} {objects}."),
+    }
+}
+
+/// The paragraphs of the verdict on a sweep. `trial` is the cluster without the values of the sweep.
+pub(crate) fn of_sweep(basis: &Basis, trial: &Trial, sweep: &Sweep, cells: &[Cell]) -> Vec<String> {
+    let mut statements = Vec::from_iter(unsafe_drift(basis));
+    statements.push(count_verdicts(cells));
+    statements.extend(shortest_interval(sweep, cells));
+    statements.extend(node_crashes(cells));
+    statements.extend(missing_standby(basis));
+    let sizes = cells.iter().filter_map(|cell| cell.bytes_per_day);
+    if let Some(mut amount) = range(sizes, |size| bytes(size as f64)) {
+        if cells
+            .iter()
+            .any(|cell| cell.verdict == Some(Verdict::Lapses))
+        {
+            amount += " or more";
+        }
+        statements.push(stored_in_next_day(trial, &amount));
+    } else if cells.iter().any(|cell| cell.verdict.is_some()) {
+        statements.push("The chosen format can NOT store these leases.".to_owned());
+    }
+    let exceeded: Vec<_> = cells.iter().flat_map(|cell| &cell.exceeded_limit).collect();
+    if let Some(first) = exceeded.first() {
+        statements.push(format!(
+            "In {}, a limit is EXCEEDED within a year, such as the {}.",
+            counted(exceeded.len() as u64, "case"),
+            describe_limit(first)
+        ));
+    }
+    to_paragraphs(&statements, trial)
+}
+
+/// How many cases of a sweep have each verdict.
+fn count_verdicts(cells: &[Cell]) -> String {
+    let number = |verdict| cells.iter().filter(|cell| cell.verdict == verdict).count();
+    let tight = number(Some(Verdict::Tight));
+    let in_time = number(Some(Verdict::Safe)) + tight;
+    let mut text = format!(
+        "Leases are renewed in time in {in_time} of the {} cases",
+        cells.len()
+    );
+    if tight > 0 {
+        text += &format!(", but that is tight in {tight}");
+    }
+    text += ".";
+    for (verdict, statement) in [
+        (Some(Verdict::MayLapse), "They may lapse in"),
+        (Some(Verdict::Lapses), "They lapse in"),
+        (None, "The settings are invalid in"),
     ] {
-        let cases = number(verdict) as u64;
+        let cases = number(verdict);
         if cases > 0 {
-            statements.push(format!("{statement} in {}.", counted(cases, "case")));
+            text += &format!(" {statement} {cases}.");
         }
     }
-    statements.extend(shortest_interval(sweep, cells));
+    text
+}
 
-    let outages = || cells.iter().filter_map(|cell| cell.node_outage_us);
-    if let (Some(min), Some(max)) = (outages().min().map(rounded), outages().max().map(rounded)) {
-        let time = if min == max {
-            max
-        } else {
-            format!("between {min} and {max}, depending on the case")
-        };
+/// The outages of the cases in which leases are renewed in time.
+fn node_crashes(cells: &[Cell]) -> Vec<String> {
+    let mut statements = Vec::new();
+    let outages = cells.iter().filter_map(|cell| cell.node_outage_us);
+    if let Some(time) = range(outages, rounded) {
         statements.push(format!(
             "If the busiest node crashes, the longest outage lasts {time}."
         ));
     }
-    let endless = in_time.saturating_sub(outages().count()) as u64;
+    let without_failover = cells.iter().filter_map(|cell| cell.without_failover).max();
+    if let Some(partitions @ 1..) = without_failover {
+        statements.push(format!(
+            "In addition, {} can't fail over to another node.",
+            counted(partitions as u64, "partition")
+        ));
+    }
+    let endless = cells
+        .iter()
+        .filter(|cell| cell.is_in_time() && cell.node_outage_us.is_none())
+        .count();
     if endless > 0 {
         statements.push(format!(
             "In {}, the cluster does NOT recover by itself if the busiest node crashes.",
-            counted(endless, "case")
+            counted(endless as u64, "case")
         ));
     }
-    statements.push("A sweep does not check the limits of the store or the driver.".to_owned());
     statements
+}
+
+/// The smallest and the largest value, or only one if both have the same text. `None` without values.
+fn range(values: impl Iterator<Item = u64> + Clone, text: fn(u64) -> String) -> Option<String> {
+    let min = text(values.clone().min()?);
+    let max = text(values.max()?);
+    Some(if min == max {
+        max
+    } else {
+        format!("{min} to {max}")
+    })
 }
 
 /// The shortest lease interval that is safe in all columns. `None` if the lease interval is fixed.
@@ -315,7 +432,7 @@ fn shortest_interval(sweep: &Sweep, cells: &[Cell]) -> Option<String> {
         format!(" at every {} that was tried", axis.setting.name())
     });
     let mut rows = sweep.rows.values.iter().zip(cells.chunks(sweep.width()));
-    let safe_row = rows.find(|(_, row)| row.iter().all(|cell| cell.verdict == Verdict::Safe));
+    let safe_row = rows.find(|(_, row)| row.iter().all(|cell| cell.verdict == Some(Verdict::Safe)));
     Some(match safe_row {
         Some((interval, _)) => format!(
             "Of these lease intervals, {} is the shortest with enough time to spare{scope}.",

@@ -5,13 +5,13 @@
 
 use leasehold_format::codec::{Format, naive_row_size};
 use leasehold_format::model::ids::GroupKind;
-use leasehold_metastorage::store::Metastorage;
+use leasehold_metastorage::store::{MAX_VALUE_BYTES, Metastorage};
 
 use crate::catalog::Catalog;
 use crate::catalog::duration::millis_text;
 use crate::catalog::error::SettingError;
 use crate::catalog::record::ClusterKind;
-use crate::catalog::settings::Layout;
+use crate::catalog::storage_policy::StorageFormat;
 use crate::counted::count;
 
 /// The partitions that a driver process may have for each millisecond of the lease interval. Some of its steps handle all
@@ -44,17 +44,33 @@ pub fn check_capacity(
     old: Option<&Catalog>,
     new: &Catalog,
 ) -> Result<(), SettingError> {
+    let limit_of = |catalog: &Catalog| {
+        let storage = catalog.settings().store.storage_format();
+        // Asking etcd for its quota takes a request, and only whole batches have a limit that depends on it.
+        let usage = match storage.snapshot_every {
+            1 => store.quota_usage(),
+            _ => None,
+        };
+        let deployment = Deployment {
+            storage,
+            write_bytes: store.max_write_bytes(),
+            quota_bytes: usage.map(|usage| usage.quota_bytes),
+            is_store_shared: store.is_shared(),
+            is_real: catalog.record().kind == ClusterKind::Real,
+        };
+        lowest_limit(&deployment, catalog)
+    };
     let groups = new.tables().group_count();
     if let Some(old) = old
         && groups <= old.tables().group_count()
     {
         let has_same_settings =
             old.settings() == new.settings() && old.record().kind == new.record().kind;
-        if has_same_settings || lowest_limit(store, old).groups <= lowest_limit(store, new).groups {
+        if has_same_settings || limit_of(old).groups <= limit_of(new).groups {
             return Ok(());
         }
     }
-    let limit = lowest_limit(store, new);
+    let limit = limit_of(new);
     if groups <= limit.groups {
         return Ok(());
     }
@@ -66,9 +82,35 @@ pub fn check_capacity(
     )))
 }
 
-/// The most partitions that a driver process accepts with this lease interval. Its format and its store may allow fewer.
-pub fn max_groups_of_process(lease_interval_ms: u64) -> u64 {
-    MAX_GROUPS_OF_PROCESS.min(MAX_GROUPS_PER_MS * lease_interval_ms)
+/// The most partitions that [`check_capacity`] allows a driver process, if it uses this format and its store has these
+/// limits in bytes.
+pub fn max_groups_of_driver(
+    catalog: &Catalog,
+    storage: StorageFormat,
+    max_request_bytes: Option<u64>,
+    quota_bytes: Option<u64>,
+) -> u64 {
+    let deployment = Deployment {
+        storage,
+        write_bytes: max_request_bytes
+            .unwrap_or(u64::MAX)
+            .min(MAX_VALUE_BYTES as u64),
+        quota_bytes,
+        is_store_shared: true,
+        is_real: true,
+    };
+    lowest_limit(&deployment, catalog).groups
+}
+
+/// How and where the batches of a cluster are stored.
+struct Deployment {
+    storage: StorageFormat,
+    /// The largest transaction that the store takes, bytes.
+    write_bytes: u64,
+    quota_bytes: Option<u64>,
+    is_store_shared: bool,
+    /// Whether the driver runs in real time.
+    is_real: bool,
 }
 
 /// A maximum number of partitions.
@@ -86,25 +128,26 @@ impl Limit {
     }
 }
 
-fn lowest_limit(store: &dyn Metastorage, catalog: &Catalog) -> Limit {
+fn lowest_limit(deployment: &Deployment, catalog: &Catalog) -> Limit {
     let settings = catalog.settings();
-    let format = settings.store.format;
-    let write_bytes = store.max_write_bytes();
+    let storage = deployment.storage;
+    let format = storage.format;
+    let write_bytes = deployment.write_bytes;
     let advice = if format != Format::Columnar {
         "use --format columnar"
-    } else if store.is_shared() {
+    } else if deployment.is_store_shared {
         "raise etcd's --max-request-bytes on each member, and restart the drivers"
     } else {
         "use fewer partitions"
     };
     let mut limit = Limit {
-        groups: groups_in(write_bytes, catalog),
+        groups: groups_in(write_bytes, storage, catalog),
         reason: format!(
             "a {format} batch must fit into the {write_bytes} bytes that the store takes at once: {advice}"
         ),
     };
-    if settings.store.layout == Layout::Full
-        && let Some(usage) = store.quota_usage()
+    if storage.snapshot_every == 1
+        && let Some(quota_bytes) = deployment.quota_bytes
     {
         let batches = catalog
             .record()
@@ -112,15 +155,14 @@ fn lowest_limit(store: &dyn Metastorage, catalog: &Catalog) -> Limit {
             .cleanup_interval_ms
             .div_ceil(settings.timings.renewal_interval_ms());
         limit.lower_to(
-            groups_in(usage.quota_bytes / 3 / batches, catalog),
+            groups_in(quota_bytes / 3 / batches, storage, catalog),
             format!(
-                "the batches of a minute must fit into a third of etcd's quota of {} bytes: use --layout delta",
-                usage.quota_bytes
+                "the batches of a minute must fit into a third of etcd's quota of {quota_bytes} bytes: use --layout delta"
             ),
         );
     }
     // Simulated time waits for a busy driver.
-    if catalog.record().kind == ClusterKind::Real {
+    if deployment.is_real {
         let interval_ms = settings.timings.lease_interval_ms;
         let too_late = format!(
             "a driver would renew leases of {} too late",
@@ -131,14 +173,14 @@ fn lowest_limit(store: &dyn Metastorage, catalog: &Catalog) -> Limit {
             "a driver would answer its nodes too late: use fewer partitions".to_owned(),
         );
         limit.lower_to(
-            max_groups_of_process(interval_ms),
+            MAX_GROUPS_PER_MS * interval_ms,
             format!(
                 "{too_late}: a longer --lease-interval allows up to {}",
                 count(MAX_GROUPS_OF_PROCESS)
             ),
         );
         limit.lower_to(
-            groups_in(MAX_BYTES_PER_MS * interval_ms, catalog),
+            groups_in(MAX_BYTES_PER_MS * interval_ms, storage, catalog),
             format!("{too_late} in the format {format}: use --format columnar"),
         );
     }
@@ -148,13 +190,12 @@ fn lowest_limit(store: &dyn Metastorage, catalog: &Catalog) -> Limit {
 /// The number of leases whose whole batch fits into a transaction of this size.
 ///
 /// The sizes are those after a long run, when the leases have different starts. docs/BENCHMARKS.md has the measurements.
-fn groups_in(transaction_bytes: u64, catalog: &Catalog) -> u64 {
-    let settings = catalog.settings().store;
+fn groups_in(transaction_bytes: u64, storage: StorageFormat, catalog: &Catalog) -> u64 {
     let names = catalog.nodes().iter().map(|name| name.len());
     let longest_name = names.max().unwrap_or(0);
     let tables = catalog.tables();
     let has_small_tables = 4 * tables.count(GroupKind::Table) > tables.group_count();
-    let lease_bytes = match settings.format {
+    let lease_bytes = match storage.format {
         Format::Naive => naive_row_size(longest_name, None) as u64,
         Format::Columnar => 2,
         // Each table has an id and a number of partitions.
@@ -162,7 +203,7 @@ fn groups_in(transaction_bytes: u64, catalog: &Catalog) -> u64 {
         _ => 8,
     };
     let dictionary_bytes = catalog.nodes().len() as u64 * (NODE_BYTES + longest_name as u64);
-    let deletion_bytes = u64::from(settings.batches_per_snapshot()) * DELETION_BYTES;
+    let deletion_bytes = u64::from(storage.snapshot_every) * DELETION_BYTES;
     transaction_bytes.saturating_sub(TRANSACTION_BYTES + dictionary_bytes + deletion_bytes)
         / lease_bytes
 }

@@ -8,7 +8,7 @@ use leasehold_scenario::{Action, StoreMajority};
 use serde::Serialize;
 
 use crate::SimulationError;
-use crate::plan::experiment::{Counted, Experiment, Impact};
+use crate::plan::experiment::{Counted, Experiment, Impact, Impacts};
 use crate::plan::rules::ForecastRules;
 use crate::plan::trial::Trial;
 
@@ -108,10 +108,10 @@ impl Failure {
         })
     }
 
-    /// Only the worst `outage` of [`cost`](Self::cost).
-    pub(super) fn worst_impact(&self, trial: &Trial) -> Result<Impact, SimulationError> {
+    /// Only the worst outages of [`cost`](Self::cost).
+    pub(super) fn worst_impacts(&self, trial: &Trial) -> Result<Impacts, SimulationError> {
         let [_, slow] = self.experiments(trial);
-        Ok(slow.impacts(slow.find_moments()?.1)?.main)
+        slow.impacts(slow.find_moments()?.1)
     }
 
     /// The experiments with the shortest and with the longest timers of the model.

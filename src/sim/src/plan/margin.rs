@@ -1,15 +1,16 @@
-//! [`Margin`]: the lowest [margin](Scenario::margin_us) of a cluster without failures, and
-//! the times that it results from.
+//! [`Margin`]: the lowest [margin](leasehold_scenario::Scenario::margin_us) of a cluster without failures, the times
+//! that it results from, and the [`Verdict`] on it.
 //!
 //! A time-out is not among them, because a late reply still counts.
 
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
-use leasehold_scenario::Scenario;
 use serde::Serialize;
 
+use crate::SimulationError;
 use crate::measure::RunMetrics;
-use crate::plan::rules::ForecastRules;
+use crate::plan::tolerances::lapses_without_fault;
 use crate::plan::trial::{HOUR, Trial};
+use crate::plan::writes::WriteRates;
 
 /// A time that is subtracted from the lease interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -27,9 +28,32 @@ pub enum Term {
     ClockSkew,
 }
 
+/// Whether a cluster without failures renews its leases in time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verdict {
+    /// Leases lapse in a simulated hour.
+    Lapses,
+    /// No lease lapses in that hour, but the slowest writes and messages leave no time to spare.
+    MayLapse,
+    /// Leases are renewed in time, but could lapse if a write began a tick late and took twice as long.
+    Tight,
+    /// Leases are renewed in time even by such a write.
+    Safe,
+}
+
+impl Verdict {
+    /// Whether even the slowest writes and messages renew the leases in time.
+    pub const fn is_in_time(self) -> bool {
+        matches!(self, Self::Tight | Self::Safe)
+    }
+}
+
 /// The margin of a cluster without failures. Times are microseconds.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct Margin {
+    /// Whether the margin is enough.
+    pub verdict: Verdict,
     /// What is subtracted from the lease interval.
     #[serde(serialize_with = "as_map")]
     pub terms_us: [(Term, Micros); 5],
@@ -45,13 +69,19 @@ pub struct Margin {
     pub writes_per_day: u64,
     /// Whether leases lapsed in a simulated hour.
     pub has_lapsed: bool,
+    /// Whether leases lapse if each write takes the store's p99. Failures are simulated with such writes, so their
+    /// outages can't be forecast then.
+    pub lapses_at_p99: bool,
     /// Percentage of that hour in which an average partition was not served.
     pub unserved_percent: f64,
 }
 
 impl Margin {
     /// Computes the margin. `hour` is the result of [`Trial::simulate_hour`].
-    pub fn of(trial: &Trial, hour: &RunMetrics) -> Self {
+    ///
+    /// # Errors
+    /// If a simulation fails.
+    pub fn of(trial: &Trial, hour: &RunMetrics) -> Result<Self, SimulationError> {
         let scenario = &trial.scenario;
         let timings = &scenario.timings;
         let network = &scenario.network;
@@ -71,36 +101,36 @@ impl Margin {
         ];
         let largest = terms_us.iter().skip(1).max_by_key(|(_, time)| *time);
 
+        let delivery_us = network.max_us + forwarding;
+        let spare_us = left_us - delivery_us as i64;
+        let reserve_us =
+            network.store_max_us() + network.max_us + timings.tick_ms * MICROS_PER_MILLI;
+        let has_lapsed = hour.unserved.count() + hour.unserved_at_end > 0;
+        let lapses_at_p99 = lapses_without_fault(trial)?;
+        let verdict = if has_lapsed {
+            Verdict::Lapses
+        } else if lapses_at_p99 || spare_us < 0 {
+            Verdict::MayLapse
+        } else if spare_us < reserve_us as i64 {
+            Verdict::Tight
+        } else {
+            Verdict::Safe
+        };
+        let rates = WriteRates::of_hour(trial, hour);
         let unserved = hour.unserved_per_group.mean().unwrap_or(0.0);
-        Self {
+        Ok(Self {
+            verdict,
             terms_us,
             left_us,
             largest_term: largest.map_or(Term::Tick, |(term, _)| *term),
-            delivery_us: network.max_us + forwarding,
-            max_stall_us: u64::try_from(left_us)
-                .unwrap_or(0)
-                .saturating_sub(network.max_us + forwarding),
-            writes_per_day: writes_per_day(scenario),
-            has_lapsed: hour.unserved.count() + hour.unserved_at_end > 0,
+            delivery_us,
+            max_stall_us: u64::try_from(spare_us).unwrap_or(0),
+            writes_per_day: (rates.batches + rates.heartbeats) as u64,
+            has_lapsed,
+            lapses_at_p99,
             unserved_percent: (100.0 * unserved / HOUR.as_micros() as f64).min(100.0),
-        }
+        })
     }
-}
-
-/// Number of writes to the store in a day without changes.
-fn writes_per_day(scenario: &Scenario) -> u64 {
-    const DAY_MS: u64 = 86_400_000;
-    let timings = &scenario.timings;
-    let has_other_drivers = scenario.cluster.drivers > 1;
-    let heartbeat_ms = timings
-        .heartbeat_interval_ms(has_other_drivers)
-        .next_multiple_of(timings.tick_ms);
-    let per_renewal = if ForecastRules::of(scenario.model).stores_size_records {
-        timings.renewal_interval_ms().div_ceil(heartbeat_ms)
-    } else {
-        1
-    };
-    DAY_MS * per_renewal / timings.renewal_interval_ms()
 }
 
 fn as_map<S: serde::Serializer>(terms: &[(Term, Micros)], to: S) -> Result<S::Ok, S::Error> {

@@ -3,15 +3,19 @@
 //! | module | answers |
 //! |---|---|
 //! | [`trial`] | what happens in one simulated run of the cluster? |
-//! | [`margin`] | how much later could a renewal be stored? |
+//! | [`margin`] | are leases renewed in time, and how much later could a renewal be stored? |
 //! | [`tolerances`] | at which latency, pause, skew or loss does the first lease lapse? |
 //! | [`experiment`] | what does one fault cost at its best and at its worst moment? |
 //! | [`failures`] | for how long are partitions not served after a crash, a pause or a stop? |
-//! | [`storage`] | how many bytes are stored, and when is a limit of the store reached? |
+//! | `writes` | how often does the cluster write to its store? |
+//! | [`batch_sizes`] | how large is a batch when its leases are older, or with more tables? |
+//! | [`volume`] | how many bytes are written between two times? |
+//! | [`storage`] | what does each format store, and when is a limit exceeded? |
 //! | [`sweep`] | how do these figures change with one or two settings? |
 //!
 //! A lease **lapses** if its holder is up but stops serving, because no renewal has arrived in time.
 
+pub mod batch_sizes;
 pub mod experiment;
 pub mod failures;
 pub mod margin;
@@ -21,3 +25,5 @@ pub mod storage;
 pub mod sweep;
 pub mod tolerances;
 pub mod trial;
+pub mod volume;
+mod writes;

@@ -3,14 +3,12 @@
 use std::str::FromStr;
 
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
-use leasehold_metadata::catalog::timings::Timings;
 use serde::Serialize;
 
 use crate::SimulationError;
 use crate::plan::failures::Failure;
-use crate::plan::margin::Margin;
-use crate::plan::storage::bytes_per_day;
-use crate::plan::tolerances::lapses_without_fault;
+use crate::plan::margin::{Margin, Verdict};
+use crate::plan::storage::{Capacity, Crossing, StorageForecast};
 use crate::plan::trial::Trial;
 
 const DEFAULT_STEPS: u32 = 8;
@@ -51,6 +49,16 @@ impl Setting {
             Self::StoreLatency => "store-latency",
             Self::NetworkDelay => "network-delay",
             Self::Detection => "detection",
+        }
+    }
+
+    /// A time as the value of its flag. Only the latencies are more precise than a millisecond.
+    pub fn flag_value(self, time: Micros) -> String {
+        match self {
+            Self::StoreLatency | Self::NetworkDelay => format!("{time}us"),
+            Self::LeaseInterval | Self::MaxSkew | Self::Detection => {
+                format!("{}ms", time.div_ceil(MICROS_PER_MILLI))
+            }
         }
     }
 }
@@ -186,7 +194,7 @@ impl Sweep {
         for column in 0..self.width() {
             let cells = cells.iter_mut().skip(column).step_by(self.width());
             for cell in cells
-                .filter(|cell| cell.verdict == Verdict::Safe)
+                .filter(|cell| cell.verdict == Some(Verdict::Safe))
                 .take(per_column)
             {
                 cell.is_recommended = true;
@@ -195,28 +203,15 @@ impl Sweep {
     }
 }
 
-/// Whether a cluster without failures keeps its leases.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Verdict {
-    /// The settings contradict each other.
-    Invalid,
-    /// Leases lapse in the simulation.
-    Lapses,
-    /// They do not, but they could if a write began a tick late and took twice as long.
-    Tight,
-    /// Even then they would not.
-    Safe,
-}
-
 /// The forecast for one combination. Times are microseconds. An invalid cell has no figures.
-#[derive(Clone, PartialEq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Debug, Default, Serialize)]
 pub struct Cell {
     /// The settings.
     #[serde(skip)]
     pub point: Point,
-    /// The verdict.
-    pub verdict: Verdict,
+    /// `None` if the settings are invalid. In JSON that is `invalid`.
+    #[serde(serialize_with = "verdict_or_invalid")]
+    pub verdict: Option<Verdict>,
     /// See [`Sweep::recommend`].
     pub is_recommended: bool,
     /// See [`Margin::left_us`].
@@ -224,98 +219,77 @@ pub struct Cell {
     /// See [`Margin::unserved_percent`].
     pub unserved_percent: Option<f64>,
     /// Longest outage after a crash of the node with the most leases, of the partitions that can fail over.
-    /// `None` if leases lapse without a crash, or if the outage has no end.
+    /// `None` unless leases are renewed in time, and if the outage has no end.
     pub node_outage_us: Option<Micros>,
-    /// Size of a day's records.
+    /// Number of partitions that `node_outage_us` leaves out, because they can't fail over.
+    pub without_failover: Option<usize>,
+    /// All that is stored in the next 24 hours, bytes. `None` also if the format can't store the leases.
     pub bytes_per_day: Option<u64>,
+    /// The first limit that is exceeded before the end of the forecast.
+    pub exceeded_limit: Option<Crossing>,
     /// Why the settings are invalid.
     pub error: Option<String>,
 }
 
 impl Cell {
-    /// Simulates the cluster with the settings of a point.
+    /// The forecast for a cluster that has the settings of `point`.
     ///
     /// # Errors
     /// If a simulation fails.
-    pub fn of(trial: &Trial, point: &Point) -> Result<Self, SimulationError> {
-        let mut trial = trial.clone();
+    pub fn of(point: &Point, trial: &Trial, capacity: Capacity) -> Result<Self, SimulationError> {
+        let hour = trial.simulate_hour()?;
+        let margin = Margin::of(trial, &hour)?;
+        let formats = [trial.scenario.store.storage_format()];
+        let storage = StorageForecast::of_formats(trial, &hour, capacity, &formats)?;
         let mut cell = Self {
             point: point.clone(),
-            verdict: Verdict::Invalid,
-            is_recommended: false,
-            margin_us: None,
-            unserved_percent: None,
-            node_outage_us: None,
-            bytes_per_day: None,
-            error: apply(point, &mut trial).err(),
+            verdict: Some(margin.verdict),
+            margin_us: Some(margin.left_us),
+            unserved_percent: Some(margin.unserved_percent),
+            ..Self::default()
         };
-        if cell.error.is_some() {
-            return Ok(cell);
+        if let Some(cost) = storage.chosen() {
+            cell.bytes_per_day = Some(cost.bytes_per_day);
+            cell.exceeded_limit = cost
+                .crossings()
+                .into_iter()
+                .find(Crossing::is_within_forecast);
         }
-        let margin = Margin::of(&trial, &trial.simulate_hour()?);
-        let network = &trial.scenario.network;
-        let tick = trial.scenario.timings.tick_ms * MICROS_PER_MILLI;
-        let reserve = network.store_max_us() + network.max_us + tick + margin.delivery_us;
-        cell.verdict = if margin.has_lapsed || lapses_without_fault(&trial)? {
-            Verdict::Lapses
-        } else if margin.left_us < reserve as i64 {
-            Verdict::Tight
-        } else {
-            Verdict::Safe
-        };
-        if cell.verdict != Verdict::Lapses {
-            let impact = Failure::Nodes {
+        if margin.verdict.is_in_time() {
+            let crash = Failure::Nodes {
                 nodes: trial.busiest_node(),
-            }
-            .worst_impact(&trial)?;
-            cell.node_outage_us = (impact.lost == 0).then_some(impact.unserved_us);
+            };
+            let impacts = crash.worst_impacts(trial)?;
+            cell.node_outage_us = (impacts.main.lost == 0).then_some(impacts.main.unserved_us);
+            cell.without_failover =
+                Some(impacts.without_failover.map_or(0, |impact| impact.affected));
         }
-        cell.margin_us = Some(margin.left_us);
-        cell.unserved_percent = Some(margin.unserved_percent);
-        cell.bytes_per_day = bytes_per_day(&trial);
         Ok(cell)
+    }
+
+    /// Whether the settings are valid, and leases are [renewed in time](Verdict::is_in_time) with them.
+    pub fn is_in_time(&self) -> bool {
+        self.verdict.is_some_and(Verdict::is_in_time)
+    }
+
+    /// A cell whose settings are refused for this reason.
+    pub fn invalid(point: &Point, error: String) -> Self {
+        Self {
+            point: point.clone(),
+            error: Some(error),
+            ..Self::default()
+        }
     }
 }
 
-/// Changes the settings. Returns why they are invalid.
-fn apply(point: &Point, trial: &mut Trial) -> Result<(), String> {
-    let restricts_timings = trial.scenario.rules().restricts_timings;
-    let timings = &mut trial.scenario.timings;
-    let network = &mut trial.scenario.network;
-    let before = (timings.lease_interval_ms, timings.max_skew_ms);
-    let (mut interval, mut max_skew) = before;
-    for &(setting, value) in point {
-        match setting {
-            Setting::LeaseInterval => interval = value.div_ceil(MICROS_PER_MILLI),
-            Setting::MaxSkew => max_skew = value.div_ceil(MICROS_PER_MILLI),
-            Setting::StoreLatency => network.set_store_us(value),
-            Setting::NetworkDelay => {
-                network.min_us = value;
-                network.max_us = value;
-            }
-            Setting::Detection => {
-                trial.scenario.failures.detection_ms = value.div_ceil(MICROS_PER_MILLI);
-            }
-        }
+fn verdict_or_invalid<S: serde::Serializer>(
+    verdict: &Option<Verdict>,
+    to: S,
+) -> Result<S::Ok, S::Error> {
+    match verdict {
+        Some(verdict) => verdict.serialize(to),
+        None => to.serialize_str("invalid"),
     }
-    timings.lease_interval_ms = interval;
-    timings.max_skew_ms = max_skew;
-    if restricts_timings && (interval, max_skew) != before {
-        *timings = timings.with_lease_interval(interval, max_skew);
-    }
-    let min = Timings::min_lease_interval_ms(max_skew);
-    if restricts_timings && interval < min && timings.validate().is_err() {
-        return Err(format!(
-            "a max-skew of {max_skew} ms needs a lease interval of at least {min} ms"
-        ));
-    }
-    if trial.clock_skew_ms() > max_skew {
-        let skew = trial.clock_skew_ms();
-        return Err(format!(
-            "a clock skew of {skew} ms needs a max-skew of at least that"
-        ));
-    }
-    trial.scenario.validate().map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -112,10 +112,7 @@ impl Cause {
 }
 
 /// Whether leases lapse without any fault if each request takes the store's p99.
-///
-/// # Errors
-/// If the simulation fails.
-pub fn lapses_without_fault(trial: &Trial) -> Result<bool, SimulationError> {
+pub(super) fn lapses_without_fault(trial: &Trial) -> Result<bool, SimulationError> {
     trial
         .reduced()
         .with_constant_delays()

@@ -252,7 +252,8 @@ fn bytes_stored_and_sent_agree_with_the_real_driver() {
             tables_per_day: None,
         };
         let trial = Trial::new(&scenario, None, Duration::ZERO);
-        let forecast = StorageForecast::of(&trial, &trial.simulate_hour().unwrap(), capacity);
+        let forecast =
+            StorageForecast::of(&trial, &trial.simulate_hour().unwrap(), capacity).unwrap();
         let cost = forecast.chosen().unwrap();
         let sent_per_stored = cost.sent_bytes_per_day as f64 / cost.bytes_per_day as f64;
         let real = |name: &str, statistic: &str| case["ignite"][name][statistic].as_f64().unwrap();
@@ -260,7 +261,7 @@ fn bytes_stored_and_sent_agree_with_the_real_driver() {
         for (name, value) in [
             (
                 "mean_ms_between_batches",
-                86_400_000.0 / forecast.renewals_per_day,
+                86_400_000.0 / forecast.batches_per_day,
             ),
             ("stored_bytes_per_batch", cost.bytes_per_renewal as f64),
             ("sent_bytes_per_batch", sent_per_stored * stored),

@@ -5,7 +5,9 @@ use leasehold_compare::rounds::Rounds;
 use leasehold_compare::timing::Timing;
 use leasehold_format::codec::{Format, breakdown, naive_size};
 use leasehold_metadata::catalog::rules::Rules;
+use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_scenario::Scenario;
+use leasehold_sim::plan::volume::Written;
 use leasehold_text::numbers::factor;
 use serde_json::{Value, json};
 
@@ -24,6 +26,8 @@ pub(super) struct Comparison {
     /// Estimated lower limit for the size of this batch.
     pub entropy_bytes: u64,
     pub writes_per_day: f64,
+    /// What a cluster with these leases writes in the next day, in each measured format.
+    pub next_day: Vec<(Format, Written)>,
     pub rules: Rules,
     /// The oldest variant of `compact` that can store the batch.
     pub compact: Format,
@@ -46,6 +50,18 @@ impl Comparison {
         let batch = &subject.batch;
         let compact = Format::Compact.variant_for(batch);
         let objects_format = subject.is_reference.then_some(compact);
+        let formats = variants.iter().filter(|variant| !variant.zstd);
+        let next_day = formats.filter_map(|variant| {
+            let storage = StorageFormat {
+                format: variant.format,
+                snapshot_every: 1,
+            };
+            Some((
+                variant.format,
+                Written::in_next_day(scenario, batch, storage)?,
+            ))
+        });
+        let next_day = next_day.collect();
         let FormatTimes {
             copy,
             rounds,
@@ -59,6 +75,7 @@ impl Comparison {
             naive_bytes: naive_size(batch),
             entropy_bytes: breakdown::estimate_size(batch),
             writes_per_day: writes_per_day(scenario),
+            next_day,
             rules: scenario.model.rules(),
             compact,
             copy,
@@ -101,22 +118,39 @@ impl Comparison {
         (self.leases > 0).then(|| entry.bytes as f64 / self.leases as f64)
     }
 
-    fn stored_per_day(&self, entry: &Entry) -> f64 {
-        entry.bytes as f64 * self.writes_per_day
+    /// What a cluster writes in the next day, during which its leases get older. No cluster stores compressed batches, so
+    /// those keep their present size.
+    fn written(&self, variant: FormatVariant, entry: &Entry) -> Written {
+        let stored_format = match variant.format {
+            Format::Compact => self.compact,
+            format => format,
+        };
+        let mut formats = self.next_day.iter();
+        let found = formats.find(|(format, _)| *format == stored_format);
+        let mut written = found.map(|(_, written)| *written).unwrap_or_default();
+        if variant.zstd {
+            written.records = entry.bytes as f64 * self.writes_per_day;
+        }
+        written
+    }
+
+    fn stored_per_day(&self, variant: FormatVariant, entry: &Entry) -> f64 {
+        self.written(variant, entry).total()
     }
 
     /// Bytes that the driver sends to the store in a day.
-    fn sent_per_day(&self, entry: &Entry) -> f64 {
-        f64::from(self.rules.batches_per_request()) * self.stored_per_day(entry)
+    fn sent_per_day(&self, variant: FormatVariant, entry: &Entry) -> f64 {
+        let written = self.written(variant, entry);
+        f64::from(self.rules.batches_per_request()) * written.records + written.bookkeeping
     }
 
     pub(crate) fn json(&self) -> Value {
         let entries = self.entries.iter();
         let mut formats: Vec<_> = entries
-            .map(|(variant, result)| self.result_json(&variant.name(), result))
+            .map(|(variant, result)| self.result_json(*variant, result))
             .collect();
         if let Some(result) = self.result_of(FormatVariant::plain(Format::Compact)) {
-            let mut compact = self.result_json(Format::Compact.name(), result);
+            let mut compact = self.result_json(FormatVariant::plain(Format::Compact), result);
             compact["variant"] = json!(self.compact.name());
             formats.push(compact);
         }
@@ -139,7 +173,8 @@ impl Comparison {
         })
     }
 
-    fn result_json(&self, name: &str, result: &Result<Entry, VariantError>) -> Value {
+    fn result_json(&self, variant: FormatVariant, result: &Result<Entry, VariantError>) -> Value {
+        let name = variant.name();
         match result {
             Ok(entry) => json!({
                 "format": name,
@@ -148,8 +183,8 @@ impl Comparison {
                 "ratio_to_naive": entry.bytes as f64 / self.naive_bytes as f64,
                 "encode_us": micros_json(entry.encode),
                 "decode_us": micros_json(entry.decode),
-                "bytes_per_day": self.stored_per_day(entry).round() as u64,
-                "sent_bytes_per_day": self.sent_per_day(entry).round() as u64,
+                "bytes_per_day": self.stored_per_day(variant, entry).round() as u64,
+                "sent_bytes_per_day": self.sent_per_day(variant, entry).round() as u64,
             }),
             Err(error) => json!({"format": name, "error": error.to_string()}),
         }
@@ -190,6 +225,7 @@ impl Comparison {
             .right("\np99", |(_, entry)| rounded_time(entry.decode.p99));
         format!(
             "layout full: {} whole batches are stored in a day.\nThe variant of compact is {}.\n\n{}{notes}\
+             The bytes per day are estimated as in `plan`, for leases that get older.\n\
              The estimated entropy of the batch is {} bytes.\n\n{}\
              Just copying the leases in memory takes at least {} (median {}).\n",
             decimal(self.writes_per_day, 0),
@@ -204,11 +240,6 @@ impl Comparison {
 
     fn size_table(&self, rows: &[(FormatVariant, Entry)], is_wide: bool) -> String {
         let sends_more = self.rules.sends_previous_batch;
-        let stored = if sends_more {
-            "stored\nper day"
-        } else {
-            "per day"
-        };
         Table::of(rows)
             .left("format", |(variant, _)| variant.name())
             .right("bytes", |(_, entry)| count(entry.bytes as u64))
@@ -220,9 +251,11 @@ impl Comparison {
             .right("smaller", |(_, entry)| {
                 factor(self.naive_bytes as f64 / entry.bytes as f64)
             })
-            .right(stored, |(_, entry)| bytes(self.stored_per_day(entry)))
-            .right("sent\nper day", |(_, entry)| {
-                bytes(self.sent_per_day(entry))
+            .right("stored\nper day", |(variant, entry)| {
+                bytes(self.stored_per_day(*variant, entry))
+            })
+            .right("sent\nper day", |(variant, entry)| {
+                bytes(self.sent_per_day(*variant, entry))
             })
             .only_if(sends_more)
             .text()
@@ -253,12 +286,17 @@ pub(super) mod tests {
             encode: time,
             decode: time,
         };
+        let written = Written {
+            records: 864_000.0 * entry.bytes as f64,
+            bookkeeping: 0.0,
+        };
         let variants = FormatVariant::all().into_iter();
         Comparison {
             leases: 4_000_000,
             naive_bytes: entry.bytes,
             entropy_bytes: entry.bytes as u64,
             writes_per_day: 864_000.0,
+            next_day: Format::ALL.map(|format| (format, written)).into(),
             rules: model.rules(),
             compact: Format::CompactV1TablesOnly,
             copy: time,

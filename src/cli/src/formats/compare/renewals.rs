@@ -4,10 +4,10 @@ use leasehold_compare::renewals::DeltaSeries;
 use leasehold_compare::timing::Timing;
 use leasehold_format::codec::Format;
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_metadata::records::SizeRecord;
+use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_scenario::Scenario;
-use leasehold_sim::plan::rules::ForecastRules;
-use leasehold_sim::plan::storage::renewal_delta_bytes;
+use leasehold_sim::plan::batch_sizes::renewal_delta_bytes;
+use leasehold_sim::plan::volume::Written;
 use serde_json::{Value, json};
 
 use crate::formats::compare::formats::writes_per_day;
@@ -55,8 +55,8 @@ impl RenewalSeries {
 pub(super) struct RenewalComparison {
     snapshot_every: u32,
     writes_per_day: f64,
-    /// Size of everything that a renewal stores in addition to its record.
-    bookkeeping_bytes: u64,
+    /// Size of everything that is stored in a day in addition to the records.
+    bookkeeping_bytes_per_day: f64,
     series: Result<Vec<RenewalSeries>, String>,
 }
 
@@ -68,15 +68,15 @@ impl RenewalComparison {
         let series = changes
             .into_iter()
             .map(|changed| RenewalSeries::measure(batch, changed, snapshot_every));
-        let bookkeeping_bytes = if ForecastRules::of(scenario.model).stores_size_records {
-            SizeRecord::bookkeeping_of_renewal(batch)
-        } else {
-            0
+        let storage = StorageFormat {
+            format: Format::Columnar,
+            snapshot_every,
         };
+        let written = Written::in_next_day(scenario, batch, storage).unwrap_or_default();
         Self {
             snapshot_every,
             writes_per_day: writes_per_day(scenario),
-            bookkeeping_bytes,
+            bookkeeping_bytes_per_day: written.bookkeeping,
             series: series.collect(),
         }
     }
@@ -86,7 +86,8 @@ impl RenewalComparison {
             Ok(series) => series,
             Err(error) => return json!({"error": error}),
         };
-        let renewals: Vec<_> = series.iter()
+        let renewals: Vec<_> = series
+            .iter()
             .map(|series| {
                 json!({
                     "changed": series.changed,
@@ -95,7 +96,7 @@ impl RenewalComparison {
                     "mean_renewal_bytes": series.mean_renewal_bytes,
                     "make_us": micros_json(series.make),
                     "apply_us": micros_json(series.apply),
-                    "bytes_per_day": (series.mean_renewal_bytes * self.writes_per_day).round() as u64,
+                    "bytes_per_day": self.stored_per_day(series).round() as u64,
                 })
             })
             .collect();
@@ -103,7 +104,7 @@ impl RenewalComparison {
             "snapshot_format": Format::Columnar.name(),
             "snapshot_every": self.snapshot_every,
             "renewals": renewals,
-            "bookkeeping_bytes_per_day": self.bookkeeping_bytes_per_day().round() as u64,
+            "bookkeeping_bytes_per_day": self.bookkeeping_bytes_per_day.round() as u64,
         })
     }
 
@@ -123,19 +124,18 @@ impl RenewalComparison {
             .right("bytes per renewal,\nwith snapshots", |row| {
                 decimal(row.mean_renewal_bytes, 1)
             })
-            .right("\nper day", |row| {
-                bytes(row.mean_renewal_bytes * self.writes_per_day)
-            });
+            .right("stored\nper day", |row| bytes(self.stored_per_day(row)));
         let times = Table::of(series)
             .left("leases granted", |row| count(row.changed as u64))
             .time("encode µs", |row| row.make)
             .time("decode µs", |row| row.apply);
-        let bookkeeping = match self.bookkeeping_bytes {
-            0 => String::new(),
-            _ => format!(
-                "Keys, size records and heartbeats add {} per day.\n",
-                bytes(self.bookkeeping_bytes_per_day())
-            ),
+        let bookkeeping = if self.bookkeeping_bytes_per_day > 0.0 {
+            format!(
+                "The bytes per day include {} for keys, size records and heartbeats.\n",
+                bytes(self.bookkeeping_bytes_per_day)
+            )
+        } else {
+            String::new()
         };
         format!(
             "layout delta: a snapshot (columnar) every {} renewals that change leases\n\n{}{bookkeeping}\n{}",
@@ -145,8 +145,8 @@ impl RenewalComparison {
         )
     }
 
-    fn bookkeeping_bytes_per_day(&self) -> f64 {
-        self.bookkeeping_bytes as f64 * self.writes_per_day
+    fn stored_per_day(&self, series: &RenewalSeries) -> f64 {
+        series.mean_renewal_bytes * self.writes_per_day + self.bookkeeping_bytes_per_day
     }
 }
 
@@ -185,7 +185,7 @@ mod tests {
         let renewals = RenewalComparison {
             snapshot_every: 1_024,
             writes_per_day: 864_000.0,
-            bookkeeping_bytes: 200,
+            bookkeeping_bytes_per_day: 172_800_000.0,
             series: Ok(vec![series]),
         };
         assert_fits_80_columns(&renewals.text());

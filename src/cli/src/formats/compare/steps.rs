@@ -5,7 +5,7 @@ use leasehold_compare::gaps::check_measurable;
 use leasehold_compare::steps::verified_size;
 use leasehold_format::codec::steps::{LayoutStep, LayoutSteps};
 use leasehold_format::codec::{self, Format};
-use leasehold_sim::plan::storage::renewal_delta_bytes;
+use leasehold_sim::plan::batch_sizes::renewal_delta_bytes;
 use serde_json::{Value, json};
 
 use crate::formats::compare::formats::COMPACT_V2_NOTE;

@@ -28,7 +28,7 @@ pub use crate::records::sizes::report::{
     BucketWidth, MAX_BUCKETS, MIN_BUCKET_MS, MergedRange, ReportError, SizeBucket, SizeReport,
 };
 pub(crate) use crate::records::sizes::row::DELTA_FORMAT;
-pub use crate::records::sizes::row::{PACKED_AND_MERGED_BYTES, SizeRecord};
+pub use crate::records::sizes::row::SizeRecord;
 pub use crate::records::sizes::summary::{RangeEnd, SizeSummary};
 pub use crate::records::sizes::sums::SizeSums;
 pub use crate::records::sizes::unrecorded::UnrecordedBytes;

@@ -2,8 +2,7 @@
 
 use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::codec::record::{format_code, header_size};
-use leasehold_format::codec::{DecodeError, Format, naive_size};
-use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::codec::{DecodeError, Format};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_metastorage::store::{Entry, Revision};
 use serde::{Deserialize, Serialize};
@@ -38,9 +37,6 @@ const STARTUP_FLAG: u8 = 0x40;
 
 /// Added to the bits of the causes if the row ends with the times of a sample.
 const TIMES_FLAG: u8 = 0x80;
-
-/// The usual share of a renewal in the pack and the bucket of its 10 minutes, bytes.
-pub const PACKED_AND_MERGED_BYTES: u64 = 6;
 
 /// Size of one stored batch.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -143,24 +139,6 @@ impl SizeRecord {
         self.formats = estimates;
         self.set_exact_sizes();
         self.set_totals();
-    }
-
-    /// Estimates the mean `bookkeeping_bytes` of a delta that only renews these leases, with a single driver.
-    pub fn bookkeeping_of_renewal(batch: &LeaseBatch) -> u64 {
-        let cause = WriteCause {
-            renewal: true,
-            ..WriteCause::default()
-        };
-        let time = HybridTimestamp::MIN;
-        let record = (RecordKind::Delta, Format::Naive);
-        let naive_bytes = naive_size(batch) as u64;
-        let mut row = Self::new(time, cause, record, batch.len(), 0, naive_bytes);
-        // Only the number of digits of these sizes matters.
-        let mut formats = ComparedFormats::default();
-        formats.compact.bytes = Some(naive_bytes / 25);
-        formats.columnar.bytes = Some(naive_bytes / 500);
-        row.set_formats(formats);
-        row.bookkeeping_bytes + PACKED_AND_MERGED_BYTES
     }
 
     /// Whether the batch was stored as a delta.

@@ -1,0 +1,75 @@
+//! The answer of `plan` without `--all`: the verdict, and what it rests on.
+
+use leasehold_sim::plan::trial::Trial;
+
+use crate::basis::{Basis, SIMULATED};
+use crate::output::wrapped_list;
+use crate::plan::report::{Report, describe_cluster};
+use crate::plan::verdict;
+
+/// The lines of one screen.
+const MAX_LINES: usize = 24;
+
+/// The settings on which the verdict depends most.
+const MAIN_SETTINGS: [&str; 8] = [
+    "model",
+    "lease-interval",
+    "max-skew",
+    "detection",
+    "format",
+    "layout",
+    "retain",
+    "store-latency",
+];
+
+/// The verdict of one model, or those of several.
+pub(crate) fn of_reports(reports: &[Report<'_>]) -> String {
+    let sources = verdict::sources_of_reports(reports);
+    if let [report] = reports {
+        let answer = verdict::of_report(report);
+        return of_answer(&answer, &sources, report.basis, report.trial, SIMULATED);
+    }
+    let mut text = String::new();
+    for report in reports {
+        let model = report.trial.scenario.model.name();
+        text += &format!("With the model {model}:\n{}\n", verdict::of_report(report));
+    }
+    let has_assumptions = reports
+        .iter()
+        .any(|report| report.basis.assumes_any(SIMULATED));
+    text + &sources + last_line(has_assumptions)
+}
+
+/// An answer with the sources of its figures. The cluster and its main settings follow if they fit on the screen.
+/// `names` are the settings that have one value in this answer.
+pub(crate) fn of_answer(
+    answer: &str,
+    sources: &str,
+    basis: &Basis,
+    trial: &Trial,
+    names: &[&str],
+) -> String {
+    let last_line = last_line(basis.assumes_any(names));
+    let mut main_names = names.to_vec();
+    main_names.retain(|name| MAIN_SETTINGS.contains(name));
+    let settings = basis
+        .values(&main_names)
+        .map(|(name, value)| format!("{name} {value}"));
+    let title = "Settings (* means assumed):".to_owned();
+    let settings = wrapped_list([title].into_iter().chain(settings));
+    let cluster = describe_cluster(trial);
+    let text = format!("{answer}\n{sources}\n{cluster}{settings}\n{last_line}");
+    if text.lines().count() <= MAX_LINES {
+        text
+    } else {
+        format!("{answer}\n{sources}{last_line}")
+    }
+}
+
+fn last_line(has_assumptions: bool) -> &'static str {
+    if has_assumptions {
+        "This forecast rests on assumed settings. Use --all to see them and the details.\n"
+    } else {
+        "Use --all to see the details.\n"
+    }
+}

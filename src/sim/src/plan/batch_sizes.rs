@@ -1,0 +1,181 @@
+//! [`BatchSizes`]: the size of a batch in one format, while its leases get older and the cluster gets more tables.
+
+use leasehold_format::codec::delta::DeltaLog;
+use leasehold_format::codec::reader::varint_len;
+use leasehold_format::codec::{self, Format, record};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::lease::LeaseId;
+use leasehold_format::model::random::SplitMix64;
+use leasehold_format::model::row::Row;
+
+use crate::plan::writes::DAY_SECONDS;
+
+/// Number of leases that are added to measure the size of a further table.
+const ADDED_LEASES: usize = 100_000;
+
+/// If the rate of new tables is unknown, they are created at random times within this many days.
+const DEFAULT_GROWTH_DAYS: f64 = 365.0;
+
+/// Number of bytes that a varint needs for any age of a lease.
+const MAX_AGE_BYTES: u32 = 7;
+
+/// Sizes of the records of one format, with their headers, bytes.
+#[derive(Clone, Debug)]
+pub(super) struct BatchSizes {
+    /// The whole batch, without the ages of its leases.
+    fixed_bytes: f64,
+    /// The ages of the leases in milliseconds, ascending. Empty unless the format is compact: only that stores them.
+    ages_ms: Vec<u64>,
+    /// What a further table adds to a whole batch, without the ages of its leases.
+    pub table_bytes: f64,
+    /// Number of ages that a further table adds.
+    ages_per_table: f64,
+}
+
+impl BatchSizes {
+    /// Encodes the leases. `None` if the format can't store them.
+    pub(super) fn of(leases: &LeaseBatch, format: Format) -> Option<Self> {
+        // Encoding a million leases in the naive format would take 177 MB. It can't store zones.
+        let payload = match format {
+            Format::Naive if leases.first_zone().is_none() => codec::naive_size(leases),
+            format => codec::encode(format, leases).ok()?.len(),
+        };
+        let mut ages_ms = Vec::new();
+        if format.is_compact() {
+            let common = leases.common_expiration();
+            ages_ms.extend(leases.rows().iter().map(|row| {
+                let expiration = row.expiration(common).physical();
+                expiration.saturating_sub(row.start().physical())
+            }));
+            ages_ms.sort_unstable();
+        }
+        let mut sizes = Self {
+            fixed_bytes: (payload + record::header_size(format)) as f64,
+            ages_ms,
+            table_bytes: 0.0,
+            ages_per_table: 0.0,
+        };
+        sizes.fixed_bytes -= sizes.age_bytes(0.0);
+        Some(sizes)
+    }
+
+    /// Also encodes the leases with more tables. Other numbers of tables are extrapolated linearly.
+    pub(super) fn with_growth(self, grown: &GrownLeases, format: Format) -> Option<Self> {
+        let later = Self::of(&grown.leases, format)?;
+        let added_ages = later.ages_ms.len().saturating_sub(self.ages_ms.len());
+        Some(Self {
+            table_bytes: (later.fixed_bytes - self.fixed_bytes).max(0.0) / grown.added_tables,
+            ages_per_table: added_ages as f64 / grown.added_tables,
+            ..self
+        })
+    }
+
+    /// The size of a whole batch after some seconds, during which tables were added at a constant rate.
+    pub(super) fn snapshot_bytes(&self, seconds: f64, added_tables: f64) -> f64 {
+        let mean_age_bytes: f64 = (0..MAX_AGE_BYTES)
+            .map(|bytes| {
+                let shortest_ms = 128_f64.powi(bytes as i32) - 1.0;
+                // The share of the new leases whose age needs more than this number of bytes.
+                (1.0 - shortest_ms / (seconds * 1e3).max(1.0)).max(0.0)
+            })
+            .sum();
+        let table_bytes = self.table_bytes + self.ages_per_table * mean_age_bytes;
+        self.fixed_bytes + self.age_bytes(seconds) + added_tables * table_bytes
+    }
+
+    /// The size of the ages of the present leases after some seconds.
+    fn age_bytes(&self, seconds: f64) -> f64 {
+        let length = |age_ms: u64| varint_len((age_ms as f64 + seconds * 1e3) as i64);
+        let longer_than = |bytes: u32| {
+            let shorter = self
+                .ages_ms
+                .partition_point(|age_ms| length(*age_ms) <= bytes as usize);
+            self.ages_ms.len() - shorter
+        };
+        (0..MAX_AGE_BYTES).map(longer_than).sum::<usize>() as f64
+    }
+}
+
+/// Size of a delta that only renews, half a day after the last change of a lease. It contains that time.
+pub fn renewal_delta_bytes(leases: &LeaseBatch) -> Option<usize> {
+    let log = DeltaLog::new(1, leases.clone());
+    let mut renewed = log.batch().clone();
+    let half_day_ms = (DAY_SECONDS * 1e3 / 2.0) as u64;
+    renewed.set_common_expiration(renewed.common_expiration().plus_millis(half_day_ms));
+    Some(log.make_delta(renewed, &[]).ok()?.1.len())
+}
+
+/// The leases after copies of the present tables and zones were created.
+pub(super) struct GrownLeases {
+    leases: LeaseBatch,
+    added_tables: f64,
+}
+
+impl GrownLeases {
+    /// With a rate, the tables are created at regular intervals, and get their leases at the next tick.
+    pub(super) fn new(batch: &LeaseBatch, tables_per_day: Option<f64>, tick_ms: u64) -> Self {
+        let all = batch.rows().contiguous();
+        let objects: Vec<_> = all
+            .chunk_by(|a, b| a.group().same_object(b.group()))
+            .collect();
+        let last_id = all
+            .iter()
+            .map(|row| row.group().object())
+            .max()
+            .unwrap_or(0);
+        let mut grown = all.to_vec();
+        // Each is copied equally often, as they can differ in size.
+        let added = objects.len() * ADDED_LEASES.div_ceil(batch.len().max(1));
+        let now = batch.common_expiration();
+        let mut random = SplitMix64::new(1);
+        for (rows, number) in objects.iter().cycle().take(added).zip(1..) {
+            let after_ms = match tables_per_day {
+                Some(rate) => (f64::from(number) * DAY_SECONDS * 1e3 / rate) as u64,
+                None => random.below((DEFAULT_GROWTH_DAYS * DAY_SECONDS * 1e3) as u64),
+            };
+            let start = now.plus_millis(after_ms.next_multiple_of(tick_ms));
+            grown.extend(rows.iter().map(|row| {
+                let first = GroupId::first_of(row.group().kind(), last_id.wrapping_add(number));
+                let group = first.with_partition(row.group().partition());
+                row.with_id(LeaseId { group, start })
+            }));
+        }
+        let last_start = grown.iter().map(Row::start).max().unwrap_or(now);
+        for row in &mut grown {
+            *row = row.with_expiration(last_start.plus_millis(1), HybridTimestamp::MIN);
+        }
+        let grown = LeaseBatch::from_unsorted_rows(batch.dictionary().clone(), grown);
+        Self {
+            leases: grown.unwrap_or_default().normalized(),
+            added_tables: added.max(1) as f64,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_format::model::workload::Workload;
+
+    use super::*;
+
+    #[test]
+    fn size_of_older_leases_is_that_of_their_encoding() {
+        let leases = Workload::Steady.with_tables(40).normalized();
+        for format in [Format::CompactV1, Format::CompactV2, Format::Columnar] {
+            let sizes = BatchSizes::of(&leases, format).unwrap();
+            for seconds in [0, 3_600, 3 * 86_400, 390 * 86_400, 4_000 * 86_400] {
+                let mut older = leases.clone();
+                older
+                    .set_common_expiration(leases.common_expiration().plus_millis(seconds * 1_000));
+                let encoded = codec::encode(format, &older).unwrap().len();
+                assert_eq!(
+                    sizes.snapshot_bytes(seconds as f64, 0.0),
+                    (encoded + record::header_size(format)) as f64,
+                    "{format} after {seconds} s"
+                );
+            }
+        }
+    }
+}
