@@ -55,6 +55,7 @@ mod sizes;
 #[cfg(feature = "etcd")]
 mod store_bench;
 mod store_bench_sled;
+mod stored_bytes;
 mod stored_settings;
 #[path = "../support/mod.rs"]
 mod support;
