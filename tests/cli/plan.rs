@@ -385,7 +385,7 @@ fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
     assert_eq!(crash[3], "42");
     // The moves back to the node are no outage.
     let check = text(&format!(
-        "check --for 3m --do restart-node+{}+down+20s+at+30s",
+        "check --all --for 3m --do restart-node+{}+down+20s+at+30s",
         crash[2]
     ));
     let outages = check
