@@ -50,18 +50,6 @@ impl Comparison {
         let batch = &subject.batch;
         let compact = Format::Compact.variant_for(batch);
         let objects_format = subject.is_reference.then_some(compact);
-        let formats = variants.iter().filter(|variant| !variant.zstd);
-        let next_day = formats.filter_map(|variant| {
-            let storage = StorageFormat {
-                format: variant.format,
-                snapshot_every: 1,
-            };
-            Some((
-                variant.format,
-                Written::in_next_day(scenario, batch, storage)?,
-            ))
-        });
-        let next_day = next_day.collect();
         let FormatTimes {
             copy,
             rounds,
@@ -70,6 +58,20 @@ impl Comparison {
         } = with_progress(|on_progress| {
             FormatTimes::measure(batch, variants, objects_format, on_progress)
         });
+        let mut next_day = Vec::new();
+        // A format without a result may be far too large for this batch.
+        for (variant, _) in entries
+            .iter()
+            .filter(|(variant, result)| !variant.zstd && result.is_ok())
+        {
+            let storage = StorageFormat {
+                format: variant.format,
+                snapshot_every: 1,
+            };
+            if let Some(written) = Written::in_next_day(scenario, batch, storage) {
+                next_day.push((variant.format, written));
+            }
+        }
         Self {
             leases: batch.len(),
             naive_bytes: naive_size(batch),
