@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::environment::SystemEnvironment;
+use leasehold_format::codec::reader::varint_len;
 use leasehold_format::codec::{Format, naive_row_size};
 use leasehold_metadata::catalog::settings::{BalancePolicy, Layout};
 use leasehold_metadata::config::Origin;
@@ -251,7 +252,7 @@ fn describe_large_writes(
     run_for: Option<Duration>,
 ) -> Option<String> {
     let store = &scenario.store;
-    let batch_bytes = leases as f64 * bytes_per_lease(scenario);
+    let batch_bytes = bytes_per_batch(scenario, leases, run_for.unwrap_or(DAY));
     let stored_in =
         |time: Duration| batch_bytes * time.div_duration_f64(renewal_interval(scenario));
     let is_large =
@@ -270,30 +271,39 @@ fn describe_large_writes(
     };
     let retained = run_for.map_or(store.retain, |time| time.min(store.retain));
     Some(format!(
-        "This run stores about {amount}, and writes up to four times as much to the disk. It keeps {} of history, about {}. \
+        "At its present size, this run stores about {amount}, and writes up to four times as much to the disk. It keeps {} of history, about {}. \
          With {flag} it stores deltas, which are far smaller.",
         short_duration(retained),
         bytes(stored_in(retained)),
     ))
 }
 
-/// The approximate size of a lease in a whole batch of a long run, bytes.
-fn bytes_per_lease(scenario: &Scenario) -> f64 {
+/// A rough estimate of what is stored for a whole batch in the middle of a run of this length, bytes. It does not wait for the
+/// leases, whereas `plan` encodes them.
+fn bytes_per_batch(scenario: &Scenario, leases: u64, run_for: Duration) -> f64 {
+    // Keys, the size record and the heartbeat.
+    const BOOKKEEPING_BYTES: f64 = 100.0;
+    // The name and the id of a node in a dictionary.
+    const NODE_BYTES: f64 = 25.0;
     let names = scenario.process_names();
     let nodes = names.nodes().len().max(1) as f64;
-    match scenario.store.format {
+    let (lease_bytes, dictionary_bytes) = match scenario.store.format {
         Format::Naive => {
             let sizes = names
                 .nodes()
                 .iter()
                 .map(|name| naive_row_size(name.len(), None));
-            sizes.sum::<usize>() as f64 / nodes
+            (sizes.sum::<usize>() as f64 / nodes, 0.0)
         }
         // Leases that were granted together differ only in their holders.
-        Format::Columnar => nodes.log2() / 8.0,
-        // The flags, the holder, four bytes for the age and one for the logical time.
-        _ => 7.0,
-    }
+        Format::Columnar => (nodes.log2() / 8.0, nodes * NODE_BYTES),
+        _ => {
+            let age_ms = i64::try_from(run_for.as_millis() / 2).unwrap_or(i64::MAX);
+            // The flags, the holder and the logical time take a byte each.
+            (3.0 + varint_len(age_ms) as f64, nodes * NODE_BYTES)
+        }
+    };
+    leases as f64 * lease_bytes + dictionary_bytes + BOOKKEEPING_BYTES
 }
 
 fn check_balance(plan: &SimulationStart) -> Result<(), CommandError> {

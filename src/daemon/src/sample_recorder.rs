@@ -22,6 +22,10 @@ const ROUNDS_IN_EVENT_LOOP: u32 = 2;
 /// The pause after the first sample of a cluster with a new size, milliseconds. It then doubles with each sample.
 const FIRST_PAUSE_MS: u64 = 5_000;
 
+/// Times take space in a size record. With this many renewals between two samples, they add less than 4 % to what a cluster
+/// with deltas stores.
+const MIN_RENEWALS_PER_SAMPLE: u64 = 24;
+
 /// Where the samples are taken.
 enum SampleSource {
     /// On the thread of the `FormatSampler`, which puts the latest one into this view. It delays no renewal.
@@ -32,9 +36,12 @@ enum SampleSource {
 
 impl SampleSource {
     /// Each interval of this length that has a batch gets a sample, milliseconds of cluster time.
-    const fn interval_ms(&self) -> u64 {
+    fn interval_ms(&self) -> u64 {
         match self {
-            Self::Thread(_) => 60_000,
+            Self::Thread(view) => {
+                let renewal_ms = view.settings().cluster.timings.renewal_interval_ms();
+                (MIN_RENEWALS_PER_SAMPLE * renewal_ms).max(60_000)
+            }
             Self::EventLoop => 3_600_000,
         }
     }

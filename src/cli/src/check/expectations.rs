@@ -10,14 +10,21 @@ pub(crate) fn to_text(results: &[ExpectationResult]) -> String {
     if results.is_empty() {
         return String::new();
     }
-    Table::of(results)
+    let mut text = Table::of(results)
         .left("expectation", name)
         .left("limit", limit)
         .right("measured", measured)
         .left("", |result| {
             if result.is_met { "met" } else { "NOT MET" }.to_owned()
         })
-        .text()
+        .text();
+    if results
+        .iter()
+        .any(|result| result.measure == Measure::BytesPerDay)
+    {
+        text += "bytes-per-day counts only batches. `plan` and `sizes` also count bookkeeping.\n";
+    }
+    text
 }
 
 /// An error with a line for each expectation that is not met.
