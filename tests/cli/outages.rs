@@ -105,7 +105,7 @@ fn night_has_three_outages_that_can_be_selected_and_explained() {
 }
 
 #[test]
-fn open_outage_survives_kill_and_ends_in_the_next_run() {
+fn open_outage_survives_kill_and_ends_in_a_later_run() {
     let folder = tempdir().unwrap();
     let path = folder.path();
     let scenario =
@@ -125,13 +125,15 @@ fn open_outage_survives_kill_and_ends_in_the_next_run() {
     assert!(stdout_of(path, &["outages", "--explain", "1"]).contains("so far"));
     drop(process);
 
-    stdout_of(
-        path,
-        &["run", "--speed=max", "--for=1m", "--listen=127.0.0.1:0"],
-    );
-    let outages = &json_of(path, "outages")["outages"];
-    assert_eq!(column(outages, "from_ms"), json!([open["from_ms"]]));
-    assert!(outages[0]["to_ms"].is_u64(), "{outages}");
+    // The crashed node stays down for as long as its scenario continues.
+    let run = "run --speed=max --for=1m --listen=127.0.0.1:0";
+    for (flags, has_ended) in [("", false), ("--end-operations", true)] {
+        let arguments: Vec<_> = run.split(' ').chain(flags.split_whitespace()).collect();
+        stdout_of(path, &arguments);
+        let outages = &json_of(path, "outages")["outages"];
+        assert_eq!(column(outages, "from_ms"), json!([open["from_ms"]]));
+        assert_eq!(outages[0]["to_ms"].is_u64(), has_ended, "{outages}");
+    }
 }
 
 #[test]

@@ -36,7 +36,7 @@ fn healthy_cluster() {
             "If the only driver is down for 10 s, the outage lasts up to 16.",
             "The cluster stores 3.",
             "No limit is exceeded within a year.",
-            "limit of 625,000 partitions would be exceeded with 25,001 tables.",
+            "limit of 625,000 partitions would be exceeded if the cluster grew to 25,001 tables.",
             "is calculated, and outages are simulated",
             "Bytes are estimated",
             "lease-interval 5s*",
@@ -111,6 +111,33 @@ fn warnings_about_ignite() {
             "rests on assumed settings",
         ],
     );
+}
+
+#[test]
+fn operations_that_a_forecast_leaves_out_are_named() {
+    let folder = crate::check::folder();
+    let path = folder.path();
+    let scenario = "tables = 1\noperation = [{ at = '1m', every = '1m', do = 'create-tables' }]";
+    std::fs::write(path.join("my.toml"), scenario).unwrap();
+    stdout_of(
+        path,
+        0,
+        "run my.toml --speed max --for 5s --listen 127.0.0.1:0",
+    );
+    for (cluster, has_operations) in [
+        ("my.toml", true),
+        ("--data leasehold-data", true),
+        ("--tables 1", false),
+    ] {
+        // Each case of this sweep is invalid, which saves the simulations.
+        let plan = format!("plan {cluster} --sweep lease-interval=1s..2s:2");
+        let messages = crate::check::text(&crate::check::leasehold(path, &plan).stderr);
+        assert_eq!(
+            messages.contains("leaves out the operations"),
+            has_operations,
+            "{messages}"
+        );
+    }
 }
 
 #[test]

@@ -118,8 +118,7 @@ fn codec_line(status: &Status) -> Option<String> {
     } else {
         "codec alone"
     };
-    let rounds = stored.rounds;
-    let mut line = format!("{subject}, best of {rounds}: encode {encode}, decode {decode}");
+    let mut line = format!("{subject}, best of ≤ 5: encode {encode}, decode {decode}");
     let [naive, ..] = formats;
     if stored != naive
         && let Some((encode, decode)) = times(naive)
@@ -210,7 +209,7 @@ fn describe_result(stored: &SizeSummary) -> String {
         return "No batch was stored.".to_owned();
     }
     format!(
-        "{}\nIn the naive format, these batches would have taken {}.",
+        "{}\nIn the naive format, the batches of this run would have taken {}.",
         describe_stored(stored),
         bytes(stored.naive_bytes as f64),
     )

@@ -261,9 +261,8 @@ fn describe_required_service(summary: &CampaignSummary) -> String {
     }
     let percent = decimal(time.demanded_ms as f64 * 100.0 / time.total_ms as f64, 1);
     paragraph(&format!(
-        "From the first fault until the end of the faults, the checker required the average \
-         partition to be served for {percent} % of the time. For the rest of the time, the \
-         faults justified an outage."
+        "While faults were injected, the checker required the average partition to be served for \
+         {percent} % of the time. For the rest of the time, a fault allowed an outage."
     ))
 }
 

@@ -66,7 +66,8 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 /// of a setting instead, use --sweep.
 ///
 /// You can describe the cluster with flags, or read it from a data directory, a running driver or a
-/// scenario. The faults of a scenario are ignored.
+/// scenario. The operations of a scenario are left out, including those that create tables. To forecast
+/// growth, use --tables-per-day.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold plan                                   a cluster with 25,000 leases
@@ -140,6 +141,11 @@ impl Plan {
         let mut models = given.for_each_model()?;
         self.apply_leases(&mut models)?;
         let stored = self.cluster.load()?;
+        if has_operations(given, &stored) {
+            output::warn(
+                "this forecast leaves out the operations of the scenario.\nTo include new tables, use --tables-per-day.",
+            );
+        }
         let bases = models.iter().map(|given| self.basis(&stored, given));
         let mut bases: Vec<_> = bases.collect::<Result<_, _>>()?;
         live::abort_on_signal()?;
@@ -458,6 +464,13 @@ impl Plan {
             }
         })
     }
+}
+
+/// Whether a given scenario has operations, or the stored cluster runs a scenario.
+fn has_operations(given: &Given, stored: &Basis) -> bool {
+    let state = stored.scenario.initial_state.as_ref();
+    given.settings.is_given("operation")
+        || state.is_some_and(|state| state.catalog.record().settings.operations_from != 0)
 }
 
 /// What the timings of a forecast must fit. Unlike a scenario of `check`, its clocks must stay within `max-skew`.

@@ -42,9 +42,10 @@ pub(crate) const PART_NAMES: [&str; 4] =
     ["detection", "rest of the lease", "clock skew", "new lease"];
 
 pub(crate) const MARGIN: Section = Section {
-    title: "Time to spare at each renewal",
-    introduction: "The margin is the time that a renewal has to spare. If a renewal is delayed by \
-                   more, the lease can lapse: it expires although its holder is running.",
+    title: "Margin of a renewal",
+    introduction: "The margin is the time that is left when a renewal is stored. If the renewal does \
+                   not reach the holder within the margin, the lease can lapse: it expires although \
+                   its holder is running.",
 };
 
 pub(crate) const TOLERANCES: Section = Section {

@@ -74,7 +74,7 @@ pub(crate) fn to_text(sweep: &Sweep, cells: &[Cell]) -> String {
         format!("\n{}{columns}\n{grid}", heading(title))
     };
     let mut text = section(
-        "Time to spare at each renewal (the margin), in seconds",
+        "Margin of a renewal before its delivery to the holder, in seconds",
         &margin,
     );
     text += &legend(sweep, cells);

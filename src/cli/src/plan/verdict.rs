@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use leasehold_format::model::time::{MAX_DRIFT_PPM, MICROS_PER_MILLI, Micros};
+use leasehold_metadata::catalog::settings::Layout;
 use leasehold_scenario::StoreMajority;
 use leasehold_sim::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost};
 use leasehold_sim::plan::margin::Verdict;
@@ -49,10 +50,18 @@ pub(crate) fn sources_of_reports(reports: &[Report<'_>]) -> String {
 
 /// The paragraph that says where the figures of the verdicts on these clusters come from.
 pub(crate) fn sources(forecasts: &[(&Trial, Capacity)]) -> String {
-    let mut text =
-        "The time to spare is calculated, and outages are simulated, both for the worst \
-                    case. Bytes are estimated for a cluster without failures."
-            .to_owned();
+    let grows = forecasts
+        .iter()
+        .any(|(_, capacity)| capacity.tables_per_day.is_some());
+    let left_out = if grows {
+        "failures"
+    } else {
+        "failures or new tables"
+    };
+    let mut text = format!(
+        "The time to spare is calculated, and outages are simulated, both for the worst case. \
+         Bytes are estimated for a cluster without {left_out}."
+    );
     for (trial, capacity) in forecasts {
         let scenario = &trial.scenario;
         let defaults = scenario.model.defaults(scenario.cluster.nodes);
@@ -62,7 +71,11 @@ pub(crate) fn sources(forecasts: &[(&Trial, Capacity)]) -> String {
         {
             text += " Unless you give them, the limits of the store are those of etcd.";
         }
-        if ForecastRules::of(scenario.model).has_random_timers {
+        let rules = ForecastRules::of(scenario.model);
+        if rules.has_partition_limit {
+            text += " A real driver enforces its own limit.";
+        }
+        if rules.has_random_timers {
             text += " The model of Ignite was partly fitted to real trials, and up to 5 % of crashes \
                      take longer.";
         }
@@ -268,7 +281,15 @@ fn stored_bytes(report: &Report<'_>) -> Option<String> {
 
 fn stored_in_next_day(trial: &Trial, amount: &str) -> String {
     if ForecastRules::of(trial.scenario.model).stores_size_records {
-        format!("The cluster stores {amount} in the next day, with all bookkeeping.")
+        let store = &trial.scenario.store;
+        let deltas = match store.layout {
+            Layout::Delta => " with deltas",
+            Layout::Full => "",
+        };
+        format!(
+            "The cluster stores {amount} in the next day as {}{deltas}, including all bookkeeping.",
+            store.format
+        )
     } else {
         format!("The cluster stores {amount} of batches in the next day, plus Ignite's other data.")
     }
@@ -323,7 +344,9 @@ fn describe_crossing(report: &Report<'_>, crossing: &Crossing) -> String {
             "The {limit} will be exceeded on {}, when the cluster has grown to {tables} {objects}.",
             report.date_after(days)
         ),
-        (Some(tables), _) => format!("The {limit} would be exceeded with {tables} {objects}."),
+        (Some(tables), _) => {
+            format!("The {limit} would be exceeded if the cluster grew to {tables} {objects}.")
+        }
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) const TICKET: [TicketResult; 2] = [
 ];
 
 const FITTED_NOTE: &str = "\
-The ticket has no leases, so we chose the shape and the seed of this batch to
+The ticket lists no leases, so we chose the shape and the seed of this batch to
 give its two sizes. Older leases save less, as --workload steady shows.";
 
 /// Follows the number of rounds on its line.

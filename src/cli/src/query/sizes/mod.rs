@@ -43,9 +43,9 @@ const MAX_ROWS_OF_ALL: u64 = 100;
 /// to encode and to decode. The second table shows the sizes over time, including earlier runs.
 ///
 /// "Stored" counts all keys and values that were written up to the last batch. Besides the batches and their
-/// headers, these are heartbeats, outages, settings and the size records from which this report is made. More than
-/// that is written to the disk, because a store adds indexes and rewrites pages. The scenario that `run` keeps in the
-/// store does not count, because a real cluster has none.
+/// headers, these are heartbeats, outages, the size records from which this report is made, and the cluster record,
+/// which is written again for each new or dropped table. More than that is written to the disk, because a store adds
+/// indexes and rewrites pages. The scenario that `run` keeps in the store does not count, because a real cluster has none.
 ///
 /// A size marked ≈ is estimated, because the batches were not stored whole in that format. A sample of the real size
 /// is taken whenever changes or the age of the leases may have moved it by 5 %.

@@ -316,7 +316,7 @@ fn purposes(summary: &SizeSummary) -> String {
         ("new and dropped tables", parts.tables),
         (snapshots, parts.snapshots),
         (
-            "keys, heartbeats, sizes, outages, settings",
+            "keys, heartbeats, sizes, outages, cluster record",
             parts.bookkeeping,
         ),
         ("all that was stored", summary.stored_bytes),
