@@ -69,13 +69,9 @@ pub(crate) fn sources(forecasts: &[(&Trial, Capacity)]) -> String {
         if is_default(capacity.max_request_bytes, defaults.max_request_bytes)
             || is_default(capacity.quota_bytes, defaults.quota_bytes)
         {
-            text += " Unless you give them, the limits of the store are those of etcd.";
+            text += " Limits are those of a real driver, and of etcd unless you give them.";
         }
-        let rules = ForecastRules::of(scenario.model);
-        if rules.has_partition_limit {
-            text += " A real driver enforces its own limit.";
-        }
-        if rules.has_random_timers {
+        if ForecastRules::of(scenario.model).has_random_timers {
             text += " The model of Ignite was partly fitted to real trials, and up to 5 % of crashes \
                      take longer.";
         }
