@@ -32,7 +32,7 @@ scenario=("$place/scenario.toml")
 stored_batches=0 stored_outages=0
 for run in 1 2 3 4 5 6; do
     length=$((run % 2 == 0 ? hours : 2 * hours))
-    "$leasehold" run "${scenario[@]}" --data "$data" --speed max --for "${length}h" --listen 127.0.0.1:0 \
+    "$leasehold" run "${scenario[@]}" --data "$data" --speed max --for "${length}h" --listen 127.0.0.1:0 --json \
         >"$place/summary" 2>"$place/log" &
     pid=$! scenario=() end=exit
     while sleep 0.5 && kill -0 $pid 2>/dev/null; do
@@ -48,8 +48,8 @@ for run in 1 2 3 4 5 6; do
     done
     wait $pid 2>/dev/null || [ "$end" != exit ]
     if [ "$end" = exit ]; then
-        batches=$(sed -n 's/.* the \(.*\) batches would.*/\1/p' "$place/summary" | tr -d ,)
-        outages=$(sed -n 's/^There were \(.*\) outages\..*/\1/p' "$place/summary")
+        batches=$(field rows <"$place/summary")
+        outages=$(field outages <"$place/summary")
     fi
     began=$(millis)
     all_batches=$("$leasehold" sizes --data "$data" --by 1d --csv | awk -F, 'NR > 1 { sum += $3 } END { print sum }')

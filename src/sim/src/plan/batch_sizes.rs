@@ -1,4 +1,4 @@
-//! [`BatchSizes`]: the size of a batch in one format, while its leases get older and the cluster gets more tables.
+//! `BatchSizes`: the size of a batch in one format, while its leases get older and the cluster gets more tables.
 
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::reader::varint_len;
