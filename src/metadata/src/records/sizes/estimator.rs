@@ -1,6 +1,7 @@
 //! [`SizeEstimator`]: the sizes that successive batches would have in `compact` and `columnar`.
 
 use leasehold_format::codec::breakdown::count_gaps;
+use leasehold_format::codec::reader::varint_len;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 
@@ -123,8 +124,8 @@ fn aged_at(batch: &LeaseBatch) -> u64 {
     for row in batch.rows().iter() {
         let start = row.start().physical();
         let duration = expiration.saturating_sub(start);
+        let bytes = varint_len(duration as i64);
         // A byte of a varint has 7 bits, and the varint of a duration stores that number plus 1.
-        let bytes = (duration + 1).ilog2() / 7 + 1;
         steps.push(start + (1 << (7 * bytes)) - 1);
     }
     let latest = expiration + MAX_SAMPLE_AGE_MS;
