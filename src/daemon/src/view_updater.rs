@@ -102,6 +102,8 @@ struct GrantProgress {
 
 impl ViewUpdater {
     /// Shows the recovered state in the view. Recovered leases do not count as granted.
+    ///
+    /// The status is complete when this returns, because the server may answer before the event loop's first turn.
     pub(crate) fn new(
         view: Arc<View>,
         cluster: &mut dyn StateMachine,
@@ -141,6 +143,7 @@ impl ViewUpdater {
                 status.naive_bytes = naive_size(&update.batch) as u64;
             });
         }
+        updater.update_status(cluster);
         updater
     }
 
@@ -245,8 +248,11 @@ impl ViewUpdater {
         }
         self.store_error = error.map(str::to_owned);
         self.view.update_status(|status| {
-            status.error.clone_from(&self.store_error);
             status.store_error.clone_from(&self.store_error);
+            // Only the next refresh may clear `error`, because the cluster can have other errors too.
+            if self.store_error.is_some() {
+                status.error.clone_from(&self.store_error);
+            }
         });
     }
 
@@ -964,8 +970,45 @@ fn held_at(batch: &LeaseBatch, time: u64) -> Option<LeasesByHolder> {
 #[cfg(test)]
 mod tests {
     use leasehold_format::model::workload::Workload;
+    use leasehold_metadata::start::{InitRequest, initialize, start_driver};
+    use leasehold_metastorage::memory::MemoryStore;
 
     use super::*;
+    use crate::driver::DriverRuntime;
+    use crate::environment::SystemEnvironment;
+
+    /// The driver of a new cluster without nodes, before the first turn of its event loop.
+    fn new_driver() -> (DriverRuntime, ViewUpdater, Arc<View>) {
+        let store = Arc::new(MemoryStore::new());
+        initialize(&*store, false, &InitRequest::default(), &SystemEnvironment).unwrap();
+        let settings = Default::default();
+        let started = start_driver(&*store, false, &settings, None, &SystemEnvironment).unwrap();
+        let mut driver = DriverRuntime::recover(started, "host".to_owned(), false, true).machine;
+        let view = Arc::new(View::new(store, Status::default()));
+        let updater = ViewUpdater::new(view.clone(), &mut driver, None, Speed::Times(1.0));
+        (driver, updater, view)
+    }
+
+    #[test]
+    fn driver_is_not_healthy_before_its_first_turn() {
+        let (driver, _, view) = new_driver();
+        let status = view.status();
+        assert_eq!(status.error.as_deref(), Some("no node is connected"));
+        assert_eq!(status.groups, driver.catalog().tables().group_count());
+    }
+
+    #[test]
+    fn driver_without_nodes_is_not_healthy_when_its_store_recovers() {
+        let (mut driver, mut updater, view) = new_driver();
+        updater.set_store_error(Some("no space"));
+        assert_eq!(view.status().error.as_deref(), Some("no space"));
+
+        updater.set_store_error(None);
+        assert_eq!(view.status().store_error, None);
+        assert!(view.status().error.is_some());
+        updater.refresh(&mut driver, 0);
+        assert_eq!(view.status().error.as_deref(), Some("no node is connected"));
+    }
 
     #[test]
     fn expired_leases_are_not_held() {

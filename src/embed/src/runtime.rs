@@ -149,12 +149,16 @@ impl NodeRuntime {
             is_refused: false,
             logged_errors: BTreeSet::new(),
         };
+        let links: Vec<_> = drivers.into_iter().map(link).collect();
         let handle = NodeHandle::new(new_incarnation(name, &config));
+        // The node's server may answer probes before the first turn of `run`.
+        let first_summary = summary(&mut handle.lock(), &links, Totals::default());
+        handle.summaries().send_replace(first_summary);
         let (sender, events) = unbounded_channel();
         let runtime = Self {
             handle: handle.clone(),
             config,
-            links: drivers.into_iter().map(link).collect(),
+            links,
             client,
             listen_address,
             subscribers: Vec::new(),
@@ -494,7 +498,32 @@ pub fn random_seed() -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_exchange::config::BatchingConfig;
+    use leasehold_exchange::packet::SUPPORTED_VERSIONS;
+
     use super::*;
+    use crate::tls::Tls;
+
+    #[test]
+    fn node_is_not_ready_before_its_first_turn() {
+        let config = NodeConfig {
+            availability_zone: None,
+            cluster: None,
+            host: "host".to_owned(),
+            versions: SUPPORTED_VERSIONS,
+            batching: BatchingConfig::default(),
+            service: Default::default(),
+            sample_every: 1,
+            drivers: 1,
+        };
+        let drivers = vec!["http://127.0.0.1:7117".parse().unwrap()];
+        let client = HttpClient::new(None, &Tls::default(), Duration::from_secs(1));
+        let (_, handle) = NodeRuntime::new("a".into(), config, drivers, client, None);
+        assert_eq!(
+            handle.summary().error.as_deref(),
+            Some("no connection to the driver at http://127.0.0.1:7117")
+        );
+    }
 
     #[test]
     fn turns_are_reported_once_and_takeovers_never() {
