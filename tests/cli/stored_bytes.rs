@@ -7,6 +7,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::check::{folder, json, stdout_of};
+use crate::support::processes::start_run;
+use crate::support::program;
 
 const RUN: &str = "run cluster.toml --speed max --listen 127.0.0.1:0";
 
@@ -85,6 +87,31 @@ impl Cluster {
             self.size, self.lease_seconds
         );
         stdout_of(self.folder.path(), 0, &command);
+    }
+
+    /// The bytes per day that a run with whole batches announces when it starts. `place` are the flags of its store.
+    fn announced_bytes_per_day(&self, place: &str, format: &str) -> f64 {
+        let arguments = format!(
+            "{RUN} {place} {} --lease-interval {}s --format {format} --layout full",
+            self.size, self.lease_seconds
+        );
+        let mut command = program();
+        command.current_dir(self.folder.path());
+        let (process, url, log) = start_run(command.args(arguments.split(' ')));
+        // The server answers only after the announcement.
+        ureq::get(format!("{url}/livez")).call().unwrap();
+        drop(process);
+
+        let log = log.join().unwrap().join(" ");
+        let (_, amount) = log.split_once("this run stores about ").expect(&log);
+        let mut words = amount.split(' ');
+        let value: f64 = words.next().unwrap().parse().unwrap();
+        match words.next().unwrap() {
+            "kB" => value * 1e3,
+            "MB" => value * 1e6,
+            "GB" => value * 1e9,
+            unit => panic!("the unit {unit} is unexpected"),
+        }
     }
 
     /// The summary of `sizes` for the last part of a run.
@@ -182,6 +209,16 @@ fn check_cluster_without_growth(seed: u64) -> Cluster {
     cluster.assert_agrees("compare", number(compared, "bytes_per_day"), per_day);
     cluster.assert_other_format_agrees("other format of compare", &compare["formats"]);
     cluster.assert_estimate_agrees("2h");
+
+    let mut whole_runs = vec![("other", cluster.other_format)];
+    if cluster.layout == "full" {
+        whole_runs.push(("chosen", cluster.format));
+    }
+    for (data, format) in whole_runs {
+        let announced = cluster.announced_bytes_per_day("--store memory", format);
+        let name = format!("announcement of a run in {format}");
+        cluster.assert_agrees(&name, announced, cluster.stored_per_day(data));
+    }
     cluster
 }
 
@@ -231,6 +268,21 @@ fn figures_of_a_few_clusters_agree_with_their_runs() {
 #[test]
 fn estimate_of_a_growing_cluster_agrees_with_its_run() {
     check_estimate_with_growth(0);
+}
+
+/// Leases that were granted at different times take more space in `columnar` than those of a new cluster.
+#[test]
+fn continued_run_announces_the_size_of_its_stored_leases() {
+    let mut cluster = Cluster::draw(2, &[5], &[2]);
+    cluster.size = "--partitions 1".to_owned();
+    cluster.run("grown", "5m");
+    fs::write(cluster.folder.path().join("cluster.toml"), "").unwrap();
+    let end_growth = format!("{RUN} --data grown --for 2m --end-operations");
+    stdout_of(cluster.folder.path(), 0, &end_growth);
+
+    let real = number(&cluster.sizes("grown", "1m"), "stored_bytes_per_day");
+    let announced = cluster.announced_bytes_per_day("--data grown", "columnar");
+    cluster.assert_agrees("announcement of a continued run", announced, real);
 }
 
 #[test]

@@ -1,20 +1,24 @@
 //! `leasehold run`: a simulated cluster.
 
 use std::io::{self, IsTerminal};
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::environment::SystemEnvironment;
-use leasehold_format::codec::reader::varint_len;
-use leasehold_format::codec::{Format, naive_row_size};
+use leasehold_daemon::state_machine::{Recovered, StateMachine};
+use leasehold_format::codec::Format;
+use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_metadata::catalog::settings::{BalancePolicy, Layout};
 use leasehold_metadata::config::Origin;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::start::StartError;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Metastorage;
-use leasehold_scenario::{Scenario, SimulationStart, StartOptions};
+use leasehold_scenario::{InitialState, Scenario, SimulationStart, StartOptions};
+use leasehold_sim::plan::trial::Trial;
+use leasehold_sim::plan::volume::Written;
 use leasehold_sim_runtime::SimulatedCluster;
 use serde_json::json;
 
@@ -182,7 +186,7 @@ impl Run {
             describe_renewals(settings),
             context.url
         ));
-        if let Some(text) = describe_large_writes(settings, leases, self.speed, run_for) {
+        if let Some(text) = describe_large_writes(&recovered, self.speed, run_for) {
             print_message(&wrapped_text(&text));
         }
         let (event_loop, view) = self
@@ -245,24 +249,28 @@ fn describe_renewals(scenario: &Scenario) -> String {
 }
 
 /// How much a run will store in whole batches, if that is a lot: always for `naive`, and otherwise for a long run at full speed.
+/// The estimate is that of `plan`.
 fn describe_large_writes(
-    scenario: &Scenario,
-    leases: u64,
+    recovered: &Recovered<SimulatedCluster>,
     speed: Speed,
     run_for: Option<Duration>,
 ) -> Option<String> {
-    let store = &scenario.store;
-    let batch_bytes = bytes_per_batch(scenario, leases, run_for.unwrap_or(DAY));
-    let stored_in =
-        |time: Duration| batch_bytes * time.div_duration_f64(renewal_interval(scenario));
-    let is_large =
-        speed == Speed::Max && run_for.is_none_or(|time| stored_in(time) > LARGE_RUN_BYTES);
-    if store.layout == Layout::Delta || !(is_large || store.format == Format::Naive) {
+    let store = &recovered.machine.cluster().scenario().store;
+    let is_naive = store.format == Format::Naive;
+    let period = run_for.unwrap_or(DAY);
+    if store.layout == Layout::Delta || period.is_zero() || !(is_naive || speed == Speed::Max) {
+        return None;
+    }
+    let scenario = present_scenario(recovered);
+    let trial = Trial::new(&scenario, None, Duration::ZERO);
+    let storage = store.storage_format();
+    let stored = Written::within(period, &scenario, &trial.state.leases, storage)?.total();
+    if !is_naive && run_for.is_some() && stored <= LARGE_RUN_BYTES {
         return None;
     }
     let amount = match run_for {
-        Some(time) => format!("{} in {}", bytes(stored_in(time)), short_duration(time)),
-        None => format!("{} in each simulated day", bytes(stored_in(DAY))),
+        Some(time) => format!("{} in {}", bytes(stored), short_duration(time)),
+        None => format!("{} in each simulated day", bytes(stored)),
     };
     let flag = if store.format == Format::Columnar {
         "--layout delta"
@@ -274,36 +282,22 @@ fn describe_large_writes(
         "At its present size, this run stores about {amount}, and writes up to four times as much to the disk. It keeps {} of history, about {}. \
          With {flag} it stores deltas, which are far smaller.",
         short_duration(retained),
-        bytes(stored_in(retained)),
+        bytes(stored * retained.div_duration_f64(period)),
     ))
 }
 
-/// A rough estimate of what is stored for a whole batch in the middle of a run of this length, bytes. It does not wait for the
-/// leases, whereas `plan` encodes them.
-fn bytes_per_batch(scenario: &Scenario, leases: u64, run_for: Duration) -> f64 {
-    // Keys, the size record and the heartbeat.
-    const BOOKKEEPING_BYTES: f64 = 100.0;
-    // The name and the id of a node in a dictionary.
-    const NODE_BYTES: f64 = 25.0;
-    let names = scenario.process_names();
-    let nodes = names.nodes().len().max(1) as f64;
-    let (lease_bytes, dictionary_bytes) = match scenario.store.format {
-        Format::Naive => {
-            let sizes = names
-                .nodes()
-                .iter()
-                .map(|name| naive_row_size(name.len(), None));
-            (sizes.sum::<usize>() as f64 / nodes, 0.0)
-        }
-        // Leases that were granted together differ only in their holders.
-        Format::Columnar => (nodes.log2() / 8.0, nodes * NODE_BYTES),
-        _ => {
-            let age_ms = i64::try_from(run_for.as_millis() / 2).unwrap_or(i64::MAX);
-            // The flags, the holder and the logical time take a byte each.
-            (3.0 + varint_len(age_ms) as f64, nodes * NODE_BYTES)
-        }
-    };
-    leases as f64 * lease_bytes + dictionary_bytes + BOOKKEEPING_BYTES
+/// The scenario of a cluster, with its present tables and its stored leases as the initial state.
+fn present_scenario(recovered: &Recovered<SimulatedCluster>) -> Scenario {
+    let machine = &recovered.machine;
+    let mut scenario = machine.cluster().scenario().clone();
+    if let Some(stored) = &recovered.state {
+        scenario.initial_state = Some(Arc::new(InitialState {
+            catalog: machine.catalog().clone(),
+            leases: stored.batch().clone(),
+            time: HybridTimestamp::MIN.plus_millis(machine.time_ms(machine.now())),
+        }));
+    }
+    scenario
 }
 
 fn check_balance(plan: &SimulationStart) -> Result<(), CommandError> {

@@ -3,6 +3,8 @@
 //! It multiplies the numbers of writes with the sizes of their encodings. `tests/cli/stored_bytes.rs` compares the
 //! result with what `leasehold run` stores.
 
+use std::time::Duration;
+
 use leasehold_format::codec::{Format, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
@@ -51,10 +53,26 @@ impl Written {
         leases: &LeaseBatch,
         storage: StorageFormat,
     ) -> Option<Self> {
+        Self::within(
+            Duration::from_secs_f64(DAY_SECONDS),
+            scenario,
+            leases,
+            storage,
+        )
+    }
+
+    /// What a cluster with these leases writes from now until `period` has passed, with the assumptions of
+    /// [`in_next_day`](Self::in_next_day). `None` if the format can't store the leases.
+    pub fn within(
+        period: Duration,
+        scenario: &Scenario,
+        leases: &LeaseBatch,
+        storage: StorageFormat,
+    ) -> Option<Self> {
         let sizes = BatchSizes::of(leases, storage.format)?;
         let rates = WriteRates::of_timings(scenario);
         let volume = Volume::new(scenario, leases, storage, &sizes, rates)?;
-        Some(volume.written(0.0, DAY_SECONDS))
+        Some(volume.written(0.0, period.as_secs_f64()))
     }
 
     /// All bytes, which `leasehold sizes` calls stored.
