@@ -163,7 +163,7 @@ impl NodeHandle {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use leasehold_exchange::config::BatchingConfig;
     use leasehold_exchange::packet::SUPPORTED_VERSIONS;
     use leasehold_format::model::ids::Incarnation;
@@ -171,13 +171,9 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn waiting_thread_of_the_node_runs_before_the_next_call() {
-        let incarnation = Incarnation {
-            name: "node1".into(),
-            id: NodeId::from_halves(1, 1),
-        };
-        let config = NodeConfig {
+    /// The configuration of a node with this number of drivers.
+    pub(crate) fn node_config(drivers: usize) -> NodeConfig {
+        NodeConfig {
             availability_zone: None,
             cluster: None,
             host: "host".to_owned(),
@@ -185,9 +181,17 @@ mod tests {
             batching: BatchingConfig::default(),
             service: Default::default(),
             sample_every: 1,
-            drivers: 0,
+            drivers,
+        }
+    }
+
+    #[test]
+    fn waiting_thread_of_the_node_runs_before_the_next_call() {
+        let incarnation = Incarnation {
+            name: "node1".into(),
+            id: NodeId::from_halves(1, 1),
         };
-        let handle = NodeHandle::new(Node::new(uptime(), incarnation, config, 0));
+        let handle = NodeHandle::new(Node::new(uptime(), incarnation, node_config(0), 0));
         // An unfair mutex gives the right order by chance in some rounds.
         for _ in 0..100 {
             let order = Mutex::new(Vec::new());

@@ -498,27 +498,15 @@ pub fn random_seed() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_exchange::config::BatchingConfig;
-    use leasehold_exchange::packet::SUPPORTED_VERSIONS;
-
     use super::*;
+    use crate::handle::tests::node_config;
     use crate::tls::Tls;
 
     #[test]
     fn node_is_not_ready_before_its_first_turn() {
-        let config = NodeConfig {
-            availability_zone: None,
-            cluster: None,
-            host: "host".to_owned(),
-            versions: SUPPORTED_VERSIONS,
-            batching: BatchingConfig::default(),
-            service: Default::default(),
-            sample_every: 1,
-            drivers: 1,
-        };
         let drivers = vec!["http://127.0.0.1:7117".parse().unwrap()];
         let client = HttpClient::new(None, &Tls::default(), Duration::from_secs(1));
-        let (_, handle) = NodeRuntime::new("a".into(), config, drivers, client, None);
+        let (_, handle) = NodeRuntime::new("a".into(), node_config(1), drivers, client, None);
         assert_eq!(
             handle.summary().error.as_deref(),
             Some("no connection to the driver at http://127.0.0.1:7117")
