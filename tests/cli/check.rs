@@ -234,6 +234,30 @@ fn violation_is_shrunk_and_can_be_replayed() {
 }
 
 #[test]
+fn keep_going_reports_and_saves_every_violation() {
+    let folder = folder();
+    let command = "check beyond-skew --seeds 1..4 --shrink 0 --keep-going";
+    let report = stdout_of(folder.path(), 1, &format!("{command} --jobs 1"));
+    assert_eq!(report.matches("VIOLATION of").count(), 3, "{report}");
+    assert!(report.contains("found in 3 of 3 seeds"), "{report}");
+
+    let found = json(folder.path(), 1, &format!("{command} --jobs 2 --json"));
+    for (index, seed) in (1..4).enumerate() {
+        let violation = &found["violations"][index];
+        assert_eq!(violation["seed"], seed);
+        let file = violation["file"].as_str().unwrap();
+        stdout_of(folder.path(), 1, &format!("check {file} --replay {seed}"));
+    }
+
+    let clean = json(
+        folder.path(),
+        0,
+        "check small.toml --seeds 1 --keep-going --json",
+    );
+    assert_eq!(clean["violations"], serde_json::json!([]));
+}
+
+#[test]
 fn existing_violation_file_is_not_overwritten() {
     let folder = folder();
     std::fs::create_dir(folder.path().join("violation-one-server-1.toml")).unwrap();

@@ -207,7 +207,21 @@ impl Campaign<'_> {
         seeds: Range<u64>,
         mut should_continue: impl FnMut(&CampaignSummary) -> bool,
     ) -> Result<CampaignSummary, StoreError> {
-        self.run_on_threads(seeds, &mut should_continue)
+        self.run_on_threads(seeds, &mut should_continue, None)
+    }
+
+    /// Like [`run`](Self::run), but continues after a violation. Passes each run with a violation to
+    /// `on_violation`, in the order in which the runs end.
+    ///
+    /// # Errors
+    /// If the store of a run can't be created.
+    pub fn run_all(
+        &self,
+        seeds: Range<u64>,
+        mut should_continue: impl FnMut(&CampaignSummary) -> bool,
+        mut on_violation: impl FnMut(&RunResult),
+    ) -> Result<CampaignSummary, StoreError> {
+        self.run_on_threads(seeds, &mut should_continue, Some(&mut on_violation))
     }
 
     /// The work of [`run`](Self::run). It is not generic, so that it is compiled in this crate, with optimisation.
@@ -215,7 +229,9 @@ impl Campaign<'_> {
         &self,
         seeds: Range<u64>,
         should_continue: &mut dyn FnMut(&CampaignSummary) -> bool,
+        mut on_violation: Option<&mut dyn FnMut(&RunResult)>,
     ) -> Result<CampaignSummary, StoreError> {
+        let stops_at_violation = on_violation.is_none();
         let next_seed = AtomicU64::new(seeds.start);
         let is_ending = AtomicBool::new(false);
         let mut summary = CampaignSummary::default();
@@ -232,7 +248,9 @@ impl Campaign<'_> {
                             break;
                         }
                         let result = self.run_seed(seed, &mut ());
-                        if result.as_ref().map_or(true, |run| run.violation.is_some()) {
+                        let is_last =
+                            |run: &RunResult| stops_at_violation && run.violation.is_some();
+                        if result.as_ref().map_or(true, is_last) {
                             is_ending.store(true, Ordering::Relaxed);
                         }
                         let is_unfinished = result.as_ref().is_ok_and(|run| run.is_stopped_early);
@@ -244,7 +262,13 @@ impl Campaign<'_> {
             }
             drop(sender);
             for result in results {
-                summary.add(result?);
+                let result = result?;
+                if let Some(on_violation) = &mut on_violation
+                    && result.violation.is_some()
+                {
+                    on_violation(&result);
+                }
+                summary.add(result);
                 if !should_continue(&summary) {
                     is_ending.store(true, Ordering::Relaxed);
                 }

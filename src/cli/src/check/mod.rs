@@ -51,7 +51,7 @@ use crate::{live, scenarios};
 ///
 /// At the first violation of an invariant, the checker removes the faults that are not needed to
 /// cause it. It then explains the violation, saves a scenario file that replays it, and exits with
-/// code 1.
+/// code 1. With --keep-going, it runs all seeds first, and then does this for each violation.
 ///
 /// The exit code is also 1 if a measured value is outside the limits of an `[[expect]]` table in the
 /// scenario.
@@ -61,6 +61,7 @@ use crate::{live, scenarios};
 #[command(after_help = "Examples:
   leasehold check                              600 seeds of the scenario swarm
   leasehold check --seeds 10000 --jobs 2       10,000 of them, on two threads
+  leasehold check --keep-going                 lists all seeds with a violation
   leasehold check --all                        with all measurements
   leasehold check --for 1h --seeds 10          ten seeds of an hour each
   leasehold check --time-limit 10m             as many seeds as fit in that time
@@ -99,6 +100,9 @@ pub(crate) struct Check {
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration,
         conflicts_with = "replay")]
     time_limit: Option<Duration>,
+    /// Continue after a violation, and report every seed that has one
+    #[arg(long, conflicts_with = "replay")]
+    keep_going: bool,
     /// Number of threads [default: the number of CPU cores]
     #[arg(long, value_name = "N", conflicts_with = "replay",
         value_parser = clap::value_parser!(u16).range(1..=1024))]
@@ -114,7 +118,7 @@ pub(crate) struct Check {
     #[arg(long, requires = "replay", conflicts_with = "json")]
     trace: bool,
     /// Also write an HTML page that shows the run with the violation on a time axis. If only one seed runs, the page is
-    /// written even without a violation
+    /// written even without a violation. With --keep-going, it shows the lowest seed that has a violation
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Limit the transcript to this partition, for example table/7/3 or zone/1/0. The HTML page shows the leases of this partition
@@ -306,23 +310,36 @@ impl Check {
         };
         let is_bounded = self.time_limit.is_none() || self.seeds.is_some();
         let mut progress = Progress::start(is_bounded.then_some(seed_count), self.time_limit);
-        let summary = campaign.run(seeds, |summary| {
+        let should_continue = |summary: &CampaignSummary| {
             progress.show(summary);
             !progress.is_time_up()
-        });
+        };
+        let mut failed = Vec::new();
+        let summary = if self.keep_going {
+            campaign.run_all(seeds, should_continue, |result| {
+                print_message(&report::describe_failed_seed(result));
+                failed.push(result.clone());
+            })
+        } else {
+            campaign.run(seeds, should_continue)
+        };
         let elapsed = progress.finish();
         let summary = summary?;
+        if !self.keep_going {
+            failed.extend(summary.failed.clone());
+        }
+        failed.sort_by_key(|result| result.seed);
         let info = self.campaign_info(scenario, &summary, jobs, elapsed, &interrupt);
-        let failed = summary.failed.clone();
-        let violation = failed.map(|result| self.investigate(scenario, result, &interrupt.is_set));
-        let printed = self.print(basis, &info, &summary, violation.as_ref());
-        let seed = violation
-            .as_ref()
-            .map(|report| report.result.seed)
-            .or(only_seed);
-        self.write_page(scenario, seed, &info, violation.as_ref(), &interrupt)?;
+        let violations: Vec<_> = failed
+            .into_iter()
+            .map(|result| self.investigate(scenario, result, &interrupt.is_set))
+            .collect();
+        let printed = self.print(basis, &info, &summary, &violations);
+        let first = violations.first();
+        let seed = first.map(|report| report.result.seed).or(only_seed);
+        self.write_page(scenario, seed, &info, first, &interrupt)?;
         printed?;
-        exit_result(&info, &interrupt, violation.as_ref())
+        exit_result(&info, &interrupt, &violations)
     }
 
     fn campaign_info(
@@ -407,19 +424,26 @@ impl Check {
         basis: &Basis,
         info: &CampaignInfo<'_>,
         summary: &CampaignSummary,
-        violation: Option<&ViolationReport>,
+        violations: &[ViolationReport],
     ) -> Result<(), CommandError> {
         expectations::warn_of_weak_results(&info.expectations, summary);
         if self.json {
-            output::print_json(
-                &basis.add_to_json(SIMULATED, report::to_json(info, summary, violation)),
-            )
-        } else {
-            output::print(&match violation {
-                Some(violation) => violation.to_text(info),
-                None => report::to_text(info, summary, basis),
-            })
+            let mut document = report::to_json(info, summary, violations.first());
+            if self.keep_going {
+                document["violations"] = violations
+                    .iter()
+                    .map(|found| report::report_to_json(info, found))
+                    .collect();
+            }
+            return output::print_json(&basis.add_to_json(SIMULATED, document));
         }
+        output::print(&match violations.first() {
+            Some(_) if self.keep_going => {
+                report::describe_all_violations(info, summary, violations)
+            }
+            Some(violation) => violation.to_text(info),
+            None => report::to_text(info, summary, basis),
+        })
     }
 
     fn replay(&self, basis: &Basis, seed: u64) -> Result<(), CommandError> {
@@ -456,11 +480,11 @@ impl Check {
         let printed = if self.trace {
             Ok(())
         } else {
-            self.print(basis, &info, &summary, violation.as_ref())
+            self.print(basis, &info, &summary, violation.as_slice())
         };
         self.write_page(scenario, Some(seed), &info, violation.as_ref(), &interrupt)?;
         printed?;
-        exit_result(&info, &interrupt, violation.as_ref())
+        exit_result(&info, &interrupt, violation.as_slice())
     }
 
     /// Finds the mistakes in the flags of the page before the runs, which can take long.
@@ -648,12 +672,18 @@ fn may_exist(group: GroupId, scenario: &Scenario) -> bool {
 fn exit_result(
     info: &CampaignInfo<'_>,
     interrupt: &Interrupt,
-    violation: Option<&ViolationReport>,
+    violations: &[ViolationReport],
 ) -> Result<(), CommandError> {
-    match (violation, interrupt.signal()) {
-        (Some(violation), _) => Err(violation.to_error()),
-        (None, Some(signal)) => Err(CommandError::Stopped(signal)),
-        (None, None) => expectations::to_result(&info.expectations),
+    match (violations, interrupt.signal()) {
+        ([], Some(signal)) => Err(CommandError::Stopped(signal)),
+        ([], None) => expectations::to_result(&info.expectations),
+        ([only], _) => Err(CommandError::Failed(report::describe_failed_seed(
+            &only.result,
+        ))),
+        (several, _) => Err(CommandError::Failed(format!(
+            "{} seeds violate an invariant",
+            output::count(several.len() as u64)
+        ))),
     }
 }
 

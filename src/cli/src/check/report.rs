@@ -146,11 +146,6 @@ impl ViolationReport {
         format!("{head}{note}{faults_title}{faults}{middle}{timeline}{tail}")
     }
 
-    pub(crate) fn to_error(&self) -> CommandError {
-        let invariant = invariant_name(&self.result);
-        CommandError::Failed(format!("seed {} violates {invariant}", self.result.seed))
-    }
-
     /// The command that prints the events which lead to the violation. It runs the shortened file if there is one, else the seed.
     pub(crate) fn replay_command(&self, info: &CampaignInfo<'_>) -> String {
         let seed = self.result.seed;
@@ -217,6 +212,38 @@ fn last_lines<'a>(entries: impl ExactSizeIterator<Item = &'a TimelineEntry>, max
 fn invariant_name(result: &RunResult) -> &'static str {
     let violation = result.violation.as_ref();
     violation.map_or("nothing", |violation| violation.invariant.name())
+}
+
+/// Names a seed and the invariant that it violates.
+pub(crate) fn describe_failed_seed(result: &RunResult) -> String {
+    format!("seed {} violates {}", result.seed, invariant_name(result))
+}
+
+/// The report of `--keep-going`: each violation, and then a list of their seeds.
+pub(crate) fn describe_all_violations(
+    info: &CampaignInfo<'_>,
+    summary: &CampaignSummary,
+    violations: &[ViolationReport],
+) -> String {
+    let mut text = String::new();
+    for violation in violations {
+        let _ = writeln!(text, "{}", violation.to_text(info));
+    }
+    let reservation = if info.is_interrupted {
+        " before the check was interrupted"
+    } else {
+        ""
+    };
+    text.push_str(&paragraph(&format!(
+        "A violation was found in {} of {}{reservation}:",
+        count(violations.len() as u64),
+        counted(summary.seeds, "seed")
+    )));
+    for violation in violations {
+        let _ = writeln!(text, "  {}", describe_failed_seed(&violation.result));
+    }
+    let _ = write!(text, "\n{}", describe_extent(info, summary));
+    text
 }
 
 /// With fewer faults per run, the longest outage is probably shorter than the longest possible one.
@@ -585,7 +612,7 @@ pub(crate) fn to_json(
     })
 }
 
-fn report_to_json(info: &CampaignInfo<'_>, found: &ViolationReport) -> Value {
+pub(crate) fn report_to_json(info: &CampaignInfo<'_>, found: &ViolationReport) -> Value {
     let file = found
         .scenario_file
         .as_ref()
@@ -622,7 +649,7 @@ pub(crate) fn save_violation(scenario: &Scenario, result: &RunResult) -> Result<
     let invariant = invariant_name(result);
     let mut scenario = scenario.clone();
     scenario.expectations.clear();
-    scenario.description = format!("seed {seed} violates {invariant}");
+    scenario.description = describe_failed_seed(result);
     let text = scenario.to_toml().map_err(|error| error.to_string())?;
     let name = format!("violation-{invariant}-{seed}");
     let numbered = (2..1000).map(|number| format!("{name}.{number}.toml"));
