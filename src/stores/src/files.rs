@@ -119,6 +119,20 @@ pub fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Creates a file that never has a more permissive mode than `model`. Fails if the name exists, even as a link.
+pub(crate) fn create_with_mode_of(model: &Path, path: &Path) -> io::Result<File> {
+    let mut options = File::options();
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+
+        options.mode(fs::metadata(model).map_or(0o600, |model| model.mode() & 0o777));
+    }
+    #[cfg(not(unix))]
+    let _ = model;
+    options.write(true).create_new(true).open(path)
+}
+
 /// Gives a new file the owner, group, mode and extended attributes of another one. On Linux these include its access control list.
 #[cfg(unix)]
 pub(crate) fn copy_access(from: &Path, to: &Path) -> io::Result<()> {
@@ -131,7 +145,7 @@ pub(crate) fn copy_access(from: &Path, to: &Path) -> io::Result<()> {
     let new = file.metadata()?;
     // The owner of the directory must not become the owner of another file by placing a link to it there.
     let entry = fs::symlink_metadata(to)?;
-    if entry.dev() != new.dev() || entry.ino() != new.ino() {
+    if entry.dev() != new.dev() || entry.ino() != new.ino() || (new.is_file() && new.nlink() > 1) {
         return Err(io::Error::other("the new file was replaced by a link"));
     }
     if old.uid() != new.uid() || old.gid() != new.gid() {
@@ -246,7 +260,7 @@ impl Drop for NewDirectories {
     }
 }
 
-fn directory_of(path: &Path) -> &Path {
+pub(crate) fn directory_of(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),

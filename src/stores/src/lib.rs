@@ -14,5 +14,6 @@ pub mod backup;
 pub mod etcd;
 pub mod etcd_options;
 pub mod files;
+pub mod links;
 pub mod retry;
 pub mod sled;

@@ -10,6 +10,7 @@ use std::path::Path;
 use leasehold_metastorage::mvcc::Position;
 use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 
+use crate::links::open_regular;
 use crate::sled::durability::{REVISION_FILE, sync_directory};
 use crate::sled::error::file_error;
 use crate::sled::overlay::Overlay;
@@ -58,7 +59,7 @@ impl CommitLog {
             let mut options = OpenOptions::new();
             // Windows can't truncate a file that is open for appending.
             let options = options.read(true).write(true).create(true).truncate(false);
-            let mut file = options.open(&path)?;
+            let mut file = open_regular(&path, options)?;
             let mut content = Vec::new();
             file.read_to_end(&mut content)?;
             let mut overlay = Overlay::default();

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use leasehold_metastorage::store::{Reason, ReasonKind, Revision, StoreError};
 
 use crate::files;
+use crate::links::{check_regular, open_regular};
 use crate::sled::error::file_error;
 use crate::sled::overlay::Overlay;
 use crate::sled::rows;
@@ -38,7 +39,9 @@ impl StoreMarker {
     }
 
     pub(crate) fn create(&self) -> Result<(), StoreError> {
-        let created = File::create(&self.path).and_then(|file| file.sync_all());
+        let mut options = OpenOptions::new();
+        let options = options.write(true).create(true).truncate(false);
+        let created = open_regular(&self.path, options).and_then(|file| file.sync_all());
         created.map_err(|error| file_error("create", &self.path, error))
     }
 
@@ -61,7 +64,10 @@ pub(crate) fn sync_directory(path: &Path) -> Result<(), StoreError> {
 /// Gives a file that was created in a store the owner and the mode of `db`, so that the store's user can still open it after
 /// a command of root. An error is ignored: only root may give a file away, and other users may share a store through its group.
 pub(crate) fn share_access_of_db(path: &Path) {
-    let _ = files::copy_access(&path.with_file_name("db"), path);
+    let db = path.with_file_name("db");
+    if fs::metadata(&db).is_ok_and(|file| check_regular(&db, &file).is_ok()) {
+        let _ = files::copy_access(&db, path);
+    }
 }
 
 /// Name of the redo file. Its content is the record of an overlay in a row of this name.
@@ -79,16 +85,22 @@ impl RedoFile {
 
     pub(crate) fn write(&self, overlay: &Overlay) -> io::Result<()> {
         let record = rows::append_checksum(REDO_FILE.as_bytes(), overlay.encode());
-        fs::write(&self.0, record).inspect_err(|_| drop(self.remove()))?;
+        // The owner of the directory may have put a link here since the store was opened.
+        self.remove()?;
+        let mut file = files::create_with_mode_of(&self.0.with_file_name("db"), &self.0)?;
+        file.write_all(&record)
+            .inspect_err(|_| drop(self.remove()))?;
         share_access_of_db(&self.0);
         Ok(())
     }
 
     /// Returns `None` if there is no such file.
     pub(crate) fn read(&self) -> Result<Option<Overlay>, StoreError> {
-        let record = match fs::read(&self.0) {
+        let mut record = Vec::new();
+        let file = open_regular(&self.0, File::options().read(true));
+        match file.and_then(|mut file| file.read_to_end(&mut record)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            record => record.map_err(|error| file_error("read", &self.0, error))?,
+            result => result.map_err(|error| file_error("read", &self.0, error))?,
         };
         let content = rows::verify_checksum(REDO_FILE.as_bytes(), &record).ok();
         content.and_then(Overlay::decode).map(Some).ok_or_else(|| {
@@ -129,7 +141,7 @@ impl DurableRevision {
         let open = || {
             let mut options = OpenOptions::new();
             let options = options.read(true).write(true).create(true).truncate(false);
-            let file = options.open(&path)?;
+            let file = open_regular(&path, options)?;
             if file.metadata()?.len() == 0 {
                 write_revision(&file, 0)?;
                 // Later writes then change only the content, which needs no disk space.

@@ -11,6 +11,7 @@ mod commit_log;
 mod database;
 mod defragment;
 mod deleter;
+mod directory;
 mod durability;
 mod error;
 mod guarded;

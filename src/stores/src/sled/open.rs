@@ -12,8 +12,10 @@ use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tempfile::TempDir;
 
 use crate::files::NewDirectories;
+use crate::links::{check_regular, open_regular};
 use crate::sled::database::Database;
 use crate::sled::defragment::{defragment_if_due, files_in, is_snapshot};
+use crate::sled::directory::{BLOBS, check_links, is_own_name, own_files};
 use crate::sled::durability::{StoreMarker, share_access_of_db, sync_directory};
 use crate::sled::error::{describe_corruption, file_error, is_disk_full, read_error};
 use crate::sled::guarded::{GuardedDb, SledError};
@@ -39,6 +41,7 @@ pub(crate) fn open(path: &Path, options: SledOptions) -> Result<Database, StoreE
 }
 
 fn open_as_it_is(path: &Path, options: SledOptions) -> Result<Database, StoreError> {
+    check_links(path)?;
     if !StoreMarker::new(path).exists() {
         check_can_create(path, options.create_if_missing)?;
         let _directories =
@@ -134,8 +137,7 @@ fn check_can_create(path: &Path, create_if_missing: bool) -> Result<(), StoreErr
         let name = file.file_name();
         let name = name.to_string_lossy();
         // An interrupted creation leaves files of sled.
-        let is_own = name.starts_with("leasehold.") || name.starts_with("snap.");
-        if !is_own && !["db", "conf", "blobs"].contains(&&*name) {
+        if !is_own_name(&name) {
             return Err(no_store(&format!(
                 "the directory contains other files, such as `{name}`; choose an empty one"
             )));
@@ -167,6 +169,8 @@ fn open_sled(
         match error {
             ::sled::Error::Io(error) if error.to_string().contains("acquire lock") => {
                 wait_for_lock(path, &mut waited, options.lock_timeout)?;
+                // The holder of the lock may have changed the directory.
+                check_links(path)?;
             }
             ::sled::Error::Io(error) if is_disk_full(&error) => {
                 let reason = disk_full_reason(path, &error.to_string());
@@ -307,6 +311,7 @@ fn create_temporary_copy(
     let mut waited = Duration::ZERO;
     // The file is opened for each attempt, because a defragmentation replaces it.
     let locked = loop {
+        check_links(path)?;
         let file = File::open(&database).map_err(|error| file_error("open", &database, error))?;
         if file.try_lock_exclusive().is_ok() {
             break file;
@@ -335,27 +340,22 @@ fn create_temporary_copy(
             .prefix("leasehold-copy-")
             .tempdir_in(parent)?;
         on_create(copy.path());
+        check_regular(&database, &locked.metadata()?)?;
         // On Windows, a locked file can be read only through the handle that has the lock.
-        io::copy(&mut &locked, &mut File::create(copy.path().join("db"))?)?;
-        copy_files_except(&database, path, copy.path())?;
+        io::copy(&mut &locked, &mut File::create_new(copy.path().join("db"))?)?;
+        copy_files_except_db(path, copy.path())?;
         Ok(copy)
     };
     create().map_err(|error| file_error("copy the store to", parent, error))
 }
 
-fn copy_files_except(skipped: &Path, from: &Path, to: &Path) -> io::Result<()> {
-    for file in fs::read_dir(from)? {
-        let file = file?;
-        if file.path() == skipped {
-            continue;
-        }
-        let target = to.join(file.file_name());
-        if file.file_type()?.is_dir() {
-            fs::create_dir(&target)?;
-            copy_files_except(skipped, &file.path(), &target)?;
-        } else {
+fn copy_files_except_db(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to.join(BLOBS))?;
+    for name in own_files(from)? {
+        if name != Path::new("db") {
+            let mut original = open_regular(&from.join(&name), File::options().read(true))?;
             // `fs::copy` would also copy the permissions. The originals may be read-only.
-            io::copy(&mut File::open(file.path())?, &mut File::create(target)?)?;
+            io::copy(&mut original, &mut File::create_new(to.join(name))?)?;
         }
     }
     Ok(())

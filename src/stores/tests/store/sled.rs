@@ -5,6 +5,8 @@ mod damaged_rows;
 mod directory;
 mod full_disk;
 mod history;
+#[cfg(unix)]
+mod links;
 mod restore;
 mod rows;
 

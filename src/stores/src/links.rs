@@ -1,0 +1,113 @@
+//! Checks of links. The owner of a directory can put any link there, which must not make a command of root read or change
+//! the file of another user.
+//!
+//! Owners are compared only on Unix.
+
+use std::fs::{self, File, Metadata, OpenOptions};
+use std::io::{self, ErrorKind};
+#[cfg(unix)]
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use crate::files::directory_of;
+
+/// Checks that a path is no symbolic link, or one that may be followed. A link of this user or of root may lead anywhere.
+/// A link of another user must lead to something that this other user owns. The rule applies to each further link too.
+///
+/// # Errors
+/// If a link breaks this rule, or can't be followed.
+pub fn check_symlink(path: &Path) -> io::Result<()> {
+    let Some(link) = fs::symlink_metadata(path).ok().filter(Metadata::is_symlink) else {
+        return Ok(());
+    };
+    // A loop of links is an error here, so the recursion ends.
+    let owns_target = match fs::metadata(path) {
+        Ok(target) => has_same_owner(&link, &target),
+        Err(error) if error.kind() == ErrorKind::NotFound => false,
+        Err(error) => return Err(error),
+    };
+    if !owns_target && !has_trusted_owner(&link) {
+        return Err(io::Error::other(
+            "it is a link.\nAnother user owns the link, but not its target. Remove the link, or give both\nthe same owner",
+        ));
+    }
+    let mut next = directory_of(path).to_owned();
+    for component in fs::read_link(path)?.components() {
+        next.push(component);
+        check_symlink(&next)?;
+    }
+    Ok(())
+}
+
+/// Opens a regular file without following a symbolic link. A hard link must belong to the owner of its directory.
+/// `options` must not truncate, because the file is checked when it is open.
+///
+/// # Errors
+/// If the file can't be opened, or is not such a file.
+pub fn open_regular(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::OpenOptionsExt;
+
+        use rustix::fs::OFlags;
+
+        // Without NONBLOCK, opening a named pipe would wait for its other end.
+        options.custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed());
+    }
+    let file = options.open(path)?;
+    check_regular(path, &file.metadata()?)?;
+    Ok(file)
+}
+
+/// Checks that `file`, which was found at `path`, is a regular file. If `path` is a link of either kind, the file must
+/// belong to the owner of the link's directory.
+pub(crate) fn check_regular(path: &Path, file: &Metadata) -> io::Result<()> {
+    if file.is_symlink() {
+        return Err(io::Error::other(
+            "it is a link.\nRemove it, or put the real file there. To keep a store on another disk, link\nits whole directory",
+        ));
+    }
+    if !file.is_file() {
+        return Err(io::Error::other(
+            "it is no file.\nRemove it, or put the real file there",
+        ));
+    }
+    let is_link = has_several_names(file) || path.is_symlink();
+    if is_link && !has_same_owner(file, &fs::metadata(directory_of(path))?) {
+        return Err(io::Error::other(
+            "it is a link.\nThe linked file does not belong to the owner of this directory. Remove the\nlink, or give both the same owner",
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(unix)]
+fn has_same_owner(first: &Metadata, second: &Metadata) -> bool {
+    first.uid() == second.uid()
+}
+
+/// Whether a file belongs to root or to the user of this process.
+#[cfg(unix)]
+fn has_trusted_owner(file: &Metadata) -> bool {
+    file.uid() == 0 || file.uid() == rustix::process::geteuid().as_raw()
+}
+
+#[cfg(unix)]
+fn has_several_names(file: &Metadata) -> bool {
+    file.nlink() > 1
+}
+
+#[cfg(not(unix))]
+fn has_same_owner(_first: &Metadata, _second: &Metadata) -> bool {
+    true
+}
+
+#[cfg(not(unix))]
+fn has_trusted_owner(_file: &Metadata) -> bool {
+    true
+}
+
+#[cfg(not(unix))]
+fn has_several_names(_file: &Metadata) -> bool {
+    false
+}

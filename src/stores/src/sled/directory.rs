@@ -1,0 +1,63 @@
+//! The files in a store's directory, and the check that none of them leads elsewhere.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use leasehold_metastorage::store::StoreError;
+
+use crate::links::{check_regular, check_symlink};
+use crate::sled::error::file_error;
+
+/// The directory in which sled keeps very large pages.
+pub(crate) const BLOBS: &str = "blobs";
+
+/// Whether sled or the store uses this name in a store's directory.
+pub(crate) fn is_own_name(name: &str) -> bool {
+    name.starts_with("leasehold.")
+        || name.starts_with("snap.")
+        || ["db", "conf", BLOBS].contains(&name)
+}
+
+/// The files that sled or the store may open, relative to the directory. A link counts as a file.
+pub(crate) fn own_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
+        if is_directory && name == BLOBS {
+            for blob in fs::read_dir(entry.path())? {
+                files.push(Path::new(BLOBS).join(blob?.file_name()));
+            }
+        } else if !is_directory && is_own_name(&name.to_string_lossy()) {
+            files.push(name.into());
+        }
+    }
+    Ok(files)
+}
+
+/// Checks the links to and in a store's directory, which need not exist. sled follows every link, so this must be called
+/// before sled opens the directory.
+pub(crate) fn check_links(directory: &Path) -> Result<(), StoreError> {
+    check_symlink(directory).map_err(|error| file_error("use", directory, error))?;
+    let names = match own_files(directory) {
+        Err(_) if !directory.exists() => return Ok(()),
+        names => names.map_err(|error| file_error("read", directory, error))?,
+    };
+    for name in names {
+        let path = directory.join(&name);
+        // Only `db` is large enough to be kept on another disk.
+        let file = if name == Path::new("db") {
+            check_symlink(&path).and_then(|()| fs::metadata(&path))
+        } else {
+            fs::symlink_metadata(&path)
+        };
+        match file.and_then(|file| check_regular(&path, &file)) {
+            // A process that has the store open removes files at any time.
+            Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => {}
+            result => result.map_err(|error| file_error("use", &path, error))?,
+        }
+    }
+    Ok(())
+}
