@@ -19,7 +19,8 @@ use leasehold_metadata::start::{Confirmation, RestorePlan};
 use leasehold_metastorage::store::{Entry, Revision};
 use leasehold_stores::backup::{BackupReadError, BackupReader, BackupSummary, WriteError, export};
 use leasehold_stores::files::{
-    AtomicFile, NewDirectories, Readers, give_to_owner_of_parent, sync_directory,
+    AtomicFile, NewDirectories, Readers, create_private_directory, give_to_owner_of_parent,
+    sync_directory,
 };
 use leasehold_stores::sled::{RestoreError, SledOptions, SledStore};
 use serde_json::{Value, json};
@@ -429,10 +430,7 @@ impl NewDataDirectory {
             let why = format!("the directory contains `{entry}`{hint}");
             return Err(CommandError::with_context(name, why));
         }
-        let temporary = tempfile::Builder::new()
-            .prefix(TEMP_PREFIX)
-            .tempdir_in(data)
-            .context(name)?;
+        let temporary = create_private_directory(data, TEMP_PREFIX).context(name)?;
         let is_new = !created.existed_before();
         live::remove_on_signal(temporary.path(), is_new.then_some(data))?;
         Ok(Self {

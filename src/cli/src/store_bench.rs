@@ -12,6 +12,7 @@ use leasehold_format::model::workload::RENEWAL_INTERVAL_MS;
 use leasehold_metadata::records::renewals::{QuietRenewals, RenewalError, make_batch};
 use leasehold_metastorage::store::{Metastorage, Op, Range, StoreError, Transaction};
 use leasehold_stores::etcd_options::EtcdOptions;
+use leasehold_stores::files::create_private_directory;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -142,7 +143,7 @@ impl StoreBench {
         stop: &OnceLock<EndSignal>,
     ) -> Result<Result<Cost, RenewalError>, CommandError> {
         let parent = self.dir.as_deref().unwrap_or(Path::new("."));
-        let directory = tempfile::TempDir::with_prefix_in("leasehold-bench-", parent);
+        let directory = create_private_directory(parent, "leasehold-bench-");
         let directory = directory.map_err(|error| {
             let parent = parent.display();
             let why = error.kind();

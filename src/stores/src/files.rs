@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 
 /// Maximum number of symbolic links that are followed from one path.
 const MAX_LINKS: usize = 40;
@@ -117,6 +117,17 @@ pub fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {
         )));
     }
     Ok(bytes)
+}
+
+/// Creates a temporary directory in `parent`. On Unix, only its owner can enter it.
+///
+/// # Errors
+/// If it can't be created.
+pub fn create_private_directory(parent: &Path, prefix: &str) -> io::Result<TempDir> {
+    let mut builder = tempfile::Builder::new();
+    #[cfg(unix)]
+    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    builder.prefix(prefix).tempdir_in(parent)
 }
 
 /// Creates a file that never has a more permissive mode than `model`. Fails if the name exists, even as a link.

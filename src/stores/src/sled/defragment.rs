@@ -10,7 +10,7 @@ use std::{fs, io};
 use leasehold_metastorage::store::StoreError;
 use tracing::{info, warn};
 
-use crate::files::copy_access;
+use crate::files::{copy_access, create_with_mode_of};
 use crate::sled::chunks::CHUNK_PREFIX;
 use crate::sled::database::Database;
 use crate::sled::durability::sync_directory;
@@ -92,6 +92,8 @@ fn copy_rows(database: &Database, directory: &Path) -> Result<(), SledError> {
     fs::create_dir(directory)?;
     // The store's user must be able to remove the directory after a crash.
     let _ = copy_access(&database.path, directory);
+    // sled would create a file that all users can open.
+    create_with_mode_of(&database.path.join("db"), &directory.join("db"))?;
     let copy = GuardedDb::open(&sled_config(directory, CLEANUP_INTERVAL))?;
     copy_access(&database.path.join("db"), &directory.join("db"))?;
     // A chunk is inserted after the spacers that follow it.

@@ -11,7 +11,7 @@ use fs2::FileExt;
 use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tempfile::TempDir;
 
-use crate::files::NewDirectories;
+use crate::files::{NewDirectories, create_private_directory};
 use crate::links::{check_regular, open_regular};
 use crate::sled::database::Database;
 use crate::sled::defragment::{defragment_if_due, files_in, is_snapshot};
@@ -74,9 +74,7 @@ fn open_files(path: &Path, options: SledOptions, exists: bool) -> Result<Databas
 /// Creates a database in a temporary directory.
 pub(crate) fn create_temporary() -> Result<Database, StoreError> {
     let parent = std::env::temp_dir();
-    let directory = tempfile::Builder::new()
-        .prefix("leasehold-")
-        .tempdir_in(&parent)
+    let directory = create_private_directory(&parent, "leasehold-")
         .map_err(|error| file_error("create a directory in", &parent, error))?;
     let mut database = open(directory.path(), SledOptions::create_if_missing())?;
     database.temporary_directory = Some(directory);
@@ -336,9 +334,7 @@ fn create_temporary_copy(
         )));
     };
     let create = || {
-        let copy = tempfile::Builder::new()
-            .prefix("leasehold-copy-")
-            .tempdir_in(parent)?;
+        let copy = create_private_directory(parent, "leasehold-copy-")?;
         on_create(copy.path());
         check_regular(&database, &locked.metadata()?)?;
         // On Windows, a locked file can be read only through the handle that has the lock.

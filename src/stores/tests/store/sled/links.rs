@@ -129,3 +129,13 @@ fn link_of_another_user_must_lead_to_a_store_of_that_user() {
     give_away(&fixture.store);
     assert_opens(&ours);
 }
+
+#[test]
+fn temporary_copy_is_private_and_has_only_the_files_of_the_store() {
+    let fixture = Fixture::new();
+    symlink(&fixture.outside, fixture.store.join("note")).unwrap();
+    let assert_private = |path: &Path| assert_eq!(path.metadata().unwrap().mode() & 0o077, 0);
+    let copy = SledStore::open_to_read(&fixture.store, options(), assert_private).unwrap();
+    assert!(!copy.path().join("note").exists());
+    assert_private(SledStore::create_temporary().unwrap().path());
+}
