@@ -100,6 +100,26 @@ fn directory_is_synced_after_a_file_gets_its_name() {
 }
 
 #[test]
+#[ignore = "needs strace"]
+fn marker_and_redo_file_are_synced_after_a_failed_write() {
+    let folder = tempfile::tempdir().unwrap();
+    let script = r#"run --tables 1 --for 5s
+        strace -f -y -o calls -e trace=/rename,fsync,fdatasync -e inject=fdatasync:error=EIO \
+          "$0" run --data data --listen 127.0.0.1:0 --speed max --for 5s"#;
+    failure(&shell(folder.path(), script), 1);
+    let calls = fs::read_to_string(folder.path().join("calls")).unwrap();
+    let (_, after_rename) = calls.split_once("leasehold.store.suspect").unwrap();
+    for file in ["/leasehold.redo>", "/store>"] {
+        let is_sync = |call: &str| call.contains("fsync(") && call.contains(file);
+        assert!(after_rename.lines().any(is_sync), "{calls}");
+    }
+    failure(
+        &shell(folder.path(), r#"run --for 5s; "$0" verify --data data"#),
+        0,
+    );
+}
+
+#[test]
 fn new_store_belongs_to_the_owner_of_its_data_directory() {
     let folder = tempfile::tempdir().unwrap();
     // Only root can give a directory away.

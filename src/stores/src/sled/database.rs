@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use crate::sled::chunks;
 use crate::sled::commit::Commit;
 use crate::sled::commit_log::CommitLog;
-use crate::sled::durability::{DurableRevision, RedoFile, StoreMarker};
+use crate::sled::durability::{DurableRevision, RedoFile, StoreMarker, sync_directory};
 use crate::sled::error::{Health, file_error, read_error};
 use crate::sled::guarded::{GuardedDb, SledError};
 use crate::sled::latest::LatestVersions;
@@ -602,8 +602,11 @@ impl Database {
     }
 
     fn record_write_error(&self, error: SledError) -> StoreError {
-        // If the marker can't be renamed, the next start misses a partial write.
+        // The next start needs the marker and the redo file to repair a partial write, also after a crash of the machine.
+        // The disk has just failed, so each step is tried even if the previous step fails.
         let _ = self.marker.set_suspect(true);
+        let _ = self.redo_file.sync();
+        let _ = sync_directory(&self.path);
         self.health.record_error(error)
     }
 
@@ -621,6 +624,8 @@ impl Database {
         let synced = self.file.sync_all();
         synced.map_err(|error| file_error("sync", &self.path, error))?;
         self.marker.set_suspect(false)?;
+        // Otherwise a crash could bring back the marker, and the redo file would be applied over later writes.
+        sync_directory(&self.path)?;
         Ok(position)
     }
 

@@ -74,7 +74,7 @@ pub(crate) fn share_access_of_db(path: &Path) {
 const REDO_FILE: &str = "leasehold.redo";
 
 /// A copy of deferred or logged writes, while sled takes them. If that fails, sled may keep a part of them. They also remove
-/// rows, so the next start can only complete them. A crash needs no copy, so the file is not synced.
+/// rows, so the next start can only complete them. A crash needs no copy, so the file is synced only after a failure.
 #[derive(Debug)]
 pub(crate) struct RedoFile(PathBuf);
 
@@ -92,6 +92,12 @@ impl RedoFile {
             .inspect_err(|_| drop(self.remove()))?;
         share_access_of_db(&self.0);
         Ok(())
+    }
+
+    /// Makes the content of the file durable. Fails if there is no such file.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        // Windows syncs only a file that is open for writing.
+        open_regular(&self.0, File::options().write(true))?.sync_all()
     }
 
     /// Returns `None` if there is no such file.
