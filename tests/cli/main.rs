@@ -35,6 +35,8 @@ mod ignite_forecast;
 #[cfg(unix)]
 mod ignite_server;
 mod import;
+#[cfg(unix)]
+mod instance_file;
 mod leases_flag;
 #[cfg(target_os = "linux")]
 mod machine;

@@ -240,6 +240,8 @@ fn query_of_a_locked_directory_asks_its_instance() {
 
     let mut server = serve_simulation(120);
     let instance = Instance {
+        id: crate::support::server::TestServer::INSTANCE_ID.to_owned(),
+        directory: leasehold_stores::files::file_id(data).unwrap(),
         pid: 4711,
         url: server.url.clone(),
         token_file: None,

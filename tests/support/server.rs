@@ -53,10 +53,14 @@ pub fn serve_simulation(seconds: u64) -> TestServer {
 }
 
 impl TestServer {
+    /// The id for an instance file that leads to a server of [`start`](Self::start).
+    pub const INSTANCE_ID: &str = "test";
+
     /// Starts a server without commands and token.
     pub fn start(view: View) -> Self {
         let access = Access {
             local_only: true,
+            instance_id: Some(Self::INSTANCE_ID.to_owned()),
             ..Access::default()
         };
         Self::start_with(view, None, access)

@@ -82,7 +82,7 @@ impl DriverArgs {
             check_new_cluster(&given, Surroundings::REAL)
         })?;
         context.access.allow_nodes = true;
-        let _instance_file = self.service.write_instance_file(&context.url)?;
+        let _instance_file = self.service.write_instance_file(&mut context)?;
         let is_shared = context.store.is_shared;
         if is_in_memory {
             let request = InitRequest {

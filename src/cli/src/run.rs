@@ -169,7 +169,7 @@ impl Run {
                  which you can raise with --store-faults latency=TIME",
             );
         }
-        let _instance_file = self.service.write_instance_file(&context.url)?;
+        let _instance_file = self.service.write_instance_file(&mut context)?;
         if recovered.resumed {
             print_message("continuing from the stored state of the cluster");
         }

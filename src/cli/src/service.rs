@@ -18,11 +18,13 @@ use leasehold_daemon::server::{Service, serve};
 use leasehold_daemon::state_machine::{Recovered, StateMachine};
 use leasehold_daemon::store_client::OpenStore;
 use leasehold_daemon::view::{Status, View};
+use leasehold_embed::random_seed;
 use leasehold_metadata::config::Surroundings;
 use leasehold_metadata::start::{Start, StartError};
 use leasehold_metastorage::faulty::StoreFaults;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_sim_runtime::parse_operation;
+use leasehold_stores::files::file_id;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
@@ -146,21 +148,25 @@ impl ServiceArgs {
         ))
     }
 
-    /// Writes the instance file, by which other commands find this process, into the data directory.
+    /// Writes the instance file, by which other commands find this process, into the data directory. Call it before the
+    /// server starts.
     pub(crate) fn write_instance_file(
         &self,
-        url: &str,
+        context: &mut ServiceContext,
     ) -> Result<Option<InstanceFile>, CommandError> {
         let Some(data) = self.directory() else {
             return Ok(None);
         };
         let instance = Instance {
+            id: format!("{:016x}", random_seed()),
+            directory: file_id(data).context(data.display())?,
             pid: std::process::id(),
-            url: url.to_owned(),
+            url: context.url.clone(),
             token_file: self.access.token_file(),
             tls: self.access.tls_files()?,
         };
         instance.write(data).context(data.display())?;
+        context.access.instance_id = Some(instance.id);
         Ok(Some(InstanceFile(data.to_owned())))
     }
 }

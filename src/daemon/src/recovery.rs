@@ -1,9 +1,10 @@
 //! Start of the daemon: opens the store, and writes the instance file.
 
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
 use leasehold_embed::tls::{Tls, TlsFiles};
 use leasehold_metastorage::memory::MemoryStore;
@@ -11,9 +12,8 @@ use leasehold_metastorage::store::StoreError;
 #[cfg(feature = "etcd")]
 use leasehold_stores::etcd::EtcdStore;
 use leasehold_stores::etcd_options::EtcdOptions;
-use leasehold_stores::files::{
-    NewDirectories, give_to_owner_of_parent, read_small_file, write_atomically,
-};
+use leasehold_stores::files::{NewDirectories, file_id, give_to_owner_of_parent};
+use leasehold_stores::links::{may_read_for, open_regular};
 use leasehold_stores::sled::{SledOptions, SledStore};
 use serde::{Deserialize, Serialize};
 
@@ -178,7 +178,10 @@ fn in_use_message(data: &Path, reason: String) -> String {
 }
 
 /// Name of the instance file in a data directory.
-const INSTANCE_FILE: &str = "instance.json";
+pub const INSTANCE_FILE: &str = "instance.json";
+
+/// Maximum number of bytes that are read of an instance file.
+const MAX_INSTANCE_BYTES: u64 = 1 << 20;
 
 /// Path of the store in a data directory.
 pub fn store_path(data: &Path) -> PathBuf {
@@ -189,6 +192,11 @@ pub fn store_path(data: &Path) -> PathBuf {
 /// killed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Instance {
+    /// A random number that the process has drawn at its start. Commands send it with each request, so that another process
+    /// at the same URL refuses them.
+    pub id: String,
+    /// The [`file_id`] of the data directory. It reveals an instance file that was copied from another directory.
+    pub directory: String,
     /// Process id.
     pub pid: u32,
     /// URL of its server, such as `http://127.0.0.1:7117`.
@@ -202,19 +210,27 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// Reads the instance file, if there is a valid one.
+    /// Reads the instance file, if there is a valid one that was written for this directory. Its process may have ended.
     pub fn read(data: &Path) -> Option<Self> {
-        let text = read_small_file(&data.join(INSTANCE_FILE)).ok()?;
-        serde_json::from_slice(&text).ok()
+        let file = open_regular(&data.join(INSTANCE_FILE), File::options().read(true)).ok()?;
+        let source = file.metadata().ok()?;
+        let text = BufReader::new(file.take(MAX_INSTANCE_BYTES));
+        let mut instance: Self = serde_json::from_reader(text).ok()?;
+        // The owner of the file chooses the URL too, and must not be sent a secret of another user.
+        instance
+            .token_file
+            .take_if(|path| !may_read_for(&source, path));
+        (instance.directory == file_id(data).ok()?).then_some(instance)
     }
 
-    /// Writes the instance file atomically.
+    /// Writes the instance file. Until it is complete, [`read`](Self::read) finds none.
     pub fn write(&self, data: &Path) -> io::Result<()> {
         let mut text = serde_json::to_vec(self)?;
         text.push(b'\n');
         // A killed process of another user may have left its file, whose owner must not be kept.
         Self::remove(data);
-        write_atomically(&data.join(INSTANCE_FILE), &text)
+        let mut file = File::create_new(data.join(INSTANCE_FILE))?;
+        file.write_all(&text).inspect_err(|_| Self::remove(data))
     }
 
     /// Deletes the instance file.

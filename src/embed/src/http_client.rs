@@ -26,6 +26,9 @@ use crate::BoxFuture;
 use crate::bearer::BearerTokens;
 use crate::tls::{Connector, Tls};
 
+/// The request header with the id of the only process that may answer.
+pub const INSTANCE_HEADER: &str = "leasehold-instance";
+
 /// Time-out for a TCP connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -196,6 +199,8 @@ pub struct HttpClient {
     token: Option<BearerTokens>,
     /// The header for basic authentication. `Debug` hides it.
     basic: Option<HeaderValue>,
+    /// The value of [`INSTANCE_HEADER`].
+    instance_id: Option<String>,
     timeout: Duration,
 }
 
@@ -213,6 +218,7 @@ impl HttpClient {
             tls: tls.clone(),
             token: token.cloned(),
             basic: None,
+            instance_id: None,
             timeout,
         }
     }
@@ -325,11 +331,14 @@ impl HttpClient {
         body: Bytes,
     ) -> Result<Response<Incoming>, HttpError> {
         let tokens = self.token.as_ref().map(BearerTokens::current);
-        let request = match (tokens.as_deref().and_then(<[_]>::first), &self.basic) {
+        let mut request = match (tokens.as_deref().and_then(<[_]>::first), &self.basic) {
             (Some(token), _) => request.header(AUTHORIZATION, format!("Bearer {}", token.secret)),
             (None, Some(basic)) => request.header(AUTHORIZATION, basic),
             (None, None) => request,
         };
+        if let Some(id) = &self.instance_id {
+            request = request.header(INSTANCE_HEADER, id);
+        }
         let request = request.body(Full::new(body));
         let request = request.map_err(|error| HttpError::unreachable(&error))?;
         let response = async {
@@ -394,6 +403,11 @@ impl BlockingHttpClient {
             runtime: Arc::new(runtime.enable_all().build()?),
             client: HttpClient::new(token, tls, timeout),
         })
+    }
+
+    /// Addresses all further requests to the process with this id. Any other process of leasehold refuses them.
+    pub fn set_instance_id(&mut self, id: &str) {
+        self.client.instance_id = Some(id.to_owned());
     }
 
     /// This client with another time-out for the head of a response.

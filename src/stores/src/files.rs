@@ -119,6 +119,23 @@ pub fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// A text that is the same for all paths to a file or a directory, but differs for a copy.
+///
+/// # Errors
+/// If the path leads nowhere.
+pub fn file_id(path: &Path) -> io::Result<String> {
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::MetadataExt;
+
+        fs::metadata(path).map(|file| format!("{}:{}", file.dev(), file.ino()))
+    }
+    #[cfg(not(unix))]
+    {
+        fs::canonicalize(path).map(|path| path.display().to_string())
+    }
+}
+
 /// Creates a temporary directory in `parent`. On Unix, only its owner can enter it.
 ///
 /// # Errors

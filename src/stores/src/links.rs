@@ -81,6 +81,35 @@ pub(crate) fn check_regular(path: &Path, file: &Metadata) -> io::Result<()> {
     Ok(())
 }
 
+/// Whether a path that is written in the file `source` may be read. Such a path works like a link. So if another user than
+/// root owns `source`, the modes must show that this user could read the target too.
+#[cfg(unix)]
+pub fn may_read_for(source: &Metadata, path: &Path) -> bool {
+    const READ: u32 = 0o4;
+    const SEARCH: u32 = 0o1;
+
+    let permits = |path: &Path, right: u32| {
+        fs::metadata(path).is_ok_and(|file| {
+            let shift = if file.gid() == source.gid() { 3 } else { 0 };
+            has_same_owner(source, &file) || file.mode() & (right << shift) != 0
+        })
+    };
+    has_trusted_owner(source)
+        || fs::canonicalize(path).is_ok_and(|path| {
+            permits(&path, READ)
+                && path
+                    .ancestors()
+                    .skip(1)
+                    .all(|parent| permits(parent, SEARCH))
+        })
+}
+
+/// Returns true, because owners are compared only on Unix.
+#[cfg(not(unix))]
+pub fn may_read_for(_source: &Metadata, _path: &Path) -> bool {
+    true
+}
+
 #[cfg(unix)]
 fn has_same_owner(first: &Metadata, second: &Metadata) -> bool {
     first.uid() == second.uid()

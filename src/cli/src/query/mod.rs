@@ -34,7 +34,7 @@ use leasehold_metadata::catalog::command::AdminError;
 use leasehold_metadata::records::ReadError;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metastorage::store::{Metastorage, Reason, StoreError};
-use leasehold_stores::sled::{SledOptions, SledStore, disk_size};
+use leasehold_stores::sled::{SledOptions, SledStore, disk_size, is_in_use};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -201,7 +201,7 @@ pub(crate) fn open_data(data: &Path) -> Result<Source, CommandError> {
     // The instance may have ended in the meantime. It releases the lock last.
     match open_directory(data, LOCK_TIMEOUT) {
         Err(OpenStoreError::InUse(data, instance)) => Err(CommandError::Failed(format!(
-            "{} is in use by process {}, which does not answer at {}: {why}",
+            "{} is in use by process {}, which does not answer\nat {}:\n{why}",
             data.display(),
             instance.pid,
             instance.url
@@ -240,15 +240,19 @@ impl InstanceArgs {
         let not_running = |why: &str| {
             let data = self.data.display();
             CommandError::Failed(format!(
-                "no instance runs on {data}{why}: start one with `leasehold run --data {data}`, \
+                "no instance runs on {data}{why}.\nStart one with `leasehold run --data {data}`,\n\
                  or set the URL of another with --url"
             ))
         };
         let instance = read_instance_file(&self.data)?;
         let instance = instance.ok_or_else(|| not_running(""))?;
+        // A killed process leaves its file behind. The program that has its address now must not get the token.
+        if !is_in_use(&store_path(&self.data))? {
+            return Err(not_running(""));
+        }
         Client::connect(&instance).map_err(|why| {
             not_running(&format!(
-                " (process {} does not answer at {}: {why})",
+                ".\nProcess {} does not answer at {}:\n{why}",
                 instance.pid, instance.url
             ))
         })
@@ -468,7 +472,8 @@ impl Client {
         let tls = tls.transpose().map_err(|error| error.to_string())?;
         let tls = tls.unwrap_or_default().for_own_server();
         let client = Self::new(&instance.url, instance.token_file.as_deref(), &tls);
-        let client = client.map_err(CommandError::message)?;
+        let mut client = client.map_err(CommandError::message)?;
+        client.http.set_instance_id(&instance.id);
         let health = client.http.with_timeout(HEALTH_TIMEOUT);
         match health.get(&client.server, "/healthz") {
             Ok(_)

@@ -18,6 +18,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use leasehold_embed::bearer::{BearerToken, BearerTokens};
 use leasehold_embed::clock::wall_clock;
+use leasehold_embed::http_client::INSTANCE_HEADER;
 use leasehold_embed::sockets::CONNECT_PATH;
 use leasehold_embed::tls::{ClientCertificate, Tls};
 use subtle::ConstantTimeEq;
@@ -47,6 +48,8 @@ pub struct Access {
     pub allow_nodes: bool,
     /// The server listens on a loopback address only.
     pub local_only: bool,
+    /// The id in the instance file of this process. A request that names another id is refused.
+    pub instance_id: Option<String>,
 }
 
 /// Time between two checks of the credentials of a connection that stays open.
@@ -194,6 +197,14 @@ impl Access {
         role: AccessRole,
         required: AccessRole,
     ) -> Result<(), ApiError> {
+        if let Some(requested) = headers.get(INSTANCE_HEADER)
+            && self.instance_id.as_ref().is_none_or(|id| requested != id)
+        {
+            return Err(ApiError::new(
+                StatusCode::MISDIRECTED_REQUEST,
+                "another process has taken over the address of this directory's instance",
+            ));
+        }
         let forbidden = |detail: &str| Err(ApiError::new(StatusCode::FORBIDDEN, detail));
         if self.local_only && !headers.get(HOST).is_none_or(is_local) {
             return forbidden("the host must be localhost or an IP address");

@@ -61,3 +61,17 @@ pub(crate) fn check_links(directory: &Path) -> Result<(), StoreError> {
     }
     Ok(())
 }
+
+/// Whether a process has the store in this directory open, or is copying it.
+///
+/// # Errors
+/// If the store's files can't be read, or a link in it is refused.
+pub fn is_in_use(directory: &Path) -> Result<bool, StoreError> {
+    check_links(directory)?;
+    let path = directory.join("db");
+    match fs::File::open(&path) {
+        Ok(file) => Ok(fs2::FileExt::try_lock_shared(&file).is_err()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(file_error("open", &path, error)),
+    }
+}
