@@ -45,6 +45,8 @@ mod manual;
 mod nodes;
 mod operations_guide;
 mod outages;
+#[cfg(unix)]
+mod output_files;
 #[cfg(target_os = "linux")]
 mod overload;
 mod plan;

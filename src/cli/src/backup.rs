@@ -25,11 +25,13 @@ use leasehold_stores::files::{
 use leasehold_stores::sled::{RestoreError, SledOptions, SledStore};
 use serde_json::{Value, json};
 
+use crate::args::files::NamedFiles;
 use crate::args::store::EtcdSource;
 use crate::generation::{GenerationArgs, ask_drivers_stopped};
 use crate::input::Input;
 use crate::live;
-use crate::output::{self, CommandError, Context, already_exists, count, counted, print_message};
+use crate::output::{self, CommandError, Context, count, counted, print_message};
+use crate::output_file::{self, already_exists};
 use crate::query::{Source, SourceArgs, TEMP_PREFIX};
 
 /// A node without a cluster id joins the first cluster that answers.
@@ -62,7 +64,7 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
-    pub(crate) fn run(self) -> Result<(), CommandError> {
+    pub(crate) fn run(self, files: &NamedFiles) -> Result<(), CommandError> {
         let to_stdout = self.file == Path::new("-");
         if to_stdout && (self.json || io::stdout().is_terminal()) {
             let why = if self.json {
@@ -75,7 +77,8 @@ impl Backup {
         let mut target = if to_stdout {
             BackupOutput::Stdout(io::stdout())
         } else {
-            BackupOutput::create(&self.file, self.force)?
+            output_file::check(&self.file, self.force, &files.except(&["file"]))?;
+            BackupOutput::create(&self.file)?
         };
         let name = self.file.display().to_string();
         let contents = copy(&self.source.open()?, &mut target, &name)?;
@@ -170,18 +173,11 @@ enum BackupOutput {
 }
 
 impl BackupOutput {
-    fn create(file: &Path, force: bool) -> Result<Self, CommandError> {
+    fn create(file: &Path) -> Result<Self, CommandError> {
         let name = &file.display();
-        match std::fs::metadata(file) {
-            Ok(existing) if existing.is_dir() => {
-                return Err(CommandError::with_context(name, "this is a directory"));
-            }
-            Ok(existing) if !existing.is_file() => {
-                let opened = OpenOptions::new().write(true).open(file);
-                return opened.map(Self::Device).context(name);
-            }
-            Ok(_) if !force => return Err(already_exists(file)),
-            _ => {}
+        if file.exists() && !file.is_file() {
+            let opened = OpenOptions::new().write(true).open(file);
+            return opened.map(Self::Device).context(name);
         }
         let temporary = AtomicFile::create(file, Readers::Owner).context(name)?;
         live::remove_on_signal(temporary.temporary_path(), None)?;
@@ -418,6 +414,7 @@ pub(crate) struct NewDataDirectory {
 impl NewDataDirectory {
     pub(crate) fn prepare(data: &Path) -> Result<Self, CommandError> {
         let name = &data.display();
+        output_file::check_outside_store(data)?;
         let created = NewDirectories::create(data).context(name)?;
         if let Some(entry) = fs::read_dir(data).context(name)?.next() {
             let entry = entry.context(name)?.file_name();

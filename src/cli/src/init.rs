@@ -17,6 +17,7 @@ use crate::args::given::Given;
 use crate::generation::{GenerationArgs, ask_drivers_stopped};
 use crate::live;
 use crate::output::{self, CommandError, counted};
+use crate::output_file;
 use crate::query::SourceArgs;
 use crate::service::{check_new_cluster, check_real_settings};
 
@@ -125,6 +126,9 @@ fn initialize_store(kind: &StoreKind, request: &InitRequest) -> Result<Initializ
         StoreKind::Sled(data) if is_missing(&store_path(data)) => Some(data.as_path()),
         _ => None,
     };
+    if let Some(data) = new_data {
+        output_file::check_outside_store(data)?;
+    }
     let _directories = new_data.map(recovery::create_directory).transpose()?;
     let remove_new_store = || {
         if let Some(data) = new_data {

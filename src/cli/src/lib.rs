@@ -28,6 +28,7 @@ mod live;
 mod node;
 mod outage_table;
 mod output;
+mod output_file;
 mod output_queue;
 mod page;
 mod plan;

@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -10,7 +9,6 @@ use clap::ValueEnum;
 use indicatif::ProgressBar;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
 pub(crate) use leasehold_metadata::counted::{count, counted};
-pub(crate) use leasehold_stores::files::write_atomically;
 pub(crate) use leasehold_text::numbers::{against_naive, bytes, decimal, factor};
 use leasehold_text::table::{Column, write_columns};
 pub(crate) use leasehold_text::time::{relative_time, short_duration, utc, utc_seconds};
@@ -240,45 +238,6 @@ pub(crate) fn write_json_array<T: Serialize>(
         serde_json::to_writer(&mut *out, &element)?;
     }
     write!(out, "\n]")
-}
-
-/// Writes a file atomically. Replaces an existing one only with `force`.
-pub(crate) fn write_file(path: &Path, bytes: &[u8], force: bool) -> Result<(), CommandError> {
-    if !force && std::fs::metadata(path).is_ok_and(|existing| existing.is_file()) {
-        return Err(already_exists(path));
-    }
-    write_atomically(path, bytes).context(path.display())
-}
-
-/// Checks that the page of `--html` can be written, before the work that fills it.
-pub(crate) fn check_page_path(file: &Path, force: bool) -> Result<(), CommandError> {
-    if file == Path::new("-") {
-        return Err(CommandError::Usage(
-            "--html can't write to standard output, which has the report: name a file".to_owned(),
-        ));
-    }
-    if file.is_file() && !force {
-        return Err(already_exists(file));
-    }
-    let folder = file
-        .parent()
-        .filter(|folder| !folder.as_os_str().is_empty());
-    let names_folder = file.is_dir() || file.to_string_lossy().ends_with(std::path::is_separator);
-    if names_folder || folder.is_some_and(|folder| !folder.is_dir()) {
-        return Err(CommandError::with_context(
-            file.display(),
-            "can't write the page there: name a file in a directory that exists",
-        ));
-    }
-    Ok(())
-}
-
-/// The error of a command that would replace a file without `--force`.
-pub(crate) fn already_exists(file: &Path) -> CommandError {
-    CommandError::with_context(
-        file.display(),
-        "the file exists already: choose another, or replace it with --force",
-    )
 }
 
 /// A table with a row for each `T`.

@@ -1,6 +1,7 @@
 //! [`main`]: parses the command line, and runs a command.
 
 use std::panic;
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -8,6 +9,7 @@ use leasehold_embed::clock::wall_clock;
 use leasehold_format::model::time::MICROS_PER_MILLI;
 use leasehold_stores::sled::is_catching_panic;
 
+use crate::args::files::NamedFiles;
 use crate::args::given::{Given, flag_names};
 use crate::backup::{Backup, Restore};
 use crate::check::Check;
@@ -95,11 +97,11 @@ impl Command {
             Self::Hot(command) => command.run(),
             Self::Nodes(command) => command.run(),
             Self::Verify(command) => command.run(),
-            Self::Backup(command) => command.run(),
+            Self::Backup(command) => command.run(&given.files),
             Self::Restore(command) => command.run(),
             Self::Import(command) => command.run(),
             Self::Decode(command) => command.run(),
-            Self::Encode(command) => command.run(),
+            Self::Encode(command) => command.run(&given.files),
             Self::Inspect(command) => command.run(),
             Self::Compare(command) => command.run(&given),
             Self::StoreBench(command) => command.run(),
@@ -177,9 +179,17 @@ fn parse_arguments() -> Result<(Arguments, Given), ExitCode> {
         .clone()
         .try_get_matches()
         .map_err(print_clap_error)?;
-    let given = Given::read(&mut program, &matches).map_err(CommandError::report)?;
+    let mut given = Given::read(&mut program, &matches).map_err(CommandError::report)?;
     let matches = program.try_get_matches().map_err(print_clap_error)?;
     let arguments = Arguments::from_arg_matches(&matches).map_err(print_clap_error)?;
+    if let Some((_, matches)) = matches.subcommand() {
+        let scenario = given
+            .scenario
+            .as_deref()
+            .map(Path::new)
+            .filter(|path| path.is_file());
+        given.files = NamedFiles::new(matches, scenario);
+    }
     Ok((arguments, given))
 }
 

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::build_info;
 use crate::input::{MAX_SCENARIO_BYTES, read_text};
 use crate::output::{self, CommandError, Context};
+use crate::output_file;
 
 /// List the built-in scenarios, or print one as a template
 #[derive(Debug, Args)]
@@ -183,11 +184,12 @@ impl Manual {
         let Some(directory) = &self.directory else {
             return output::print(&String::from_utf8_lossy(&page(program)?.1));
         };
+        output_file::check_outside_store(directory)?;
         let _created = NewDirectories::create(directory).context(directory.display())?;
         let commands: Vec<_> = program.get_subcommands().cloned().collect();
         for command in [program].into_iter().chain(commands) {
             let (name, page) = page(command)?;
-            output::write_atomically(&directory.join(name), &page).context(directory.display())?;
+            output_file::write(&directory.join(name), &page, true)?;
         }
         Ok(())
     }

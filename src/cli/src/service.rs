@@ -36,6 +36,7 @@ use crate::args::store::StoreArgs;
 use crate::continuation::Position;
 use crate::live::{self, LogArgs};
 use crate::output::{CommandError, Context, print_message};
+use crate::output_file;
 use crate::query::ensure_restored;
 use crate::repeated_warnings::RepeatedWarnings;
 use crate::signals::Signals;
@@ -94,6 +95,7 @@ impl ServiceArgs {
         let (runtime, signals) = live::start_runtime(2)?;
         let (listener, url) = runtime.block_on(self.access.listen(&access.tls))?;
         if let Some(data) = self.directory() {
+            output_file::check_outside_store(data)?;
             ensure_restored(data)?;
         }
         let store = recovery::open(&kind, speed)?;

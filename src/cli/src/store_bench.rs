@@ -22,6 +22,7 @@ use crate::output::{
     CommandError, Context, StatusLineGuard, Table, count, counted, decimal, print, print_json,
     print_message, warn,
 };
+use crate::output_file;
 use crate::signals::{EndSignal, Signals};
 
 /// Ends a fast measurement early. A store keeps all written data until it is compacted.
@@ -143,6 +144,7 @@ impl StoreBench {
         stop: &OnceLock<EndSignal>,
     ) -> Result<Result<Cost, RenewalError>, CommandError> {
         let parent = self.dir.as_deref().unwrap_or(Path::new("."));
+        output_file::check_outside_store(parent)?;
         let directory = create_private_directory(parent, "leasehold-bench-");
         let directory = directory.map_err(|error| {
             let parent = parent.display();

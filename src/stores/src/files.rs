@@ -288,23 +288,38 @@ impl Drop for NewDirectories {
     }
 }
 
-pub(crate) fn directory_of(path: &Path) -> &Path {
+/// The directory that contains a path. For a bare name it is `.`.
+pub fn directory_of(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     }
 }
 
+/// A path, its target if it is a symbolic link, the target of that, and so on. A loop of links is cut off.
+pub fn link_chain(path: &Path) -> impl Iterator<Item = PathBuf> {
+    let target_of = |link: &PathBuf| Some(directory_of(link).join(fs::read_link(link).ok()?));
+    std::iter::successors(Some(path.to_owned()), target_of).take(MAX_LINKS)
+}
+
 /// The file that a path leads to. Unlike with [`fs::canonicalize`], it need not exist.
 fn follow_links(path: &Path) -> io::Result<PathBuf> {
-    let mut path = path.to_owned();
-    for _ in 0..MAX_LINKS {
-        match fs::read_link(&path) {
-            Ok(target) => path = directory_of(&path).join(target),
-            Err(_) => return Ok(path),
-        }
+    link_chain(path)
+        .find(|path| !path.is_symlink())
+        .ok_or_else(|| io::Error::other("too many levels of symbolic links"))
+}
+
+/// Whether two paths lead to the same file, or would create the same file.
+pub fn is_same_file(first: &Path, second: &Path) -> bool {
+    if let (Ok(first), Ok(second)) = (file_id(first), file_id(second)) {
+        return first == second;
     }
-    Err(io::Error::other("too many levels of symbolic links"))
+    let place = |path| {
+        let target = follow_links(path).ok()?;
+        let directory = fs::canonicalize(directory_of(&target)).ok()?;
+        Some(directory.join(target.file_name()?))
+    };
+    place(first).is_some_and(|first| place(second) == Some(first))
 }
 
 #[cfg(test)]

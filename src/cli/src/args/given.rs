@@ -14,6 +14,7 @@ use leasehold_metadata::start::StartError;
 use leasehold_scenario::{FileError, OtherKey, ScenarioError, SettingsFile, Source};
 use toml::Value;
 
+use crate::args::files::NamedFiles;
 use crate::args::settings::{COMMANDS, affects, given_flags};
 use crate::input::{MAX_SCENARIO_BYTES, read_text};
 use crate::output::CommandError;
@@ -31,6 +32,8 @@ pub(crate) struct Given {
     pub source: Option<Source>,
     /// Names and values of the flags for settings.
     pub flags: Vec<(&'static str, String)>,
+    /// The files that the command uses.
+    pub files: NamedFiles,
 }
 
 impl Given {

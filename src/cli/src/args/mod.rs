@@ -1,6 +1,7 @@
 //! Flags that several commands share: settings, store, listening address, token and TLS, protocol versions.
 
 pub(crate) mod environment;
+pub(crate) mod files;
 pub(crate) mod given;
 pub(crate) mod ignite;
 pub(crate) mod leases;

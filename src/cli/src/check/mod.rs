@@ -41,7 +41,7 @@ use crate::check::report::{CampaignInfo, ViolationReport};
 use crate::check::stores::SimulatedStore;
 use crate::output::{self, CommandError, print_message, warn};
 use crate::signals::EndSignal;
-use crate::{live, scenarios};
+use crate::{live, output_file, scenarios};
 
 /// Check under simulated faults that no lease is lost or held twice
 ///
@@ -450,6 +450,12 @@ impl Check {
         let scenario = &basis.scenario;
         let drawn = scenario.for_seed(seed);
         if let Some(file) = &self.save {
+            // A scenario may replace the scenario from which it was drawn.
+            output_file::check(
+                file,
+                self.force,
+                &self.given.files.except(&["save", "scenario"]),
+            )?;
             report::save_scenario(&drawn, file, self.force)?;
         }
         let interrupt = Interrupt::on_signal()?;
@@ -492,11 +498,6 @@ impl Check {
         let Some(file) = &self.html else {
             return Ok(());
         };
-        if self.save == self.html {
-            return Err(CommandError::Usage(
-                "--html and --save name the same file: choose different names".to_owned(),
-            ));
-        }
         let first = scenario.for_seed(self.replay.unwrap_or(self.seeds(scenario).start));
         self.filter(&first)?;
         if self.from.is_some_and(|from| from >= run_duration(&first)) {
@@ -505,7 +506,7 @@ impl Check {
                 output::short_duration(run_duration(&first))
             )));
         }
-        output::check_page_path(file, self.force)
+        output_file::check(file, self.force, &self.given.files.except(&["html"]))
     }
 
     /// Runs a seed again, and writes its page if --html is given. For a violation that is the run which the report shows.
@@ -565,7 +566,7 @@ impl Check {
             chart: &chart,
             report,
         };
-        output::write_file(file, page.to_html().as_bytes(), self.force)?;
+        output_file::write(file, page.to_html().as_bytes(), self.force)?;
         print_message(&format!("wrote {}", file.display()));
         Ok(())
     }

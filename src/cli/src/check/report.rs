@@ -20,9 +20,10 @@ use crate::basis::{Basis, SIMULATED};
 use crate::build_info;
 use crate::check::{expectations, metrics, outages};
 use crate::output::{
-    self, CommandError, Context, Table, count, counted, decimal, misread_warning, paragraph,
+    CommandError, Context, Table, count, counted, decimal, misread_warning, paragraph,
     short_duration, wrapped_list, wrapped_text,
 };
+use crate::output_file;
 
 /// Name in messages of the scenario that has only the operations of `--do`.
 pub(crate) const UNNAMED: &str = "what-if";
@@ -639,7 +640,7 @@ pub(crate) fn save_scenario(
     force: bool,
 ) -> Result<(), CommandError> {
     let text = scenario.to_toml().context(file.display())?;
-    output::write_file(file, text.as_bytes(), force)
+    output_file::write(file, text.as_bytes(), force)
 }
 
 /// Writes the schedule of a violation as a scenario file in the current directory. Existing files
@@ -656,14 +657,12 @@ pub(crate) fn save_violation(scenario: &Scenario, result: &RunResult) -> Result<
     for file in [format!("{name}.toml")].into_iter().chain(numbered) {
         let path = PathBuf::from(&file);
         // An earlier run may have found the same violation.
-        if std::fs::read_to_string(&path).is_ok_and(|existing| existing == text) {
+        if path.is_file() && std::fs::read_to_string(&path).is_ok_and(|existing| existing == text) {
             return Ok(path);
         }
-        if !path.exists() {
-            let written = output::write_atomically(&path, text.as_bytes());
-            return written
-                .map(|()| path)
-                .map_err(|error| format!("{file}: {error}"));
+        if !path.exists() && !path.is_symlink() {
+            let written = output_file::write(&path, text.as_bytes(), false);
+            return written.map(|()| path).map_err(CommandError::message);
         }
     }
     Err(format!(

@@ -4,16 +4,18 @@ pub(crate) mod compare;
 pub(crate) mod inspect;
 
 use std::io::{self, IsTerminal, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use leasehold_format::bom::strip_bom;
 use leasehold_format::codec::{self, Format, record};
 use leasehold_text::json_lines;
 
+use crate::args::files::NamedFiles;
 use crate::args::{name_parser, parse_revision};
 use crate::input::{Input, Payload};
-use crate::output::{CommandError, Context, print_with, write_file};
+use crate::output::{CommandError, Context, print_with};
+use crate::output_file;
 use crate::query::records::print_leases;
 
 /// Print the leases of a stored batch, one JSON object per line
@@ -85,11 +87,14 @@ pub(crate) struct Encode {
 }
 
 impl Encode {
-    pub(crate) fn run(self) -> Result<(), CommandError> {
-        let to_stdout = self.output == Path::new("-");
+    pub(crate) fn run(self, files: &NamedFiles) -> Result<(), CommandError> {
+        let to_stdout = output_file::is_stdout(&self.output);
         if to_stdout && io::stdout().is_terminal() {
             let message = "can't write binary data to a terminal: use -o FILE or a pipe";
             return Err(CommandError::Usage(message.to_owned()));
+        }
+        if !to_stdout {
+            output_file::check(&self.output, self.force, &files.except(&["output"]))?;
         }
         let input = Input::new(self.file);
         let batch = json_lines::parse(strip_bom(&input.read()?)).context(input.name())?;
@@ -101,7 +106,7 @@ impl Encode {
         if to_stdout {
             print_with(|out| out.write_all(&bytes))
         } else {
-            write_file(&self.output, &bytes, self.force)
+            output_file::write(&self.output, &bytes, self.force)
         }
     }
 }

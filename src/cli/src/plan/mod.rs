@@ -40,6 +40,7 @@ use crate::live;
 use crate::output::{
     self, CommandError, Context, StatusLineGuard, count, paragraph, print_message,
 };
+use crate::output_file;
 use crate::plan::report::Report;
 
 const STORAGE: &str = "Stored bytes";
@@ -136,7 +137,7 @@ pub(crate) struct Plan {
 impl Plan {
     pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
         if let Some(file) = &self.html {
-            output::check_page_path(file, self.force)?;
+            output_file::check(file, self.force, &given.files.except(&["html"]))?;
         }
         let mut models = given.for_each_model()?;
         self.apply_leases(&mut models)?;
@@ -439,7 +440,7 @@ impl Plan {
                 values.join(" · ") + " (* means assumed)",
             ];
             lines.extend(basis.notes(&fixed));
-            output::write_file(
+            output_file::write(
                 file,
                 page::to_html(&paragraphs, &lines, sweep, &cells).as_bytes(),
                 self.force,

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use leasehold_metastorage::store::StoreError;
 
 use crate::links::{check_regular, check_symlink};
+use crate::sled::durability::{REVISION_FILE, StoreMarker};
 use crate::sled::error::file_error;
 
 /// The directory in which sled keeps very large pages.
@@ -74,4 +75,9 @@ pub fn is_in_use(directory: &Path) -> Result<bool, StoreError> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
         Err(error) => Err(file_error("open", &path, error)),
     }
+}
+
+/// Whether a directory contains a store. The store may be damaged, or may have lost its marker.
+pub fn is_store(directory: &Path) -> bool {
+    StoreMarker::new(directory).exists() || directory.join(REVISION_FILE).exists()
 }

@@ -107,7 +107,9 @@ const MORE_FLAGS: &str =
 impl Compare {
     pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
         if self.growth.is_requested() {
-            return self.growth.run(self.subject.workload(), self.json);
+            return self
+                .growth
+                .run(self.subject.workload(), self.json, &given.files);
         }
         if self.sketches {
             return sketches::run(self.all, self.json);

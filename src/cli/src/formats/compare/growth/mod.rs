@@ -10,11 +10,13 @@ use clap::Args;
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::model::workload::Workload;
 
+use crate::args::files::NamedFiles;
 use crate::args::leases::parse_count;
 use crate::formats::compare::growth::report::Growth;
 use crate::formats::compare::subject::{GENERATOR_FLAGS, MAX_LEASES};
 use crate::formats::compare::times::print_results;
-use crate::output::{CommandError, check_page_path, print, warn, write_file};
+use crate::output::{CommandError, print, warn};
+use crate::output_file;
 
 const HEADING: &str = "Growth with the number of leases";
 
@@ -64,7 +66,12 @@ impl GrowthArgs {
         !self.leases.is_empty()
     }
 
-    pub(crate) fn run(&self, sample: Sample, json: bool) -> Result<(), CommandError> {
+    pub(crate) fn run(
+        &self,
+        sample: Sample,
+        json: bool,
+        files: &NamedFiles,
+    ) -> Result<(), CommandError> {
         let Sample::Synthetic(workload) = sample else {
             let names = Workload::ALL.map(Workload::name).join(", ");
             return Err(CommandError::Usage(format!(
@@ -79,13 +86,13 @@ impl GrowthArgs {
             )));
         }
         if let Some(file) = &self.html {
-            check_page_path(file, self.force)?;
+            output_file::check(file, self.force, &files.except(&["html"]))?;
         }
 
         let growth = Growth::measure(workload, &leases)?;
         // Each output is made even if the other one fails.
         let written = match &self.html {
-            Some(file) => write_file(file, page::to_html(&growth).as_bytes(), self.force),
+            Some(file) => output_file::write(file, page::to_html(&growth).as_bytes(), self.force),
             None => Ok(()),
         };
         let printed = if json {

@@ -1,0 +1,94 @@
+//! The files that commands write. Even with `--force`, an output never replaces a part of a store, or another file that
+//! the command uses.
+
+use std::fs;
+use std::path::Path;
+
+use leasehold_daemon::recovery::{INSTANCE_FILE, store_path};
+use leasehold_stores::files::{directory_of, is_same_file, link_chain, write_atomically};
+use leasehold_stores::links::check_symlink;
+use leasehold_stores::sled::is_store;
+
+use crate::output::{CommandError, Context};
+
+/// Checks that an output can be written, before the work that fills it. `others` are the other files of the command.
+pub(crate) fn check(file: &Path, force: bool, others: &[&Path]) -> Result<(), CommandError> {
+    let name = file.display();
+    if is_stdout(file) {
+        return Err(CommandError::Usage(format!(
+            "{name} is standard output, which has the report: name a file"
+        )));
+    }
+    if file.is_dir() {
+        return Err(CommandError::with_context(
+            name,
+            "this is a directory: name a file",
+        ));
+    }
+    check_outside_store(file)?;
+    check_symlink(file).context(&name)?;
+    // Writing to a device or a pipe replaces nothing.
+    let is_stream = file.exists() && !file.is_file();
+    if !is_stream && others.iter().any(|other| is_same_file(file, other)) {
+        return Err(CommandError::Usage(format!(
+            "{name} can't be the output.\nThis command uses the same file for something else: choose another name"
+        )));
+    }
+    if file.is_file() && !force {
+        return Err(already_exists(file));
+    }
+    if file.to_string_lossy().ends_with(std::path::is_separator) || !directory_of(file).is_dir() {
+        return Err(CommandError::with_context(
+            name,
+            "can't write there: name a file in a directory that exists",
+        ));
+    }
+    Ok(())
+}
+
+/// Writes a file atomically. Replaces an existing one only with `force`. A command with other files calls [`check`] first.
+pub(crate) fn write(file: &Path, bytes: &[u8], force: bool) -> Result<(), CommandError> {
+    check(file, force, &[])?;
+    write_atomically(file, bytes).context(file.display())
+}
+
+/// Refuses a file or a directory that is in a store or would be created there, and the instance file of a data directory.
+pub(crate) fn check_outside_store(path: &Path) -> Result<(), CommandError> {
+    // Each link counts, because a store's `db` can be a link to another disk.
+    if link_chain(path).any(|path| belongs_to_store(&path)) {
+        return Err(CommandError::Usage(format!(
+            "{} belongs to a store.\nWriting there could destroy the store: choose another place",
+            path.display()
+        )));
+    }
+    Ok(())
+}
+
+fn belongs_to_store(path: &Path) -> bool {
+    if path.ends_with(INSTANCE_FILE) && is_store(&store_path(directory_of(path))) {
+        return true;
+    }
+    let path = Path::new(".").join(path);
+    path.ancestors()
+        .find(|ancestor| ancestor.is_dir())
+        .and_then(|directory| fs::canonicalize(directory).ok())
+        .is_some_and(|directory| directory.ancestors().any(is_store))
+}
+
+/// Whether a path is `-`, or another name for the place to which standard output goes.
+pub(crate) fn is_stdout(file: &Path) -> bool {
+    file == Path::new("-") || shares_stream(file, "/dev/stdout")
+}
+
+/// Whether the bytes of a file would be mixed with those of a standard stream, which is given by its device.
+pub(crate) fn shares_stream(file: &Path, device: &str) -> bool {
+    is_same_file(file, Path::new(device)) && !is_same_file(file, Path::new("/dev/null"))
+}
+
+/// The error of a command that would replace a file without `--force`.
+pub(crate) fn already_exists(file: &Path) -> CommandError {
+    CommandError::with_context(
+        file.display(),
+        "the file exists already: choose another, or replace it with --force",
+    )
+}

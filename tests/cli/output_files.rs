@@ -1,0 +1,104 @@
+//! An output never replaces a part of a store or an input.
+
+use std::fs::{self, File};
+use std::os::unix::fs::symlink;
+
+use tempfile::TempDir;
+
+use crate::check::{folder, stdout_of};
+use crate::tls::{assert_output, leasehold};
+
+/// A folder with `small.toml`, the data directory `data`, and its `leases`.
+fn folder_with_store() -> TempDir {
+    let folder = folder();
+    let path = folder.path();
+    stdout_of(
+        path,
+        0,
+        "run --data data --tables 1 --for 10s --speed max --listen 127.0.0.1:0",
+    );
+    fs::write(
+        path.join("leases"),
+        stdout_of(path, 0, "decode --data data"),
+    )
+    .unwrap();
+    folder
+}
+
+#[test]
+fn no_output_is_written_into_a_store() {
+    let folder = folder_with_store();
+    let path = folder.path();
+    let assert_refused = |command: &str, target: &str| {
+        assert_output(
+            path,
+            &format!("{command} {target}"),
+            2,
+            "belongs to a store",
+        );
+    };
+    let encode = "encode leases --format compact --force -o";
+    for command in [
+        encode,
+        "backup --data data --force",
+        "compare --leases 25 --force --html",
+        "check --replay 1 --force --html",
+        "check --replay 1 --force --save",
+        "plan --sweep lease-interval=5s..10s:2 --force --html",
+    ] {
+        assert_refused(command, "data/store/db");
+    }
+    stdout_of(path, 0, "backup --data data data/backup");
+    for command in [
+        "man",
+        "init --data",
+        "restore data/backup --data",
+        "run --for 1s --listen 127.0.0.1:0 --data",
+    ] {
+        assert_refused(command, "data/store/blobs");
+    }
+
+    fs::rename(path.join("data/store/db"), path.join("moved")).unwrap();
+    symlink("../../moved", path.join("data/store/db")).unwrap();
+    symlink("data/store/db", path.join("link")).unwrap();
+    symlink("data/store/blobs", path.join("blobs")).unwrap();
+    for target in [
+        "link",
+        "blobs/1",
+        "blobs/../conf",
+        "data/store/snap.new",
+        "data/instance.json",
+    ] {
+        assert_refused(encode, target);
+    }
+    assert_output(path, "backup --data data --force moved", 2, "the same file");
+    stdout_of(path, 0, "verify --data data");
+}
+
+#[test]
+fn input_is_replaced_only_by_a_file_of_its_kind() {
+    let folder = folder_with_store();
+    let path = folder.path();
+    symlink("leases", path.join("link")).unwrap();
+    fs::write(path.join("config"), "scenario = 'small.toml'").unwrap();
+    for command in [
+        "encode leases --format compact -o link",
+        "backup --url http://127.0.0.1:1 --token-file leases ./leases",
+        "check --config config --html small.toml",
+        "check --config config --replay 1 --save config",
+        "check --replay 1 --save new --html data/../new",
+        "plan small.toml --sweep lease-interval=5s..10s:2 --html small.toml",
+    ] {
+        assert_output(path, &format!("{command} --force"), 2, "the same file");
+    }
+    let mut encode = leasehold(path, "encode --format compact --force -o leases");
+    encode.stdin(File::open(path.join("leases")).unwrap());
+    if cfg!(target_os = "linux") {
+        assert_eq!(encode.output().unwrap().status.code(), Some(2));
+    }
+    stdout_of(
+        path,
+        0,
+        "check small.toml --replay 1 --save small.toml --force",
+    );
+}
