@@ -1,7 +1,10 @@
 //! An output never replaces a part of a store or an input.
 
 use std::fs::{self, File};
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::symlink;
+use std::os::unix::net::UnixStream;
 
 use tempfile::TempDir;
 
@@ -101,4 +104,38 @@ fn input_is_replaced_only_by_a_file_of_its_kind() {
         0,
         "check small.toml --replay 1 --save small.toml --force",
     );
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn backup_to_a_stream_can_be_restored_or_fails() {
+    let folder = folder_with_store();
+    let path = folder.path();
+    let backup = |target: &str| leasehold(path, &format!("backup --data data {target}"));
+    let piped = path.join("piped");
+    for target in ["/dev/stdout", "/dev/fd/1"] {
+        fs::write(&piped, backup(target).output().unwrap().stdout).unwrap();
+        stdout_of(path, 0, "restore piped --dry-run");
+    }
+    stdout_of(path, 2, "backup --data data /dev/stdout --json");
+    stdout_of(path, 2, "backup --data data /dev/stderr");
+
+    let appended = File::options().append(true).open(&piped).unwrap();
+    assert_eq!(
+        backup("-").stdout(appended).output().unwrap().status.code(),
+        Some(2)
+    );
+
+    let both = File::create(&piped).unwrap();
+    let mixed = backup("-")
+        .stdout(both.try_clone().unwrap())
+        .stderr(both)
+        .status();
+    assert_eq!(mixed.unwrap().code(), Some(2));
+
+    // Closing the reader of a pipe would not be enough, because a child of another test can briefly have a copy of it.
+    let (closed, _reader) = UnixStream::pair().unwrap();
+    closed.shutdown(Shutdown::Write).unwrap();
+    let cut = backup("-").stdout(OwnedFd::from(closed)).output();
+    assert_eq!(cut.unwrap().status.code(), Some(1));
 }

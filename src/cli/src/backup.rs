@@ -2,6 +2,8 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, IsTerminal, Read, Write};
+#[cfg(unix)]
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -38,6 +40,8 @@ use crate::query::{Source, SourceArgs, TEMP_PREFIX};
 const COPY_NOTE: &str = "Start the nodes of this copy with its --cluster-id. Otherwise, a node that\nreaches a \
  driver of the original cluster replaces the node of the same name.";
 
+const NO_TERMINAL: &str = "can't write a backup to a terminal: name a file, or use a pipe";
+
 /// Copy the stored data at one revision into a file
 ///
 /// If an instance of leasehold is running on the data directory, the command copies the data from that instance,
@@ -65,13 +69,8 @@ pub(crate) struct Backup {
 
 impl Backup {
     pub(crate) fn run(self, files: &NamedFiles) -> Result<(), CommandError> {
-        let to_stdout = self.file == Path::new("-");
-        if to_stdout && (self.json || io::stdout().is_terminal()) {
-            let why = if self.json {
-                "--json and the backup can't both use standard output: name a file"
-            } else {
-                "can't write a backup to a terminal: name a file, or use a pipe"
-            };
+        let to_stdout = output_file::is_stdout(&self.file);
+        if let Some(why) = self.why_unrestorable(to_stdout) {
             return Err(CommandError::Usage(why.to_owned()));
         }
         let mut target = if to_stdout {
@@ -82,6 +81,9 @@ impl Backup {
         };
         let name = self.file.display().to_string();
         let contents = copy(&self.source.open()?, &mut target, &name)?;
+        target
+            .flush()
+            .map_err(|error| target.write_error(&name, error))?;
         let size = target.finish(&self.file, self.force)?;
         if self.json {
             let mut document = contents.json("file", &name);
@@ -100,6 +102,34 @@ impl Backup {
             output::print(&format!("{text}\n"))?;
         }
         Ok(())
+    }
+
+    /// Why the target would not contain exactly the bytes of the backup. `restore` accepts no others before or after them.
+    fn why_unrestorable(&self, to_stdout: bool) -> Option<&'static str> {
+        let path = if to_stdout {
+            Path::new("/dev/stdout")
+        } else {
+            &self.file
+        };
+        let existing = fs::metadata(path).ok();
+        #[cfg(unix)]
+        if existing
+            .as_ref()
+            .is_some_and(|file| file.file_type().is_block_device())
+        {
+            return Some("a backup can't be restored from a block device: name a file");
+        }
+        if to_stdout && self.json {
+            Some("--json and the backup can't both use standard output: name a file")
+        } else if to_stdout && io::stdout().is_terminal() {
+            Some(NO_TERMINAL)
+        } else if output_file::shares_stream(path, "/dev/stderr") {
+            Some("the backup would be mixed with standard error: send one elsewhere")
+        } else if to_stdout && existing.is_some_and(|file| file.is_file() && file.len() > 0) {
+            Some("standard output is a file that is not empty: use > instead of >>")
+        } else {
+            None
+        }
     }
 }
 
@@ -176,8 +206,11 @@ impl BackupOutput {
     fn create(file: &Path) -> Result<Self, CommandError> {
         let name = &file.display();
         if file.exists() && !file.is_file() {
-            let opened = OpenOptions::new().write(true).open(file);
-            return opened.map(Self::Device).context(name);
+            let device = OpenOptions::new().write(true).open(file).context(name)?;
+            if device.is_terminal() {
+                return Err(CommandError::Usage(NO_TERMINAL.to_owned()));
+            }
+            return Ok(Self::Device(device));
         }
         let temporary = AtomicFile::create(file, Readers::Owner).context(name)?;
         live::remove_on_signal(temporary.temporary_path(), None)?;
@@ -201,7 +234,11 @@ impl BackupOutput {
 
     fn write_error(&self, name: &str, error: io::Error) -> CommandError {
         match self {
-            Self::Stdout(_) => CommandError::from_output_error(error),
+            // A closed pipe is a failure too, because a part of a backup is useless.
+            Self::Stdout(_) => CommandError::with_context(
+                "standard output",
+                format!("the backup is incomplete: {error}"),
+            ),
             _ => CommandError::with_context(name, error),
         }
     }

@@ -7,6 +7,7 @@
 //! Exit codes: 0 success, 1 failure, 2 wrong command line. If signal N ends a command before it is
 //! finished, the code is 128 + N, so 130 after Ctrl-C. Results go to standard output, messages to
 //! standard error. If the reader closes standard output early (`| head`), a command ends with 0.
+//! Only `backup` then fails.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
