@@ -1,5 +1,6 @@
 //! Reads the leases of other systems from a CSV.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
@@ -14,6 +15,9 @@ use leasehold_text::time::parse_date;
 use thiserror::Error;
 
 const COLUMNS: [&str; 5] = ["table", "partition", "holder", "start", "expiration"];
+
+/// The characters that can separate fields. The last one wins if several fit equally well.
+const DELIMITERS: [u8; 4] = [b'|', b'\t', b';', b','];
 
 /// A smaller Unix time is in seconds. As milliseconds it would be before 1974.
 const MIN_UNIX_MILLIS: f64 = 1e11;
@@ -30,20 +34,16 @@ pub struct CsvError(String);
 ///
 /// A header can have these columns in any order, and others. Each holder gets an id. Unless all tables are
 /// numbers, they are numbered in the order of their first lines. A lease without an expiration gets the common one.
+/// Commas, semicolons, tabs or `|` can separate the fields.
 pub fn parse(bytes: &[u8]) -> Result<LeaseBatch, CsvError> {
-    let mut builder = ReaderBuilder::new();
-    builder.has_headers(false).flexible(true).trim(Trim::All);
     let mut parser = Parser::default();
     let mut header = None;
-    for record in builder.from_reader(bytes).byte_records() {
+    for record in records(bytes, detect_delimiter(bytes)) {
         let record = record.map_err(|error| CsvError(error.to_string()))?;
         let offset = record
             .position()
             .map_or(0, |position| position.byte() as usize);
         let at = |why| CsvError(format!("line {}, {why}", line_at(bytes, offset)));
-        if record.as_slice().is_empty() {
-            continue;
-        }
         if header.is_none() && parser.offsets.is_empty() {
             header = parse_header(&record)
                 .map_err(at)?
@@ -72,12 +72,65 @@ pub fn parse(bytes: &[u8]) -> Result<LeaseBatch, CsvError> {
     parser.finish().map_err(CsvError)
 }
 
-/// The positions of the [`COLUMNS`], or `None` if the record has a number and is thus no header.
+/// Converts text in UTF-16 with a byte order mark, as Excel and PowerShell write it. Returns all other bytes unchanged.
+pub fn to_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
+    let (pairs, rest) = bytes.as_chunks();
+    let from_bytes = match (pairs.first(), rest) {
+        (Some([0xff, 0xfe]), []) => u16::from_le_bytes,
+        (Some([0xfe, 0xff]), []) => u16::from_be_bytes,
+        _ => return Cow::Borrowed(bytes),
+    };
+    let units = pairs.iter().copied().map(from_bytes);
+    match char::decode_utf16(units).collect::<Result<String, _>>() {
+        // A batch in `naive` begins with its number of leases, which can look like the mark. It contains zeros.
+        Ok(text) if !text.contains('\0') => Cow::Owned(text.into_bytes()),
+        _ => Cow::Borrowed(bytes),
+    }
+}
+
+/// The records of a CSV, without empty ones and without Excel's line `sep=;`.
+fn records(bytes: &[u8], delimiter: u8) -> impl Iterator<Item = csv::Result<ByteRecord>> {
+    let is_skipped = |record: &ByteRecord| matches!(record.as_slice(), b"" | b"sep=");
+    ReaderBuilder::new()
+        .delimiter(delimiter)
+        .has_headers(false)
+        .flexible(true)
+        .trim(Trim::All)
+        .from_reader(bytes)
+        .into_byte_records()
+        .filter(move |record| !record.as_ref().is_ok_and(is_skipped))
+}
+
+/// The delimiter with which the first record looks most like a header, or else like a lease.
+fn detect_delimiter(bytes: &[u8]) -> u8 {
+    let fit = |delimiter: &u8| {
+        let first = records(bytes, *delimiter).next()?.ok()?;
+        Some((
+            count_column_names(&first),
+            first.len() == COLUMNS.len(),
+            first.len(),
+        ))
+    };
+    DELIMITERS.into_iter().max_by_key(fit).unwrap_or(b',')
+}
+
+/// The number of fields that have the name of one of the [`COLUMNS`].
+fn count_column_names(record: &ByteRecord) -> usize {
+    let is_name = |field: &&[u8]| {
+        COLUMNS
+            .iter()
+            .any(|name| field.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    record.iter().filter(is_name).count()
+}
+
+/// The positions of the [`COLUMNS`], or `None` if the record is no header.
 fn parse_header(record: &ByteRecord) -> Result<Option<[usize; 5]>, String> {
-    if record
+    let has_number = record
         .iter()
-        .any(|field| field.first().is_some_and(u8::is_ascii_digit))
-    {
+        .any(|field| field.first().is_some_and(u8::is_ascii_digit));
+    // In a lease, only the table and the holder could have the name of a column.
+    if has_number && count_column_names(record) <= 2 {
         return Ok(None);
     }
     let mut positions = [0; 5];
@@ -209,6 +262,8 @@ fn field<T>(
 }
 
 fn parse_timestamp(text: &str) -> Option<HybridTimestamp> {
+    // Exports in many languages have a decimal comma.
+    let text = &text.replace(',', ".");
     // Negative numbers become 0, which is no timestamp.
     let millis = match text.parse::<f64>() {
         Ok(seconds @ ..MIN_UNIX_MILLIS) => (seconds * 1e3).round() as u64,
@@ -229,6 +284,12 @@ mod tests {
             "2023-11-14 22:13:20.250",
             "2023-11-14T23:13:20.25+01:00",
             "2023-11-14 20:13:20.250123-02",
+            "2023-11-14T23:13:20.25+0100",
+            "2023-11-14 18:43:20.250 -03:30",
+            "2023-11-14 23:13:20.25 +0100 CET",
+            "2023-11-14T23:13:20.25+01:00[Europe/Paris]",
+            "2023-11-14t22:13:20,25z",
+            "1700000000,25",
             "1700000000.25",
             "1700000000250",
         ] {
@@ -247,6 +308,10 @@ mod tests {
             "1e30",
             "2023-02-30",
             "9999-01-01",
+            "2023-11-14 22:13:20 CET",
+            "2023-11-14 10:13:20 PM",
+            "2023-11-14 22:13+010",
+            "2023-11-14 22:13+2500",
             "2023-11-14 2é:13",
         ] {
             assert_eq!(parse_timestamp(text), None, "{text}");
@@ -265,6 +330,27 @@ mod tests {
             (&*lease.holder_name, lease.expiration.physical()),
             ("a,b", 2000)
         );
+    }
+
+    #[test]
+    fn usual_exports_are_read() {
+        let expected = parse(b"7,3,a,1,2").unwrap();
+        for text in [
+            "table,partition,holder,start,expiration,2nd_replica,2026\n7,3,a,1,2,b,c",
+            ",table,partition,holder,start,expiration\r0,7,3,a,1,2\r",
+            "sep=;\r\ntable;partition;holder;start;expiration;a,b,c,d,e,f,g\r\n7;3;a;1,0;2,0;",
+            "\n7\t3\ta\t1\t2",
+            "\"7\"|3|\"a\"|1|2",
+        ] {
+            assert_eq!(parse(text.as_bytes()).as_ref(), Ok(&expected), "{text}");
+        }
+        for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let bytes: Vec<_> = "\u{feff}7,3,a,1,2"
+                .encode_utf16()
+                .flat_map(to_bytes)
+                .collect();
+            assert_eq!(parse(&to_utf8(&bytes)).as_ref(), Ok(&expected));
+        }
     }
 
     #[test]
@@ -298,7 +384,7 @@ mod tests {
         for (text, expected) in [
             (&b"table,partition,node"[..], "line 1, no column `holder`"),
             (b"table,partition,holder,start,expiration", "no leases"),
-            (b"1;0;a;1;2", "line 1, expected 5 fields, found 1"),
+            (b"1 0 a 1 2", "line 1, expected 5 fields, found 1"),
             (
                 b"1,0,a,1,2\r\n\r\n1,-1,a,1,2",
                 "line 3, partition: found `-1`",

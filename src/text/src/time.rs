@@ -67,7 +67,12 @@ pub fn relative_time(time: u64, now: u64) -> String {
 
 /// Parses a date with an optional time of day and offset. Returns the time since the Unix epoch.
 pub fn parse_date(text: &str) -> Option<Duration> {
-    let text = text.trim_end_matches(" UTC").trim_end_matches('Z');
+    let text = text.to_ascii_uppercase();
+    let text = text
+        .trim_end_matches(" UTC")
+        .trim_end_matches(" GMT")
+        .trim_end_matches("[UTC]")
+        .trim_end_matches('Z');
     let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
     let (time, offset) = time.split_at(time.find(['+', '-']).unwrap_or(time.len()));
     let parse = |date: &str, time: &str| {
@@ -75,9 +80,15 @@ pub fn parse_date(text: &str) -> Option<Duration> {
         let time = humantime::parse_rfc3339_weak(&format!("{date}T{time}{seconds}")).ok()?;
         time.duration_since(UNIX_EPOCH).ok()
     };
-    let time = parse(date, time)?;
-    // PostgreSQL writes only the hours of an offset.
-    let offset = format!("{offset}{}", if offset.len() == 3 { ":00" } else { "" });
+    let time = parse(date, time.trim_end())?;
+    // Go and Java write the name of the time zone after the offset.
+    let offset = offset.split([' ', '[']).next()?;
+    // ISO 8601 allows +01 and +0100 as well as +01:00.
+    let offset = match offset.split_at_checked(3) {
+        Some((hours, "")) => format!("{hours}:00"),
+        Some((hours, minutes)) if minutes.len() == 2 => format!("{hours}:{minutes}"),
+        _ => offset.to_owned(),
+    };
     match offset.split_at_checked(1) {
         None => Some(time),
         Some(("+", offset)) => time.checked_sub(parse("1970-01-01", offset)?),

@@ -44,7 +44,8 @@ use crate::output::{CommandError, print, print_json};
 /// A CSV file needs the columns table,partition,holder,start,expiration, and may have a header. Tables and holders
 /// can be names or numbers. Write a time as 2026-03-20T09:30:00Z, or as seconds or milliseconds since 1970. A lease
 /// whose expiration is empty or NULL gets the common expiration of the batch. If the partition numbers have gaps,
-/// the partitions of each table are renumbered from 0.
+/// the partitions of each table are renumbered from 0. Commas, semicolons, tabs or | can separate the fields. With a
+/// header, further columns are ignored.
 ///
 /// In the report, compact means the oldest variant of that format that can store the batch, and +zstd means that
 /// the bytes are also compressed with zstd at level 1. The columns "smaller" and "faster" compare the size and the

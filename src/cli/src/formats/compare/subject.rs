@@ -256,13 +256,14 @@ impl Subject {
     /// Reads a stored batch, JSON lines or a CSV.
     fn read(input: &Input) -> Result<Self, CommandError> {
         let bytes = input.read()?;
+        let text = csv_leases::to_utf8(&bytes);
         // Each stored form has a version or a length in its first bytes.
         let is_binary = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
-        if bytes.iter().take(64).any(is_binary) {
+        if text.iter().take(64).any(is_binary) {
             let payload = Payload::new(input.name(), bytes, None)?;
             return Self::new(input.name(), payload.decode(false)?.batch);
         }
-        let text = strip_bom(&bytes);
+        let text = strip_bom(&text);
         if matches!(text.trim_ascii_start().first(), Some(b'{' | b'[')) {
             return Self::new(input.name(), json_lines::parse(text).context(input.name())?);
         }
