@@ -6,6 +6,8 @@ use std::process::{Command, Output, Stdio};
 
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self, Format};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::workload::Workload;
 use leasehold_test_util::vectors::{malformed, vectors};
@@ -515,4 +517,27 @@ fn output_can_be_a_link_or_a_pipe() {
     let mut writer = encode("pipe").spawn().unwrap();
     assert_eq!(std::fs::read(at("pipe")).unwrap(), expected);
     assert!(writer.wait().unwrap().success());
+}
+
+#[test]
+fn small_batch_that_would_be_huge_in_naive_is_refused() {
+    let mut leases: Vec<_> = Workload::Steady.with_tables(800).leases().collect();
+    let name: NodeName = "z".repeat(60_000).as_str().into();
+    for lease in &mut leases {
+        lease.holder_name = name.clone();
+    }
+    let batch = LeaseBatch::from_leases(&leases).unwrap();
+    assert!(codec::encode(Format::Naive, &batch).is_err());
+    let compact = codec::encode(Format::Compact, &batch).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().to_str().unwrap();
+    for arguments in [
+        ["compare", "-", "--all"],
+        ["compare", "-", "--steps"],
+        ["import", "--data", data],
+    ] {
+        let output = run(&arguments, &compact);
+        let error = crate::queries::failure(&output, 1);
+        assert!(error.contains("names are too long"), "{error}");
+    }
 }

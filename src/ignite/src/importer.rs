@@ -16,6 +16,7 @@ use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::counted::{count, counted};
+use leasehold_metadata::records::capacity::check_name_bytes;
 use leasehold_metadata::records::cluster::swap_record;
 use leasehold_metastorage::store::{Revision, StoreError};
 use leasehold_scenario::load_scenario;
@@ -168,7 +169,7 @@ impl<'a> Importer<'a> {
     /// Imports a single batch as the next revision. `name` is used in messages, `decoded` is the result of decoding `payload`.
     ///
     /// # Errors
-    /// If the store can't be written.
+    /// If the store can't be written, or the node names of all leases together take more than 256 MB.
     pub fn add_single_batch(
         &mut self,
         name: String,
@@ -176,6 +177,7 @@ impl<'a> Importer<'a> {
         decoded: Decoded,
     ) -> Result<(), ImportError> {
         self.name = name;
+        check_name_bytes(&decoded.batch).map_err(|why| input_error(self.place(), why))?;
         self.revision += 1;
         let time = renewal_time(&decoded.batch).unwrap_or(self.history.time());
         Ok(self.add_batch(time, payload, decoded)?)
@@ -318,6 +320,7 @@ impl<'a> Importer<'a> {
                 .map_err(|error| damaged(&error))?,
         };
         let decoded = codec::decode(&payload).map_err(|error| damaged(&error))?;
+        check_name_bytes(&decoded.batch).map_err(|error| damaged(&error))?;
         if decoded.ambiguous_leases > 0 && !self.has_ambiguous_leases {
             self.has_ambiguous_leases = true;
             self.warn(

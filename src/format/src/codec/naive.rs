@@ -33,6 +33,9 @@ const MIN_RECORD_SIZE: usize = 2 + 2 * 8 + 4 + (4 + ID_SIZE) + 4 + (4 + GROUP_SI
 /// Bytes before the first record.
 const COUNT_SIZE: usize = 4;
 
+/// Maximum size of an encoded batch, bytes. That is enough for 6,000,000 leases with short names.
+const MAX_BATCH_SIZE: u64 = 1 << 30;
+
 /// Stored in place of a text's length if there is no text.
 const NO_TEXT: [u8; 4] = (-1i32).to_le_bytes();
 
@@ -58,6 +61,27 @@ pub fn naive_size(batch: &LeaseBatch) -> usize {
     COUNT_SIZE + rows.sum::<usize>()
 }
 
+/// Returns the [`naive_size`], unless it is too large to be encoded. Each record repeats its names, so a batch that is small
+/// in another format can need any amount of memory.
+pub(crate) fn checked_size(batch: &LeaseBatch) -> Result<usize, EncodeError> {
+    let size = naive_size(batch);
+    // The encoder also copies the name of each node, even if that node has no lease.
+    let dictionary = batch.dictionary();
+    let names = dictionary
+        .nodes()
+        .iter()
+        .map(|node| dictionary.name(node.name).len());
+    let needed = size.max(names.sum()) as u64;
+    if needed > MAX_BATCH_SIZE {
+        return Err(EncodeError::TooLarge {
+            what: "a size in bytes",
+            size: needed,
+            limit: MAX_BATCH_SIZE,
+        });
+    }
+    Ok(size)
+}
+
 /// Appends a batch.
 pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     if let Some(zone) = batch.first_zone() {
@@ -66,6 +90,7 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
             group: zone.group(),
         });
     }
+    out.reserve(checked_size(batch)?);
     let dictionary = batch.dictionary();
     let names = dictionary.names().iter().map(|name| encode_text(name));
     let names = names.collect::<Result<Vec<_>, _>>()?;
@@ -76,7 +101,6 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
         Ok([&names[node.name as usize][..], &id, &NO_TEXT, &before_group].concat())
     });
     let middles = middles.collect::<Result<Vec<_>, _>>()?;
-    out.reserve(naive_size(batch));
     out.extend_from_slice(&encode_len("a number of leases", batch.len())?);
     batch.rows_in_arrival_order().for_each(|row| {
         let expiration = row.expiration(batch.common_expiration());

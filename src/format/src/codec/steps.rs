@@ -131,8 +131,9 @@ impl LayoutSteps {
 /// which `naive` can't store, the layout without any step is an extension of `naive`.
 ///
 /// # Errors
-/// If `compact` can't store the batch.
+/// If `compact` can't store the batch, or it is too large for `naive`.
 pub fn encode(steps: LayoutSteps, batch: &LeaseBatch) -> Result<Vec<u8>, EncodeError> {
+    naive::checked_size(batch)?;
     crate::codec::encode(Format::Compact, batch)?;
     let variant = Format::Compact.variant_for(batch);
     let version = if variant == Format::CompactV2 { 2 } else { 1 };

@@ -3,9 +3,11 @@
 //! A change that exceeds a limit is refused before it is stored. The limits are estimates, so a driver also handles a batch
 //! that is too large all the same (`writer.rs` of the driver).
 
-use leasehold_format::codec::{Format, naive_row_size};
+use leasehold_format::codec::{Format, naive_row_size, naive_size};
+use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::GroupKind;
 use leasehold_metastorage::store::{MAX_VALUE_BYTES, Metastorage};
+use thiserror::Error;
 
 use crate::catalog::Catalog;
 use crate::catalog::duration::millis_text;
@@ -17,6 +19,32 @@ use crate::counted::count;
 /// The partitions that a driver process may have for each millisecond of the lease interval. Some of its steps handle all
 /// partitions at once, for example when a node joins or a table is dropped, and a renewal must wait for such a step.
 const MAX_GROUPS_PER_MS: u64 = 125;
+
+/// Maximum size of the node names of all leases of a batch together, megabytes.
+const MAX_NAME_MEGABYTES: u64 = 256;
+
+/// The node names of all leases of a batch take this number of megabytes, which is above the limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[error(
+    "the node names are too long.\nWritten out for each lease they take {} MB, but the limit is {} MB.\n\
+     Use shorter names or fewer leases",
+    count(*.0),
+    MAX_NAME_MEGABYTES
+)]
+pub struct NamesTooLong(u64);
+
+/// Checks a batch from another system. Most formats store a name once, but `naive` and lists of leases repeat it for each
+/// lease, so a small file could fill the memory.
+///
+/// # Errors
+/// If the repeated names take more than 256 MB.
+pub fn check_name_bytes(batch: &LeaseBatch) -> Result<(), NamesTooLong> {
+    let bytes = naive_size(batch) - batch.len() * naive_row_size(0, None);
+    match bytes as u64 / 1_000_000 {
+        ..=MAX_NAME_MEGABYTES => Ok(()),
+        megabytes => Err(NamesTooLong(megabytes)),
+    }
+}
 
 /// The partitions that a driver process may have with any lease interval. A longer interval does not make the time-outs of
 /// connections and standbys longer.

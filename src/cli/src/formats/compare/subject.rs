@@ -17,6 +17,7 @@ use leasehold_format::model::workload::{Workload, WorkloadConfig};
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::config::ClusterShape;
 use leasehold_metadata::config::{Origin, Settings};
+use leasehold_metadata::records::capacity::check_name_bytes;
 use leasehold_scenario::{Scenario, key_named};
 use leasehold_text::json_lines;
 use serde_json::Value;
@@ -237,7 +238,7 @@ fn fetch_settings(client: &Client) -> Result<Basis, CommandError> {
 }
 
 impl Subject {
-    /// Refuses a batch with too many leases.
+    /// Refuses a batch with too many leases, or with names that are too long for its number of leases.
     fn new(name: String, batch: LeaseBatch) -> Result<Self, CommandError> {
         if batch.len() as u64 > MAX_LEASES {
             let leases = count(batch.len() as u64);
@@ -245,6 +246,7 @@ impl Subject {
             let why = format!("{leases} leases are above the limit of this command, {limit}");
             return Err(CommandError::with_context(name, why));
         }
+        check_name_bytes(&batch).context(&name)?;
         Ok(Self {
             name,
             gaps: Gaps::of(&batch),
