@@ -11,7 +11,7 @@ use leasehold_format::codec::{Format, encode};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_metadata::records::{BATCH_KEY, sizes};
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Transaction};
-use leasehold_stores::sled::{SledOptions, SledStore};
+use leasehold_stores::sled::{REPAIR_ADVICE, SledOptions, SledStore};
 use leasehold_test_util::{RunningProcess, send_signal, wait_until};
 use serde_json::Value;
 
@@ -294,4 +294,41 @@ fn interrupted_restore_leaves_no_data() {
     assert!(text.contains("an unfinished restore"), "{text}");
     let text = failure_of(path, &["restore", "file", "--data", "killed"], 1);
     assert!(text.contains("of another restore"), "{text}");
+}
+
+#[test]
+fn run_and_verify_say_how_to_repair_damaged_history() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path();
+    let data = path.join("leasehold-data");
+    stdout_of(path, &run_arguments(&["--for", "5s"]));
+    let store = open(&data);
+    for byte in 1..=100 {
+        store
+            .invoke(Transaction::put(b"large", vec![byte; 40_000]))
+            .unwrap();
+    }
+    drop(store);
+    // This writes a snapshot, after which sled does not read the old values when it opens.
+    drop(open(&data));
+    let file = store_path(&data).join("db");
+    let mut bytes = fs::read(&file).unwrap();
+    for part in bytes
+        .chunks_mut(10_000)
+        .filter(|part| **part == [30; 10_000])
+    {
+        part[..4].fill(0);
+    }
+    fs::write(&file, bytes).unwrap();
+
+    // After the first run, the damaged value is compacted, but not deleted.
+    let run = run_arguments(&["--retain", "1m", "--for", "1h"]);
+    for arguments in [&["verify"][..], &run, &["verify"], &run] {
+        let text = failure_of(path, arguments, 1);
+        assert!(text.contains(REPAIR_ADVICE), "{text}");
+    }
+    stdout_of(path, &["backup", "file"]);
+    stdout_of(path, &["restore", "file", "--data", "new"]);
+    stdout_of(path, &run_arguments(&["--data", "new", "--for", "5m"]));
+    stdout_of(path, &["verify", "--data", "new"]);
 }

@@ -39,7 +39,7 @@ pub enum DaemonError {
     #[error("can't start a thread for store calls: {0}")]
     Thread(String),
     /// A write has failed, and the store must be opened again.
-    #[error("the store has failed and nothing more is written: {0}")]
+    #[error("the store has failed and nothing more is written:\n{0}")]
     StoreFailed(#[source] StoreError),
 }
 

@@ -24,6 +24,7 @@ use leasehold_daemon::recovery::{Instance, StoreKind, store_path};
 use leasehold_daemon::server::api::leases::store_time;
 use leasehold_daemon::server::api::query::StoreQuery;
 use leasehold_daemon::server::extract::ApiError;
+use leasehold_daemon::store_client::OpenStore;
 use leasehold_embed::bearer::BearerTokens;
 use leasehold_embed::http_client::{
     BlockingHttpClient, BodyReader, HttpClient, HttpError, ServerUrl,
@@ -261,11 +262,20 @@ impl InstanceArgs {
 
 impl DataArgs {
     /// Opens the etcd, or the data directory if no instance runs on it.
-    pub(crate) fn open(&self) -> Result<Arc<dyn Metastorage>, OpenStoreError> {
-        match self.etcd.open_to_read()? {
-            Some(store) => Ok(store),
-            None => open_directory(&self.data, LOCK_TIMEOUT),
+    pub(crate) fn open(&self) -> Result<OpenStore, OpenStoreError> {
+        if let Some(store) = self.etcd.open_to_read()? {
+            return Ok(OpenStore {
+                store,
+                sled: None,
+                is_shared: true,
+            });
         }
+        let sled = open_directory(&self.data, LOCK_TIMEOUT)?;
+        Ok(OpenStore {
+            store: sled.clone(),
+            sled: Some(sled),
+            is_shared: false,
+        })
     }
 }
 
@@ -297,7 +307,7 @@ const INSTANCE_LOCK_TIMEOUT: Duration = Duration::from_millis(20);
 pub(crate) fn open_directory(
     data: &Path,
     lock_timeout: Duration,
-) -> Result<Arc<dyn Metastorage>, OpenStoreError> {
+) -> Result<Arc<SledStore>, OpenStoreError> {
     let instance = read_instance_file(data)?;
     let options = SledOptions {
         lock_timeout,

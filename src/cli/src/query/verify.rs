@@ -3,11 +3,14 @@
 use std::io::{self, Write};
 
 use clap::Args;
+use leasehold_daemon::store_client::OpenStore;
 use leasehold_metadata::catalog::duration::parse_millis;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::verify::{Finding, VerifyReport, verify};
-use leasehold_metastorage::store::Metastorage;
+use leasehold_metastorage::store::{Metastorage, StoreError};
+use leasehold_stores::backup::export;
+use leasehold_stores::sled::REPAIR_ADVICE;
 
 use crate::output::{CommandError, count, counted, print_with, write_json};
 use crate::query::{DataArgs, OpenStoreError};
@@ -48,12 +51,20 @@ fn lowest_max_skew_ms(store: &dyn Metastorage) -> u64 {
 
 impl Verify {
     pub(crate) fn run(self) -> Result<(), CommandError> {
+        let mut advice = String::new();
         let report = match self.data.open() {
-            Ok(store) => verify(
-                &*store,
-                self.max_skew.unwrap_or_else(|| lowest_max_skew_ms(&*store)),
-            )
-            .map_err(|error| CommandError::Failed(error.to_string()))?,
+            Ok(OpenStore { store, sled, .. }) => {
+                let max_skew = self.max_skew.unwrap_or_else(|| lowest_max_skew_ms(&*store));
+                let mut report = verify(&*store, max_skew)?;
+                match sled.map_or(Ok(()), |sled| sled.check_pages()) {
+                    Err(StoreError::Damaged(why)) => {
+                        add_unless_listed(&mut report, why.to_string());
+                        advice = format!(".\n{}", repair_advice(&*store));
+                    }
+                    result => result?,
+                }
+                report
+            }
             Err(OpenStoreError::Damaged(why)) => VerifyReport {
                 damaged: 1,
                 damage: vec![Finding {
@@ -75,10 +86,30 @@ impl Verify {
         match report.damaged {
             0 => Ok(()),
             damaged => Err(CommandError::Failed(format!(
-                "{} found",
+                "{} found{advice}",
                 counted(damaged, "problem")
             ))),
         }
+    }
+}
+
+/// Adds damage of sled's file to a report. If a value lies in the damaged place, the report has the finding already.
+fn add_unless_listed(report: &mut VerifyReport, what: String) {
+    if !report.damage.iter().any(|finding| finding.what == what) {
+        report.damaged += 1;
+        report.damage.push(Finding {
+            revision: None,
+            key: None,
+            what,
+        });
+    }
+}
+
+/// What to do about damage of sled's file. That depends on whether a backup can still be made.
+fn repair_advice(store: &dyn Metastorage) -> &'static str {
+    match export(store, io::sink(), |_, _| ()) {
+        Ok(_) => REPAIR_ADVICE,
+        Err(_) => "Current values can't be read: use `leasehold restore` with an earlier backup.",
     }
 }
 

@@ -21,7 +21,7 @@ use crate::sled::chunks;
 use crate::sled::commit::Commit;
 use crate::sled::commit_log::CommitLog;
 use crate::sled::durability::{DurableRevision, RedoFile, StoreMarker, sync_directory};
-use crate::sled::error::{Health, file_error, read_error};
+use crate::sled::error::{Health, file_error, read_error, with_repair_advice};
 use crate::sled::guarded::{GuardedDb, SledError};
 use crate::sled::latest::LatestVersions;
 use crate::sled::obsolete::{ObsoleteRows, SupersededCache, SupersededVersions};
@@ -252,6 +252,19 @@ impl Database {
         self.with_rows(|rows| read(rows, self.position()?))
     }
 
+    /// Lets sled read each of its pages.
+    pub(crate) fn check_pages(&self) -> Result<(), StoreError> {
+        self.health.check_read()?;
+        for row in self.db.iter() {
+            let (key, _) = row.map_err(read_error)?;
+            if key.first() == Some(&chunks::CHUNK_PREFIX) {
+                // This keeps sled's cache small, as in `ChunkedValue::read`.
+                self.db.get(&key).map_err(read_error)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Reads a key at a revision, or at the latest one.
     pub(crate) fn get(
         &self,
@@ -428,6 +441,10 @@ impl Database {
                 position.compacted,
                 ROWS_PER_SLICE,
             )
+        });
+        let obsolete = obsolete.map_err(|error| match error {
+            StoreError::Damaged(reason) => StoreError::Damaged(with_repair_advice(reason)),
+            error => error,
         })?;
         if obsolete.rows.is_empty() {
             return Ok(false);

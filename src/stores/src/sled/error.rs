@@ -9,6 +9,12 @@ use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 
 use crate::sled::guarded::SledError;
 
+/// What to do if sled's file is damaged, but the store still opens. A backup reads only the current values.
+pub const REPAIR_ADVICE: &str = "To repair the store, copy its current values into a new directory:\n  \
+    leasehold backup --data DIR FILE\n  \
+    leasehold restore FILE --data NEW_DIR\n\
+    This drops the history. If the backup fails, restore an earlier backup.";
+
 /// Whether a write has failed. From then on memory and disk may differ and sled may hang, so the
 /// store rejects all reads and writes until it is opened again.
 #[derive(Debug, Default)]
@@ -37,6 +43,12 @@ impl Health {
                 let reason = Reason::new(ReasonKind::Space, "the disk is full");
                 self.record_failure(reason.with_source(error), StoreError::Full)
             }
+            // Opening the store again would not help, because the same write would meet the same damage.
+            error @ (SledError::Failed(::sled::Error::Corruption { .. })
+            | SledError::Panicked(_)) => self.block(
+                with_repair_advice(reason_of(error)),
+                StoreError::Unavailable,
+            ),
             error => self.record_failure(reason_of(error), StoreError::Unavailable),
         }
     }
@@ -50,21 +62,28 @@ impl Health {
     ) -> StoreError {
         let message =
             format!("a write failed ({reason}): end this process and open the store again");
-        let reason = reason.with_message(message);
+        self.block(reason.with_message(message), to_error)
+    }
+
+    fn block(&self, reason: Reason, to_error: fn(Reason) -> StoreError) -> StoreError {
         // The first failure is the cause of later ones.
         let _ = self.0.set(to_error(reason.clone()));
         StoreError::UnknownOutcome(reason)
     }
 }
 
+/// Adds the [`REPAIR_ADVICE`] to the description of damage.
+pub(crate) fn with_repair_advice(reason: Reason) -> Reason {
+    let message = format!("{reason}.\n{REPAIR_ADVICE}");
+    reason.with_message(message)
+}
+
 /// Converts an error of sled during a read.
 pub(crate) fn read_error(error: SledError) -> StoreError {
     match &error {
-        SledError::Failed(corruption @ ::sled::Error::Corruption { .. }) => {
-            let message = describe_corruption(corruption);
-            StoreError::Damaged(reason_of(error).with_message(message))
+        SledError::Failed(::sled::Error::Corruption { .. }) | SledError::Panicked(_) => {
+            StoreError::Damaged(reason_of(error))
         }
-        SledError::Panicked(_) => StoreError::Damaged(reason_of(error)),
         SledError::Failed(_) => StoreError::Unavailable(reason_of(error)),
     }
 }
@@ -74,6 +93,9 @@ fn reason_of(error: SledError) -> Reason {
     match error {
         SledError::Failed(::sled::Error::Io(error)) => {
             Reason::new(ReasonKind::Io, message).with_source(error)
+        }
+        SledError::Failed(error @ ::sled::Error::Corruption { .. }) => {
+            Reason::new(ReasonKind::Backend, describe_corruption(&error)).with_source(error)
         }
         SledError::Failed(error) => Reason::new(ReasonKind::Backend, message).with_source(error),
         SledError::Panicked(_) => Reason::new(ReasonKind::Panic, message),

@@ -42,6 +42,7 @@ use crate::backup::{BackupReader, BackupSummary};
 use crate::sled::database::Database;
 use crate::sled::deleter::Deleter;
 pub use crate::sled::directory::{is_in_use, is_store};
+pub use crate::sled::error::REPAIR_ADVICE;
 pub use crate::sled::guarded::is_catching_panic;
 pub use crate::sled::history_writer::HistoryWriter;
 pub use crate::sled::options::SledOptions;
@@ -156,6 +157,15 @@ impl SledStore {
     pub fn finish_compaction(&self) -> Result<(), StoreError> {
         while self.database.delete_slice()? {}
         Ok(())
+    }
+
+    /// Reads all pages of sled. They include history that is compacted but not deleted yet. No other read reaches that
+    /// history, but damage in it makes the deletion fail. May block.
+    ///
+    /// # Errors
+    /// [`StoreError::Damaged`] at the first damaged page.
+    pub fn check_pages(&self) -> Result<(), StoreError> {
+        self.database.check_pages()
     }
 
     /// Whether the disk is nearly full, but has enough space for [`make_room`](Self::make_room) to help.
