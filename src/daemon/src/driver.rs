@@ -432,7 +432,7 @@ impl StateMachine for DriverRuntime {
             .collect();
         let placement = self.driver.placement();
         let time_ms = self.time_ms(self.now);
-        let served = |member: &Member| member.served_count(time_ms);
+        let served = |member: &Member| member.served_count(time_ms, placement.longest_lease_ms());
         let held_by = |member: &Member| held.get(&member.id).copied().unwrap_or(0);
         // A holder that the active driver counts as up has confirmed its leases, or does not serve.
         let reporting = members.values().filter(|member| {

@@ -321,7 +321,9 @@ impl StoreClient {
             {
                 Some("earlier deletions are pending")
             }
-            StoreRequest::Heartbeat { .. } | StoreRequest::Probe
+            StoreRequest::Heartbeat { .. }
+            | StoreRequest::Probe
+            | StoreRequest::CheckOutages(_)
                 if self.pending_calls.len() >= MAX_PENDING_CALLS =>
             {
                 Some("earlier requests are pending")
@@ -453,7 +455,7 @@ impl StoreClient {
     pub(crate) fn write_outages(&self, outages: Vec<(Arc<OutageRecord>, OutageProgress)>) {
         for (record, progress) in outages {
             let write = move |store: &dyn Metastorage| {
-                let _ = outages::write(store, Vec::new(), record, progress);
+                let _ = outages::write_unversioned(store, record, progress);
                 None
             };
             match &self.threads {
@@ -482,6 +484,7 @@ fn is_optional(request: &StoreRequest) -> bool {
     matches!(
         request,
         StoreRequest::Compact(_)
+            | StoreRequest::CheckOutages(_)
             | StoreRequest::PruneOutages(_)
             | StoreRequest::FindExpired(_)
             | StoreRequest::MergeSizes { .. }

@@ -218,6 +218,7 @@ impl ViewUpdater {
             // Reads and deletions succeed on a full disk.
             StoreReply::Read(_)
             | StoreReply::Record(_)
+            | StoreReply::Outages(_)
             | StoreReply::Conflict(_)
             | StoreReply::Unencodable(_) => {}
             _ if completed.is_optional => {}

@@ -261,7 +261,7 @@ impl Driver {
         let counts = self
             .members()
             .values()
-            .map(|member| member.served_count(time_ms));
+            .map(|member| member.served_count(time_ms, self.placement.longest_lease_ms()));
         counts
             .fold(0, u64::saturating_add)
             .min(self.catalog.tables().group_count())

@@ -104,14 +104,6 @@ impl Leadership {
         step: &mut Step<'_>,
     ) -> Self {
         let outages = std::mem::take(&mut stored.outages);
-        let interrupted = outages
-            .open
-            .iter()
-            .filter(|record| !record.may_have_new_groups())
-            .flat_map(|outage| outage.groups.iter().copied());
-        let removed: Vec<_> = interrupted
-            .filter(|group| stored.delta_log.batch().get(*group).is_none())
-            .collect();
         step.recorder.outages.activate(outages, step.time_ms());
         step.in_force.on_read(stored.waits, step.now);
         step.update_timings(true);
@@ -131,7 +123,6 @@ impl Leadership {
             reach_check: None,
         };
         term.moves.by_load = Balancer::new(*step.balance);
-        term.leases.removed.extend(removed);
         term.on_loaded(&stored, time, roster, step);
         if step.unknown_leases.earlier_lease_ms.is_some() {
             step.recorder
@@ -163,9 +154,13 @@ impl Leadership {
     ) {
         self.writer.load(stored);
         self.leases.recheck_all(roster);
+        let written_at = stored.batch_time.map(HybridTimestamp::physical);
         step.recorder
             .outages
-            .load(self.leases.batch(), time.physical());
+            .load(self.leases.batch(), written_at, time.physical());
+        if stored.revision == 0 {
+            step.recorder.outages.record_missing_batch();
+        }
         step.recorder.outages.record_term(time.physical());
         self.offers.load(self.leases.batch(), time, step);
     }

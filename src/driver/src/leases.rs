@@ -28,7 +28,7 @@ pub(crate) struct LeaseTable {
     pub ungranted: GroupSet,
     /// Assigned groups without a lease and without a candidate. They need no decision until that changes.
     pub without_candidate: GroupSet,
-    /// Assigned groups whose lease was removed. Their next lease is not that of a new table.
+    /// Assigned groups whose lease this driver has removed. Their next lease is not that of a new table.
     pub removed: GroupSet,
     /// Number of times that groups were checked again, because leases, assignments or the topology had changed.
     pub rechecks: u64,
@@ -121,6 +121,14 @@ impl LeaseTable {
             self.without_candidate
                 .set(*group, has_candidate == Some(false));
         }
+    }
+
+    /// Whether a group without a lease may have had one. The store does not say which leases an earlier driver has removed. But
+    /// first leases are granted in ascending order, so a table is not new if it or a later table has a lease.
+    pub(crate) fn may_have_had_lease(&self, group: GroupId) -> bool {
+        let first = ObjectId::from(group).first_group();
+        let next = self.batch().rows().iter_from_group(first).next();
+        self.removed.contains(&group) || next.is_some_and(|row| row.group().kind() == group.kind())
     }
 
     /// The leases of a table or zone.

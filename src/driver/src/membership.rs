@@ -30,15 +30,20 @@ pub struct Member {
 
 impl Member {
     /// Number of groups that it serves by its last report; 0 if the renewal in that report has expired. `time_ms` is cluster time.
-    pub fn served_count(&self, time_ms: u64) -> u64 {
+    ///
+    /// The reported expiration can be that of offers, which is minutes ahead. So a batch counts for at most `lease_interval_ms`.
+    pub fn served_count(&self, time_ms: u64, lease_interval_ms: u64) -> u64 {
         if self.is_leaving && bug_enabled(Bug::LeavingNodeNotCounted) {
             return 0;
         }
         let is_valid = |status: &HeartbeatStatus| {
-            status
-                .leases
+            let leases = &status.leases;
+            leases
                 .expiration
                 .is_some_and(|expiration| expiration.physical() > time_ms)
+                && leases
+                    .batch_time
+                    .is_none_or(|time| time.physical() + lease_interval_ms > time_ms)
         };
         self.status
             .filter(is_valid)
@@ -217,6 +222,7 @@ mod tests {
             served: 7,
             ..HeartbeatStatus::default()
         };
+        status.leases.batch_time = Some(HybridTimestamp::MIN);
         status.leases.expiration = Some(expiration);
         let member = Member {
             id: NodeId::from_halves(0, 1),
@@ -227,7 +233,9 @@ mod tests {
             heard_at: 0,
             is_status_outdated: false,
         };
-        assert_eq!(member.served_count(expiration.physical() - 1), 7);
-        assert_eq!(member.served_count(expiration.physical()), 0);
+        assert_eq!(member.served_count(expiration.physical() - 1, 9_000), 7);
+        assert_eq!(member.served_count(expiration.physical(), 9_000), 0);
+        // With a shorter lease interval, only offers can have this expiration.
+        assert_eq!(member.served_count(expiration.physical() - 1, 1_000), 0);
     }
 }

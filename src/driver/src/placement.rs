@@ -18,7 +18,6 @@ use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
 use leasehold_metadata::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::outages::{DriverState, OutageDetector};
-use leasehold_metadata::records::outages::PRUNE_EVERY;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metastorage::store::Revision;
 
@@ -114,16 +113,19 @@ impl PlacementDriver {
     }
 
     fn configure_recorder(&mut self) {
-        self.recorder.outages.set_rules(self.config.rules);
-        self.recorder
-            .outages
-            .set_detection(self.config.detection_ms);
+        self.recorder.outages.evidence.rules = self.config.rules;
+        self.recorder.outages.evidence.detection_ms = Some(self.config.detection_ms);
         self.recorder.retention.config = self.config.retention;
     }
 
     /// The timings in force. After a change they differ from the settings for some time. Ticks must follow these.
     pub fn timings(&self) -> Timings {
         self.in_force.timings(self.role().is_active())
+    }
+
+    /// The longest lease interval that a valid lease can have, milliseconds.
+    pub fn longest_lease_ms(&self) -> u64 {
+        longest(&self.in_force).lease_interval_ms
     }
 
     /// Sets whether the cluster has not run before. That ends when this driver becomes active.
@@ -254,7 +256,7 @@ impl PlacementDriver {
         self.in_force.advance(clocks.monotonic, stores_waits);
         let timings = self.timings();
         self.clock.set_max_skew(timings.max_skew_ms);
-        self.recorder.outages.set_timings(longest(&self.in_force));
+        self.recorder.outages.evidence.timings = longest(&self.in_force);
         let step = Step {
             now: clocks.monotonic,
             physical: clocks.physical,
@@ -417,36 +419,12 @@ impl Dispatcher<'_> {
             reply
         };
         let step = &mut self.step;
-        if let Some(StoreRequest::Heartbeat { .. } | StoreRequest::Write(_)) = step.store.get(id)
-            && let Some(leadership) = self.election.leadership()
-        {
-            for write in
-                step.recorder
-                    .lost_writes(&reply, leadership.epoch(), step.time_ms(), &step.timings)
-            {
-                step.send_once(write);
-            }
-        }
-        let Some(StoreRequest::WriteOutage { record, .. }) = step.store.get(id) else {
-            return self.election.on_reply(id, reply, self.roster, step);
-        };
-        // The end of an outage is reported when it is stored. After any other reply the request is repeated.
-        if let StoreReply::Committed(revision) = reply {
-            let record = record.clone();
-            step.store.finish(id);
-            if record.outage.to_ms.is_some()
-                && step.recorder.on_end_stored(revision, record.clone())
-            {
-                let kept = step.limits.kept_outages;
-                if record
-                    .outage
-                    .number
-                    .is_multiple_of(PRUNE_EVERY.min(kept as u64))
-                {
-                    step.send_once(StoreRequest::PruneOutages(kept));
-                }
-                step.emit(DriverEvent::Outage(record));
-            }
+        if step.recorder.has_sent(id, step.store) {
+            let time = step.time_ms();
+            step.recorder
+                .on_reply(id, reply, time, step.limits, step.store, step.outputs);
+        } else {
+            self.election.on_reply(id, reply, self.roster, step);
         }
     }
 
@@ -533,13 +511,15 @@ impl Dispatcher<'_> {
             && let Some(leadership) = leadership
         {
             leadership.with_outages(self.roster, step, OutageDetector::update);
+            step.recorder
+                .check_store(step.now, step.store, step.outputs);
         }
     }
 
     /// Reports open outages, and stores the changed ones.
     fn store_outages(&mut self) {
         let step = &mut self.step;
-        for record in step.recorder.outages.take_open_changes() {
+        for record in step.recorder.outages.log.take_open_changes() {
             step.emit(DriverEvent::Outage(record));
         }
         if let Some(leadership) = self.election.leadership()

@@ -1,15 +1,13 @@
 //! [`Recorder`]: a driver's record of outages, and the expiry of its history. No lease depends on either.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::storage_policy::{Retention, RetentionConfig};
 use leasehold_metadata::catalog::timings::Timings;
-use leasehold_metadata::outages::{DriverState, OutageDetector, OutageRecord};
+use leasehold_metadata::outages::{DriverState, OutageDetector};
+use leasehold_metadata::records::outages::PRUNE_EVERY;
 use leasehold_metadata::records::request::{Epoch, StoreReply, StoreRequest};
-use leasehold_metastorage::store::Revision;
 
+use crate::messages::{DriverEvent, Output, RequestId};
 use crate::store_link::StoreLink;
 
 /// `now` is the monotonic clock and `time` is cluster time, both in milliseconds.
@@ -20,13 +18,10 @@ pub(crate) struct Recorder {
     pub retention: Retention,
     /// `now` of the last tick.
     pub ticked_at: Option<u64>,
-    /// The ends of outages that were stored after the last batch, each with its revision. If a restore loses only these, the
-    /// driver stays active and does not read the outages again.
-    ended_since_batch: Vec<(Revision, Arc<OutageRecord>)>,
-    /// The numbers of the outages whose end is being stored again.
-    repeated: BTreeSet<u64>,
-    /// `time` of the last reply to a heartbeat or a batch.
-    replied_at: u64,
+    /// The last check of the stored outages, unless a write has made its reply useless.
+    check: Option<RequestId>,
+    /// `now` of the last check.
+    checked_at: u64,
 }
 
 impl Recorder {
@@ -35,9 +30,8 @@ impl Recorder {
             outages: OutageDetector::new(timings),
             retention: Retention::new(retention),
             ticked_at: None,
-            ended_since_batch: Vec::new(),
-            repeated: BTreeSet::new(),
-            replied_at: 0,
+            check: None,
+            checked_at: 0,
         }
     }
 
@@ -54,11 +48,14 @@ impl Recorder {
         let last_tick = self.ticked_at.replace(now).unwrap_or(now);
         if now > last_tick + 2 * tick_ms {
             self.outages
+                .evidence
                 .record_state(DriverState::Paused, to_time(last_tick));
-            self.outages.record_state(DriverState::Working, time);
+            self.outages
+                .evidence
+                .record_state(DriverState::Working, time);
             return false;
         }
-        self.outages.record_state(state, to_time(since));
+        self.outages.evidence.record_state(state, to_time(since));
         true
     }
 
@@ -69,65 +66,75 @@ impl Recorder {
         time: u64,
         store: &StoreLink,
     ) -> Option<StoreRequest> {
-        let is_write = |request: &_| matches!(request, StoreRequest::WriteOutage { .. });
-        if !self.outages.has_unstored() || store.oldest_sent_at(is_write).is_some() {
+        if is_write_pending(store) {
             return None;
         }
-        Some(StoreRequest::WriteOutage {
-            epoch,
-            record: self.outages.take_unstored()?,
-            progress: self.outages.progress(time),
-        })
+        let write = Box::new(self.outages.log.next_write(time)?);
+        self.check = None;
+        Some(StoreRequest::WriteOutage { epoch, write })
     }
 
-    /// Records that the end of an outage is stored. Returns false if the write was only a repetition.
-    pub(crate) fn on_end_stored(&mut self, revision: Revision, record: Arc<OutageRecord>) -> bool {
-        let is_repeated = self.repeated.remove(&record.outage.number);
-        self.ended_since_batch.push((revision, record));
-        !is_repeated
-    }
-
-    /// Takes the reply to a heartbeat or a batch. If it shows that the store may have lost ends of outages, returns their
-    /// writes. Repeating such a write changes nothing.
-    pub(crate) fn lost_writes(
-        &mut self,
-        reply: &StoreReply,
-        epoch: Epoch,
-        time: u64,
-        timings: &Timings,
-    ) -> Vec<StoreRequest> {
-        let lost_from = match reply {
-            StoreReply::Committed(revision) | StoreReply::Written { revision, .. } => *revision,
-            StoreReply::Conflict(_) => 0,
-            _ => return Vec::new(),
-        };
-        // During a long gap, other writes can have used the lost revisions again.
-        let has_gap = time >= self.replied_at + timings.lease_interval_ms / 2 + timings.takeover_ms;
-        self.replied_at = time;
-        let progress = self.outages.progress(time);
-        let mut writes = Vec::new();
-        for (_, record) in self
-            .ended_since_batch
-            .extract_if(.., |(revision, _)| has_gap || *revision >= lost_from)
+    /// Asks the store once in each lease interval whether it still has the written outages. A restore that loses no batch
+    /// shows in no other reply.
+    pub(crate) fn check_store(&mut self, now: u64, store: &mut StoreLink, out: &mut Vec<Output>) {
+        if let Some(version) = self.outages.log.expected_version()
+            && now >= self.checked_at + self.outages.evidence.timings.lease_interval_ms
+            && !is_write_pending(store)
         {
-            self.repeated.insert(record.outage.number);
-            writes.push(StoreRequest::WriteOutage {
-                epoch,
-                record,
-                progress,
-            });
+            let id = store.next_id();
+            self.check = Some(id);
+            self.checked_at = now;
+            out.push(Output::Store(id, StoreRequest::CheckOutages(version)));
         }
-        if matches!(reply, StoreReply::Written { .. }) {
-            self.ended_since_batch.clear();
+    }
+
+    /// Whether a request is a write or a check of outages.
+    pub(crate) fn has_sent(&self, id: RequestId, store: &StoreLink) -> bool {
+        self.check == Some(id) || store.get(id).is_some_and(is_write)
+    }
+
+    /// Handles the reply to a write or a check of outages. A write that has failed stays pending, and is repeated.
+    pub(crate) fn on_reply(
+        &mut self,
+        id: RequestId,
+        reply: StoreReply,
+        time: u64,
+        limits: &FixedLimits,
+        store: &mut StoreLink,
+        out: &mut Vec<Output>,
+    ) {
+        match reply {
+            StoreReply::Outages(Some(stored)) => {
+                store.finish(id);
+                self.outages.reconcile(*stored, time);
+            }
+            StoreReply::Committed(_) => {
+                let Some(StoreRequest::WriteOutage { write, .. }) = store.finish(id) else {
+                    return;
+                };
+                let outage = &write.record.outage;
+                let kept = limits.kept_outages;
+                if outage.to_ms.is_some()
+                    && outage.number.is_multiple_of(PRUNE_EVERY.min(kept as u64))
+                {
+                    out.push(Output::Store(
+                        store.next_id(),
+                        StoreRequest::PruneOutages(kept),
+                    ));
+                }
+                // The end of an outage is reported only when it is stored.
+                if self.outages.log.on_stored(&write) {
+                    out.push(Output::Event(DriverEvent::Outage(write.record)));
+                }
+            }
+            _ => {}
         }
-        writes
     }
 
     /// Drops what only the active driver needs.
     pub(crate) fn deactivate(&mut self) {
         self.outages.deactivate();
-        self.repeated.clear();
-        self.ended_since_batch.clear();
+        self.check = None;
     }
 
     /// The requests that delete expired history.
@@ -150,4 +157,12 @@ impl Recorder {
         });
         [find].into_iter().chain(merge).collect()
     }
+}
+
+fn is_write(request: &StoreRequest) -> bool {
+    matches!(request, StoreRequest::WriteOutage { .. })
+}
+
+fn is_write_pending(store: &StoreLink) -> bool {
+    store.oldest_sent_at(is_write).is_some()
 }

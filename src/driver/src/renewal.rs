@@ -43,7 +43,7 @@ pub(crate) struct RenewalPlanner<'a> {
     pub is_write_forced: bool,
     /// Whether groups without a lease get one. That happens once for each tick, to limit the number of batches.
     pub are_grants_due: bool,
-    /// Whether groups that have never had a lease may get one.
+    /// Whether the groups of a table that has never had a lease may get one.
     pub may_add_groups: bool,
     /// The number of changes after which the others wait for a later batch, because a larger one did not fit into the store.
     pub max_changes: Option<u32>,
@@ -105,7 +105,7 @@ impl RenewalPlanner<'_> {
                     is_first_lease: !self.leases.removed.contains(group),
                     ..Predecessor::default()
                 };
-                if self.may_add_groups || !predecessor.is_first_lease {
+                if self.may_add_groups || self.leases.may_have_had_lease(*group) {
                     self.plan_grant(&mut plan, *group, predecessor);
                 }
             }

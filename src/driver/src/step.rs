@@ -117,7 +117,10 @@ impl Step<'_> {
 
     pub(crate) fn emit(&mut self, event: DriverEvent) {
         if matches!(event, DriverEvent::StateLost(_)) {
-            self.recorder.outages.record_lost_writes(self.time_ms());
+            self.recorder
+                .outages
+                .evidence
+                .record_lost_writes(self.time_ms());
         }
         self.outputs.push(Output::Event(event));
     }

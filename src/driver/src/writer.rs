@@ -5,7 +5,7 @@
 //! | too large | next attempt |
 //! |---|---|
 //! | a whole batch in another format than `columnar` | a `columnar` snapshot, and deltas after it |
-//! | a `columnar` snapshot | only deltas. New partitions get no leases, so that the batch does not grow further |
+//! | a `columnar` snapshot | only deltas. New tables get no leases, so that the batch does not grow further |
 //! | a delta, or the first snapshot | a quarter of the changes. The others follow in later batches |
 //!
 //! A delta that only renews has about 30 bytes, so it always fits.

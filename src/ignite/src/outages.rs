@@ -64,7 +64,7 @@ impl DumpOutages {
     /// Sets the timings that the dump has shown so far.
     pub(crate) fn set_timings(&mut self, timings: Timings) {
         self.timings = timings;
-        self.detector.set_timings(timings);
+        self.detector.evidence.timings = timings;
     }
 
     /// Records that revisions are missing, or that a line is damaged.
@@ -107,22 +107,25 @@ impl DumpOutages {
             stored_at: last.stored_at,
         });
         let Some(previous) = previous else {
-            return self.detector.load(batch, written_at);
+            return self.detector.load(batch, Some(written_at), written_at);
         };
         let is_late =
             written_at + timings.max_skew_ms > previous.written_at + timings.lease_interval_ms;
         if last.follows_gap && is_late {
             self.unknown_periods += 1;
-            self.detector.load(batch, written_at);
+            self.detector.load(batch, Some(written_at), written_at);
         }
         let due = previous
             .stored_at
             .max(previous.written_at + timings.renewal_interval_ms());
         self.detector
+            .evidence
             .record_state(DriverState::Inactive, due.min(written_at));
         self.detector
+            .evidence
             .record_state(DriverState::WaitsForStore, written_at);
         self.detector
+            .evidence
             .record_state(DriverState::Working, last.stored_at);
         // Ignite removes a lease only when its group is dropped. It keeps an expired one while no replica is up.
         let state = &|group| match batch.get(group) {
@@ -141,9 +144,11 @@ impl DumpOutages {
         let groups = Groups { assignments, state };
         self.detector
             .on_batch(batch, written_at, last.stored_at, groups);
-        self.detector.take_open_changes();
-        while let Some(record) = self.detector.take_unstored() {
-            self.records.insert(record.outage.number, record);
+        self.detector.log.take_open_changes();
+        while let Some(write) = self.detector.log.next_write(written_at) {
+            self.detector.log.on_stored(&write);
+            self.records
+                .insert(write.record.outage.number, write.record);
             if self.records.len() > FixedLimits::default().kept_outages {
                 self.records.pop_first();
             }
@@ -160,6 +165,7 @@ impl DumpOutages {
         let records: Vec<_> = std::mem::take(&mut self.records).into_values().collect();
         let progress = self
             .detector
+            .log
             .progress(self.previous.map_or(0, |previous| previous.written_at));
         outages::write_all(store, &records, progress)?;
         Ok(progress.number)

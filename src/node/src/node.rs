@@ -834,6 +834,12 @@ impl Node {
         Some((&held.replica, held.serving_time(now)?))
     }
 
+    /// The cluster time of [`replica`](Self::replica) before it is rounded down, microseconds. `None` without leases.
+    #[inline]
+    pub fn exact_time(&self, now: u64) -> Option<u64> {
+        self.held.as_ref()?.exact_serving_time(now)
+    }
+
     /// Serves a client's request. Returns false if the node may not serve its group.
     pub fn serve(&mut self, now: u64, request: &Request) -> bool {
         self.serve_group(now, request.group, [(&request.key, request.cost)])
@@ -1081,12 +1087,14 @@ impl HeldLeases {
     /// nothing that lasts, because the next heartbeat may take it back.
     #[inline]
     fn serving_time(&self, now: u64) -> Option<u64> {
-        Some(
-            self.clock
-                .cluster_time(now)?
-                .saturating_add(self.clock.unmeasured())
-                / MICROS_PER_MILLI,
-        )
+        Some(self.exact_serving_time(now)? / MICROS_PER_MILLI)
+    }
+
+    /// The [serving time](Self::serving_time) in microseconds.
+    #[inline]
+    fn exact_serving_time(&self, now: u64) -> Option<u64> {
+        let time = self.clock.cluster_time(now)?;
+        Some(time.saturating_add(self.clock.unmeasured()))
     }
 
     fn next_due(&mut self, now: u64) -> Option<Vec<Input>> {

@@ -213,7 +213,7 @@ impl Simulation {
         let scenario = self.cluster.scenario();
         let has_latency = match call.request {
             StoreRequest::Write(_) | StoreRequest::SwapRecord(_) => true,
-            StoreRequest::ReadRecord => false,
+            StoreRequest::ReadRecord | StoreRequest::CheckOutages(_) => false,
             _ => !scenario.rules().store_elects_driver,
         };
         let latency = if has_latency {

@@ -98,6 +98,7 @@ impl Observer for Transcript<'_> {
             StoreReply::Committed(_)
             | StoreReply::Read(_)
             | StoreReply::Record(_)
+            | StoreReply::Outages(None)
             | StoreReply::Expired(_) => Entry::routine(Process::Store, text),
             _ => Entry::at(Process::Store, text),
         };
@@ -302,6 +303,7 @@ fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
                 StoreReply::Unknown(_)
                 | StoreReply::Committed(_)
                 | StoreReply::Record(_)
+                | StoreReply::Outages(None)
                 | StoreReply::Expired(_) => Entry::routine(driver, text),
                 _ => Entry::at(driver, text),
             }
@@ -409,9 +411,10 @@ fn request_entry(call: &StoreCall) -> Entry {
         StoreRequest::Probe => "probe".to_owned(),
         StoreRequest::Write(write) => describe_write(write),
         StoreRequest::DeleteRemains(_) => "delete the remains of the leases".to_owned(),
-        StoreRequest::WriteOutage { record, .. } => {
-            format!("store outage {}", record.outage.number)
+        StoreRequest::WriteOutage { write, .. } => {
+            format!("store outage {}", write.record.outage.number)
         }
+        StoreRequest::CheckOutages(_) => "check the outage log".to_owned(),
         StoreRequest::PruneOutages(_) => "delete old outages".to_owned(),
         StoreRequest::Compact(revision) => format!("compact history up to revision {revision}"),
         StoreRequest::FindExpired(_) => "find expired history".to_owned(),
@@ -423,6 +426,7 @@ fn request_entry(call: &StoreCall) -> Entry {
         | StoreRequest::Probe
         | StoreRequest::ReadRecord
         | StoreRequest::WriteOutage { .. }
+        | StoreRequest::CheckOutages(_)
         | StoreRequest::FindExpired(_)
         | StoreRequest::MergeSizes { .. } => Entry::routine(Process::Store, text),
         _ => Entry::at(Process::Store, text),
@@ -465,6 +469,8 @@ fn describe_reply(reply: &StoreReply) -> String {
         StoreReply::Unavailable(reason) => format!("not executed: {reason}"),
         StoreReply::Unreadable(reason) => format!("stored leases not readable: {reason}"),
         StoreReply::Record(_) => "the stored cluster record".to_owned(),
+        StoreReply::Outages(None) => "the outage log is as expected".to_owned(),
+        StoreReply::Outages(Some(_)) => "the outage log has another version".to_owned(),
         StoreReply::Expired(None) => "no history has expired".to_owned(),
         StoreReply::Expired(Some(revision)) => {
             format!("history up to revision {revision} has expired")

@@ -111,6 +111,10 @@ impl Ledger {
         debug_assert_eq!(stored.epoch, self.own.epoch);
         self.revision = stored.revision;
         self.delta_log = stored.delta_log.clone();
+        // A write that was refused may have been stored after all. The nodes must get that batch with its own time.
+        if let Some(time) = stored.batch_time {
+            self.own.batch_time = self.own.batch_time.max(time);
+        }
         let rows = || stored.delta_log.batch().rows().iter();
         let unprolongable = rows().filter(|row| is_unprolongable(row));
         self.unprolongable = unprolongable.map(Row::group).collect();

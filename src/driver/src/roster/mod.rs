@@ -67,6 +67,7 @@ impl Roster {
         }
         step.recorder
             .outages
+            .evidence
             .record_service(id, is_down, step.time_ms());
         step.emit(DriverEvent::ServiceDown(node, is_down));
         true
@@ -93,7 +94,10 @@ impl Roster {
         let Some(node) = self.up.name_of(id).filter(|_| is_tracked).cloned() else {
             return false;
         };
-        step.recorder.outages.record_wrong_clock(id, step.time_ms());
+        step.recorder
+            .outages
+            .evidence
+            .record_wrong_clock(id, step.time_ms());
         if self.health.record_wrong_clock(id, ahead_ms, step.now) {
             step.emit(DriverEvent::WrongClock { node, ahead_ms });
         }
@@ -124,7 +128,10 @@ impl Roster {
         {
             match (self.up.name_of(id), was_stalled, self.health.is_stalled(id)) {
                 (Some(node), false, true) => {
-                    step.recorder.outages.record_stalled(id, step.time_ms());
+                    step.recorder
+                        .outages
+                        .evidence
+                        .record_stalled(id, step.time_ms());
                     step.emit(DriverEvent::Stalled(node.clone()));
                 }
                 (Some(node), true, false) => step.emit(DriverEvent::Resumed(node.clone())),

@@ -333,6 +333,7 @@ impl FakeStore {
             | StoreRequest::MergeSizes { .. } => {
                 return StoreReply::Committed(self.revision);
             }
+            StoreRequest::CheckOutages(_) => return StoreReply::Outages(None),
             StoreRequest::FindExpired(_) => return StoreReply::Expired(None),
             StoreRequest::TakeEpoch {
                 expected_epoch,

@@ -3,16 +3,28 @@
 //! The active driver records them from what it can observe: the stored leases, the reports of nodes, and the replies of
 //! the store. An import records them from the batches of a dump, with the same code.
 //!
-//! * [`OutageDetector`] finds their begin and their end;
-//! * `evidence` keeps the observations from which the cause follows;
-//! * [`OutageRecord`] is the result, which [`record::outages`](crate::records::outages) stores.
+//! [`OutageDetector`] connects these parts:
+//!
+//! * [`Evidence`] keeps the observations, and `lapses` finds the stored leases that are no longer served.
+//! * `gaps` has one state for each partition. The times and the partitions of each outage follow from these states.
+//! * `causes` and `recovery` give an outage its cause and its timeline. They never change its start or its end.
+//! * [`OutageLog`] numbers the outages, and keeps the [stored ones](crate::records::outages) in line with its memory.
+//!
+//! All times are cluster time in milliseconds since the Unix epoch.
 
+mod causes;
 mod detector;
 mod evidence;
+mod gaps;
+mod lapses;
+mod log;
 mod outage;
+mod recovery;
 
-pub use crate::outages::detector::{
-    GroupState, Groups, MAX_PLANNED_MOVE_MS, OutageDetector, StoredOutages,
+pub use crate::outages::detector::OutageDetector;
+pub use crate::outages::evidence::{DriverState, Evidence};
+pub use crate::outages::lapses::{GroupState, Groups};
+pub use crate::outages::log::{OutageLog, OutageWrite, StoredOutages};
+pub use crate::outages::outage::{
+    MAX_PLANNED_MOVE_MS, Outage, OutageCause, OutageProgress, OutageRecord, OutageStep,
 };
-pub use crate::outages::evidence::DriverState;
-pub use crate::outages::outage::{Outage, OutageCause, OutageProgress, OutageRecord, OutageStep};

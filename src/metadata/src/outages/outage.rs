@@ -7,6 +7,9 @@ use leasehold_format::model::group_map::GroupSet;
 use leasehold_format::model::ids::NodeName;
 use serde::{Deserialize, Serialize};
 
+/// A planned move of leases is an outage only if it takes longer than this, milliseconds.
+pub const MAX_PLANNED_MOVE_MS: u64 = 1_000;
+
 /// A time during which partitions that had been served were not served. An outage has one cause. Times are cluster
 /// time in milliseconds since the Unix epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -173,10 +176,24 @@ pub struct OutageRecord {
 }
 
 impl OutageRecord {
-    /// Whether some of its groups may never have had a lease. A driver that takes over can't tell those from groups whose
-    /// outage the previous driver has not stored.
-    pub fn may_have_new_groups(&self) -> bool {
-        self.outage.at_least && self.time_of(StepKind::DriverActive).is_some()
+    /// An outage without a number, times or groups.
+    pub(super) fn new(cause: OutageCause) -> Self {
+        Self {
+            outage: Outage {
+                number: 0,
+                from_ms: 0,
+                to_ms: None,
+                partitions: 0,
+                unserved: 0,
+                nodes: Vec::new(),
+                cause,
+                at_least: false,
+            },
+            timeline: Vec::new(),
+            is_imported: false,
+            is_preview: false,
+            groups: Arc::default(),
+        }
     }
 
     /// Describes the cause, and what can't be known.
@@ -225,22 +242,25 @@ impl OutageRecord {
         sentences.join(" ")
     }
 
+    /// Whether the leases have ended on purpose, and their holders have served until then.
+    pub(super) fn is_planned(&self) -> bool {
+        self.outage.cause.is_planned() && self.time_of(StepKind::LastReport).is_none()
+    }
+
     /// The time of a step, if the timeline has it.
     pub(super) fn time_of(&self, kind: StepKind) -> Option<u64> {
         let mut steps = self.timeline.iter();
         Some(steps.find(|step| step.step == kind)?.time_ms)
     }
 
-    /// Adds a step, unless the timeline has one of its kind. Returns whether it was added.
-    pub(super) fn add_step(&mut self, step: OutageStep) -> bool {
-        let is_new = self.time_of(step.step).is_none();
-        if is_new {
+    /// Adds a step, unless the timeline has one of its kind.
+    pub(super) fn add_step(&mut self, step: OutageStep) {
+        if self.time_of(step.step).is_none() {
             let index = self
                 .timeline
                 .partition_point(|other| other.time_ms <= step.time_ms);
             self.timeline.insert(index, step);
         }
-        is_new
     }
 }
 
@@ -253,4 +273,6 @@ pub struct OutageProgress {
     pub end_ms: u64,
     /// Cluster time when an outage was last stored. A simulated cluster continues after it.
     pub time_ms: u64,
+    /// The version of the stored log. Each write of a driver raises it.
+    pub version: u64,
 }

@@ -19,17 +19,18 @@ use leasehold_metastorage::store::{
 
 use crate::catalog::limits::FixedLimits;
 use crate::catalog::record::ClusterKind;
-use crate::outages::{Outage, OutageProgress, OutageRecord, StoredOutages};
+use crate::outages::{Outage, OutageProgress, OutageRecord, OutageWrite, StoredOutages};
 use crate::records::checksum::with_checksum;
 use crate::records::cluster::read_catalog;
 use crate::records::keys::{RecordError, checked};
 use crate::records::read::ReadError;
+use crate::records::request::StoreReply;
 
 /// Prefix of all keys of outages.
 pub(crate) const OUTAGE_PREFIX: &[u8] = b"outage/";
 const OPEN_PREFIX: &[u8] = b"outage/open/";
 const ENDED_PREFIX: &[u8] = b"outage/ended/";
-/// Key of the [`OutageProgress`]: three big-endian u64.
+/// Key of the [`OutageProgress`]: four big-endian u64.
 const LAST_KEY: &[u8] = b"outage/last";
 
 /// Maximum size of the values of all ended outages, bytes.
@@ -37,6 +38,9 @@ const MAX_BYTES: usize = 16 << 20;
 
 /// The oldest outages are deleted after this number of new ones.
 pub const PRUNE_EVERY: u64 = 64;
+
+/// How often a write is tried while other writes change the log at the same moment.
+const MAX_WRITE_ATTEMPTS: usize = 4;
 
 /// Number of values that are read at a time.
 const PAGE_SIZE: usize = 128;
@@ -134,6 +138,7 @@ fn decode_progress(entry: &Entry) -> Result<OutageProgress, RecordError> {
                 number,
                 end_ms,
                 time_ms,
+                version: numbers.get(3).copied().unwrap_or(0),
             })
         }
         _ => Err(RecordError::invalid(
@@ -154,7 +159,12 @@ pub(super) fn check(entry: &Entry) -> Result<(), RecordError> {
 }
 
 fn write_operations(records: &[Arc<OutageRecord>], progress: OutageProgress) -> Vec<Op> {
-    let numbers = [progress.number, progress.end_ms, progress.time_ms];
+    let numbers = [
+        progress.number,
+        progress.end_ms,
+        progress.time_ms,
+        progress.version,
+    ];
     let mut operations = vec![Op::Put(
         LAST_KEY.into(),
         with_checksum(&numbers.map(u64::to_be_bytes).concat()).into(),
@@ -185,23 +195,90 @@ pub fn write_all(
     prune(store, FixedLimits::default().kept_outages).map(drop)
 }
 
-/// Stores an outage if the conditions hold. Returns the store's revision, or `None` if they don't. An outage that has ended
-/// is never changed, so a delayed request can't open it again.
-pub fn write(
+/// The version of the log according to its key `outage/last`. It is 0 if that key is missing or damaged.
+fn version_of(last: Option<&Entry>) -> u64 {
+    last.and_then(|entry| decode_progress(entry).ok())
+        .map_or(0, |progress| progress.version)
+}
+
+/// Stores an outage if the conditions hold and the log has the version that the write follows. With another version, the
+/// reply has the stored outages. An outage that is stored as ended is not changed.
+pub(super) fn write(
     store: &dyn Metastorage,
-    mut conditions: Vec<Condition>,
+    conditions: &[Condition],
+    write: &OutageWrite,
+) -> Result<StoreReply, StoreError> {
+    let ended_key = key(ENDED_PREFIX, write.record.outage.number);
+    for _ in 0..MAX_WRITE_ATTEMPTS {
+        let read = store.invoke(Transaction {
+            conditions: conditions.to_vec(),
+            success: vec![Op::Get(LAST_KEY.into()), Op::Get(ended_key.clone())],
+            failure: Vec::new(),
+        })?;
+        let [last, ended] = &read.reads[..] else {
+            return Ok(StoreReply::Unavailable(
+                "another driver is active".to_owned(),
+            ));
+        };
+        match version_of(last.as_ref()) {
+            version if version == write.previous_version => {}
+            // An earlier copy of this request was stored.
+            version if version == write.progress.version => {
+                return Ok(StoreReply::Committed(read.revision));
+            }
+            _ => return Ok(StoreReply::Outages(Some(read_stored(store)?.into()))),
+        }
+        let mut conditions = conditions.to_vec();
+        conditions.push(match last {
+            Some(entry) => Condition::Value(LAST_KEY.into(), entry.value.clone()),
+            None => Condition::Absent(LAST_KEY.into()),
+        });
+        let record = ended.is_none().then(|| write.record.clone());
+        let outcome = store.invoke(Transaction {
+            conditions,
+            success: write_operations(record.as_slice(), write.progress),
+            failure: Vec::new(),
+        })?;
+        if outcome.succeeded {
+            return Ok(StoreReply::Committed(outcome.revision));
+        }
+    }
+    Ok(StoreReply::Unknown(
+        "the outage log keeps changing".to_owned(),
+    ))
+}
+
+/// Stores an open outage in place of a simulated driver. The version of the log stays, so that no driver notices the write.
+/// It does nothing if a driver writes at the same moment. May block.
+///
+/// # Errors
+/// If the store can't be read or written.
+pub fn write_unversioned(
+    store: &dyn Metastorage,
     record: Arc<OutageRecord>,
     progress: OutageProgress,
-) -> Result<Option<u64>, StoreError> {
-    let ended_key = key(ENDED_PREFIX, record.outage.number);
-    conditions.push(Condition::Absent(ended_key.clone()));
-    let outcome = store.invoke(Transaction {
-        conditions,
-        success: write_operations(&[record], progress),
-        failure: vec![Op::Get(ended_key)],
-    })?;
-    let is_stored = outcome.succeeded || outcome.reads.iter().any(Option::is_some);
-    Ok(is_stored.then_some(outcome.revision))
+) -> Result<(), StoreError> {
+    let version = version_of(store.get(LAST_KEY, None)?.as_ref());
+    let request = OutageWrite {
+        previous_version: version,
+        record,
+        progress: OutageProgress {
+            version,
+            ..progress
+        },
+    };
+    write(store, &[], &request).map(drop)
+}
+
+/// Reads the stored outages, unless the log has the expected version.
+pub(super) fn read_if_changed(
+    store: &dyn Metastorage,
+    expected_version: u64,
+) -> Result<Option<Box<StoredOutages>>, StoreError> {
+    if version_of(store.get(LAST_KEY, None)?.as_ref()) == expected_version {
+        return Ok(None);
+    }
+    Ok(Some(read_stored(store)?.into()))
 }
 
 /// Deletes the oldest ended outages above the limits of their number and their size. Returns the store's revision.
@@ -280,6 +357,7 @@ fn rebuild_progress(store: &dyn Metastorage) -> Result<OutageProgress, StoreErro
         number,
         end_ms,
         time_ms: end_ms,
+        version: 0,
     })
 }
 
@@ -470,32 +548,58 @@ mod tests {
         }
     }
 
+    /// Sends the write that raises the log to `version`. Returns whether the reply says that it is stored.
+    fn is_stored(store: &MemoryStore, version: u64, number: u64, to_ms: Option<u64>) -> bool {
+        let request = OutageWrite {
+            previous_version: version - 1,
+            record: Arc::new(record(number, to_ms, GroupSet::default())),
+            progress: OutageProgress {
+                version,
+                ..OutageProgress::default()
+            },
+        };
+        matches!(write(store, &[], &request), Ok(StoreReply::Committed(_)))
+    }
+
     #[test]
-    fn delayed_write_does_not_open_an_outage_again() {
+    fn delayed_write_does_not_bring_back_a_deleted_outage() {
         let store = MemoryStore::new();
-        let [open, ended] = [None, Some(2_000)].map(|to| record(1, to, GroupSet::default()));
-        for record in [&open, &ended, &open] {
-            assert!(
-                write(
-                    &store,
-                    Vec::new(),
-                    Arc::new(record.clone()),
-                    OutageProgress::default()
-                )
-                .unwrap()
-                .is_some()
-            );
-        }
-        assert_eq!(store.range(&Range::prefix(OPEN_PREFIX)).unwrap(), []);
-        let listed = list(&store, &OutageFilter::default(), &[Arc::new(open)]);
-        assert_eq!(listed.unwrap().outages, [ended.outage]);
+        assert!(is_stored(&store, 1, 1, None));
+        assert!(is_stored(&store, 2, 1, Some(2_000)));
+        assert!(is_stored(&store, 3, 2, Some(3_000)));
+        let revision = prune(&store, 1).unwrap();
+        assert!(!is_stored(&store, 1, 1, None));
+        assert!(!is_stored(&store, 2, 1, Some(2_000)));
+        assert!(is_stored(&store, 3, 2, Some(3_000)));
+        assert_eq!(store.revision().unwrap(), revision);
+    }
+
+    #[test]
+    fn lost_write_shows_at_the_next_write_or_check() {
+        let store = MemoryStore::new();
+        assert!(is_stored(&store, 1, 1, None));
+        assert_eq!(read_if_changed(&store, 1).unwrap(), None);
+        assert!(!is_stored(&store, 3, 2, None));
+        assert_eq!(read_if_changed(&store, 2).unwrap().unwrap().open.len(), 1);
+    }
+
+    #[test]
+    fn unversioned_write_does_not_open_an_outage_again() {
+        let store = MemoryStore::new();
+        assert!(is_stored(&store, 1, 1, Some(2_000)));
+        let open = Arc::new(record(1, None, GroupSet::default()));
+        write_unversioned(&store, open.clone(), OutageProgress::default()).unwrap();
+        let stored = read_stored(&store).unwrap();
+        assert_eq!((stored.progress.version, stored.open.len()), (1, 0));
+        let listed = list(&store, &OutageFilter::default(), &[open]).unwrap();
+        assert_eq!(listed.outages[0].to_ms, Some(2_000));
     }
 
     #[test]
     fn damaged_progress_is_taken_from_the_last_outage() {
         let store = MemoryStore::new();
         let ended = Arc::new(record(7, Some(2_000), GroupSet::default()));
-        write(&store, Vec::new(), ended, OutageProgress::default()).unwrap();
+        write_all(&store, &[ended], OutageProgress::default()).unwrap();
         let success = vec![Op::Put(LAST_KEY.into(), b"damaged".as_slice().into())];
         store
             .invoke(Transaction {

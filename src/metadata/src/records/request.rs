@@ -15,7 +15,7 @@ use crate::catalog::Catalog;
 use crate::catalog::limits::FixedLimits;
 use crate::catalog::storage_policy::StorageFormat;
 use crate::catalog::timings::Waits;
-use crate::outages::{OutageProgress, OutageRecord, StoredOutages};
+use crate::outages::{OutageWrite, StoredOutages};
 
 /// A store request. [`execute_request`](crate::records::execute_request) executes it.
 #[derive(Clone, Debug)]
@@ -56,11 +56,11 @@ pub enum StoreRequest {
     WriteOutage {
         /// The driver's epoch. It must be unchanged.
         epoch: Epoch,
-        /// The outage.
-        record: Arc<OutageRecord>,
-        /// What is stored with it.
-        progress: OutageProgress,
+        /// The outage, and the version of the log that it follows.
+        write: Box<OutageWrite>,
     },
+    /// Read the open outages, unless the outage log has this version.
+    CheckOutages(u64),
     /// Delete the oldest outages, if more than this number have ended.
     PruneOutages(usize),
     /// Delete the store's history up to a revision.
@@ -267,6 +267,8 @@ pub enum StoreReply {
     Expired(Option<Revision>),
     /// The stored cluster record: the result of reading it, or of a swap that has not changed it.
     Record(Option<Bytes>),
+    /// The stored outages, if the outage log has another version than the request expects. Nothing was changed.
+    Outages(Option<Box<StoredOutages>>),
     /// Result of a read.
     Read(Box<StoreContents>),
     /// The change may or may not have been committed. Contains the reason.

@@ -87,14 +87,12 @@ pub fn execute_request(
         StoreRequest::Probe => commit(store, Vec::new(), vec![Op::Delete(PROBE_KEY.into())]),
         StoreRequest::DeleteRemains(epoch) => delete_remains(store, epoch),
         StoreRequest::Write(write) => write_batch(store, &write, encoded),
-        StoreRequest::WriteOutage {
-            epoch,
-            record,
-            progress,
-        } => outages::write(store, epoch_conditions(epoch), record, progress).map(|revision| {
-            let refused = || StoreReply::Unavailable("another driver is active".to_owned());
-            revision.map_or_else(refused, StoreReply::Committed)
-        }),
+        StoreRequest::WriteOutage { epoch, write } => {
+            outages::write(store, &epoch_conditions(epoch), &write)
+        }
+        StoreRequest::CheckOutages(version) => {
+            outages::read_if_changed(store, version).map(StoreReply::Outages)
+        }
         StoreRequest::PruneOutages(kept) => outages::prune(store, kept).map(StoreReply::Committed),
         StoreRequest::Compact(revision) => store
             .compact(revision)

@@ -5,6 +5,7 @@
 mod capacity;
 mod driver_start;
 mod init;
+mod outages;
 mod restore;
 mod settings;
 mod sizes;

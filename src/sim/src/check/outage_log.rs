@@ -313,7 +313,7 @@ impl OutageLogCheck {
     /// Records the outage of the request that the store is about to execute, if it has one.
     pub(crate) fn on_request(&mut self, request: &StoreRequest) {
         self.pending = match request {
-            StoreRequest::WriteOutage { record, .. } => Some(record.clone()),
+            StoreRequest::WriteOutage { write, .. } => Some(write.record.clone()),
             _ => None,
         };
     }

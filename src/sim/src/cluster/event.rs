@@ -272,6 +272,7 @@ fn digest_reply(reply: &StoreReply, hash: &mut TraceHash) {
         StoreReply::Unreadable(_) => [6, 0],
         StoreReply::Unencodable(_) => [7, 0],
         StoreReply::Written { revision, .. } => [8, *revision],
+        StoreReply::Outages(stored) => [12, u64::from(stored.is_some())],
         StoreReply::Expired(revision) => [10, revision.unwrap_or(0)],
     });
 }

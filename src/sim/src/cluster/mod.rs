@@ -429,7 +429,8 @@ impl Cluster {
             }
             Event::Request(call) => self.store.on_request(&mut self.ctx, call),
             Event::Replied { call, reply, .. } => {
-                self.send_with(matches!(reply, StoreReply::Record(_)), |cluster| {
+                let is_poll = matches!(reply, StoreReply::Record(_) | StoreReply::Outages(None));
+                self.send_with(is_poll, |cluster| {
                     cluster
                         .store
                         .on_reply(&mut cluster.ctx, &mut cluster.network, call, reply);

@@ -83,7 +83,11 @@ impl Cluster {
     fn on_driver_output(&mut self, index: usize, output: Output) {
         match output {
             Output::Store(id, request) => {
-                self.send_with(matches!(request, StoreRequest::ReadRecord), |cluster| {
+                let is_poll = matches!(
+                    request,
+                    StoreRequest::ReadRecord | StoreRequest::CheckOutages(_)
+                );
+                self.send_with(is_poll, |cluster| {
                     cluster.drivers[index].send_request(
                         &mut cluster.ctx,
                         &mut cluster.network,

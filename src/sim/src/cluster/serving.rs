@@ -100,9 +100,9 @@ pub struct UnservedPeriod {
 /// The leases from which a node decides now what it serves.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeLeases<'a> {
-    /// Time that the node's hybrid clock shows, milliseconds since the Unix epoch. In a model whose nodes stop
+    /// Time that the node's hybrid clock shows, microseconds since the Unix epoch. In a model whose nodes stop
     /// serving some time before a lease expires, that time is added.
-    pub physical: u64,
+    pub clock: Micros,
     /// Id of the node.
     pub id: NodeId,
     /// Number of updates that the node has applied.
@@ -118,7 +118,7 @@ pub(crate) struct NodeLeases<'a> {
 struct KnownLeases {
     /// Cluster time of that update.
     at: Micros,
-    physical: u64,
+    clock: Micros,
     /// `None` if the node could not serve.
     id: Option<NodeId>,
     applied: u64,
@@ -127,6 +127,11 @@ struct KnownLeases {
 }
 
 impl KnownLeases {
+    /// The node's clock in whole milliseconds, which is how the node compares it with expirations.
+    fn physical(&self) -> u64 {
+        self.clock / MICROS_PER_MILLI
+    }
+
     /// Whether the node has accepted the lease.
     fn holds(&self, row: &Row) -> bool {
         row.is_accepted() && Some(self.batch.holder_id(row)) == self.id
@@ -155,7 +160,7 @@ impl KnownLeases {
     fn serves(&self, group: GroupId) -> bool {
         let common = self.batch.common_expiration();
         let row = self.batch.get(group).filter(|row| self.holds(row));
-        row.is_some_and(|row| row.expiration(common).physical() > self.physical)
+        row.is_some_and(|row| row.expiration(common).physical() > self.physical())
     }
 
     /// Whether a lease of the node has got an earlier expiration.
@@ -200,7 +205,7 @@ impl KnownLeases {
         self.batch
             .set_common_expiration(node.batch.common_expiration());
         self.at = now;
-        self.physical = node.physical;
+        self.clock = node.clock;
         self.id = Some(node.id);
         self.applied = node.applied;
     }
@@ -221,8 +226,8 @@ impl KnownLeases {
             is_planned,
         };
         let mut expiries = 0;
-        let before = self.physical;
-        let physical = node.map_or(0, |node| node.physical);
+        let before = self.physical();
+        let physical = node.map_or(0, |node| node.clock / MICROS_PER_MILLI);
         // After a restore of the store, expirations can go back. That is not among the changes.
         let is_same = |node: &NodeLeases<'_>| {
             Some(node.id) == self.id
@@ -234,21 +239,19 @@ impl KnownLeases {
             before < expiration && (same.is_none() || expiration <= physical)
         }) {
             // A node that has ended has no clock any more, so its last time counts, which may have changed by the skew.
-            // That time and the time since then are both rounded up to milliseconds.
             let time = node.map_or(
-                before + 1 + (now - self.at).div_ceil(MICROS_PER_MILLI) + max_skew_ms,
-                |node| node.physical,
+                self.clock + (now - self.at) + max_skew_ms * MICROS_PER_MILLI,
+                |node| node.clock,
             );
+            let expiration = expiration * MICROS_PER_MILLI;
             let is_planned =
                 expiration <= time && !(row.is_prolongable() && expects_renewal(row.group()));
             expiries += u64::from(same.is_some() && !is_planned);
             let at = match node {
                 // It served until its lease expired, at the latest.
-                None => now.min(self.at + (expiration - before) * MICROS_PER_MILLI),
+                None => now.min(self.at + (expiration - self.clock)),
                 // A hybrid clock jumps forward when a message has a later time.
-                Some(_) => {
-                    now.saturating_sub(physical.saturating_sub(expiration) * MICROS_PER_MILLI)
-                }
+                Some(_) => now.saturating_sub(time.saturating_sub(expiration)),
             };
             stopped.push((row.group(), at.max(last_update), server(is_planned)));
         }
@@ -263,7 +266,7 @@ impl KnownLeases {
         let applied = node.applied;
         if applied == self.applied && physical >= before {
             self.at = now;
-            self.physical = physical;
+            self.clock = node.clock;
             return expiries;
         }
         let changes = if applied == self.applied + 1 {
@@ -493,13 +496,14 @@ impl ServingState {
             );
             let left = known
                 .expirations()
-                .filter(|expiration| *expiration > known.physical)
+                .filter(|expiration| *expiration > known.physical())
                 .min();
-            if let Some(left) = left
-                .map(|expiration| (expiration - known.physical).saturating_sub(self.max_skew_ms))
-            {
+            if let Some(left) = left.map(|expiration| {
+                (expiration * MICROS_PER_MILLI - known.clock)
+                    .saturating_sub(self.max_skew_ms * MICROS_PER_MILLI)
+            }) {
                 // A clock that drifts is less than twice as fast as cluster time.
-                self.unexpired_until = self.unexpired_until.min(now + left * MICROS_PER_MILLI / 2);
+                self.unexpired_until = self.unexpired_until.min(now + left / 2);
             }
         }
         let starts = self.apply(now, stopped, started, exists);
@@ -608,7 +612,7 @@ mod tests {
             let changes = LeaseChanges::default();
             let nodes = self.ids.iter().zip(is_up).map(|(id, is_up)| {
                 let leases = NodeLeases {
-                    physical: now / MICROS_PER_MILLI,
+                    clock: now,
                     id: *id,
                     applied: self.applied,
                     last_changes: &changes,
@@ -672,6 +676,15 @@ mod tests {
     }
 
     #[test]
+    fn a_lapse_below_a_millisecond_is_seen() {
+        let mut nodes = Nodes::new();
+        nodes.update(0, [true; 2]);
+        nodes.prolong();
+        nodes.start += 700;
+        assert_eq!(nodes.update(5, [true; 2]), (25, 0.0007));
+    }
+
+    #[test]
     fn a_lease_that_alone_is_renewed_too_late_is_served_again() {
         let mut nodes = Nodes::new();
         nodes.update(0, [true; 2]);
@@ -713,7 +726,7 @@ mod tests {
         let [old, new] =
             [(0, &outdated, 6), (1, &nodes.batch, nodes.applied)].map(|(index, batch, applied)| {
                 Some(NodeLeases {
-                    physical: now / MICROS_PER_MILLI - 3_000 * (1 - index as u64),
+                    clock: now - 3 * SECOND * (1 - index as u64),
                     id: nodes.ids[index],
                     applied,
                     last_changes: &changes,

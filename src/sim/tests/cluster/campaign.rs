@@ -156,6 +156,23 @@ fn assert_tight_limits_are_met(seeds: u64) {
     }
 }
 
+/// Each file is the shortened schedule of a seed that once violated an invariant. Any change of the messages shifts the delays
+/// that a seed draws, so each file also runs with the next few seeds.
+#[test]
+fn faults_that_seeds_have_found_stay_mended() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/found");
+    let mut failed = Vec::new();
+    for file in std::fs::read_dir(folder).unwrap() {
+        let path = file.unwrap().path();
+        let scenario = Scenario::parse(&std::fs::read_to_string(&path).unwrap()).unwrap();
+        let summary = run_seeds(&scenario, scenario.seed..scenario.seed + 5, 1);
+        if summary.failed.is_some() {
+            failed.push(path);
+        }
+    }
+    assert!(failed.is_empty(), "{failed:#?}");
+}
+
 /// Without the rule for repeated gaps in the driver's `wait_monitor.rs`, seed 5 exceeds its budget.
 #[test]
 fn driver_that_loses_most_replies_is_replaced_in_time() {

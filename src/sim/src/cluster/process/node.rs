@@ -264,8 +264,13 @@ impl NodeProcess {
     /// The leases from which the node decides what it serves. `None` if it can't serve.
     pub(crate) fn leases(&self, now: Micros) -> Option<NodeLeases<'_>> {
         let (replica, physical) = self.replica(now).filter(|_| self.can_answer())?;
+        let exact = match self.running.as_ref()? {
+            RunningNode::Connected(node) => node.exact_time(self.monotonic.read(now))?,
+            RunningNode::Watching(_) => self.clock.micros(now),
+        };
+        let hybrid = exact.max(replica.time(physical).physical() * MICROS_PER_MILLI);
         Some(NodeLeases {
-            physical: replica.time(physical).physical() + self.early_stop_ms,
+            clock: hybrid + self.early_stop_ms * MICROS_PER_MILLI,
             id: replica.incarnation().id,
             applied: replica.applied_count(),
             last_changes: replica.last_changes(),

@@ -165,8 +165,8 @@ impl StoreProcess {
             _ => None,
         };
         let done = match reply {
-            // A read of the record and the writes of leases don't wait for each other.
-            StoreReply::Record(_) => self
+            // Polls and the writes of leases don't wait for each other.
+            StoreReply::Record(_) | StoreReply::Outages(None) => self
                 .record_durable_at
                 .max(ctx.now + duration + self.injected_delay(ctx.now)),
             _ => self.occupy(ctx, duration, revision),

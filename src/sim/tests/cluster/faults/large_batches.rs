@@ -175,6 +175,23 @@ fn failed_node_is_replaced_in_several_small_batches() {
 }
 
 #[test]
+fn removed_leases_return_after_a_takeover_without_the_outage_log() {
+    for node in ["node1", "node2", "node3"] {
+        let text = scenario(
+            "tables = 35\nreplicas = 1\nlayout = 'full'",
+            &[
+                &format!("at = '30s'\ndo = 'restart-node'\nnode = '{node}'\ndown = '40s'"),
+                "at = '50s'\ndo = 'delete-keys'\nprefix = 'outage/'",
+                "at = '50s'\ndo = 'restart-driver'\ndown = '10s'",
+            ],
+        );
+        let run = run_on(|| Ok(limit_from(40)), &text);
+        assert_eq!(run.result.violation, None, "{node}");
+        assert_eq!(run.leases().len(), 3_500, "{node}");
+    }
+}
+
+#[test]
 fn tables_above_an_unknown_limit_cost_no_old_lease() {
     let text = scenario(
         "tables = 1",

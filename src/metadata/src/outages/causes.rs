@@ -1,0 +1,290 @@
+//! [`Diagnosis`]: why groups were lost, and the steps of the timeline that show it. It has no say in when they were lost.
+
+use leasehold_format::model::ids::Incarnation;
+
+use crate::catalog::duration::millis_text;
+use crate::catalog::rules::Model;
+use crate::outages::evidence::{DriverState, Evidence};
+use crate::outages::lapses::Lapse;
+use crate::outages::outage::{OutageCause, OutageStep, StepKind};
+
+/// A setting that governs the time of a step.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum StepSetting {
+    Detection,
+    LeaseInterval,
+    MaxSkew,
+    Takeover,
+    Tick,
+    CatchUp,
+    AcceptanceLimit,
+}
+
+/// The observation from which a driver concludes that groups are not served.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Symptom<'a> {
+    /// Their stored leases have ended.
+    Lapsed(&'a Lapse),
+    /// Their holder reports that its process did not run.
+    Paused(&'a Incarnation),
+    /// Their holder reports expired leases, although the stored ones are valid.
+    MissedRenewal(&'a Incarnation),
+    /// Their holder has long confirmed no renewal.
+    Silent(&'a Incarnation),
+    /// The store has lost their leases.
+    LostWrites,
+    /// The previous driver has left them without an accepted lease.
+    Inherited { has_offers: bool },
+}
+
+/// The cause of a loss, and the observations that show it.
+#[derive(Clone, Debug)]
+pub(super) struct Diagnosis {
+    pub cause: OutageCause,
+    /// The node that held the leases, if it is known.
+    pub holder: Option<Incarnation>,
+    /// From this time on the groups were certainly not served.
+    pub lapsed_at: u64,
+    /// Whether the groups may have been lost earlier than the driver can tell.
+    pub at_least: bool,
+    pub steps: Vec<OutageStep>,
+}
+
+impl Evidence {
+    /// Explains why groups were lost at `from`.
+    pub(super) fn diagnose(&self, symptom: Symptom<'_>, from: u64, now: u64) -> Diagnosis {
+        let mut steps = Vec::new();
+        let mut add_step =
+            |kind, text: &str, setting| steps.push(self.step(from, kind, text, setting));
+        let interval = Some(StepSetting::LeaseInterval);
+        let stall_cause = |holder: &Incarnation| {
+            if self.node(holder.id).wrong_clock_at >= Some(from) {
+                OutageCause::WrongClock
+            } else {
+                OutageCause::NodeStalled
+            }
+        };
+        let (cause, holder) = match symptom {
+            Symptom::Lapsed(lapse) => return self.diagnose_lapse(lapse, from, now),
+            Symptom::Paused(holder) => {
+                let text = format!("{} stopped running", holder.name);
+                add_step(StepKind::NodePaused, &text, None);
+                (OutageCause::NodePaused, Some(holder))
+            }
+            Symptom::MissedRenewal(holder) => {
+                let text = format!("leases expired on {}", holder.name);
+                add_step(StepKind::LeaseExpired, &text, interval);
+                (stall_cause(holder), Some(holder))
+            }
+            Symptom::Silent(holder) => {
+                let text = format!("the last renewal that {} confirmed expired", holder.name);
+                add_step(StepKind::Unconfirmed, &text, interval);
+                (stall_cause(holder), Some(holder))
+            }
+            Symptom::LostWrites => {
+                let text = "the nodes' leases ended, and the store had lost their last renewals";
+                add_step(StepKind::LeaseExpired, text, None);
+                (OutageCause::StoreLostWrites, None)
+            }
+            Symptom::Inherited { has_offers } => {
+                if has_offers {
+                    let text = "the previous driver offered new leases";
+                    add_step(StepKind::Offered, text, None);
+                }
+                steps.push(self.activation_step(now));
+                (OutageCause::NoDriver, None)
+            }
+        };
+        Diagnosis {
+            cause,
+            holder: holder.cloned(),
+            lapsed_at: from,
+            at_least: matches!(symptom, Symptom::Silent(_) | Symptom::Inherited { .. }),
+            steps,
+        }
+    }
+
+    /// If no batch was stored when the renewal was due, the cause is whatever has kept the driver from that for the longest
+    /// time. Otherwise the cause is the holder.
+    fn diagnose_lapse(&self, lapse: &Lapse, from: u64, now: u64) -> Diagnosis {
+        let mut steps = vec![self.step(
+            lapse.renewed_at,
+            StepKind::LastRenewal,
+            "last renewal",
+            None,
+        )];
+        if lapse.expiration <= now || self.is_dump {
+            let time = lapse.expiration;
+            let setting = Some(StepSetting::LeaseInterval);
+            steps.push(self.step(time, StepKind::LeaseExpired, "leases expired", setting));
+        }
+        let mut cause = if lapse.concerns_holder(self, now) {
+            self.blame_holder(lapse, from, &mut steps)
+        } else if lapse.follows_lost_writes(self) {
+            OutageCause::StoreLostWrites
+        } else {
+            self.blame_driver(lapse.expiration, now, &mut steps)
+        };
+        let at_least = match cause {
+            OutageCause::NodeLost | OutageCause::NodeRestarted => {
+                self.node(lapse.holder.id).reported_at.is_none()
+            }
+            // The node was up, but may have stopped serving long before the stored leases expired.
+            OutageCause::ServiceDown
+            | OutageCause::WrongClock
+            | OutageCause::NodeStalled
+            | OutageCause::Unknown => true,
+            _ => self.is_dump && !cause.is_planned(),
+        };
+        if let Some(time) = self.activated_at.filter(|time| *time > lapse.renewed_at) {
+            if cause.is_planned() && time > lapse.at {
+                cause = OutageCause::NoDriver;
+            }
+            steps.push(self.activation_step(time));
+        }
+        Diagnosis {
+            cause,
+            holder: Some(lapse.holder.clone()),
+            lapsed_at: lapse.at,
+            at_least,
+            steps,
+        }
+    }
+
+    /// What has kept the driver from renewing leases with this expiration.
+    pub(super) fn blame_driver(
+        &self,
+        expiration: u64,
+        now: u64,
+        steps: &mut Vec<OutageStep>,
+    ) -> OutageCause {
+        let due = self.due_at(expiration);
+        for (state, from, _) in self.states(due, now) {
+            if state == DriverState::Paused {
+                let text = "the driver stopped working";
+                steps.push(self.step(from, StepKind::DriverPaused, text, None));
+            } else if state.is_due_to_store() {
+                let text = "the driver began to wait for the store";
+                steps.push(self.step(from, StepKind::StoreWait, text, None));
+            }
+        }
+        let for_store = self.time_since_due(expiration, now, DriverState::is_due_to_store);
+        let without_driver = self.time_since_due(expiration, now, |state| {
+            matches!(state, DriverState::Inactive | DriverState::Paused)
+        });
+        // A standby waits for the takeover time before it sends the store a request.
+        if for_store + self.timings.takeover_ms.min(for_store) < without_driver {
+            OutageCause::NoDriver
+        } else if self.is_store_unavailable(due, now) {
+            OutageCause::StoreUnavailable
+        } else {
+            OutageCause::StoreSlow
+        }
+    }
+
+    fn blame_holder(&self, lapse: &Lapse, from: u64, steps: &mut Vec<OutageStep>) -> OutageCause {
+        let node = self.node(lapse.holder.id);
+        let name = &lapse.holder.name;
+        let recent = |time: Option<u64>| time.filter(|time| *time >= lapse.renewed_at);
+        let left_at = node.absence(lapse.renewed_at);
+        let mut add_step = |time, kind, text: String, setting| {
+            steps.push(self.step(time, kind, text, setting));
+        };
+        if node.service_failure(lapse.renewed_at).is_some() {
+            let text = format!("the service of {name} was down");
+            add_step(from, StepKind::NodeStalled, text, None);
+            return OutageCause::ServiceDown;
+        }
+        let has_stopped_early = from < lapse.at;
+        if let Some(time) = node.reported_at.filter(|_| has_stopped_early) {
+            let text = format!("last report of {name}");
+            add_step(time, StepKind::LastReport, text, None);
+        }
+        if let Some(time) = left_at.filter(|_| node.is_leaving) {
+            let text = format!("{name} announced its end");
+            add_step(time, StepKind::NodeLeft, text, None);
+            OutageCause::NodeStopped
+        } else if lapse.is_moved && left_at.is_none() && (node.is_up || self.is_dump) {
+            if has_stopped_early {
+                OutageCause::NodeLost
+            } else {
+                OutageCause::LeaseMoved
+            }
+        } else if let Some(time) = left_at.and(node.replaced_at) {
+            let text = format!("{name} joined with a new id");
+            add_step(time, StepKind::NodeRestarted, text, None);
+            OutageCause::NodeRestarted
+        } else if let Some(time) = left_at {
+            let text = format!("{name} left the cluster");
+            add_step(time, StepKind::NodeLeft, text, Some(StepSetting::Detection));
+            OutageCause::NodeLost
+        } else if !node.is_up {
+            let due = self.due_at(lapse.expiration);
+            let text = format!("leases of {name} not renewed: it had left");
+            add_step(due, StepKind::NodeLeft, text, Some(StepSetting::Detection));
+            OutageCause::NodeLost
+        } else if let Some(time) = recent(node.wrong_clock_at) {
+            let text = format!("the clock of {name} was wrong");
+            add_step(time, StepKind::WrongClock, text, Some(StepSetting::MaxSkew));
+            OutageCause::WrongClock
+        } else if let Some(time) = recent(node.stalled_at) {
+            let text = format!("{name} counted as stalled");
+            add_step(time, StepKind::NodeStalled, text, None);
+            OutageCause::NodeStalled
+        } else {
+            OutageCause::Unknown
+        }
+    }
+
+    pub(super) fn activation_step(&self, time: u64) -> OutageStep {
+        let text = "a driver became active";
+        self.step(
+            time,
+            StepKind::DriverActive,
+            text,
+            Some(StepSetting::Takeover),
+        )
+    }
+
+    /// A step of a timeline.
+    pub(super) fn step(
+        &self,
+        time_ms: u64,
+        step: StepKind,
+        text: impl Into<String>,
+        setting: Option<StepSetting>,
+    ) -> OutageStep {
+        OutageStep {
+            time_ms,
+            step,
+            text: text.into(),
+            setting: setting.and_then(|setting| self.describe(setting)),
+        }
+    }
+
+    /// Name and value of a setting; for a dump, its name in Ignite.
+    fn describe(&self, setting: StepSetting) -> Option<String> {
+        let timings = &self.timings;
+        let ignite = Model::Ignite3.configuration_keys();
+        let (name, value, ignite) = match setting {
+            StepSetting::Detection => ("detection", self.detection_ms, ignite.detection),
+            StepSetting::LeaseInterval => {
+                let value = Some(timings.lease_interval_ms);
+                ("lease-interval", value, ignite.rest_of_lease)
+            }
+            StepSetting::MaxSkew => ("max-skew", Some(timings.max_skew_ms), ignite.skew),
+            StepSetting::Takeover => ("takeover", Some(timings.takeover_ms), &[][..]),
+            StepSetting::Tick => ("tick", Some(timings.tick_ms), ignite.negotiation),
+            StepSetting::CatchUp => ("catch-up", None, &[][..]),
+            StepSetting::AcceptanceLimit => {
+                let value = Some(timings.acceptance_limit_ms);
+                ("acceptance-limit", value, ignite.lost_offer)
+            }
+        };
+        match value {
+            _ if self.is_dump => ignite.first().map(|name| (*name).to_owned()),
+            Some(value) => Some(format!("{name} = {}", millis_text(value))),
+            None => Some(name.to_owned()),
+        }
+    }
+}

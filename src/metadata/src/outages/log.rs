@@ -1,0 +1,254 @@
+//! [`OutageLog`]: numbers the outages, and decides which of them to write to the store.
+//!
+//! The stored log has a version. Each write names the version that it follows, and raises it. So a delayed write changes
+//! nothing, and a store that has lost writes has another version than the driver expects. The driver then
+//! [reconciles](OutageLog::reconcile) the store with its memory.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::outages::outage::{MAX_PLANNED_MOVE_MS, OutageProgress, OutageRecord, StepKind};
+
+/// Maximum number of ended outages that wait to be stored. The oldest one is dropped.
+const MAX_UNSTORED: usize = 1_024;
+
+/// Number of ended outages that stay in memory after they were stored, in case the store loses them.
+const MAX_REMEMBERED: usize = 16;
+
+/// What a driver needs of the stored outages.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct StoredOutages {
+    /// The highest number, the latest end and the version.
+    pub progress: OutageProgress,
+    /// The outages that have not ended.
+    pub open: Vec<OutageRecord>,
+}
+
+/// The write of an outage that has begun, changed or ended.
+#[derive(Clone, Debug)]
+pub struct OutageWrite {
+    /// The version that the stored log must have.
+    pub previous_version: u64,
+    /// The outage.
+    pub record: Arc<OutageRecord>,
+    /// What is stored with the outage. It has the new version.
+    pub progress: OutageProgress,
+}
+
+/// The open outages and the last ended ones, as the store should have them.
+#[derive(Debug, Default)]
+pub struct OutageLog {
+    /// By number.
+    entries: BTreeMap<u64, Entry>,
+    /// Its version is the highest that was written or read.
+    progress: OutageProgress,
+    /// The version that the store is expected to have.
+    stored_version: u64,
+    open_changes: Vec<Arc<OutageRecord>>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    record: Arc<OutageRecord>,
+    /// The version whose write has stored the record. `None` if the record must be written.
+    stored_in: Option<u64>,
+    /// Whether the record was ever stored, even if the store has lost it since.
+    was_stored: bool,
+}
+
+impl Entry {
+    fn has_ended(&self) -> bool {
+        self.record.outage.to_ms.is_some()
+    }
+}
+
+impl OutageLog {
+    /// Takes the present state of an outage, and gives it a number if it has none. A planned move is left out until it is late.
+    pub(super) fn put(&mut self, record: &mut OutageRecord, now: u64) {
+        let is_planned = record.is_planned();
+        let outage = &mut record.outage;
+        if outage.number == 0 {
+            if is_planned && outage.duration_ms(now) <= MAX_PLANNED_MOVE_MS {
+                return;
+            }
+            self.progress.number = self.progress.number.saturating_add(1);
+            outage.number = self.progress.number;
+        }
+        let number = outage.number;
+        let is_same = |known: &Entry| {
+            known.record.outage == record.outage && step_count(&known.record) == step_count(record)
+        };
+        if self.entries.get(&number).is_some_and(is_same) {
+            return;
+        }
+        let record = Arc::new(record.clone());
+        match record.outage.to_ms {
+            Some(to) => self.progress.end_ms = self.progress.end_ms.max(to),
+            None => self.open_changes.push(record.clone()),
+        }
+        self.entries.insert(
+            number,
+            Entry {
+                record,
+                stored_in: None,
+                was_stored: false,
+            },
+        );
+        if self.entries.len() > MAX_UNSTORED
+            && let Some((&oldest, _)) = self.entries.iter().find(|(_, entry)| entry.has_ended())
+        {
+            self.entries.remove(&oldest);
+        }
+    }
+
+    /// Takes what the store has, and schedules the writes that it has lost. Returns the open outages that are not in memory.
+    pub(super) fn reconcile(&mut self, stored: StoredOutages) -> Vec<OutageRecord> {
+        let StoredOutages { progress, mut open } = stored;
+        self.stored_version = progress.version;
+        self.progress.version = self.progress.version.max(progress.version);
+        self.progress.end_ms = self.progress.end_ms.max(progress.end_ms);
+        let numbers = open.iter().map(|record| record.outage.number);
+        self.progress.number = numbers.fold(self.progress.number.max(progress.number), u64::max);
+        for entry in self.entries.values_mut() {
+            entry
+                .stored_in
+                .take_if(|version| *version > progress.version);
+            if !entry.has_ended() {
+                self.open_changes.push(entry.record.clone());
+            }
+        }
+        open.retain(|record| !self.entries.contains_key(&record.outage.number));
+        open
+    }
+
+    /// The outages that have begun or changed since the last call, and have not ended.
+    pub fn take_open_changes(&mut self) -> Vec<Arc<OutageRecord>> {
+        std::mem::take(&mut self.open_changes)
+    }
+
+    /// The write of the oldest outage that the store lacks. Call it only while no such write is pending. `time_ms` is cluster time.
+    pub fn next_write(&mut self, time_ms: u64) -> Option<OutageWrite> {
+        let entry = self
+            .entries
+            .values()
+            .find(|entry| entry.stored_in.is_none())?;
+        self.progress.version = self.progress.version.wrapping_add(1);
+        Some(OutageWrite {
+            previous_version: self.stored_version,
+            record: entry.record.clone(),
+            progress: self.progress(time_ms),
+        })
+    }
+
+    /// Records that a write is stored. Returns whether it has stored the end of its outage for the first time.
+    pub fn on_stored(&mut self, write: &OutageWrite) -> bool {
+        self.stored_version = write.progress.version;
+        let entry = self.entries.get_mut(&write.record.outage.number);
+        // The outage may have changed during the write.
+        let Some(entry) = entry.filter(|entry| Arc::ptr_eq(&entry.record, &write.record)) else {
+            return false;
+        };
+        let is_new_end = entry.has_ended() && !entry.was_stored;
+        entry.stored_in = Some(write.progress.version);
+        entry.was_stored = true;
+
+        let ended = self.entries.iter().filter(|(_, entry)| entry.has_ended());
+        let stored = ended.filter_map(|(number, entry)| Some((entry.stored_in?, *number)));
+        if stored.clone().count() > MAX_REMEMBERED
+            && let Some((_, oldest)) = stored.min()
+        {
+            self.entries.remove(&oldest);
+        }
+        is_new_end
+    }
+
+    /// The version that the stored log should have. `None` if no outage is in memory, so that none could be stored again.
+    pub fn expected_version(&self) -> Option<u64> {
+        (!self.entries.is_empty()).then_some(self.stored_version)
+    }
+
+    /// What to store with an outage at this cluster time, in milliseconds.
+    pub fn progress(&self, time_ms: u64) -> OutageProgress {
+        OutageProgress {
+            time_ms,
+            ..self.progress
+        }
+    }
+}
+
+/// The number of steps that are worth a write. An acceptance is not, because the next batch changes the outage anyway.
+fn step_count(record: &OutageRecord) -> usize {
+    let steps = record.timeline.iter();
+    steps.filter(|step| step.step != StepKind::Accepted).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::outages::outage::OutageCause;
+
+    /// Stores all that is due. Returns the number of each outage, and whether its end is new.
+    fn flush(log: &mut OutageLog) -> Vec<(u64, bool)> {
+        let mut written = Vec::new();
+        while let Some(write) = log.next_write(0) {
+            written.push((write.record.outage.number, log.on_stored(&write)));
+        }
+        written
+    }
+
+    fn ended() -> OutageRecord {
+        let mut record = OutageRecord::new(OutageCause::NodeLost);
+        record.outage.to_ms = Some(5);
+        record
+    }
+
+    #[test]
+    fn planned_move_is_written_once_it_is_late() {
+        let mut log = OutageLog::default();
+        let mut record = OutageRecord::new(OutageCause::LeaseMoved);
+        for (now, writes) in [(1_000, 0), (1_001, 1), (2_000, 0)] {
+            log.put(&mut record, now);
+            assert_eq!(flush(&mut log).len(), writes, "{now}");
+        }
+    }
+
+    #[test]
+    fn outage_that_ends_during_its_write_is_written_again() {
+        let mut log = OutageLog::default();
+        let mut record = OutageRecord::new(OutageCause::NodeLost);
+        log.put(&mut record, 0);
+        let write = log.next_write(0).unwrap();
+        record.outage.to_ms = Some(5);
+        log.put(&mut record, 5);
+        assert!(!log.on_stored(&write));
+        assert_eq!(flush(&mut log), [(1, true)]);
+    }
+
+    #[test]
+    fn exactly_the_lost_writes_are_repeated() {
+        for kept in 0..=3 {
+            let mut log = OutageLog::default();
+            for _ in 0..3 {
+                log.put(&mut ended(), 5);
+            }
+            flush(&mut log);
+            let mut stored = StoredOutages::default();
+            stored.progress.version = kept;
+            log.reconcile(stored);
+            let lost: Vec<_> = (kept + 1..=3).map(|number| (number, false)).collect();
+            assert_eq!(flush(&mut log), lost);
+        }
+    }
+
+    #[test]
+    fn memory_is_bounded_and_keeps_open_outages() {
+        let mut log = OutageLog::default();
+        log.put(&mut OutageRecord::new(OutageCause::NoReplica), 0);
+        for _ in 0..2 * MAX_UNSTORED {
+            log.put(&mut ended(), 5);
+        }
+        assert_eq!(flush(&mut log).len(), MAX_UNSTORED);
+        assert_eq!(log.entries.len(), MAX_REMEMBERED + 1);
+        assert!(log.entries.contains_key(&1));
+    }
+}

@@ -1,0 +1,289 @@
+//! [`OpenOutage`]: the cause and the timeline of an outage, while its groups get new leases.
+
+use std::collections::BTreeSet;
+
+use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
+
+use crate::outages::causes::{Diagnosis, StepSetting};
+use crate::outages::evidence::Evidence;
+use crate::outages::gaps::Span;
+use crate::outages::lapses::{GroupState, Groups, WatchedLeases};
+use crate::outages::outage::{OutageCause, OutageRecord, StepKind};
+
+/// How far the waiting groups of an outage have got.
+#[derive(Debug, Default)]
+pub(super) struct Recovery {
+    /// The groups that have a valid lease again, or were dropped.
+    pub ended: Vec<GroupId>,
+    /// The holders of those valid leases.
+    pub new_holders: BTreeSet<NodeId>,
+    /// The groups of which no replica is up.
+    stranded: usize,
+    /// The start of the latest offer.
+    offered_at: Option<u64>,
+    obstacle: Option<OutageCause>,
+    /// A lost holder that has got an offer under a new id.
+    restarted: Option<NodeName>,
+}
+
+/// An outage that has not ended.
+#[derive(Clone, Debug)]
+pub(super) struct OpenOutage {
+    /// Its number is 0 until the log lists it. Its times and groups are copies from its span.
+    pub record: OutageRecord,
+    /// Whether nothing can change until the leases or the assignments do.
+    pub is_idle: bool,
+    /// The holders that its groups had.
+    holders: BTreeSet<NodeId>,
+    /// When the last of its groups lost its server.
+    last_lapse: u64,
+    obstacle: Option<Obstacle>,
+}
+
+/// What keeps waiting groups from a new lease.
+#[derive(Clone, Copy, Debug)]
+struct Obstacle {
+    cause: OutageCause,
+    since: u64,
+}
+
+impl OpenOutage {
+    pub(super) fn new(record: OutageRecord) -> Self {
+        Self {
+            is_idle: false,
+            holders: BTreeSet::new(),
+            last_lapse: record
+                .time_of(StepKind::LeaseExpired)
+                .unwrap_or(record.outage.from_ms),
+            obstacle: None,
+            record,
+        }
+    }
+
+    /// Continues a stored outage. If it was stored while no driver was active, its cause is found now.
+    pub(super) fn resume(record: OutageRecord, evidence: &Evidence, now: u64) -> Self {
+        let mut outage = Self::new(record);
+        let record = &mut outage.record;
+        let mut steps = Vec::new();
+        if record.is_preview && evidence.was_driver_hindered(outage.last_lapse, now) {
+            record.outage.cause = evidence.blame_driver(outage.last_lapse, now, &mut steps);
+        }
+        record.is_preview = false;
+        steps.push(evidence.activation_step(now));
+        for step in steps {
+            record.add_step(step);
+        }
+        outage
+    }
+
+    /// Whether a loss belongs to the same incident: it has the same cause, at about the same time.
+    pub(super) fn is_similar(&self, diagnosis: &Diagnosis, evidence: &Evidence) -> bool {
+        let max_distance = match diagnosis.cause {
+            // Each planned move has its own time limit.
+            OutageCause::LeaseMoved => 0,
+            _ => evidence.timings.lease_interval_ms,
+        };
+        let cause = self.record.outage.cause;
+        // `revise_cause` is about to give such an outage the new cause.
+        let has_worsened =
+            cause == OutageCause::StoreSlow && diagnosis.cause == OutageCause::StoreUnavailable;
+        (cause == diagnosis.cause || has_worsened)
+            && self.last_lapse.abs_diff(diagnosis.lapsed_at) <= max_distance
+    }
+
+    /// Adds the diagnosis of groups that have joined the outage.
+    pub(super) fn add(&mut self, diagnosis: Diagnosis) {
+        self.is_idle = false;
+        self.last_lapse = diagnosis.lapsed_at;
+        self.record.outage.at_least |= diagnosis.at_least;
+        for step in diagnosis.steps {
+            self.record.add_step(step);
+        }
+        if let Some(holder) = diagnosis.holder {
+            self.holders.insert(holder.id);
+            let nodes = &mut self.record.outage.nodes;
+            if let Err(index) = nodes.binary_search(&holder.name) {
+                nodes.insert(index, holder.name);
+            }
+        }
+    }
+
+    /// The groups of a failed node that can't fail over, because none of their replicas is up.
+    pub(super) fn find_stranded(&self, span: &Span, groups: Groups<'_>) -> Vec<GroupId> {
+        use OutageCause::{NodeLost, NodeRestarted, NodeStopped};
+        if self.is_idle
+            || !matches!(
+                self.record.outage.cause,
+                NodeLost | NodeRestarted | NodeStopped
+            )
+        {
+            return Vec::new();
+        }
+        let waiting = span.waiting.iter().copied();
+        waiting
+            .filter(|group| (groups.state)(*group) == GroupState::WithoutReplica)
+            .collect()
+    }
+
+    /// The outage of the [stranded](Self::find_stranded) groups alone.
+    pub(super) fn of_stranded(&self) -> Self {
+        use StepKind::{Accepted, FirstServed, Offered};
+        let mut stranded = self.clone();
+        stranded.obstacle = None;
+        let record = &mut stranded.record;
+        record.outage.number = 0;
+        record.outage.cause = OutageCause::NoReplica;
+        record
+            .timeline
+            .retain(|step| !matches!(step.step, Offered | Accepted | FirstServed));
+        stranded
+    }
+
+    /// Looks at the leases of the waiting groups.
+    pub(super) fn inspect(
+        &self,
+        span: &Span,
+        leases: &WatchedLeases,
+        evidence: &Evidence,
+        now: u64,
+        groups: Groups<'_>,
+    ) -> Recovery {
+        let mut found = Recovery::default();
+        let horizon = now + evidence.early_stop_ms();
+        let outage = &self.record.outage;
+        let is_node_lost = outage.cause == OutageCause::NodeLost && !self.holders.is_empty();
+        for &group in span.waiting.iter() {
+            if let Some(row) = leases.batch().get(group) {
+                let (id, name) = leases.batch().dictionary().node(row.holder());
+                if !row.is_accepted() {
+                    found.offered_at = found.offered_at.max(Some(row.start().physical()));
+                } else if leases.expiration(row, evidence) > horizon
+                    && !evidence.node(id).has_missed_renewal
+                {
+                    found.new_holders.insert(id);
+                    found.ended.push(group);
+                    continue;
+                }
+                if is_node_lost && !self.holders.contains(&id) && outage.nodes.contains(name) {
+                    found.restarted = Some(name.clone());
+                }
+            }
+            match (groups.state)(group) {
+                GroupState::Dropped => found.ended.push(group),
+                GroupState::WithoutReplica => {
+                    found.stranded += 1;
+                    found.obstacle = Some(OutageCause::NoReplica);
+                }
+                GroupState::Offered => {
+                    found.obstacle.get_or_insert(OutageCause::OfferUnanswered);
+                }
+                GroupState::Other => {}
+            }
+        }
+        found
+    }
+
+    /// Adds the steps of a recovery to the timeline. The ended groups must still wait in `span`.
+    pub(super) fn describe(
+        &mut self,
+        found: &Recovery,
+        span: &Span,
+        evidence: &Evidence,
+        now: u64,
+    ) {
+        let unserved = span.waiting.len() - found.ended.len();
+        self.is_idle = found.stranded == unserved;
+        self.obstacle = found.obstacle.map(|cause| match self.obstacle {
+            Some(before) if before.cause == cause => before,
+            _ => Obstacle { cause, since: now },
+        });
+        let record = &mut self.record;
+        if found.restarted.is_some() {
+            record.outage.cause = OutageCause::NodeRestarted;
+        }
+        let is_unanswered = record.outage.cause == OutageCause::OfferUnanswered;
+        let expired_at = record.time_of(StepKind::LeaseExpired);
+        let first_offer = record.time_of(StepKind::Offered);
+        let mut add_step = |time, kind, text: &str, setting| {
+            record.add_step(evidence.step(time, kind, text, setting));
+        };
+        if let Some(name) = &found.restarted {
+            let text = format!("{name} got leases under a new id");
+            add_step(now, StepKind::NodeRestarted, &text, None);
+        }
+        if let (Some(expiration), None) = (expired_at, first_offer) {
+            let time = expiration + evidence.timings.max_skew_ms;
+            // A prepared successor gets no offer.
+            let has_successor = !found.new_holders.is_subset(&self.holders);
+            if found.offered_at.is_some() || (has_successor && now >= time) {
+                let text = "leases expired on every clock";
+                let setting = Some(StepSetting::MaxSkew);
+                add_step(time.min(now), StepKind::SkewOver, text, setting);
+            }
+        }
+        match (found.offered_at, first_offer) {
+            (Some(start), None) => {
+                let text = "new leases stored and offered";
+                let setting = Some(StepSetting::Tick);
+                add_step(start.max(now), StepKind::Offered, text, setting);
+            }
+            (Some(start), Some(first)) if start > first + evidence.timings.lease_interval_ms => {
+                let setting = is_unanswered.then_some(StepSetting::AcceptanceLimit);
+                add_step(now, StepKind::OfferedAgain, "leases offered again", setting);
+            }
+            _ => {}
+        }
+        if found.stranded > 0 {
+            add_step(now, StepKind::NoReplica, "no replica was up", None);
+        }
+        if !found.new_holders.is_empty() && unserved > 0 {
+            let text = "first partitions served again";
+            add_step(now, StepKind::FirstServed, text, None);
+        }
+    }
+
+    pub(super) fn record_acceptance(&mut self, evidence: &Evidence, now: u64) {
+        if self.record.time_of(StepKind::Accepted).is_none() {
+            let text = "first node caught up and accepted";
+            let step = evidence.step(now, StepKind::Accepted, text, Some(StepSetting::CatchUp));
+            self.record.add_step(step);
+        }
+    }
+
+    pub(super) fn record_wait(&mut self, evidence: &Evidence, now: u64) {
+        let text = "new leases waited until any lost ones had expired";
+        let setting = Some(StepSetting::LeaseInterval);
+        let step = evidence.step(now, StepKind::WaitForLostLeases, text, setting);
+        self.record.add_step(step);
+    }
+
+    /// Changes the cause if something else has made the outage long.
+    pub(super) fn revise_cause(&mut self, span: &Span, evidence: &Evidence, now: u64) {
+        let outage = &mut self.record.outage;
+        let is_long = |since: u64| now > since + evidence.timings.lease_interval_ms;
+        outage.cause = match (outage.cause, self.obstacle) {
+            (OutageCause::StoreSlow, _) if evidence.is_store_unavailable(span.from, now) => {
+                OutageCause::StoreUnavailable
+            }
+            (_, Some(Obstacle { cause, since })) if is_long(since) => cause,
+            (cause, _) => cause,
+        };
+    }
+
+    /// Copies the times and the groups of the span into the record. The outage ends if no group waits.
+    pub(super) fn follow(&mut self, span: &Span, evidence: &Evidence, now: u64) {
+        let record = &mut self.record;
+        record.is_imported |= evidence.is_dump;
+        record.groups = span.groups.clone();
+        record.outage.from_ms = span.from;
+        record.outage.partitions = span.groups.len() as u64;
+        record.outage.unserved = span.waiting.len() as u64;
+        if span.waiting.is_empty() {
+            let to = span.served_at.unwrap_or(now).max(span.from);
+            record.outage.to_ms = Some(to);
+            record.timeline.retain(|step| step.time_ms <= to);
+            let text = "all partitions served again";
+            record.add_step(evidence.step(to, StepKind::Served, text, None));
+        }
+    }
+}

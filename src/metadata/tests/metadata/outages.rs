@@ -1,0 +1,192 @@
+//! The outage detector, with batches and reports that the tests write by hand. Times are milliseconds.
+
+use std::collections::BTreeMap;
+
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
+use leasehold_format::model::lease::{AppliedLeases, Lease, NodeReport};
+use leasehold_format::model::topology::{Assignment, Assignments, Topology};
+use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::outages::OutageCause::{self, NodeLost, NodeStopped, StoreLostWrites};
+use leasehold_metadata::outages::{DriverState, GroupState, Groups, OutageDetector, StoredOutages};
+
+fn at(ms: u64) -> HybridTimestamp {
+    HybridTimestamp::MIN.plus_millis(ms)
+}
+
+fn node(number: u64) -> Incarnation {
+    Incarnation {
+        name: format!("node{number}").as_str().into(),
+        id: NodeId::from_halves(1, number),
+    }
+}
+
+fn group(table: i32) -> GroupId {
+    GroupId::new(GroupKind::Table, table, 0).unwrap()
+}
+
+fn lease(table: i32, holder: u64, start: u64, expiration: u64) -> Lease {
+    Lease::new(group(table), &node(holder), at(start), at(expiration))
+}
+
+/// An active driver with three nodes, and two tables of one partition.
+struct Driver {
+    detector: OutageDetector,
+    assignments: Assignments,
+    topology: Topology,
+}
+
+impl Driver {
+    fn new() -> Self {
+        let nodes = [1, 2, 3].map(node);
+        let replicas = Assignment::stable(nodes.iter().map(|node| node.name.clone()));
+        let topology = Topology::new(nodes);
+        let mut detector = OutageDetector::new(Timings::default());
+        detector.record_topology(&Topology::default(), &topology, 0);
+        detector.evidence.record_state(DriverState::Working, 0);
+        detector.activate(StoredOutages::default(), 0);
+        Self {
+            detector,
+            assignments: (1..=2)
+                .map(|table| (group(table), replicas.clone()))
+                .collect(),
+            topology,
+        }
+    }
+
+    fn call(&mut self, call: impl FnOnce(&mut OutageDetector, Groups<'_>)) {
+        let groups = Groups {
+            assignments: &self.assignments,
+            state: &|_| GroupState::Other,
+        };
+        call(&mut self.detector, groups);
+    }
+
+    fn tick(&mut self, now: u64) {
+        self.call(|detector, groups| detector.update(now, groups));
+    }
+
+    fn store(&mut self, now: u64, leases: &[Lease]) {
+        let batch = LeaseBatch::from_leases(leases).unwrap();
+        self.call(|detector, groups| detector.on_batch(&batch, now, now, groups));
+    }
+
+    /// From `written_at` until `until`, a node reports twice a second that it has the renewal of `written_at`.
+    fn report(&mut self, sender: u64, written_at: u64, until: u64) {
+        for now in (written_at..=until).step_by(500) {
+            let report = NodeReport {
+                node: node(sender).id,
+                sent: at(now),
+                last_driver_time: None,
+                last_offer_time: None,
+                leases: AppliedLeases {
+                    batch_time: Some(at(written_at)),
+                    expiration: Some(at(written_at + 5_000)),
+                    held_until: None,
+                },
+                is_leaving: false,
+                pause: None,
+                done_until: None,
+            };
+            self.call(|detector, groups| detector.on_report(&report, now, Some(groups)));
+        }
+    }
+
+    fn change_topology(&mut self, now: u64, change: impl FnOnce(&mut Topology)) {
+        let old = self.topology.clone();
+        change(&mut self.topology);
+        self.detector.record_topology(&old, &self.topology, now);
+    }
+
+    /// The cause, the number of partitions, the start and the end of each outage.
+    fn outages(mut self) -> Vec<(OutageCause, u64, u64, Option<u64>)> {
+        let mut stored = BTreeMap::new();
+        while let Some(write) = self.detector.log.next_write(0) {
+            self.detector.log.on_stored(&write);
+            let outage = &write.record.outage;
+            stored.insert(
+                outage.number,
+                (
+                    outage.cause,
+                    outage.partitions,
+                    outage.from_ms,
+                    outage.to_ms,
+                ),
+            );
+        }
+        stored.into_values().collect()
+    }
+}
+
+#[test]
+fn planned_stop_is_an_outage_only_if_the_reports_end_before_the_lease() {
+    for (last_report, start) in [
+        (12_000, Some(12_250)),
+        (14_000, Some(14_250)),
+        (14_500, Some(14_750)),
+        (15_000, None),
+    ] {
+        let mut driver = Driver::new();
+        driver.store(10_000, &[lease(1, 1, 1, 15_000)]);
+        driver.change_topology(10_000, |topology| topology.set_leaving(node(1)));
+        driver.report(1, 10_000, last_report.min(14_500));
+        // The report from the end of the lease arrives after this tick.
+        driver.tick(15_001);
+        if last_report == 15_000 {
+            driver.report(1, 10_000, last_report);
+        }
+        driver.store(15_600, &[lease(1, 2, 15_600, 20_600)]);
+        let expected = start.map(|start| (NodeStopped, 1, start, Some(15_600)));
+        assert_eq!(driver.outages(), expected.as_slice(), "{last_report}");
+    }
+}
+
+#[test]
+fn failover_to_a_failed_node_counts_no_time_twice() {
+    let mut driver = Driver::new();
+    driver.store(10_000, &[lease(1, 1, 1, 15_000)]);
+    driver.report(1, 10_000, 11_000);
+    driver.change_topology(12_000, |topology| topology.remove_node("node1"));
+    driver.report(2, 10_000, 15_500);
+    driver.store(16_500, &[lease(1, 2, 15_500, 21_500)]);
+    driver.change_topology(16_600, |topology| topology.remove_node("node2"));
+    driver.store(22_500, &[lease(1, 3, 22_500, 27_500)]);
+    assert_eq!(
+        driver.outages(),
+        [
+            (NodeLost, 1, 11_250, Some(16_500)),
+            (NodeLost, 1, 16_500, Some(22_500))
+        ]
+    );
+}
+
+#[test]
+fn leases_of_a_lost_takeover_end_at_the_next_batch() {
+    let mut driver = Driver::new();
+    let old = [lease(1, 1, 1, 15_000)];
+    driver.store(10_000, &old);
+    // Another driver renews the lease, and may have granted one for the second table.
+    for written_at in [12_500, 15_000, 17_500] {
+        driver.report(1, written_at, written_at + 2_000);
+        driver.tick(written_at + 2_000);
+    }
+    driver.store(20_000, &old);
+    driver.tick(20_500);
+    assert_eq!(driver.outages(), [(StoreLostWrites, 2, 20_000, None)]);
+}
+
+#[test]
+fn missing_batch_shows_lost_writes_and_an_empty_one_does_not() {
+    for is_missing in [false, true] {
+        let mut driver = Driver::new();
+        driver.report(1, 10_000, 16_000);
+        driver.detector.load(&LeaseBatch::default(), None, 16_000);
+        if is_missing {
+            driver.detector.record_missing_batch();
+        }
+        driver.tick(16_500);
+        let expected = is_missing.then_some((StoreLostWrites, 2, 15_000, None));
+        assert_eq!(driver.outages(), expected.as_slice());
+    }
+}
