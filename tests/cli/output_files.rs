@@ -74,7 +74,8 @@ fn no_output_is_written_into_a_store() {
     ] {
         assert_refused(encode, target);
     }
-    assert_output(path, "backup --data data --force moved", 2, "the same file");
+    assert_refused("backup --data data --force", "moved");
+    assert_refused(encode, "moved");
     stdout_of(path, 0, "verify --data data");
 }
 

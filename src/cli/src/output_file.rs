@@ -7,7 +7,7 @@ use std::path::Path;
 use leasehold_daemon::recovery::{INSTANCE_FILE, store_path};
 use leasehold_stores::files::{directory_of, is_same_file, link_chain, write_atomically};
 use leasehold_stores::links::check_symlink;
-use leasehold_stores::sled::is_store;
+use leasehold_stores::sled::{is_database_file, is_store};
 
 use crate::output::{CommandError, Context};
 
@@ -55,7 +55,7 @@ pub(crate) fn write(file: &Path, bytes: &[u8], force: bool) -> Result<(), Comman
 /// Refuses a file or a directory that is in a store or would be created there, and the instance file of a data directory.
 pub(crate) fn check_outside_store(path: &Path) -> Result<(), CommandError> {
     // Each link counts, because a store's `db` can be a link to another disk.
-    if link_chain(path).any(|path| belongs_to_store(&path)) {
+    if is_database_file(path) || link_chain(path).any(|path| belongs_to_store(&path)) {
         return Err(CommandError::Usage(format!(
             "{} belongs to a store.\nWriting there could destroy the store: choose another place",
             path.display()

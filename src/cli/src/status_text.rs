@@ -48,8 +48,8 @@ pub(crate) fn lease_line(status: &Status) -> String {
     }
 }
 
-/// The lines below the [`lease_line`], each of at most 80 columns: what is stored, the times of a batch, and the progress of a
-/// run that ends after `run_for` of cluster time.
+/// The lines below the [`lease_line`], each of at most 80 columns: why new leases wait, what is stored, the times of a batch,
+/// and the progress of a run that ends after `run_for` of cluster time.
 pub(crate) fn detail_lines(
     status: &Status,
     run_for: Option<Duration>,
@@ -57,6 +57,11 @@ pub(crate) fn detail_lines(
     omitted_warnings: u64,
 ) -> String {
     let mut lines = Vec::new();
+    if status.served < status.groups
+        && let Some(wait) = &status.lease_wait
+    {
+        lines.push(wait.clone());
+    }
     if status.total_stored_bytes > 0 {
         lines.push(format!(
             "stored {} instead of {} · {}",

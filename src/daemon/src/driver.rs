@@ -236,7 +236,7 @@ impl DriverRuntime {
 
     /// Says that no partition is served because the driver waits for earlier leases, if that is so.
     fn wait_error(&self, status: &Status) -> Option<String> {
-        let wait_ms = self.driver.placement().remaining_wait_ms()?;
+        let wait_ms = self.driver.placement().lease_wait()?.remaining_ms;
         if status.served > 0 {
             None
         } else if self.catalog.record().earlier_lease_ms.is_some() {
@@ -479,6 +479,7 @@ impl StateMachine for DriverRuntime {
         status.cluster = Some(self.catalog.record().identity);
         status.drivers = vec![driver_state(Some(self.driver.placement().role()))];
         status.without_candidate = self.driver.placement().groups_without_candidate() as u64;
+        status.lease_wait = placement.lease_wait().map(|wait| wait.to_string());
         status.error = match self.driver.clock_state() {
             _ if self.driver.topology().is_empty() => Some("no node is connected".to_owned()),
             ClockState::Wrong(ahead_ms) => {

@@ -418,6 +418,8 @@ pub struct Status {
     pub error: Option<String>,
     /// Why this process can't use the store now.
     pub store_error: Option<String>,
+    /// Why the active driver grants no new leases now, and for how long, if it waits for leases that the store may have lost.
+    pub lease_wait: Option<String>,
     /// Kind of the store: `sled`, `memory` or `etcd`.
     pub store: String,
     /// Data directory, if the store has one.

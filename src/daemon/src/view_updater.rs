@@ -897,10 +897,7 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
             "a stored value is damaged, and counts as lost: {damage}"
         ),
         DriverEvent::StateLost(evidence) => warn!(driver, "the store has lost writes: {evidence}"),
-        DriverEvent::WaitingForLostLeases { remaining_ms } => info!(
-            driver,
-            remaining_ms, "new leases wait until those that the store may have lost have expired"
-        ),
+        DriverEvent::WaitingForLostLeases(wait) => info!(driver, "{wait}"),
         DriverEvent::LatencyNearTakeover {
             latency_ms,
             takeover_ms,

@@ -528,6 +528,13 @@ impl Driver {
                 ));
             }
         }
+        if !self.placement.knows_all_leases()
+            && let Some(wait) = self.placement.lease_wait()
+        {
+            return conflict(format!(
+                "{group} could get no other holder now: {wait}. Try again after that"
+            ));
+        }
         let time_ms = self.cluster_time(clocks.physical) / MICROS_PER_MILLI;
         let lease = self
             .placement
@@ -751,7 +758,7 @@ impl Driver {
                 report.is_leaving = is_leaving;
                 self.step_placement(clocks, Input::NodeReport(report), out);
             }
-            _ if status.sent.is_some() => self.placement.record_heartbeat(node.id),
+            _ if status.sent.is_some() => self.placement.record_heartbeat(node.id, &status.leases),
             _ => self
                 .placement
                 .record_leases_without_time(node.id, &status.leases),

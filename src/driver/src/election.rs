@@ -195,6 +195,11 @@ impl Election {
             && !matches!(finished.request, StoreRequest::Probe)
         {
             leadership.confirm_epoch(sent_at, step);
+            if let (StoreRequest::Heartbeat { .. }, StoreReply::Committed(revision)) =
+                (&finished.request, &reply)
+            {
+                leadership.on_heartbeat_stored(*revision, sent_at);
+            }
         }
         match (finished.request, reply) {
             (_, StoreReply::Unreadable(reason)) => {
@@ -205,7 +210,7 @@ impl Election {
                 let Some(leadership) = self.leadership_mut() else {
                     return;
                 };
-                match leadership.on_write_reply(&write, reply, finished.is_repeated, roster, step) {
+                match leadership.on_write_reply(&write, reply, roster, step) {
                     Some(stored) if stored.epoch == write.epoch => self.read_again(&stored, step),
                     Some(stored) => self.on_epoch_lost(&stored, step),
                     None => {}

@@ -2,17 +2,19 @@
 
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::{NodeReport, StopProlongation};
+use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::outages::{GroupState, Groups, OutageDetector};
 use leasehold_metadata::records::request::{
     BatchWrite, Epoch, StoreContents, StoreReply, StoreRequest, WriteCause,
 };
+use leasehold_metastorage::store::Revision;
 
 use crate::leases::LeaseTable;
-use crate::ledger::lost::{Environment, LostLeases};
+use crate::ledger::lost::{Environment, LostLeases, WaitReason};
 use crate::ledger::{Ledger, OwnEpoch};
-use crate::messages::DriverEvent;
+use crate::messages::{DriverEvent, LeaseWait};
 use crate::moves::Moves;
 use crate::moves::balance::Balancer;
 use crate::offers::Offers;
@@ -75,6 +77,8 @@ pub(crate) struct Leadership {
     pub moves: Moves,
     /// Number of assigned groups without a candidate at the last tick.
     pub without_candidate: usize,
+    /// See [`RenewalPlan::delayed_until`].
+    delayed_until: Option<u64>,
     wait_monitor: WaitMonitor,
     /// Whether no batch has been planned since the last tick. With a slow store, a write can be pending at every tick.
     are_grants_due: bool,
@@ -116,6 +120,7 @@ impl Leadership {
             offers: Offers::new(step.limits.offers_in_flight),
             moves: Moves::default(),
             without_candidate: 0,
+            delayed_until: None,
             wait_monitor: WaitMonitor::default(),
             are_grants_due: false,
             renewed_since: HybridTimestamp::MIN,
@@ -140,7 +145,12 @@ impl Leadership {
         step.in_force.on_read(stored.waits, step.now);
         step.update_timings(true);
         // The epoch is unchanged, so only the known holders can have leases that the store has lost.
-        let time = self.leases.ledger.load(stored, 0, &mut step.environment());
+        let time = self.leases.ledger.load(
+            stored,
+            WaitReason::UnexpectedLeases,
+            0,
+            &mut step.environment(),
+        );
         self.on_loaded(stored, time, roster, step);
     }
 
@@ -152,7 +162,7 @@ impl Leadership {
         roster: &Roster,
         step: &mut Step<'_>,
     ) {
-        self.writer.load(stored);
+        self.writer.load(stored, step.now);
         self.leases.recheck_all(roster);
         let written_at = stored.batch_time.map(HybridTimestamp::physical);
         step.recorder
@@ -174,7 +184,19 @@ impl Leadership {
         self.leases.ledger.lost().wait.is_some()
     }
 
-    /// Calls the ledger, and records the begin of a term and the end of its wait.
+    /// Why new leases wait, if they do. `now` is the monotonic clock, milliseconds.
+    pub(crate) fn lease_wait(&self, now: u64) -> Option<LeaseWait> {
+        let (reason, ends_at) = match &self.leases.ledger.lost().wait {
+            Some(wait) => (wait.reason, wait.ends_at),
+            None => (WaitReason::Gap, self.delayed_until?),
+        };
+        Some(LeaseWait {
+            reason,
+            remaining_ms: ends_at.saturating_sub(now),
+        })
+    }
+
+    /// Calls the ledger, and records the start of a term.
     fn with_ledger<T>(
         &mut self,
         step: &mut Step<'_>,
@@ -184,9 +206,6 @@ impl Leadership {
         let result = call(&mut self.leases.ledger, &mut step.environment());
         if self.leases.ledger.lost().term != term {
             step.recorder.outages.record_term(step.time_ms());
-        }
-        if !self.is_waiting() {
-            self.wait_monitor.on_no_wait();
         }
         result
     }
@@ -308,6 +327,7 @@ impl Leadership {
         let is_retry = self.writer.is_stuck(step.now, &step.timings)
             && !bug_enabled(Bug::FailedWriteNotRepeated);
         let are_waits_due = !step.trusts_store() && step.in_force.is_write_due();
+        let must_write = is_retry || are_waits_due || self.writer.is_loss_suspected;
         let are_grants_due = std::mem::take(&mut self.are_grants_due);
         let ledger = &self.leases.ledger;
         let wait = ledger.lost().wait.as_ref();
@@ -323,24 +343,30 @@ impl Leadership {
             are_grants_deferred: has_unknown_holders,
             is_term_batch_due: wait.is_some_and(|wait| {
                 (step.has_other_drivers() || !has_unknown_holders)
-                    && time >= wait.since_on_all_clocks
-                    && wait.batches.last() < Some(&wait.since_on_all_clocks)
+                    && wait.confirmations.is_batch_due(time)
             }),
             timings: &step.timings,
             rules: step.rules,
             are_grants_due,
             may_add_groups: !self.writer.has_only_deltas(),
+            max_moves: if wait.is_some() {
+                0
+            } else {
+                step.limits.wave_moves
+            },
             max_changes: self.writer.max_changes(),
-            is_write_forced: is_retry || are_waits_due || self.writer.snapshot_requested,
+            is_write_forced: must_write || self.writer.snapshot_requested,
             time,
             last_tick,
         }
         .plan();
-        plan.cause.confirmation |=
-            (is_retry || are_waits_due) && plan.cause == WriteCause::default();
+        plan.cause.confirmation |= must_write && plan.cause == WriteCause::default();
         plan.cause.snapshot = self.writer.snapshot_requested;
-        if plan.is_held_back {
-            self.wait_monitor.report(ledger.lost(), time, step);
+        self.delayed_until = plan.delayed_until;
+        if (plan.is_held_back || plan.delayed_until.is_some())
+            && let Some(wait) = self.lease_wait(step.now)
+        {
+            self.wait_monitor.report(wait, ledger.lost(), time, step);
         }
         self.offers.is_full = plan.is_full;
         self.without_candidate = plan.without_candidate;
@@ -350,7 +376,10 @@ impl Leadership {
         if plan.cause == WriteCause::default() {
             return false;
         }
-        let next = self.leases.ledger.next_batch(&plan.changes, time);
+        let next = self
+            .leases
+            .ledger
+            .next_batch(&plan.changes, time, &step.environment());
         let needs_waits = are_waits_due || plan.cause.snapshot || !self.writer.has_stored_waits;
         let waits = (needs_waits && !step.trusts_store()).then(|| step.in_force.to_store());
         let write = self.writer.begin(next, waits, plan, *step.format, step.now);
@@ -395,17 +424,22 @@ impl Leadership {
     /// Records the success of a request that had the epoch as its condition.
     pub(crate) fn confirm_epoch(&mut self, sent_at: u64, step: &mut Step<'_>) {
         self.moves.record_store_call(sent_at, step);
-        let was_waiting = self.is_waiting();
-        let term = self.leases.ledger.lost().term;
-        self.with_ledger(step, |ledger, env| ledger.confirm_epoch(sent_at, env));
-        if self.leases.ledger.lost().term != term {
-            if was_waiting {
-                self.wait_monitor.record_restart(step.now);
-            }
-            let are_leases_delayed = !self.offers.negotiations.is_empty()
-                || self.leases.batch().common_expiration() <= step.time();
+        if self.with_ledger(step, |ledger, env| ledger.confirm_epoch(sent_at, env)) {
+            let batch = self.leases.batch();
+            let is_valid = |row: &Row| {
+                row.is_accepted() && row.expiration(batch.common_expiration()) > step.time()
+            };
+            let have_leases_expired = !batch.is_empty() && !batch.rows().iter().any(is_valid);
             self.wait_monitor
-                .record_gap(step.now, are_leases_delayed, &step.timings);
+                .record_gap(step.now, have_leases_expired, &step.timings);
+        }
+    }
+
+    /// Notices a restore by the revision of a heartbeat. Otherwise a driver without leases to renew would notice it only at
+    /// its next grant, and would begin the wait for lost leases that late.
+    pub(crate) fn on_heartbeat_stored(&mut self, revision: Revision, sent_at: u64) {
+        if sent_at > self.writer.stored_at && revision <= self.leases.ledger.revision() {
+            self.writer.is_loss_suspected = true;
         }
     }
 
@@ -415,7 +449,6 @@ impl Leadership {
         &mut self,
         write: &BatchWrite,
         reply: StoreReply,
-        is_repeated: bool,
         roster: &Roster,
         step: &mut Step<'_>,
     ) -> Option<Box<StoreContents>> {
@@ -425,7 +458,7 @@ impl Leadership {
         }
         let renewals = self.renewals(step.time(), &step.timings);
         let is_committed = self.with_ledger(step, |ledger, env| {
-            ledger.on_write_reply(write, &reply, is_repeated, env)
+            ledger.on_write_reply(write, &reply, env)
         });
         if !is_committed {
             self.writer.on_failed(&plan, step.now, &step.timings);
@@ -525,9 +558,7 @@ impl Leadership {
 
     /// Handles the leases of a report. They may end the wait.
     pub(crate) fn on_leases(&mut self, report: &NodeReport, roster: &Roster, step: &mut Step<'_>) {
-        if !self.is_waiting() {
-            return;
-        }
+        let was_waiting = self.is_waiting();
         let leases = &report.leases;
         let known_until = self.leases.ledger.lost().held_until;
         let is_first = self.with_ledger(step, |ledger, env| {
@@ -541,7 +572,9 @@ impl Leadership {
             let text = format!("{node} holds leases that are not stored, for {left_ms} ms more");
             step.emit(DriverEvent::StateLost(text));
         }
-        if is_first {
+        if is_first && self.delayed_until.is_some() {
+            self.renew_soon(roster, step);
+        } else if is_first && was_waiting {
             self.publish_after_wait(roster, step);
         }
     }

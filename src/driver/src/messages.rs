@@ -1,6 +1,7 @@
 //! Inputs and outputs of a placement driver.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
 
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
@@ -14,6 +15,8 @@ use leasehold_metadata::outages::OutageRecord;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest, WriteCause};
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metastorage::store::Revision;
+
+pub use crate::ledger::lost::WaitReason;
 
 /// The clocks of the driver's machine at one step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -159,10 +162,7 @@ pub enum DriverEvent {
     /// The stored cluster record can't be decoded. Contains the reason.
     RecordUnreadable(String),
     /// New leases wait, because nodes may hold leases that the store has lost.
-    WaitingForLostLeases {
-        /// The longest time that the driver still waits, milliseconds.
-        remaining_ms: u64,
-    },
+    WaitingForLostLeases(LeaseWait),
     /// The store answers the active driver too late to renew leases in time (true), or in time again.
     StoreSlow(bool),
     /// A store call has taken half of the takeover time or more.
@@ -181,4 +181,21 @@ pub enum DriverEvent {
     },
     /// The stored leases are unreadable, and the driver has stopped. Contains the reason.
     Halted(String),
+}
+
+/// Why new leases wait, and for how long.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LeaseWait {
+    /// Why the driver suspects that the store has lost leases.
+    pub reason: WaitReason,
+    /// The longest time that the driver still waits unless it is disturbed again, milliseconds.
+    pub remaining_ms: u64,
+}
+
+impl fmt::Display for LeaseWait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seconds = self.remaining_ms as f64 / 1e3;
+        let reason = self.reason;
+        write!(f, "new leases wait up to {seconds:.1} s, because {reason}")
+    }
 }

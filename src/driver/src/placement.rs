@@ -23,7 +23,7 @@ use leasehold_metastorage::store::Revision;
 
 use crate::election::{Election, Role};
 use crate::ledger::waits::TimingsInForce;
-use crate::messages::{ClockReadings, DriverEvent, Input, Output, RequestId};
+use crate::messages::{ClockReadings, DriverEvent, Input, LeaseWait, Output, RequestId};
 use crate::moves::balance::Balancer;
 use crate::recorder::Recorder;
 use crate::roster::Roster;
@@ -153,7 +153,11 @@ impl PlacementDriver {
     }
 
     /// Records that a node is up which sends no [`NodeReport`].
-    pub(crate) fn record_heartbeat(&mut self, node: NodeId) {
+    pub(crate) fn record_heartbeat(&mut self, node: NodeId, leases: &AppliedLeases) {
+        self.recorder
+            .outages
+            .evidence
+            .record_applied(node, leases, self.clocks.physical);
         self.roster
             .health
             .record_progress(node, Some(true), self.clocks.monotonic);
@@ -227,17 +231,11 @@ impl PlacementDriver {
         })
     }
 
-    /// For how long the active driver still waits at most for leases that the store may have lost, milliseconds.
-    pub fn remaining_wait_ms(&self) -> Option<u64> {
-        let wait = self
-            .election
+    /// The active driver's wait for leases that the store may have lost.
+    pub fn lease_wait(&self) -> Option<LeaseWait> {
+        self.election
             .leadership()?
-            .leases
-            .ledger
-            .lost()
-            .wait
-            .as_ref()?;
-        Some(wait.ends_at.saturating_sub(self.clocks.monotonic))
+            .lease_wait(self.clocks.monotonic)
     }
 
     /// Number of negotiations about new leases.
@@ -376,7 +374,12 @@ impl Dispatcher<'_> {
             (_, None) => {}
             (Input::KeysDeleted, Some(leadership)) => leadership.writer.snapshot_requested = true,
             (Input::Ready(ready), Some(leadership)) => {
-                if leadership.moves.handovers.record_ready(&ready) {
+                let is_new = leadership.moves.handovers.record_ready(&ready);
+                if leadership.moves.handovers.are_more_choices_due() {
+                    leadership
+                        .moves
+                        .prepare_more(&leadership.leases, roster, step);
+                } else if is_new {
                     leadership.renew_soon(roster, step);
                 }
             }

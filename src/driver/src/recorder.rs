@@ -114,9 +114,10 @@ impl Recorder {
                 };
                 let outage = &write.record.outage;
                 let kept = limits.kept_outages;
-                if outage.to_ms.is_some()
-                    && outage.number.is_multiple_of(PRUNE_EVERY.min(kept as u64))
-                {
+                // A long outage can end when it is already among those to delete.
+                let is_pruning_due = outage.number.is_multiple_of(PRUNE_EVERY.min(kept as u64))
+                    || write.progress.number.saturating_sub(outage.number) >= kept as u64;
+                if outage.to_ms.is_some() && is_pruning_due {
                     out.push(Output::Store(
                         store.next_id(),
                         StoreRequest::PruneOutages(kept),

@@ -5,6 +5,8 @@
 //! is left, and all prolongable leases are renewed together. This is policy: each change is a request to
 //! the [`Draft`], which can refuse it.
 
+use std::borrow::Cow;
+
 use leasehold_format::model::group_map::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
@@ -47,6 +49,8 @@ pub(crate) struct RenewalPlanner<'a> {
     pub may_add_groups: bool,
     /// The number of changes after which the others wait for a later batch, because a larger one did not fit into the store.
     pub max_changes: Option<u32>,
+    /// The number of leases that a renewal may leave out although their holder serves them well, because its replica has moved.
+    pub max_moves: usize,
     pub time: HybridTimestamp,
     /// Time of the last tick; equal to `time` during a tick. Prolonged leases last from this time,
     /// so that they become due, and expire, at ticks.
@@ -71,9 +75,11 @@ pub(crate) struct RenewalPlan {
     pub is_full: bool,
     /// Whether a lease is not granted or published yet, because the store may have lost leases.
     pub is_held_back: bool,
+    /// Until when a short gap in the store's replies delays a new lease at most, on the monotonic clock, milliseconds.
+    pub delayed_until: Option<u64>,
 }
 
-impl RenewalPlanner<'_> {
+impl<'a> RenewalPlanner<'a> {
     /// Decides about all groups. The cost does not depend on the number of steady leases.
     pub(crate) fn plan(mut self) -> RenewalPlan {
         let mut plan = RenewalPlan {
@@ -112,15 +118,19 @@ impl RenewalPlanner<'_> {
         }
         self.plan_stops(&mut plan);
         self.plan_moves(&mut plan);
-        plan.cause.confirmation = plan.is_held_back && self.is_term_batch_due;
+        let is_gap_batch_due = self.leases.ledger.lost().is_batch_due_after_gap(self.time);
+        plan.cause.confirmation = (plan.is_held_back && self.is_term_batch_due)
+            || (plan.delayed_until.is_some() && is_gap_batch_due);
 
         let has_new = plan.cause.published + plan.cause.handed_over > 0;
-        if self.is_renewal_due(&plan, &prolongable) {
-            plan.cause.renewal = !self.are_all_denied(&plan);
-            let limited = self.max_changes.map(|max| self.first_exceptions(max));
-            self.draft
-                .prolong(&prolongable, limited.as_ref().unwrap_or(&self.leases.dirty));
-        } else if has_new && self.leases.steady_count() == 0 {
+        // A lease that is prolonged once more counts as steady here.
+        let has_steady =
+            self.leases.steady_count() > 0 || self.exceptions().len() < self.leases.batch().len();
+        if self.is_renewal_due(&plan, has_steady, &prolongable) {
+            let exceptions = self.exceptions();
+            plan.cause.renewal = !self.are_all_denied(&plan, &exceptions);
+            self.draft.prolong(&prolongable, &exceptions);
+        } else if has_new && !has_steady {
             // The new leases become steady.
             self.draft.prolong(&[], &self.leases.dirty);
         }
@@ -135,13 +145,13 @@ impl RenewalPlanner<'_> {
     }
 
     /// Whether the batch denies all leases that a renewal would prolong.
-    fn are_all_denied(&self, plan: &RenewalPlan) -> bool {
+    fn are_all_denied(&self, plan: &RenewalPlan, exceptions: &GroupSet) -> bool {
         let common = self.leases.batch().common_expiration();
         let mut rows = self.leases.batch().rows().iter();
         plan.cause.denied > 0
             && rows.all(|row| {
                 self.draft.is_changed(row)
-                    || !self.may_be_prolonged(row)
+                    || (exceptions.contains(&row.group()) && !self.may_be_prolonged(row))
                     || row.expiration(common) >= self.renewed_expiration()
             })
     }
@@ -151,32 +161,41 @@ impl RenewalPlanner<'_> {
             .is_none_or(|max| plan.cause.changed() < max)
     }
 
-    /// The dirty groups that a renewal leaves out if the changes are limited. Each lease that leaves the common expiration is
-    /// a change, so those beyond the limit are prolonged once more, if their holder is up and the draft allows it.
-    fn first_exceptions(&self, max_changes: u32) -> GroupSet {
+    /// The dirty groups that a renewal leaves out. Each lease that leaves the common expiration is a change now, and a handover
+    /// later. So those beyond the limits are prolonged once more, if their holder is up and the draft allows it.
+    fn exceptions(&self) -> Cow<'a, GroupSet> {
+        if self.max_changes.is_none() && self.leases.ending.len() <= self.max_moves {
+            return Cow::Borrowed(&self.leases.dirty);
+        }
         let mut exceptions = GroupSet::default();
         let mut changes = 0;
+        let mut moves = 0;
         for group in self.leases.dirty.iter() {
             if let Some(row) = self.leases.batch().get(*group)
                 && row.own_expiration().is_none()
                 && self.draft.may_prolong(row)
                 && self.roster.topology.is_alive(self.leases.holder(row))
             {
-                if changes == max_changes {
+                let is_move = self.roster.health.can_serve(self.leases.holder(row))
+                    && self.roster.assignments.contains_key(group);
+                if Some(changes) == self.max_changes || (is_move && moves == self.max_moves) {
                     continue;
                 }
                 changes += 1;
+                if is_move {
+                    moves += 1;
+                }
             }
             exceptions.insert(*group);
         }
-        exceptions
+        Cow::Owned(exceptions)
     }
 
     /// **Decides whether the leases are renewed now.** They are renewed together: all steady ones,
     /// which are on the common expiration, and the `prolongable` ones among the dirty leases.
-    fn is_renewal_due(&self, plan: &RenewalPlan, prolongable: &[&Row]) -> bool {
+    fn is_renewal_due(&self, plan: &RenewalPlan, has_steady: bool, prolongable: &[&Row]) -> bool {
         let common = self.leases.batch().common_expiration();
-        let steady = (self.leases.steady_count() > 0).then_some(common);
+        let steady = has_steady.then_some(common);
         let dirty = prolongable.iter().map(|row| row.expiration(common));
         let mut expirations = steady.into_iter().chain(dirty);
         // A batch that is written for another reason renews the leases as well. The next one has to
@@ -206,6 +225,13 @@ impl RenewalPlanner<'_> {
     /// Grants the next lease of a group whose accepted lease is not prolonged, once that lease has
     /// expired on every clock. A prepared successor gets it as soon as the holder is done.
     fn plan_ended(&mut self, plan: &mut RenewalPlan, row: &Row) {
+        let batch = self.leases.batch();
+        if row.expiration(batch.common_expiration()) <= self.time
+            && let Some(until) = self.leases.ledger.lost().delayed_until(row, batch)
+        {
+            plan.delayed_until = plan.delayed_until.max(Some(until));
+            return;
+        }
         // A node does not serve a new lease from the first batch of a term.
         if self.draft.handover_start(row).is_some()
             && self.leases.ledger.has_batch_in_term()
@@ -378,6 +404,10 @@ impl RenewalPlanner<'_> {
 
     /// Denies the leases that move and whose successors are ready.
     fn plan_moves(&mut self, plan: &mut RenewalPlan) {
+        // A denial is final, and no successor can be published during the wait for lost leases.
+        if self.leases.ledger.lost().wait.is_some() {
+            return;
+        }
         for (lease, successor) in self.moves.handovers.due_denials() {
             let row = self.leases.batch().get(lease.group);
             if let Some(row) = row.filter(|row| row.id() == lease && row.is_prolongable())

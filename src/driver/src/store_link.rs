@@ -30,8 +30,6 @@ pub(crate) struct StoreLink {
 #[derive(Debug)]
 pub(crate) struct Finished {
     pub request: StoreRequest,
-    /// Whether it was sent more than once. The reply is then about one copy only.
-    pub is_repeated: bool,
     /// When it was first sent, if it has succeeded.
     pub success_sent_at: Option<u64>,
 }
@@ -40,7 +38,6 @@ pub(crate) struct Finished {
 struct PendingRequest {
     request: StoreRequest,
     timer: ResendTimer,
-    is_repeated: bool,
     /// A failure before this time is repeated only at the next tick.
     retry_at: u64,
 }
@@ -76,7 +73,6 @@ impl StoreLink {
             PendingRequest {
                 request,
                 timer,
-                is_repeated: false,
                 retry_at: 0,
             },
         );
@@ -143,7 +139,6 @@ impl StoreLink {
         let success_sent_at = is_success.then_some(pending.timer.started_at);
         self.last_success_sent_at = self.last_success_sent_at.max(success_sent_at);
         Some(Finished {
-            is_repeated: pending.is_repeated,
             success_sent_at,
             request: self.finish(id)?,
         })
@@ -160,7 +155,6 @@ impl StoreLink {
         };
         if now >= pending.retry_at {
             pending.retry_at = now + tick_ms;
-            pending.is_repeated = true;
             out.push(Output::Store(id, pending.request.clone()));
         } else {
             pending.timer.due_at = now;
@@ -173,10 +167,10 @@ impl StoreLink {
             .is_some_and(|sent_at| now < sent_at + max_age)
     }
 
-    /// Whether a recent probe has no reply, although a later request has succeeded.
-    pub(crate) fn has_lost_probe(&self) -> bool {
+    /// Whether a recent probe has no reply, although a later request has succeeded or `max_age` milliseconds have passed.
+    pub(crate) fn has_overdue_probe(&self, now: u64, max_age: u64) -> bool {
         let oldest = self.oldest_sent_at(|request| matches!(request, StoreRequest::Probe));
-        oldest.is_some() && oldest < self.last_success_sent_at
+        oldest.is_some_and(|sent_at| oldest < self.last_success_sent_at || now >= sent_at + max_age)
     }
 
     /// Removes a request that has its reply.
@@ -195,7 +189,6 @@ impl StoreLink {
         self.pending.retain(|id, pending| {
             let is_due = pending.timer.restart_if_due(now, max_pause);
             if is_due && !pending.is_periodic() {
-                pending.is_repeated = true;
                 out.push(Output::Store(*id, pending.request.clone()));
             }
             !(is_due && pending.is_periodic())

@@ -45,6 +45,8 @@ pub(crate) struct Takeover {
     pub activation_delay_ms: u64,
     /// Since when this standby reaches more nodes.
     reaches_more_since: Option<u64>,
+    /// When a probe of this standby was last overdue.
+    probe_overdue_at: Option<u64>,
     /// When this driver has last warned about the latency of the store.
     warned_at: Option<u64>,
 }
@@ -133,9 +135,16 @@ impl Takeover {
         let reported_until = self
             .reached_by_active
             .map_or(0, |report| now.min(report.seen_at + timings.tick_ms));
-        // A standby that loses replies too may do no better, so it waits longer for the fault to end.
+        if step.store.has_overdue_probe(now, timings.takeover_ms) {
+            self.probe_overdue_at = Some(now);
+        }
+        // A standby that has the same fault may do no better, so it waits longer for the fault to end. The active driver still
+        // reports the fault for a lease interval after its end.
         let mut wait_ms = 2 * timings.takeover_ms;
-        if fewer == Some(0) && step.store.has_lost_probe() {
+        let has_same_fault = self
+            .probe_overdue_at
+            .is_some_and(|at| reported_until < at + timings.lease_interval_ms + wait_ms);
+        if fewer == Some(0) && has_same_fault {
             wait_ms += 2 * timings.lease_interval_ms;
         }
         let heartbeat = match fewer.zip(self.reaches_more_since) {

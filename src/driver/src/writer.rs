@@ -35,6 +35,10 @@ pub(crate) struct BatchWriter {
     pub has_stored_waits: bool,
     /// Whether another batch is planned as soon as the pending one is stored.
     pub is_next_due: bool,
+    /// Whether a batch must be written, in order to find out if the store still has the last one.
+    pub is_loss_suspected: bool,
+    /// When the last batch was acknowledged or read.
+    pub stored_at: u64,
     /// Format of the stored snapshot, or the one in whose place it was chosen. `None` if there is no snapshot.
     snapshot_format: Option<Format>,
     /// Number of leases changed by the deltas since the last snapshot.
@@ -72,7 +76,9 @@ struct SentWrite {
 
 impl BatchWriter {
     /// Continues from leases that were read from the store.
-    pub(crate) fn load(&mut self, stored: &StoreContents) {
+    pub(crate) fn load(&mut self, stored: &StoreContents, now: u64) {
+        self.is_loss_suspected = false;
+        self.stored_at = now;
         self.snapshot_format = stored.snapshot_format;
         self.changed_since_snapshot = 0;
         self.has_stored_waits = false;
@@ -207,6 +213,8 @@ impl BatchWriter {
             self.snapshot_requested = true;
         }
         self.failures = 0;
+        self.is_loss_suspected = false;
+        self.stored_at = now;
         self.first_unstored = None;
         self.naive_bytes = write.naive_bytes;
         self.has_stored_waits |= write.waits.is_some();

@@ -7,13 +7,17 @@
 //!
 //! # Rules
 //!
-//! * A driver begins the **wait** for lost leases after a takeover, after a conflict, and while its epoch is doubtful.
-//!   During the wait it prolongs an unexpired lease, but grants none. The wait lasts for the longest lease that the driver
-//!   knows of. In a new generation that is the longest possible one.
-//! * After a conflict, or if the epoch was doubtful for less than a takeover and a lease, the wait ends earlier: when the holders
-//!   that the driver knows have confirmed a batch written since, and their `held_until` has passed.
+//! * A driver begins the **wait** for lost leases after a takeover, after a conflict, and during a long gap in the store's
+//!   replies. During the wait it prolongs an unexpired lease, but grants none. The wait lasts for the longest lease that the
+//!   driver knows of. In a new generation that is the longest possible one.
+//! * After a conflict, the wait ends earlier: when the holders that the driver knows have confirmed a batch written since, and
+//!   their `held_until` has passed.
 //! * Each wait begins a **term**. In the first batch that a node applies of a term, it keeps only the lease that it is
 //!   serving. It refuses any other lease, even if later batches prolong it.
+//! * A **short gap** is shorter than a takeover and a lease. It begins no term. The driver waits only if the lease was still
+//!   valid when it sent the last acknowledged request. The holder's confirmation ends that wait too.
+//! * A short gap does begin a term if a pending write replaces such a lease, and was sent when a takeover was already possible.
+//!   The race that needs this rule is shorter than a tick, so a unit test of the ledger covers it.
 //!
 //! # Bounds
 //!
@@ -55,6 +59,7 @@ struct Protocol {
     uses_held_until: bool,
     doubt: Doubt,
     early_end: EarlyEnd,
+    short_gap: ShortGap,
     restore: Restore,
     has_restarts: bool,
     may_lengthen_leases: bool,
@@ -83,6 +88,15 @@ enum EarlyEnd {
     HoldersAfterAnyGap,
     /// The confirmations of the known holders, except after a takeover or a gap of [`LONG_GAP_TICKS`].
     HoldersAfterShortGap,
+}
+
+/// What a driver does about a gap that is shorter than [`LONG_GAP_TICKS`].
+#[derive(Clone, Copy, PartialEq)]
+enum ShortGap {
+    /// It begins a term and its wait, whatever the lease is.
+    BeginsTerm,
+    /// It waits if another driver may have found a valid lease in the store.
+    DelaysValidLeases,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -126,6 +140,13 @@ struct Request {
     is_reply_late: bool,
 }
 
+/// The wait for one node after a short gap.
+#[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
+struct GapWait {
+    since: Timestamp,
+    ticks: u8,
+}
+
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq)]
 struct Batch {
     time: Timestamp,
@@ -145,6 +166,9 @@ struct Driver {
     wait_ticks: [u8; 2],
     /// Remaining ticks of the wait that no confirmation shortens.
     unknown_ticks: u8,
+    gap_waits: [GapWait; 2],
+    /// Ticks since the known lease has expired.
+    expired_ticks: u8,
     ticks_since_ack: u8,
     ticks_since_acked_send: u8,
     pending: [Option<Request>; 2],
@@ -210,7 +234,7 @@ enum Action {
     /// The store executes a copy of a pending request.
     Execute(usize, usize),
     Reply(usize, usize),
-    /// The store refuses a copy of a pending write, and the driver gives it up. If another copy was executed, it begins a wait.
+    /// The store refuses a copy of a pending write, and the driver gives it up. Another copy may have been executed.
     Refuse(usize),
     Apply(usize, Batch),
 }
@@ -231,7 +255,32 @@ impl Record {
 
 impl Driver {
     fn is_waiting(&self) -> bool {
-        self.wait_ticks != [0; 2] || self.unknown_ticks > 0
+        self.wait_ticks != [0; 2]
+            || self.unknown_ticks > 0
+            || self.gap_waits.iter().any(|wait| wait.ticks > 0)
+    }
+
+    /// Whether a wait can't end early until the driver writes a batch.
+    fn needs_batch_to_confirm(&self) -> bool {
+        let lacks_batch = |wait: &GapWait| wait.ticks > 0 && self.batch_time <= wait.since;
+        (self.wait_ticks != [0; 2] && self.batch_time <= self.wait_since)
+            || self.gap_waits.iter().any(lacks_batch)
+    }
+
+    /// Whether the known lease was still valid when the last acknowledged request was sent.
+    fn was_lease_valid(&self) -> bool {
+        self.known.lease.ticks_left > 0 || self.expired_ticks < self.ticks_since_acked_send
+    }
+
+    /// Whether the pending write replaces a lease that another driver may have prolonged.
+    fn may_pending_grant_overlap(&self) -> bool {
+        let Some(request) = self.pending[READ_OR_WRITE] else {
+            return false;
+        };
+        let is_grant = request
+            .write
+            .is_some_and(|write| write.lease.token != self.known.lease.token);
+        is_grant && request.has_send_gap && self.was_lease_valid()
     }
 }
 
@@ -329,7 +378,7 @@ impl State {
 }
 
 impl Protocol {
-    /// Begins a wait after a takeover, after a conflict, or because the epoch is doubtful.
+    /// Begins a wait after a takeover, after a conflict, or because of a gap.
     fn begin_wait(&self, driver: &mut Driver, clock: Timestamp, has_taken_over: bool) {
         driver.term = None;
         driver.wait_since = clock;
@@ -360,6 +409,25 @@ impl Protocol {
         }
     }
 
+    /// Handles a gap in the store's replies, while it lasts and when it ends.
+    fn on_gap(&self, driver: &mut Driver, clock: Timestamp) {
+        if self.short_gap == ShortGap::BeginsTerm
+            || driver.ticks_since_acked_send >= LONG_GAP_TICKS
+            || driver.may_pending_grant_overlap()
+        {
+            return self.begin_wait(driver, clock, false);
+        }
+        let known = driver.was_lease_valid().then_some(driver.known);
+        let written = driver.pending[READ_OR_WRITE].and_then(|request| request.write);
+        let written = written.filter(|record| record.lease.ticks_left > 0);
+        for record in known.into_iter().chain(written) {
+            driver.gap_waits[usize::from(record.lease.holder)] = GapWait {
+                since: clock,
+                ticks: record.lease_ticks(),
+            };
+        }
+    }
+
     /// Counts a tick, but only as far as any rule can tell the difference.
     fn count_up(&self, ticks: &mut u8) {
         let limit = if self.max_ticks >= LONG_GAP_TICKS {
@@ -381,6 +449,11 @@ impl Protocol {
         state.ticks += 1;
         state.is_store_down = false;
         count_down(&mut state.ticks_until_takeover);
+        for driver in state.drivers.iter_mut().flatten() {
+            if driver.known.lease.ticks_left == 0 {
+                driver.expired_ticks += 1;
+            }
+        }
         state.for_each_lease(|lease| count_down(&mut lease.ticks_left));
         for node in &mut state.nodes {
             count_down(&mut node.held_ticks);
@@ -389,6 +462,9 @@ impl Protocol {
         for driver in state.drivers.iter_mut().flatten() {
             driver.wait_ticks.iter_mut().for_each(count_down);
             count_down(&mut driver.unknown_ticks);
+            for wait in &mut driver.gap_waits {
+                count_down(&mut wait.ticks);
+            }
             driver.ticks_since_ack = TAKEOVER_TICKS.min(driver.ticks_since_ack + 1);
             self.count_up(&mut driver.ticks_since_acked_send);
             for request in driver.pending.iter_mut().flatten() {
@@ -407,10 +483,10 @@ impl Protocol {
         let stored = request.reply?;
         // `next_state` has checked the other conditions after the previous step.
         if self.doubt == Doubt::AckOrSendGap && request.has_send_gap {
-            self.begin_wait(driver, state.clock, false);
+            self.on_gap(driver, state.clock);
         }
         driver.ticks_since_ack = 0;
-        driver.ticks_since_acked_send = request.age;
+        driver.ticks_since_acked_send = driver.ticks_since_acked_send.min(request.age);
         if slot == HEARTBEAT {
             driver.pending[slot] = None;
             return Some(());
@@ -418,12 +494,22 @@ impl Protocol {
         match request.write {
             Some(write) if write == stored => driver.batch_time = stored.written_at,
             // A conflict.
-            Some(_) => self.begin_wait(driver, state.clock, false),
+            Some(_) => {
+                driver.batch_time = driver.batch_time.max(stored.written_at);
+                self.begin_wait(driver, state.clock, false);
+            }
             // The read after a takeover.
             None => {
                 driver.known = stored;
                 self.begin_wait(driver, state.clock, true);
             }
+        }
+        if stored.lease.token != driver.known.lease.token {
+            // A gap delays only the successor of the lease that it concerns.
+            driver.gap_waits[1 - usize::from(stored.lease.holder)] = GapWait::default();
+        }
+        if stored.lease != driver.known.lease {
+            driver.expired_ticks = request.age.saturating_sub(stored.lease_ticks());
         }
         driver.pending[slot] = None;
         driver.known = stored;
@@ -448,6 +534,11 @@ impl Protocol {
             let request = driver.pending[READ_OR_WRITE];
             if is_last {
                 driver.unknown_ticks = 0;
+            }
+            for wait in &mut driver.gap_waits {
+                if is_last || wait.ticks == 0 {
+                    *wait = GapWait::default();
+                }
             }
             if is_last || driver.wait_ticks == [0; 2] {
                 driver.wait_ticks = [0; 2];
@@ -495,6 +586,10 @@ impl Protocol {
         for driver in state.drivers.iter_mut().flatten() {
             if driver.term == Some(batch.term) && batch.time > driver.wait_since {
                 driver.wait_ticks[index] = driver.wait_ticks[index].min(node.held_ticks);
+            }
+            let wait = &mut driver.gap_waits[index];
+            if driver.term == Some(batch.term) && batch.time > wait.since {
+                wait.ticks = wait.ticks.min(node.held_ticks);
             }
         }
         if state.served(index).is_some() {
@@ -564,10 +659,7 @@ impl Model for Protocol {
             if driver.pending[READ_OR_WRITE].is_none() && has_timestamp {
                 let has_expired = driver.known.lease.ticks_left == 0;
                 let is_waiting = driver.is_waiting();
-                allow_plan(
-                    Plan::Rewrite,
-                    driver.wait_ticks != [0; 2] && driver.batch_time <= driver.wait_since,
-                );
+                allow_plan(Plan::Rewrite, driver.needs_batch_to_confirm());
                 allow_plan(Plan::Prolong, !has_expired);
                 allow_plan(
                     Plan::Lengthen,
@@ -613,9 +705,6 @@ impl Model for Protocol {
             }
             Action::Refuse(index) => {
                 let driver = state.drivers[index].as_mut()?;
-                if state.store != driver.known {
-                    self.begin_wait(driver, state.clock, false);
-                }
                 driver.pending[READ_OR_WRITE] = None;
             }
             Action::Restart(index) => state.drivers[index] = None,
@@ -634,7 +723,7 @@ impl Model for Protocol {
         }
         for driver in state.drivers.iter_mut().flatten() {
             if self.is_doubtful(driver) {
-                self.begin_wait(driver, state.clock, false);
+                self.on_gap(driver, state.clock);
             }
         }
         // An early takeover is allowed where no restore can lose it. This merges states.
@@ -690,6 +779,7 @@ const PROTOCOL: Protocol = Protocol {
     uses_held_until: true,
     doubt: Doubt::AckOrSendGap,
     early_end: EarlyEnd::HoldersAfterShortGap,
+    short_gap: ShortGap::DelaysValidLeases,
     restore: Restore::OutlastsReplies,
     has_restarts: false,
     may_lengthen_leases: false,
@@ -748,6 +838,44 @@ fn the_rules_are_safe_with_restarts_long_gaps_and_longer_leases() {
         };
     });
     checker.assert_properties();
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_rules_are_safe_with_a_slow_request_and_a_gap_after_the_expiration() {
+    check(|config| config.max_ticks = LEASE_TICKS + TAKEOVER_TICKS).assert_properties();
+}
+
+/// The tick at which the driver may replace the lease of a crashed node, if the store answers only once in each takeover time.
+fn failover_tick(short_gap: ShortGap) -> Option<u8> {
+    let protocol = Protocol {
+        short_gap,
+        max_ticks: 100,
+        ..PROTOCOL
+    };
+    let mut state = protocol.init_states().pop()?;
+    while state.ticks < protocol.max_ticks {
+        state = protocol.next_state(&state, Action::Tick)?;
+        if state.ticks % TAKEOVER_TICKS == 0 {
+            state = protocol.next_state(&state, Action::Call(0, Plan::Heartbeat))?;
+        }
+        let mut actions = Vec::new();
+        protocol.actions(&state, &mut actions);
+        if actions.contains(&Action::Call(0, Plan::GrantTo(1))) {
+            return Some(state.ticks);
+        }
+    }
+    None
+}
+
+/// The lease expires during the second gap, so the wait counts from the end of that gap.
+#[test]
+fn repeated_gaps_block_a_failover_only_if_each_begins_a_term() {
+    assert_eq!(failover_tick(ShortGap::BeginsTerm), None);
+    assert_eq!(
+        failover_tick(ShortGap::DelaysValidLeases),
+        Some(2 * TAKEOVER_TICKS + LEASE_TICKS)
+    );
 }
 
 /// Node 1 joins and gets the lease. The store loses both, and only node 0 confirms to the next driver.

@@ -17,9 +17,6 @@ use crate::message::{
 };
 use crate::packet::{HANDOVER_VERSION, PacketKind, Version};
 
-/// Heartbeat interval until the driver sends its own setting, milliseconds.
-const INITIAL_HEARTBEAT_INTERVAL: u64 = 1_000;
-
 /// What the node must process.
 #[derive(Clone, Debug)]
 pub enum NodeEvent {
@@ -55,10 +52,10 @@ pub struct NodeConnection {
 }
 
 impl NodeConnection {
-    /// The state of a connection that has just been opened.
-    pub fn new(now: u64, hello: Hello, batching: &BatchingConfig) -> Self {
-        let interval = INITIAL_HEARTBEAT_INTERVAL;
-        let mut inner = Connection::new(now, hello.versions, batching, interval);
+    /// The state of a connection that has just been opened. Until the driver sends its own setting, the connection times out
+    /// like one with a heartbeat interval of `heartbeat_ms`.
+    pub fn new(now: u64, hello: Hello, batching: &BatchingConfig, heartbeat_ms: u64) -> Self {
+        let mut inner = Connection::new(now, hello.versions, batching, heartbeat_ms);
         inner.send(PacketKind::Hello, |out| hello.write(out));
         Self {
             inner,

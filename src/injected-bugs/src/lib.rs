@@ -95,6 +95,8 @@ bugs! {
     ReplacedNodeNotRestored "a node that has lost its replicas does not get them back when it returns",
     EarlierGenerationIgnored "a new generation of a cluster waits only for leases as long as its own",
     LongGapConfirmed "after a long gap in the store's replies, a driver waits only for the holders that it knows",
+    ShortGapIgnored "after a short gap in the store's replies, a driver replaces a lease that may have been prolonged",
+    ShortGapBeginsTerm "each short gap in the store's replies makes all new leases wait again",
     SizeRecordNotCompared "a batch is stored although another one has got the revision of its predecessor",
     OnlyLastChangesSent "a node that has skipped batches gets only the changes of the last one",
     NaiveSizeKeepsCandidate "the naive size still counts the candidate of a replaced lease",

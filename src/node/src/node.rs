@@ -41,6 +41,14 @@ use crate::stale::StaleLeases;
 /// Time until the node connects to a driver again, microseconds.
 const RECONNECT_DELAY: u64 = 250_000;
 
+/// A handshake times out like a connection with the cluster's heartbeat interval. That interval may have changed since the node
+/// was last connected, so the node keeps it within these limits. Milliseconds.
+const MIN_HANDSHAKE_HEARTBEAT_MS: u64 = 50;
+const MAX_HANDSHAKE_HEARTBEAT_MS: u64 = 1_000;
+
+/// The heartbeat interval that a node assumes at its start, milliseconds. It is that of the default settings.
+const FIRST_HEARTBEAT_MS: u64 = 250;
+
 /// Shorter pauses of the process are not reported, milliseconds. It shrinks with short leases.
 const MIN_PAUSE_MS: u64 = 1_000;
 
@@ -110,6 +118,10 @@ pub struct Node {
     started_at: u64,
     random: ChaCha8Rng,
     links: Vec<Link>,
+    /// The heartbeat interval that a driver has last named, milliseconds.
+    heartbeat_ms: Option<u64>,
+    /// The interval to assume until then. It doubles after each time-out, because the network may be very slow.
+    assumed_heartbeat_ms: u64,
     /// The cluster that the node follows, with the latest generation that it has seen.
     cluster: Option<ClusterIdentity>,
     end: Option<NodeEnd>,
@@ -208,6 +220,8 @@ impl Node {
             service: Service::new(&config.service),
             load_meter: LoadMeter::new(incarnation.clone(), config.sample_every),
             links: (0..config.drivers).map(|_| Link::Closed(now)).collect(),
+            heartbeat_ms: None,
+            assumed_heartbeat_ms: FIRST_HEARTBEAT_MS,
             cluster: config.cluster,
             end: None,
             has_had_leases: false,
@@ -339,7 +353,11 @@ impl Node {
             service_address: self.config.service.address.clone(),
             availability_zone: self.config.availability_zone.clone(),
         };
-        let mut connection = NodeConnection::new(now, hello, &self.config.batching);
+        let heartbeat_ms = self
+            .heartbeat_ms
+            .unwrap_or(self.assumed_heartbeat_ms)
+            .clamp(MIN_HANDSHAKE_HEARTBEAT_MS, MAX_HANDSHAKE_HEARTBEAT_MS);
+        let mut connection = NodeConnection::new(now, hello, &self.config.batching, heartbeat_ms);
         if self.is_leaving {
             connection.leave();
         }
@@ -354,6 +372,9 @@ impl Node {
 
     /// A connection is closed, or could not be opened. The leases stay valid until they expire.
     pub fn on_closed(&mut self, now: u64, driver: usize) {
+        if matches!(self.close_reason(driver), Some(CloseReason::IdleTimeout(_))) {
+            self.assumed_heartbeat_ms = self.assumed_heartbeat_ms.saturating_mul(2);
+        }
         let interval_ms = self
             .held
             .as_ref()
@@ -385,6 +406,7 @@ impl Node {
             };
             match event {
                 NodeEvent::Welcome(welcome) => {
+                    self.heartbeat_ms = Some(welcome.heartbeat_ms);
                     // With a longer round trip, each renewal would arrive after the expiration that it prolongs.
                     let max_round_trip_ms = welcome.lease_interval_ms.max(welcome.max_skew_ms) / 2;
                     let mut clock = link.driver.map_or(ClusterClock::new(0), |view| view.clock);

@@ -51,7 +51,7 @@ impl<'a> Incident<'a> {
             && incident
                 .operations
                 .iter()
-                .all(|operation| operation.on.is_none());
+                .all(|operation| operation.on.is_none() && operation.every.is_none());
         let delay = incident.time(0..=2)
             + Duration::from_micros(scenario.network.max_request_us().next_multiple_of(10_000));
         for operation in &mut incident.operations {
@@ -210,6 +210,60 @@ impl<'a> Incident<'a> {
         self.add(StallStore, gap_at, gap);
         self.link(Partition, [&nodes[0], "drivers"], gap_at, cut);
         self.add(CreateTables, gap_at + gap, BEGIN);
+    }
+
+    /// A disturbance of the store repeats until all faults end. It is mostly longer than the takeover time, but too short to
+    /// cost a lease. Meanwhile a node fails or is drained, and a table is created.
+    pub(crate) fn repeated_disturbance(&mut self) {
+        let timings = self.scenario.timings;
+        let longest_ms = timings
+            .due_within_ms()
+            .saturating_sub(timings.tick_ms)
+            .max(1);
+        let shortest_ms = (timings.takeover_ms * 3 / 4).clamp(1, longest_ms);
+        let length = self.generator.millis(shortest_ms..=longest_ms);
+        let period = length + self.time(5..=40);
+        let action = self.one_of(&[
+            StallStore, StallStore, CrashStore, FillStore, Clog, Partition, DropAck,
+        ]);
+        let disturbance = if matches!(action, Clog | Partition) {
+            let mut ends = ["drivers", "store"];
+            ends.rotate_left(self.one_of(&[0, 1]));
+            self.link(action, ends, BEGIN, length)
+        } else {
+            self.add(action, BEGIN, length)
+        };
+        disturbance.every = Some(period);
+
+        let node = self.nodes.first().cloned();
+        let action = self.one_of(&[
+            RestartNode,
+            RestartNode,
+            StopNode,
+            DrainNode,
+            DrainNode,
+            RemoveNode,
+        ]);
+        let failed_at = self.time(50..=200);
+        let down = self.time(10..=3_000);
+        let created_at = self.time(50..=400);
+        self.add(action, failed_at, down).node = node;
+        self.add(CreateTables, created_at, BEGIN);
+    }
+
+    /// The leases of a new table must be granted a second time, because a node stops just as it gets its offers. Before that,
+    /// other writes overtake several batches.
+    pub(crate) fn withdrawn_offers(&mut self) {
+        self.contended_writes();
+        let mut at = BEGIN;
+        for node in self.nodes.clone().into_iter().take(3) {
+            at += self.time(400..=500);
+            let down = self.time(10..=50);
+            self.add(CreateTables, at, BEGIN);
+            let stop = self.add(StopNode, at, down);
+            stop.node = Some(node);
+            stop.on = Some(Trigger::Grant);
+        }
     }
 
     /// One everyday event. Alone in a seed, it has the smallest budgets, and the shares have time to become even.

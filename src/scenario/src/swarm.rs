@@ -492,7 +492,9 @@ impl Generator {
             1..8 => Incident::small_faults,
             8..10 => Incident::long_downtime,
             10 => Incident::new_holder,
+            11 => Incident::withdrawn_offers,
             12 => Incident::long_service_failure,
+            13..16 => Incident::repeated_disturbance,
             _ => return Vec::new(),
         };
         let mut operations = Incident::draw(self, scenario, at, kind);

@@ -277,6 +277,7 @@ impl StateMachine for SimulatedCluster {
             .collect();
         status.drivers = self.cluster.driver_roles().map(driver_state).collect();
         status.without_candidate = self.cluster.groups_without_candidate() as u64;
+        status.lease_wait = self.cluster.lease_wait().map(|wait| wait.to_string());
         status.served = status.groups - self.cluster.serving().unserved_count() as u64;
         status.outage = self
             .cluster

@@ -646,9 +646,7 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
         DriverEvent::RecordUnreadable(reason) => reason.clone(),
         DriverEvent::RecordRestored => "has stored the lost cluster record again".to_owned(),
         DriverEvent::StateLost(evidence) => format!("the store has lost writes: {evidence}"),
-        DriverEvent::WaitingForLostLeases { remaining_ms } => {
-            format!("new leases wait up to {remaining_ms} ms, until any lost ones have expired")
-        }
+        DriverEvent::WaitingForLostLeases(wait) => wait.to_string(),
         DriverEvent::LatencyNearTakeover { latency_ms, .. } => {
             format!("a store call took {latency_ms} ms, which is near the takeover time")
         }

@@ -89,14 +89,15 @@ const LATE_STOPS: &str = "
     ]
 ";
 
-/// Leases are granted again after each stall of the store, while the nodes still answer the first offers.
+/// Offers expire and are made again, while the answers to the first ones are on their way.
 const LATE_ANSWERS: &str = "
-    duration = '50s'
-    cluster = { tables = 4, partitions = 5, replicas = 1, drivers = 2 }
+    duration = '40s'
+    cluster = { tables = 4, partitions = 5, replicas = 1 }
     detection = '5s'
+    acceptance-limit = '5s'
+    catch-up = '4s'
     operation = [
-        { at = '15s', do = 'slow-link', from = 'drivers', to = 'nodes', delay = '2300ms', for = '40s' },
-        { at = '15s', every = '8100ms', do = 'stall-store', for = '1400ms' },
+        { at = '15s', do = 'slow-link', from = 'nodes', to = 'drivers', delay = '2s', for = '20s' },
         { at = '15s', every = '900ms', do = 'create-tables' },
     ]
 ";

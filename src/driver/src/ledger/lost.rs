@@ -11,15 +11,23 @@
 //!    lease interval and twice the maximum skew, and until each lost lease that a node reports has expired.
 //! 3. **The wait can end earlier only for a driver that has stayed active, without a long gap in the store's replies.**
 //!    By rule 2, no other driver can have published a lease. So it suffices that the known holders confirm the term.
+//! 4. **A short gap in the store's replies begins no term.** By rules 1 and 2, another driver can only have prolonged leases that
+//!    nodes were serving during the gap. Such a lease gets no successor until its holder has confirmed a later batch, or until a
+//!    whole wait has passed. A lease that had expired before the gap is not delayed, so repeated gaps can't block a failover.
+//!    But if the pending write already replaces a lease that may have been prolonged, the driver does begin a term.
 //!
 //! A new lease starts after the wait, so fencing tokens still grow. This crate's `tests/lost_writes_model.rs` checks the rule
 //! exhaustively. docs/OPERATIONS.md lists what it assumes.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
 use leasehold_format::model::ids::NodeId;
-use leasehold_format::model::lease::AppliedLeases;
+use leasehold_format::model::lease::{AppliedLeases, Lease};
+use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metadata::catalog::timings::Timings;
 
@@ -39,7 +47,28 @@ pub(crate) struct Environment<'a> {
     pub has_other_drivers: bool,
 }
 
-/// Decides when a term begins, and when its wait ends.
+/// Why a driver suspects that nodes hold leases which the store does not have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WaitReason {
+    /// The driver has just become active.
+    BecameActive,
+    /// The store or a node has other leases than the driver expected.
+    UnexpectedLeases,
+    /// The store has confirmed no write for some time.
+    Gap,
+}
+
+impl fmt::Display for WaitReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::BecameActive => "the driver has just become active",
+            Self::UnexpectedLeases => "the store may have lost writes",
+            Self::Gap => "writes to the store were interrupted",
+        })
+    }
+}
+
+/// Decides when a term begins, and for how long new leases wait.
 #[derive(Debug)]
 pub(crate) struct LostLeases {
     /// The time at which the term began, packed.
@@ -52,6 +81,11 @@ pub(crate) struct LostLeases {
     pub held_until: Option<HybridTimestamp>,
     /// The holders in the last committed batch, and in the last one that was sent to the store.
     pub holders: BTreeSet<NodeId>,
+    /// The latest expiration of the accepted leases that the pending write replaces. `None` if it replaces none, or if it was
+    /// sent before another driver could have taken over.
+    pub replaced_expiration: Option<HybridTimestamp>,
+    /// The short gaps that may still delay a lease, oldest first.
+    gaps: Vec<ShortGap>,
 }
 
 /// A successful request that had the epoch as its condition. Its times are the monotonic clock's, milliseconds.
@@ -64,17 +98,70 @@ pub(crate) struct EpochConfirmation {
 /// The wait for lost leases at the start of a term. Times without a type are the monotonic clock's, milliseconds.
 #[derive(Debug)]
 pub(crate) struct Wait {
-    /// Lost batches were written before this time, on every clock.
-    pub since_on_all_clocks: HybridTimestamp,
+    pub reason: WaitReason,
     began_at: u64,
     /// When the wait ends without confirmations.
     pub ends_at: u64,
     /// Set while any process may hold leases: until this time. Confirmations can't end the wait before.
     pub unknown_until: Option<u64>,
-    /// Times of the batches that the driver has written in this term.
-    pub batches: Vec<HybridTimestamp>,
+    pub confirmations: Confirmations,
+}
+
+/// A gap in the store's replies that was too short for another driver to publish a lease. Times without a type are the
+/// monotonic clock's, milliseconds.
+#[derive(Debug)]
+struct ShortGap {
+    /// When the last request was sent that the store confirmed before the gap.
+    began_at: u64,
+    /// When the gap ended, or when it was last found to be going on.
+    ended_at: u64,
+    /// The time after the end of the gap in which all leases expire that were prolonged during it.
+    wait_ms: u64,
+    /// A lease that expires after this time may have been prolonged.
+    valid_after: HybridTimestamp,
+    confirmations: Confirmations,
+}
+
+/// The holders that have yet to show that they will use no lost batch.
+#[derive(Debug)]
+pub(crate) struct Confirmations {
+    /// Lost batches were written before this time, on every clock.
+    since_on_all_clocks: HybridTimestamp,
+    /// Times of the batches that the driver has written since that time.
+    batches: Vec<HybridTimestamp>,
     /// The holders that have applied none of these batches.
-    pub unconfirmed: BTreeSet<NodeId>,
+    unconfirmed: BTreeSet<NodeId>,
+}
+
+impl Confirmations {
+    /// Whether the holders have no batch to confirm, and one that is written at `time` would do.
+    pub(crate) fn is_batch_due(&self, time: HybridTimestamp) -> bool {
+        self.batches.is_empty() && time >= self.since_on_all_clocks
+    }
+
+    fn record_batch(&mut self, time: HybridTimestamp) {
+        // A lost batch may still be on its way from another driver. The node ignores it only if its time is earlier.
+        if time >= self.since_on_all_clocks {
+            self.batches.push(time);
+        }
+    }
+
+    /// Records that a node has applied the batch of `time`. Returns whether that is its first confirmation.
+    fn record_applied(&mut self, node: NodeId, time: HybridTimestamp) -> bool {
+        self.batches.contains(&time) && self.unconfirmed.remove(&node)
+    }
+}
+
+impl ShortGap {
+    /// Whether a node may serve the group of `row` for longer than the committed `batch` says.
+    fn may_have_prolonged(&self, row: &Row, batch: &LeaseBatch) -> bool {
+        row.is_accepted()
+            && row.expiration(batch.common_expiration()) > self.valid_after
+            && self
+                .confirmations
+                .unconfirmed
+                .contains(&batch.holder_id(row))
+    }
 }
 
 impl LostLeases {
@@ -89,11 +176,18 @@ impl LostLeases {
             confirmation,
             held_until,
             holders: BTreeSet::new(),
+            replaced_expiration: None,
+            gaps: Vec::new(),
         }
     }
 
     /// Begins a term and its wait. For `unknown_ms`, any process may hold leases. With 0, only the known holders may.
-    pub(crate) fn begin_term(&mut self, unknown_ms: u64, env: &mut Environment<'_>) {
+    pub(crate) fn begin_term(
+        &mut self,
+        reason: WaitReason,
+        unknown_ms: u64,
+        env: &mut Environment<'_>,
+    ) {
         if env.trusts_store {
             return;
         }
@@ -101,31 +195,122 @@ impl LostLeases {
         self.term = time.packed();
         self.held_until = self.held_until.max(Some(time));
         let mut wait = Wait {
-            since_on_all_clocks: time.plus_millis(env.timings.max_skew_ms + 1),
+            reason,
             began_at: env.now,
             ends_at: env.now + env.wait_ms.max(unknown_ms),
             unknown_until: (unknown_ms > 0).then_some(env.now + unknown_ms),
-            batches: Vec::new(),
-            unconfirmed: self.holders.clone(),
+            confirmations: self.new_confirmations(time, env),
         };
         if let Some(previous) = self.wait.take() {
             wait.ends_at = wait.ends_at.max(previous.ends_at);
             wait.unknown_until = wait.unknown_until.max(previous.unknown_until);
-            wait.unconfirmed.extend(previous.unconfirmed);
+            wait.confirmations
+                .unconfirmed
+                .extend(previous.confirmations.unconfirmed);
         }
         self.wait = Some(wait);
     }
 
-    /// Begins a term if the store has not confirmed the epoch for the takeover time. Another driver may have been active
-    /// meanwhile, and the store may have lost its takeover. Replies can be held back, so the time between requests counts too.
-    pub(crate) fn check_epoch(&mut self, between_requests: u64, env: &mut Environment<'_>) {
-        let gap = between_requests.max(env.now.saturating_sub(self.confirmation.answered_at));
-        if env.has_other_drivers && gap >= env.timings.takeover_ms {
-            let longest_gap = env.now.saturating_sub(self.confirmation.sent_at);
-            let is_short = longest_gap < env.timings.takeover_ms + env.timings.lease_interval_ms
-                || bug_enabled(Bug::LongGapConfirmed);
-            self.begin_term(if is_short { 0 } else { env.wait_ms }, env);
+    /// The confirmations that rule out the batches which were lost until `time`.
+    fn new_confirmations(&self, time: HybridTimestamp, env: &Environment<'_>) -> Confirmations {
+        Confirmations {
+            since_on_all_clocks: time.plus_millis(env.timings.max_skew_ms + 1),
+            batches: Vec::new(),
+            unconfirmed: self.holders.clone(),
         }
+    }
+
+    /// Looks for a gap: the store has not confirmed the epoch for the takeover time. Another driver may have been active
+    /// meanwhile, and the store may have lost its takeover. Replies can be held back, so the time between requests counts too.
+    /// Returns whether there is a gap.
+    pub(crate) fn check_epoch(&mut self, between_requests: u64, env: &mut Environment<'_>) -> bool {
+        let gap = between_requests.max(env.now.saturating_sub(self.confirmation.answered_at));
+        if !env.has_other_drivers || gap < env.timings.takeover_ms {
+            return false;
+        }
+        let longest_gap = env.now.saturating_sub(self.confirmation.sent_at);
+        let is_short = longest_gap < env.timings.takeover_ms + env.timings.lease_interval_ms;
+        if is_short || bug_enabled(Bug::LongGapConfirmed) {
+            self.record_short_gap(env);
+        } else {
+            self.begin_term(WaitReason::Gap, env.wait_ms, env);
+        }
+        true
+    }
+
+    /// Records a gap that has lasted from the last confirmed request until now.
+    fn record_short_gap(&mut self, env: &mut Environment<'_>) {
+        if bug_enabled(Bug::ShortGapIgnored) {
+            return;
+        }
+        if bug_enabled(Bug::ShortGapBeginsTerm) {
+            return self.begin_term(WaitReason::Gap, 0, env);
+        }
+        let time = env.clock.peek(env.physical);
+        let began_at = self.confirmation.sent_at;
+        // The other driver's clock may be behind by the maximum skew.
+        let length_ms = env.now.saturating_sub(began_at) + env.timings.max_skew_ms;
+        let valid_after =
+            HybridTimestamp::MIN.plus_millis(time.physical().saturating_sub(length_ms));
+        if self.replaced_expiration > Some(valid_after) {
+            return self.begin_term(WaitReason::Gap, 0, env);
+        }
+        let mut gap = ShortGap {
+            began_at,
+            ended_at: env.now,
+            wait_ms: env.wait_ms,
+            valid_after,
+            confirmations: self.new_confirmations(time, env),
+        };
+        // A gap is found again at each tick while it lasts.
+        if let Some(earlier) = self.gaps.pop_if(|earlier| earlier.began_at == began_at) {
+            gap.wait_ms = gap.wait_ms.max(earlier.wait_ms);
+            gap.valid_after = gap.valid_after.min(earlier.valid_after);
+        }
+        self.gaps.push(gap);
+    }
+
+    /// Until when short gaps delay the successor of a lease at most, on the monotonic clock. `None` if they don't.
+    pub(crate) fn delayed_until(&self, row: &Row, batch: &LeaseBatch) -> Option<u64> {
+        self.gaps
+            .iter()
+            .filter(|gap| gap.may_have_prolonged(row, batch))
+            .map(|gap| gap.ended_at + gap.wait_ms)
+            .max()
+    }
+
+    /// Whether the holders need a batch of `time` in order to end the delay after a short gap.
+    pub(crate) fn is_batch_due_after_gap(&self, time: HybridTimestamp) -> bool {
+        self.gaps
+            .iter()
+            .any(|gap| gap.confirmations.is_batch_due(time))
+    }
+
+    /// Records that the driver sends the batch of `time`, which makes these changes to the `committed` one.
+    pub(crate) fn record_write(
+        &mut self,
+        committed: &LeaseBatch,
+        changes: &GroupMap<Option<Lease>>,
+        time: HybridTimestamp,
+        env: &Environment<'_>,
+    ) {
+        for confirmations in self.all_confirmations() {
+            confirmations.record_batch(time);
+        }
+        self.replaced_expiration = None;
+        if env.has_other_drivers && env.now >= self.confirmation.sent_at + env.timings.takeover_ms {
+            let expirations = changes.iter().filter_map(|(group, new)| {
+                let old = committed.get(*group).filter(|old| old.is_accepted())?;
+                let is_replaced = new.as_ref().is_none_or(|new| new.start != old.start());
+                is_replaced.then(|| old.expiration(committed.common_expiration()))
+            });
+            self.replaced_expiration = expirations.max();
+        }
+    }
+
+    fn all_confirmations(&mut self) -> impl Iterator<Item = &mut Confirmations> {
+        let of_term = self.wait.iter_mut().map(|wait| &mut wait.confirmations);
+        of_term.chain(self.gaps.iter_mut().map(|gap| &mut gap.confirmations))
     }
 
     /// Whether a lease with this start must be granted again, because it could overlap a lost one.
@@ -138,28 +323,37 @@ impl LostLeases {
         &mut self,
         node: NodeId,
         leases: &AppliedLeases,
-        skew: u64,
+        env: &mut Environment<'_>,
     ) -> bool {
-        let (Some(wait), Some(time)) = (&mut self.wait, leases.batch_time) else {
+        let Some(batch_time) = leases.batch_time else {
             return false;
         };
+        let skew = env.timings.max_skew_ms;
         let held_until = leases.held_until.map(|until| until.plus_millis(skew + 1));
-        self.held_until = self.held_until.max(held_until);
-        // A lost batch may still be on its way from another driver. The node ignores it only if its time is earlier.
-        let excludes_lost_batches = time >= wait.since_on_all_clocks;
-        let confirms_term = excludes_lost_batches && wait.batches.contains(&time);
-        if !confirms_term {
-            return false;
+        let holds_lost_lease = held_until >= Some(env.clock.peek(env.physical));
+        if holds_lost_lease && self.wait.is_none() && !self.gaps.is_empty() {
+            self.begin_term(WaitReason::UnexpectedLeases, 0, env);
         }
-        wait.unconfirmed.remove(&node)
+        if self.wait.is_some() {
+            self.held_until = self.held_until.max(held_until);
+        }
+        let mut is_first = false;
+        for confirmations in self.all_confirmations() {
+            is_first |= confirmations.record_applied(node, batch_time);
+        }
+        is_first
     }
 
-    /// Ends the wait if no lost lease can be valid any more.
+    /// Ends the wait, and forgets each short gap, if no lost lease of that time can be valid any more.
     pub(crate) fn end_wait_if_safe(&mut self, env: &mut Environment<'_>) {
+        // Another driver may have had longer timings earlier than this one, so all waits grow with the timings.
+        self.gaps.retain_mut(|gap| {
+            gap.wait_ms = gap.wait_ms.max(env.wait_ms);
+            env.now < gap.ended_at + gap.wait_ms && !gap.confirmations.unconfirmed.is_empty()
+        });
         let Some(wait) = &mut self.wait else {
             return;
         };
-        // Another driver may have had longer timings earlier than this one.
         let extension = (wait.began_at + env.wait_ms).saturating_sub(wait.ends_at);
         wait.ends_at += extension;
         wait.unknown_until = wait.unknown_until.map(|until| until + extension);
@@ -176,7 +370,8 @@ impl LostLeases {
         if is_over || have_unknown_leases_expired {
             self.held_until = Some(time);
         }
-        let is_confirmed = wait.unknown_until.is_none() && wait.unconfirmed.is_empty();
+        let is_confirmed =
+            wait.unknown_until.is_none() && wait.confirmations.unconfirmed.is_empty();
         if is_over || is_confirmed {
             self.wait = None;
         }
@@ -201,7 +396,7 @@ mod tests {
             has_other_drivers: true,
         };
         let mut lost = LostLeases::new(EpochConfirmation::default(), None);
-        lost.begin_term(env.wait_ms, env);
+        lost.begin_term(WaitReason::BecameActive, env.wait_ms, env);
         for (now, is_over) in [(6_000, false), (6_001, true)] {
             env.now = now;
             env.physical = now;

@@ -22,7 +22,7 @@ use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::request::{BatchWrite, Epoch, StoreContents, StoreReply};
 use leasehold_metastorage::store::Revision;
 
-use crate::ledger::lost::{Environment, EpochConfirmation, LostLeases};
+use crate::ledger::lost::{Environment, EpochConfirmation, LostLeases, WaitReason};
 use crate::ledger::next_batch::NextBatch;
 use crate::ledger::succession::{Changes, Draft};
 
@@ -75,7 +75,7 @@ impl Ledger {
             done_until: BTreeMap::new(),
             lost,
         };
-        let time = ledger.load(stored, unknown_ms, env);
+        let time = ledger.load(stored, WaitReason::BecameActive, unknown_ms, env);
         (ledger, time)
     }
 
@@ -105,6 +105,7 @@ impl Ledger {
     pub(crate) fn load(
         &mut self,
         stored: &StoreContents,
+        reason: WaitReason,
         unknown_ms: u64,
         env: &mut Environment<'_>,
     ) -> HybridTimestamp {
@@ -123,9 +124,10 @@ impl Ledger {
         }
         let time = env.clock.now(env.physical);
         if !bug_enabled(Bug::no_wait_after(self.revision)) {
-            self.lost.begin_term(unknown_ms, env);
+            self.lost.begin_term(reason, unknown_ms, env);
         }
         self.lost.holders = holders(stored.delta_log.batch()).collect();
+        self.lost.replaced_expiration = None;
         time
     }
 
@@ -137,19 +139,20 @@ impl Ledger {
         env.clock.now(env.physical)
     }
 
-    /// Begins a term if another driver may have been active. Call it before [`draft`](Self::draft).
+    /// Makes new leases wait if another driver may have been active. Call it before [`draft`](Self::draft).
     pub(crate) fn check_epoch(&mut self, env: &mut Environment<'_>) {
         self.lost.check_epoch(0, env);
     }
 
-    /// Records the success of a request that had the epoch as its condition.
-    pub(crate) fn confirm_epoch(&mut self, sent_at: u64, env: &mut Environment<'_>) {
+    /// Records the success of a request that had the epoch as its condition. Returns whether it ends a gap.
+    pub(crate) fn confirm_epoch(&mut self, sent_at: u64, env: &mut Environment<'_>) -> bool {
         let previous = self.lost.confirmation.sent_at;
-        self.lost.check_epoch(sent_at.saturating_sub(previous), env);
+        let has_gap = self.lost.check_epoch(sent_at.saturating_sub(previous), env);
         self.lost.confirmation = EpochConfirmation {
             sent_at: previous.max(sent_at),
             answered_at: env.now,
         };
+        has_gap
     }
 
     /// Records the leases that a node reports. Returns whether it is the node's first confirmation, which may end the wait.
@@ -159,9 +162,7 @@ impl Ledger {
         leases: &AppliedLeases,
         env: &mut Environment<'_>,
     ) -> bool {
-        let is_first = self
-            .lost
-            .record_report(node, leases, env.timings.max_skew_ms);
+        let is_first = self.lost.record_report(node, leases, env);
         if is_first {
             self.lost.end_wait_if_safe(env);
         }
@@ -209,7 +210,12 @@ impl Ledger {
     }
 
     /// Returns the batch with the changes of a draft. From now on the ledger assumes that nodes may get this batch.
-    pub(crate) fn next_batch(&mut self, changes: &Changes, time: HybridTimestamp) -> NextBatch {
+    pub(crate) fn next_batch(
+        &mut self,
+        changes: &Changes,
+        time: HybridTimestamp,
+        env: &Environment<'_>,
+    ) -> NextBatch {
         let mut batch = self.delta_log.batch().clone();
         if let Some(common) = changes.common_expiration {
             batch.set_common_expiration(common);
@@ -220,9 +226,8 @@ impl Ledger {
                 .chain(holders(&batch))
                 .collect();
         }
-        if let Some(wait) = &mut self.lost.wait {
-            wait.batches.push(time);
-        }
+        self.lost
+            .record_write(self.delta_log.batch(), &changes.leases, time, env);
         let previous = self
             .own
             .last_stored
@@ -248,7 +253,6 @@ impl Ledger {
         &mut self,
         write: &BatchWrite,
         reply: &StoreReply,
-        is_repeated: bool,
         env: &mut Environment<'_>,
     ) -> bool {
         debug_assert_eq!(write.previous_revision, self.revision, "two pending writes");
@@ -276,12 +280,12 @@ impl Ledger {
                 self.revision = stored.revision;
                 self.delta_log = stored.delta_log.clone();
             }
-            // An earlier attempt may have been stored and seen by nodes. If the store then loses it, no conflict shows that.
-            StoreReply::Unavailable(_) | StoreReply::Unencodable(_) if is_repeated => {
-                self.lost.begin_term(0, env);
+            _ => {
+                // A copy of the write may have been stored. But nodes can get that batch only in another term, so it gives them no
+                // lease that they are not serving.
+                self.lost.replaced_expiration = None;
                 return false;
             }
-            _ => return false,
         }
         self.own.batch_time = write.time;
         for group in &write.changed {
@@ -290,6 +294,7 @@ impl Ledger {
                 .set(*group, row.is_some_and(is_unprolongable));
         }
         self.check_epoch(env);
+        self.lost.replaced_expiration = None;
         true
     }
 }
@@ -328,6 +333,18 @@ mod tests {
         }
     }
 
+    fn environment<'a>(clock: &'a mut HybridClock, timings: &'a Timings) -> Environment<'a> {
+        Environment {
+            now: 0,
+            physical: 1,
+            clock,
+            timings,
+            trusts_store: false,
+            has_other_drivers: false,
+            wait_ms: Waits::of(*timings).expiry_ms(),
+        }
+    }
+
     /// Two accepted leases on the common expiration of 5 s. The second one is denied. The wait for lost leases is over.
     fn ledger() -> Ledger {
         let lease = |partition| Lease {
@@ -349,15 +366,9 @@ mod tests {
             batch_time: at(1),
             last_stored: None,
         };
-        let env = &mut Environment {
-            now: 0,
-            physical: 1,
-            clock: &mut HybridClock::new(500),
-            timings: &Timings::default(),
-            trusts_store: false,
-            has_other_drivers: false,
-            wait_ms: Waits::of(Timings::default()).expiry_ms(),
-        };
+        let timings = Timings::default();
+        let mut clock = HybridClock::new(500);
+        let env = &mut environment(&mut clock, &timings);
         let lost = LostLeases::new(EpochConfirmation::default(), None);
         let (mut ledger, _) = Ledger::open(own, lost, &stored, 0, env);
         ledger.tick(env);
@@ -379,6 +390,34 @@ mod tests {
         }
     }
 
+    /// The last reply was slow, so a standby may have taken over and prolonged the lease before the driver sees a gap.
+    #[test]
+    fn gap_begins_a_term_if_the_pending_write_replaces_a_lease_that_may_have_been_prolonged() {
+        for (sent_at, begins_term) in [(3_400, true), (4_200, false)] {
+            let mut ledger = ledger();
+            let timings = Timings::default();
+            let mut clock = HybridClock::new(500);
+            let env = &mut environment(&mut clock, &timings);
+            env.has_other_drivers = true;
+            env.now = 5_600;
+            env.physical = 5_600;
+            ledger.lost.confirmation = EpochConfirmation {
+                sent_at,
+                answered_at: 4_400,
+            };
+            let time = ledger.tick(env);
+            let mut draft = ledger.draft(time, time, &timings, Rules::default());
+            assert!(draft.hand_over(ledger.stored().batch().get(group(0)).unwrap(), &node()));
+            let changes = draft.finish();
+            ledger.next_batch(&changes, time, env);
+
+            env.now = 7_000;
+            env.physical = 7_000;
+            assert!(ledger.confirm_epoch(5_600, env));
+            assert_eq!(ledger.lost().wait.is_some(), begins_term);
+        }
+    }
+
     #[test]
     fn denied_and_expired_leases_are_not_prolonged_even_on_request() {
         let mut ledger = ledger();
@@ -388,7 +427,9 @@ mod tests {
             let rows: Vec<_> = ledger.stored().batch().rows().iter().collect();
             draft.prolong(&rows, &GroupSet::default());
             let changes = draft.finish();
-            let batch = ledger.next_batch(&changes, at(ms)).batch;
+            let mut clock = HybridClock::new(500);
+            let env = environment(&mut clock, &timings);
+            let batch = ledger.next_batch(&changes, at(ms), &env).batch;
             let expiration =
                 |partition| batch.lease(batch.get(group(partition)).unwrap()).expiration;
             assert_eq!([0, 1].map(expiration), expected.map(at));

@@ -4,7 +4,8 @@
 //! 2. **The next lease starts after that expiration.** It is stored only when the expiration has passed on every clock, or
 //!    when the holder is *done*: it has promised never to act under that expiration again.
 //! 3. **A lease is not prolonged** once it has expired or was denied.
-//! 4. **No lease becomes accepted** while it could overlap one that the store has [lost](crate::ledger::lost).
+//! 4. **No lease becomes accepted** while it could overlap one that the store has [lost](crate::ledger::lost), and no lease is replaced
+//!    while a lost write may have prolonged it.
 //!
 //! An unaccepted lease gives no rights, so it can be replaced at any time. Each method refuses a change that breaks a rule.
 
@@ -78,6 +79,9 @@ impl Draft<'_> {
 
     /// Start of the lease after `row`. `None` if `row` is accepted, and may still be valid on some clock.
     pub(crate) fn next_start(&self, row: &Row) -> Option<HybridTimestamp> {
+        if self.lost.delayed_until(row, self.batch).is_some() {
+            return None;
+        }
         if !row.is_accepted() {
             return Some(self.time.max(row.start().tick()));
         }
@@ -115,7 +119,7 @@ impl Draft<'_> {
     /// Start of the next lease in a handover. After Done it can be ahead of the driver's clock, by at most the maximum skew.
     /// That clock is not moved: other leases would then expire on it before they are renewed.
     pub(crate) fn handover_start(&self, row: &Row) -> Option<HybridTimestamp> {
-        if self.lost.wait.is_some() {
+        if self.lost.wait.is_some() || self.lost.delayed_until(row, self.batch).is_some() {
             return None;
         }
         self.next_start(row).or_else(|| self.start_after_done(row))

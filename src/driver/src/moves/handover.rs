@@ -39,6 +39,9 @@ use crate::offers::negotiation::{Preference, Proposal, Shares, TableShares, choo
 use crate::roster::{Roster, is_candidate};
 use crate::store_link::ResendTimer;
 
+/// Maximum number of successors that are chosen in one step of the driver.
+pub(super) const MAX_CHOICES_PER_STEP: usize = 50_000;
+
 /// The handovers that have begun.
 #[derive(Debug, Default)]
 pub(crate) struct Handovers {
@@ -47,6 +50,8 @@ pub(crate) struct Handovers {
     timer: Option<ResendTimer>,
     /// Whether a handover is a move. Exact after [`remove_obsolete`](Self::remove_obsolete).
     has_moves: bool,
+    /// Whether the last call of [`choose_successors`](Self::choose_successors) has left some leases for the next.
+    has_choices_left: bool,
     /// The state at the last check.
     checked: Option<CheckedState>,
 }
@@ -77,6 +82,11 @@ impl Handovers {
     /// Whether a lease is moving that its holder could have kept.
     pub(crate) fn has_moves(&self) -> bool {
         self.has_moves
+    }
+
+    /// Whether all successors that were chosen are ready, and more are to be chosen.
+    pub(crate) fn are_more_choices_due(&self) -> bool {
+        self.has_choices_left && self.by_group.values().all(|handover| handover.is_ready)
     }
 
     /// Begins to move a lease.
@@ -156,7 +166,7 @@ impl Handovers {
             .retain(|_, handover| !matches(&handover.successor.name));
     }
 
-    /// Chooses a successor for each lease that ends and has none. Call
+    /// Chooses a successor for each lease that ends and has none, up to [`MAX_CHOICES_PER_STEP`]. Call
     /// [`remove_obsolete`](Self::remove_obsolete) first.
     pub(crate) fn choose_successors(
         &mut self,
@@ -165,12 +175,18 @@ impl Handovers {
         has_even_shares: bool,
         rules: Rules,
     ) {
+        self.has_choices_left = false;
         // Without moves, each handover is that of a lease that ends.
         if !self.has_moves && self.by_group.len() == leases.ending.len() {
             return;
         }
         let mut shares = None;
+        let mut choices = 0;
         for group in leases.ending.iter() {
+            if choices == MAX_CHOICES_PER_STEP {
+                self.has_choices_left = true;
+                return;
+            }
             let row = leases.batch().get(*group);
             let row = row.filter(|row| self.of(row).is_none());
             let Some(row) = row.filter(|row| leases.is_ending(row, roster)) else {
@@ -200,6 +216,7 @@ impl Handovers {
                     shares.transfer(None, Some(successor.id));
                 }
                 self.begin(row.id(), successor, None);
+                choices += 1;
             }
         }
     }

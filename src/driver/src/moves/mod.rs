@@ -12,13 +12,16 @@ use leasehold_metadata::catalog::settings::BalancePolicy;
 use crate::leases::LeaseTable;
 use crate::messages::DriverEvent;
 use crate::moves::balance::Balancer;
-use crate::moves::handover::Handovers;
+use crate::moves::handover::{Handovers, MAX_CHOICES_PER_STEP};
 use crate::moves::shares::{Move, ShareBalancer, WaveInput};
 use crate::roster::Roster;
 use crate::step::Step;
 
 /// Time after which it is reported that a slow store prevents balancing, milliseconds.
 const REPORT_AFTER_MS: u64 = 60_000;
+
+/// At one tick, the search for even shares reads this many leases for each move that a wave may have.
+const ROWS_PER_MOVE: usize = 8;
 
 /// The moves of an active driver.
 #[derive(Debug, Default)]
@@ -56,9 +59,7 @@ impl Moves {
         step: &mut Step<'_>,
     ) {
         let (now, timings, rules) = (step.now, step.timings, step.rules);
-        for node in self.handovers.remove_obsolete(now, leases, roster) {
-            roster.health.record_interruption(node, now);
-        }
+        self.remove_obsolete(now, leases, roster);
         if self.report_at.take_if(|at| now >= *at).is_some()
             && now < self.balances_from
             && step.balance.by != BalancePolicy::Off
@@ -74,7 +75,12 @@ impl Moves {
         if rules.hands_over_leases {
             self.handovers
                 .choose_successors(leases, roster, step.has_even_shares, rules);
-            if !would_be_slow && !self.handovers.has_moves() && leases.ungranted.is_empty() {
+            let is_busy = leases.ending.len() > MAX_CHOICES_PER_STEP;
+            if !would_be_slow
+                && !is_busy
+                && !self.handovers.has_moves()
+                && leases.ungranted.is_empty()
+            {
                 moves.extend(self.next_wave(time, leases, roster, step));
             }
         }
@@ -98,6 +104,27 @@ impl Moves {
         }
         self.handovers
             .send_prepares(now, time, &timings, step.outputs);
+    }
+
+    /// Prepares more successors, if too many leases were ending for one step. That can't wait for the next tick, because
+    /// those leases may expire soon.
+    pub(crate) fn prepare_more(
+        &mut self,
+        leases: &LeaseTable,
+        roster: &mut Roster,
+        step: &mut Step<'_>,
+    ) {
+        self.remove_obsolete(step.now, leases, roster);
+        self.handovers
+            .choose_successors(leases, roster, step.has_even_shares, step.rules);
+        self.handovers
+            .send_prepares(step.now, step.time(), &step.timings, step.outputs);
+    }
+
+    fn remove_obsolete(&mut self, now: u64, leases: &LeaseTable, roster: &mut Roster) {
+        for node in self.handovers.remove_obsolete(now, leases, roster) {
+            roster.health.record_interruption(node, now);
+        }
     }
 
     /// The next moves for drains and even shares.
@@ -124,6 +151,7 @@ impl Moves {
             trusted: &trusted,
             old_until: HybridTimestamp::MIN.plus_millis(old_until),
             max_moves: step.limits.wave_moves,
+            max_rows: step.limits.wave_moves * ROWS_PER_MOVE,
         })
     }
 }

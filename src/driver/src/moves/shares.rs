@@ -5,6 +5,9 @@
 //! Leases move in **waves**; the next one is planned when the last has ended. For even shares a lease moves only to a
 //! trusted node that has fewer leases of its table, and at least two less either of that table or in all. So no table becomes
 //! less even, and the waves end. With few replicas they can end before the shares are even.
+//!
+//! The **search** for such moves reads all leases several times. In a large cluster it is spread over many ticks, so that it
+//! delays no renewal.
 
 use std::collections::BTreeMap;
 
@@ -27,6 +30,10 @@ const TOLERANCE_PERCENT: usize = 2;
 /// The shares of one table are even while they differ by at most this number, or by a quarter of the smaller one.
 const TABLE_TOLERANCE: usize = 2;
 
+/// Number of passes over all tables for one rule about the totals: there are three rules within a table, and each is first
+/// tried with the old leases only.
+const PASSES: usize = 6;
+
 /// A lease that moves, and its next holder.
 pub(crate) type Move = (LeaseId, Incarnation);
 
@@ -34,9 +41,35 @@ pub(crate) type Move = (LeaseId, Incarnation);
 #[derive(Debug, Default)]
 pub(crate) struct ShareBalancer {
     settled: Option<SettledState>,
-    /// For each draining node, the groups whose lease no other node could take then.
+    /// For each draining node, the groups whose lease no other node could take. The lists are complete at the last wave.
     kept: BTreeMap<NodeName, Vec<GroupId>>,
     even_tables: EvenTables,
+    /// The search that the next call continues.
+    search: Option<Search>,
+}
+
+/// A search for moves that make the shares even.
+#[derive(Debug)]
+struct Search {
+    /// The state at the start of the search.
+    began_with: SettledState,
+    /// Whether replicas or draining nodes have changed since then.
+    is_outdated: bool,
+    has_found_moves: bool,
+    stage: Stage,
+    /// The number of tables that this stage has visited, in all its passes.
+    position: usize,
+}
+
+/// What a [`Search`] looks for. It goes on to the next stage only if it has found no move.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    /// Moves from nodes above the average to nodes below it.
+    TowardsAverage,
+    /// Moves through other nodes, because the fullest and the emptiest nodes have no group in common.
+    ThroughOthers,
+    /// Moves that make single tables even.
+    WithinTables,
 }
 
 /// The leases and the trusted nodes for which each table was last found even.
@@ -66,12 +99,17 @@ pub(crate) struct WaveInput<'a> {
     pub old_until: HybridTimestamp,
     /// Maximum number of leases in the wave.
     pub max_moves: usize,
+    /// The search pauses when it has read this number of leases.
+    pub max_rows: usize,
 }
 
 impl ShareBalancer {
     /// Plans again at the next call, because replicas or draining nodes have changed.
     pub(crate) fn recheck(&mut self) {
         self.settled = None;
+        if let Some(search) = &mut self.search {
+            search.is_outdated = true;
+        }
     }
 
     /// The groups whose lease a draining node keeps, because no other node can take it.
@@ -97,30 +135,69 @@ impl ShareBalancer {
             return Vec::new();
         }
         let nodes = [healthy().collect(), input.trusted.to_vec()];
+        self.settled = None;
         self.kept.clear();
-        let mut moves = Vec::new();
-        if !roster.draining.is_empty() || !input.trusted.is_empty() {
-            let mut shares = input.handovers.count_shares(input.leases, roster);
-            moves = self.drain(input, &mut shares);
-            if moves.is_empty() {
-                let mut wave = Wave::new(input, shares);
-                wave.even_totals();
-                if wave.moves.is_empty() && !input.trusted.is_empty() {
-                    self.even_tables(&mut wave);
-                }
-                moves = wave.moves.values().cloned().collect();
-            }
-        }
-        self.settled = moves.is_empty().then(|| SettledState {
-            batch: batch.clone(),
-            nodes,
+        let unfinished = self
+            .search
+            .take()
+            .filter(|search| search.began_with.nodes == nodes);
+        let mut search = unfinished.unwrap_or_else(|| Search {
+            began_with: SettledState {
+                batch: batch.clone(),
+                nodes,
+            },
+            is_outdated: false,
+            has_found_moves: false,
+            stage: Stage::TowardsAverage,
+            position: 0,
         });
-        moves
+        if roster.draining.is_empty() && input.trusted.is_empty() {
+            self.settled = Some(search.began_with);
+            return Vec::new();
+        }
+        let mut shares = input.handovers.count_shares(input.leases, roster);
+        let drained = self.drain(input, &mut shares);
+        if !drained.is_empty() {
+            return drained;
+        }
+        let mut wave = Wave::new(input, shares);
+        if !input.trusted.is_empty() {
+            self.continue_search(&mut search, &mut wave);
+        }
+        if wave.must_pause() {
+            self.search = Some(search);
+        } else if !search.has_found_moves && !search.is_outdated {
+            self.settled = Some(search.began_with);
+        }
+        wave.moves.values().cloned().collect()
+    }
+
+    /// Adds moves to the wave until the search ends or must pause.
+    fn continue_search(&mut self, search: &mut Search, wave: &mut Wave<'_>) {
+        loop {
+            if search.stage == Stage::WithinTables {
+                self.even_tables(search, wave);
+            } else {
+                wave.even_totals(search);
+            }
+            search.has_found_moves |= !wave.moves.is_empty();
+            if search.has_found_moves || wave.must_pause() {
+                return;
+            }
+            search.position = 0;
+            search.stage = match search.stage {
+                Stage::TowardsAverage => Stage::ThroughOthers,
+                Stage::ThroughOthers => Stage::WithinTables,
+                Stage::WithinTables => {
+                    self.even_tables.batch = search.began_with.batch.clone();
+                    return;
+                }
+            };
+        }
     }
 
     /// Reads only the tables that have changed, unless the trusted nodes have.
-    fn even_tables(&mut self, wave: &mut Wave<'_>) {
-        let batch = wave.input.leases.batch();
+    fn even_tables(&mut self, search: &mut Search, wave: &mut Wave<'_>) {
         let trusted = wave.input.trusted;
         if self.even_tables.trusted != trusted {
             self.even_tables = EvenTables {
@@ -130,23 +207,19 @@ impl ShareBalancer {
         }
         let is_same =
             |old: &Row, new: &Row| old.id() == new.id() && old.is_accepted() == new.is_accepted();
-        let (mut last, mut rows) = (None, Vec::new());
-        for (_, row) in self
-            .even_tables
-            .batch
-            .rows()
-            .differences(batch.rows(), is_same)
-        {
-            if let Some(table) = row.map(table_of)
-                && last.replace(table) != Some(table)
-            {
-                rows.clear();
-                rows.extend(wave.input.leases.rows_of(table).cloned());
-                wave.even_table(&rows);
+        let known = self.even_tables.batch.rows();
+        let changed = known.differences(search.began_with.batch.rows(), is_same);
+        let mut tables: Vec<_> = changed.filter_map(|(_, row)| row.map(table_of)).collect();
+        tables.dedup();
+        let mut rows = Vec::new();
+        for table in tables.into_iter().skip(search.position) {
+            if wave.must_pause() || wave.is_full() {
+                return;
             }
-        }
-        if wave.moves.is_empty() {
-            self.even_tables.batch = batch.clone();
+            rows.clear();
+            rows.extend(wave.input.leases.rows_of(table).cloned());
+            wave.even_table(&rows);
+            search.position += 1;
         }
     }
 
@@ -186,7 +259,7 @@ impl ShareBalancer {
                 });
             match successor {
                 None => self.kept.entry(name.clone()).or_default().push(row.group()),
-                Some(_) if moves.len() == input.max_moves => {}
+                Some(_) if moves.len() == input.max_moves => break,
                 Some(successor) => {
                     shares.transfer(Some(holder), Some(successor.id));
                     moves.push((row.id(), successor));
@@ -263,6 +336,8 @@ struct Wave<'a> {
     input: WaveInput<'a>,
     totals: PlannedShares,
     moves: GroupMap<Move>,
+    /// Number of leases that the search has read for this wave.
+    read_rows: usize,
 }
 
 impl<'a> Wave<'a> {
@@ -271,11 +346,20 @@ impl<'a> Wave<'a> {
             input,
             totals: PlannedShares::new(shares),
             moves: GroupMap::new(),
+            read_rows: 0,
         }
     }
 
+    fn is_full(&self) -> bool {
+        self.moves.len() == self.input.max_moves
+    }
+
+    fn must_pause(&self) -> bool {
+        self.read_rows >= self.input.max_rows
+    }
+
     /// Plans the moves that make the numbers of all leases even.
-    fn even_totals(&mut self) {
+    fn even_totals(&mut self, search: &mut Search) {
         let shares = &self.totals.of_holders;
         let trusted = self.input.trusted;
         let Some((max, min)) = self.totals.extremes(trusted) else {
@@ -294,18 +378,20 @@ impl<'a> Wave<'a> {
         if max <= min + tolerance {
             return;
         }
-        self.plan_totals(nodes, &towards_average(sum, nodes));
-        if self.moves.is_empty() {
-            // The fullest and the emptiest nodes have no group in common, so leases move through the others.
-            self.plan_totals(nodes, &|from, to| from > to + tolerance.div_ceil(4));
+        if search.stage == Stage::TowardsAverage {
+            self.plan_totals(search, nodes, &towards_average(sum, nodes));
+        } else {
+            self.plan_totals(search, nodes, &|from, to| from > to + tolerance.div_ceil(4));
         }
     }
 
     /// Plans the moves that a rule for the totals allows, beginning with those that their tables need most.
-    fn plan_totals(&mut self, nodes: usize, in_all: Rule<'_>) {
+    fn plan_totals(&mut self, search: &mut Search, nodes: usize, in_all: Rule<'_>) {
         let rows = self.input.leases.batch().rows().contiguous();
         let tables: Vec<_> = rows.chunk_by(|a, b| table_of(a) == table_of(b)).collect();
-        for (pass, only_old) in (0..3).flat_map(|pass| [(pass, true), (pass, false)]) {
+        let first_pass = search.position / tables.len().max(1);
+        for pass in first_pass..PASSES {
+            let only_old = pass % 2 == 0;
             if !self
                 .totals
                 .extremes(self.input.trusted)
@@ -313,8 +399,12 @@ impl<'a> Wave<'a> {
             {
                 return;
             }
-            for rows in scattered(&tables) {
-                let in_table = |from, to| match pass {
+            for rows in scattered(&tables).skip(search.position - pass * tables.len()) {
+                if self.must_pause() || self.is_full() {
+                    return;
+                }
+                search.position += 1;
+                let in_table = |from, to| match pass / 2 {
                     0 => from > rows.len().div_ceil(nodes) && to < rows.len() / nodes,
                     1 => towards_average(rows.len(), nodes)(from, to),
                     _ => from > to,
@@ -329,7 +419,8 @@ impl<'a> Wave<'a> {
     /// Plans the moves that make one table even, if it is not.
     fn even_table(&mut self, rows: &[Row]) {
         let is_uneven = |from, to: usize| from > to + TABLE_TOLERANCE.max(to / 4);
-        if !is_uneven(rows.len(), 0) || self.moves.len() == self.input.max_moves {
+        self.read_rows += rows.len();
+        if !is_uneven(rows.len(), 0) {
             return;
         }
         let shares = self.count(rows);
@@ -351,10 +442,11 @@ impl<'a> Wave<'a> {
     /// Plans the moves of one table that both rules allow.
     fn plan(&mut self, rows: &[Row], only_old: bool, in_all: Rule<'_>, in_table: Rule<'_>) {
         let (input, mut table) = (self.input, None);
+        self.read_rows += rows.len();
         for row in scattered(rows) {
             let group = row.group();
             let from = input.leases.holder(row);
-            if self.moves.len() == self.input.max_moves {
+            if self.is_full() {
                 return;
             }
             if (only_old && row.start() > input.old_until)

@@ -6,7 +6,9 @@
 //! * A fast node takes its leases for expired too early and stops serving. They are not prolonged,
 //!   so they expire and other replicas get the next ones. This needs several reports, because a
 //!   driver that was busy for a moment is slow itself. If most nodes are fast, the driver's own
-//!   clock is probably slow, and all leases are prolonged.
+//!   clock is probably slow, and all leases are prolonged. A node's estimate of the time is also
+//!   fast by the delay of its quickest heartbeat, which can be long on a new connection. So until
+//!   a fast clock is confirmed, a single correct report clears it.
 //! * A slow node would serve after the end of its leases, when another node may be the holder
 //!   already. They are prolonged, so that they do not end.
 //!
@@ -139,6 +141,10 @@ struct WrongClock {
     since: u64,
     /// Time of the last message that has shown it.
     shown_at: u64,
+    /// Whether the clock has been [fast](Self::is_fast) at some time.
+    was_fast: bool,
+    /// Whether a correct report has shown that network delay may explain the difference.
+    is_cleared: bool,
 }
 
 impl WrongClock {
@@ -229,18 +235,27 @@ impl NodeHealth {
             ahead_ms,
             since: known.map_or(now, |known| known.since),
             shown_at: now,
+            was_fast: known.is_some_and(|known| known.was_fast),
+            is_cleared: false,
         };
         self.wrong_clocks.insert(node, clock);
         is_new
     }
 
-    /// Records a correct clock. Returns whether it still counts as wrong.
-    pub(crate) fn record_correct_clock(&mut self, node: NodeId, now: u64) -> bool {
-        let clock = self.wrong_clocks.get_mut(&node);
-        clock.is_some_and(|clock| {
-            clock.since = now;
-            true
-        })
+    /// Records a correct clock. Returns whether it counts as wrong at least until the next tick.
+    pub(crate) fn record_correct_clock(
+        &mut self,
+        node: NodeId,
+        now: u64,
+        timings: &Timings,
+    ) -> bool {
+        let Some(clock) = self.wrong_clocks.get_mut(&node) else {
+            return false;
+        };
+        clock.was_fast |= clock.is_fast(timings);
+        clock.is_cleared = clock.ahead_ms > 0 && !clock.was_fast;
+        clock.since = now;
+        true
     }
 
     /// Forgets old absences and wrong clocks. Returns the nodes of these clocks.
@@ -251,7 +266,8 @@ impl NodeHealth {
         });
         let mut corrected = Vec::new();
         self.wrong_clocks.retain(|node, clock| {
-            let is_wrong = clock.shown_at + timings.scaled(WRONG_CLOCK_MS) > now;
+            let is_wrong =
+                !clock.is_cleared && clock.shown_at + timings.scaled(WRONG_CLOCK_MS) > now;
             if !is_wrong {
                 corrected.push(*node);
             }

@@ -78,7 +78,8 @@ impl Roster {
         match clock_error_ms(report, step.physical, step.timings.max_skew_ms) {
             Some(ahead_ms) => self.on_wrong_clock(report.node, ahead_ms, step),
             None => {
-                self.health.record_correct_clock(report.node, step.now)
+                self.health
+                    .record_correct_clock(report.node, step.now, &step.timings)
                     && self.update_eligible(step)
             }
         }

@@ -1,8 +1,8 @@
 //! The wait for lost leases: a driver publishes no lease while nodes may hold leases that it does not know.
 
-use leasehold_driver::messages::{DriverEvent, Input};
+use leasehold_driver::messages::{DriverEvent, Input, WaitReason};
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::lease::{AppliedLeases, StopProlongation};
+use leasehold_format::model::lease::{AppliedLeases, Lease, StopProlongation};
 use leasehold_metadata::catalog::rules::Model;
 use leasehold_metadata::catalog::settings::BalancePolicy;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
@@ -66,15 +66,39 @@ fn take_over(first: &Harness) -> Harness {
     second
 }
 
-/// A driver with a lease on each node, whose last tick came after a pause of the takeover time. It has granted the lease of
-/// the new group 3 at that tick.
-fn after_short_pause() -> Harness {
+/// A driver with a lease on each node, whose last tick came after a pause of the takeover time. The lease of group 0 was denied
+/// before the pause, and has just expired. Returns that lease too.
+fn after_short_pause() -> (Harness, Lease) {
     let mut harness = Harness::with_leases(3);
-    harness.create_groups(3..4);
+    let old = deny_lease(&mut harness, 0);
+    while at(harness.time + 1_500) < old.expiration {
+        run_tick(&mut harness, ALL_NODES);
+    }
+    pause(&mut harness, &[]);
+    (harness, old)
+}
+
+/// Runs a tick that comes the takeover time after the previous one.
+fn pause(harness: &mut Harness, confirming: &[u64]) {
     harness.time += 1_000;
-    run_tick(&mut harness, &[]);
-    assert!(!harness.lease(3).accepted);
-    harness
+    run_tick(harness, confirming);
+}
+
+fn deny_lease(harness: &mut Harness, partition: i64) -> Lease {
+    let lease = harness.lease(partition);
+    harness.input(Input::StopProlongation(StopProlongation {
+        group: lease.group,
+        start: Some(lease.start),
+        holder: lease.holder_id,
+        candidate: None,
+    }));
+    lease
+}
+
+/// The nodes that don't hold a lease.
+fn other_nodes(lease: &Lease) -> Vec<u64> {
+    let is_other = |number: &u64| node(*number).id != lease.holder_id;
+    ALL_NODES.iter().copied().filter(is_other).collect()
 }
 
 #[test]
@@ -87,8 +111,7 @@ fn driver_on_an_empty_store_publishes_no_lease_until_lost_ones_have_expired() {
             WHOLE_WAIT_MS
         );
         assert!(harness.lease(0).start > at(EXPIRY_MS));
-        let is_wait =
-            |event: &&DriverEvent| matches!(event, DriverEvent::WaitingForLostLeases { .. });
+        let is_wait = |event: &&DriverEvent| matches!(event, DriverEvent::WaitingForLostLeases(_));
         assert_eq!(harness.events.iter().filter(is_wait).count(), 1);
     }
 }
@@ -123,13 +146,7 @@ fn lease_that_was_offered_before_a_takeover_is_granted_again_after_the_wait() {
 fn lease_is_not_handed_over_during_the_wait() {
     let mut harness = take_over(&Harness::with_leases(1));
     let taken_over_at = harness.time;
-    let old = harness.lease(0);
-    harness.input(Input::StopProlongation(StopProlongation {
-        group: old.group,
-        start: Some(old.start),
-        holder: old.holder_id,
-        candidate: None,
-    }));
+    let old = deny_lease(&mut harness, 0);
     while harness.time < taken_over_at + EXPIRY_MS {
         run_tick(&mut harness, ALL_NODES);
         harness.get_ready();
@@ -201,52 +218,64 @@ fn longer_leases_of_another_driver_or_an_earlier_generation_prolong_the_wait() {
 }
 
 #[test]
-fn after_a_short_pause_the_wait_ends_when_the_last_holder_confirms_the_term() {
-    let mut harness = after_short_pause();
+fn after_a_short_pause_a_lease_is_replaced_when_its_holder_has_confirmed() {
+    let (mut harness, old) = after_short_pause();
     for _ in 0..4 {
-        run_tick(&mut harness, &[1, 2]);
-        assert!(!is_published(&harness, 3));
+        run_tick(&mut harness, &other_nodes(&old));
+        assert_eq!(harness.lease(0).start, old.start);
     }
-    assert!(harness.driver.remaining_wait_ms().is_some());
-    harness.report_leases(node(3).id, applied_leases(&harness));
-    assert_eq!(harness.driver.remaining_wait_ms(), None);
-    // The first grant was stored before the term began, so the driver has granted the lease again.
-    harness.accept_offers();
-    assert!(is_published(&harness, 3));
+    assert_eq!(harness.driver.lease_wait().unwrap().reason, WaitReason::Gap);
+    let is_wait = |event: &DriverEvent| matches!(event, DriverEvent::WaitingForLostLeases(wait) if wait.reason == WaitReason::Gap);
+    assert!(harness.events.iter().any(is_wait));
+    harness.report_leases(old.holder_id, applied_leases(&harness));
+    assert_eq!(harness.driver.lease_wait(), None);
+    assert!(harness.lease(0).start > old.start);
 }
 
 #[test]
-fn after_a_short_pause_a_holder_that_does_not_confirm_costs_the_whole_wait() {
-    let mut harness = after_short_pause();
-    let began_at = harness.time;
-    harness.create_groups(4..5);
-    assert_eq!(run_until_published(&mut harness, 3, &[1, 2]), WHOLE_WAIT_MS);
-    // Group 4 was granted during the wait. The holder may have had a lost lease until its end.
-    for partition in [3, 4] {
-        let lease = harness.lease(partition);
-        assert!(lease.accepted && lease.start > at(began_at + EXPIRY_MS));
+fn after_a_short_pause_a_holder_that_does_not_confirm_costs_one_whole_wait() {
+    for do_pauses_repeat in [false, true] {
+        let (mut harness, old) = after_short_pause();
+        let paused_until = harness.time;
+        run_tick(&mut harness, &[]);
+        run_tick(&mut harness, &[]);
+        if do_pauses_repeat {
+            for _ in 0..3 {
+                pause(&mut harness, &[]);
+            }
+        }
+        while harness.time < paused_until + WHOLE_WAIT_MS {
+            assert_eq!(harness.lease(0).start, old.start);
+            run_tick(&mut harness, &other_nodes(&old));
+        }
+        assert!(harness.lease(0).start > at(paused_until + EXPIRY_MS));
     }
 }
 
 #[test]
-fn confirmations_end_the_wait_of_a_later_term_only_when_that_of_the_takeover_is_over() {
+fn short_pause_does_not_delay_a_new_table() {
+    let (mut harness, _) = after_short_pause();
+    harness.create_groups(3..4);
+    assert_eq!(run_until_published(&mut harness, 3, &[]), 500);
+}
+
+#[test]
+fn short_pause_does_not_change_the_wait_after_a_takeover() {
     let mut harness = take_over(&Harness::with_leases(3));
     let taken_over_at = harness.time;
     harness.create_groups(3..4);
     for _ in 0..4 {
         run_tick(&mut harness, ALL_NODES);
     }
-    harness.time += 1_000;
-    run_tick(&mut harness, ALL_NODES);
-    assert!(harness.driver.remaining_wait_ms() > Some(EXPIRY_MS));
+    pause(&mut harness, ALL_NODES);
     run_until_published(&mut harness, 3, ALL_NODES);
     assert_eq!(harness.time, taken_over_at + WHOLE_WAIT_MS);
 }
 
 #[test]
-fn only_a_batch_of_the_term_that_is_later_than_all_lost_ones_confirms_it() {
-    let mut harness = after_short_pause();
-    // This grant is written in the term, but a lost batch can be later by the maximum skew.
+fn only_an_own_batch_that_is_later_than_all_lost_ones_counts_as_a_confirmation() {
+    let (mut harness, old) = after_short_pause();
+    // This grant is written after the pause, but a lost batch can be later by the maximum skew.
     harness.create_groups(4..5);
     run_tick(&mut harness, &[]);
     let too_early = applied_leases(&harness).batch_time;
@@ -255,7 +284,7 @@ fn only_a_batch_of_the_term_that_is_later_than_all_lost_ones_confirms_it() {
         Some(START + harness.time)
     );
     for _ in 0..4 {
-        run_tick(&mut harness, &[1, 2]);
+        run_tick(&mut harness, &other_nodes(&old));
     }
     let of_another_driver = Some(at(harness.time - 100));
     for batch_time in [too_early, of_another_driver] {
@@ -263,10 +292,26 @@ fn only_a_batch_of_the_term_that_is_later_than_all_lost_ones_confirms_it() {
             batch_time,
             ..applied_leases(&harness)
         };
-        harness.report_leases(node(3).id, leases);
-        assert!(harness.driver.remaining_wait_ms().is_some());
-        assert!(!is_published(&harness, 3));
+        harness.report_leases(old.holder_id, leases);
+        assert!(harness.driver.lease_wait().is_some());
+        assert_eq!(harness.lease(0).start, old.start);
     }
+}
+
+#[test]
+fn lost_lease_that_a_node_reports_after_a_short_pause_is_awaited() {
+    let (mut harness, old) = after_short_pause();
+    let held_until = at(harness.time + 10_000);
+    let leases = AppliedLeases {
+        held_until: Some(held_until),
+        ..applied_leases(&harness)
+    };
+    harness.report_leases(old.holder_id, leases);
+    for _ in 0..30 {
+        run_tick(&mut harness, ALL_NODES);
+    }
+    let new = harness.lease(0);
+    assert!(new.accepted && new.start.after(held_until, 500));
 }
 
 #[test]

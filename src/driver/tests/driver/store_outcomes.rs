@@ -161,7 +161,8 @@ fn failed_writes_are_repeated_with_a_bounded_back_off() {
     }
     assert!((15..=40).contains(&attempts), "{attempts}");
     harness.held_requests = None;
-    harness.advance(7000);
+    // The next attempt is at most two ticks away, and the wait for lost leases follows it.
+    harness.advance(1_000 + 6_500);
     assert!(
         harness.lease(0).expiration > at(harness.time),
         "it recovers"

@@ -153,7 +153,7 @@ impl Harness {
         Self {
             now: START_US,
             driver,
-            node: NodeConnection::new(START_US, hello, &BatchingConfig::default()),
+            node: NodeConnection::new(START_US, hello, &BatchingConfig::default(), 1_000),
             packets: Vec::new(),
             node_events: Vec::new(),
             node_messages: Vec::new(),

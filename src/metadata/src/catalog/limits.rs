@@ -16,7 +16,7 @@ settings! {
         blocked_packets: Option<usize> = None => key("blocked-packets", Number, Check).range(1, 1_000_000);
         /// Number of unanswered offers that a driver allows at first. It adapts that number to its load.
         offers_in_flight: usize = 25_000 => key("offers-in-flight", Number, Check).range(4, 25_000);
-        /// Maximum number of leases that move at a time, for a drain or for even shares.
+        /// Maximum number of leases that move at a time, for a drain, for even shares, or because replicas have moved.
         wave_moves: usize = 25_000 => key("wave-moves", Number, Check).range(1, 25_000);
         /// Interval at which the active driver deletes expired history, milliseconds.
         cleanup_interval_ms: u64 = 60_000 => key("cleanup-interval", Millis, Check).range(1_000, 60_000);

@@ -210,14 +210,22 @@ impl Catalog {
         self.placement == other.placement && self.record.pinned == other.record.pinned
     }
 
+    fn has_same_replicas(&self, other: &Self, group: GroupId) -> bool {
+        if self.record.pinned.contains_key(&group) || other.record.pinned.contains_key(&group) {
+            self.assignment(group) == other.assignment(group)
+        } else {
+            self.placement.replicas(group) == other.placement.replicas(group)
+        }
+    }
+
     /// The groups that are new or have other replicas, and with `None` those that were dropped. Ascending.
     pub fn changes_since(&self, old: &Self) -> Vec<(GroupId, Option<Assignment>)> {
         let groups = self
             .tables()
             .groups_not_in(self.has_placement_of(old).then(|| old.tables()));
-        let placed = groups.map(|group| (group, Some(self.assignment(group))));
-        let mut changes: Vec<_> = placed
-            .filter(|(group, new)| *new != old.contains(*group).then(|| old.assignment(*group)))
+        let mut changes: Vec<_> = groups
+            .filter(|group| !old.contains(*group) || !self.has_same_replicas(old, *group))
+            .map(|group| (group, Some(self.assignment(group))))
             .collect();
         changes.extend(
             old.tables()

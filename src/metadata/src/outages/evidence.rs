@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use leasehold_format::model::ids::{NodeId, NodeName};
-use leasehold_format::model::lease::NodeReport;
+use leasehold_format::model::lease::{AppliedLeases, NodeReport};
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
@@ -47,6 +47,8 @@ impl DriverState {
 pub(super) struct NodeEvidence {
     /// When it sent its last report.
     pub reported_at: Option<u64>,
+    /// When it last named the batch that it has applied.
+    heard_at: Option<u64>,
     /// Time between its last two reports.
     pub report_interval: u64,
     /// How old its last report has lately been when the next one arrived. It follows a rise at once, and a fall slowly.
@@ -212,7 +214,15 @@ impl Evidence {
         node.reported_at = Some(sent);
         node.is_leaving |= report.is_leaving;
         node.done_until = report.done_until.map(|until| until.physical());
-        let applied = report.leases.batch_time.zip(report.leases.expiration);
+        self.record_applied(report.node, &report.leases, now);
+        Some(previous)
+    }
+
+    /// Records the batch that a node has applied. That needs no clock, so it is known before the node's first report counts.
+    pub fn record_applied(&mut self, node: NodeId, leases: &AppliedLeases, now: u64) {
+        let node = self.node_mut(node);
+        node.heard_at = Some(now);
+        let applied = leases.batch_time.zip(leases.expiration);
         node.applied = applied.map(|(time, until)| AppliedBatch {
             time: time.physical(),
             expiration: until.physical(),
@@ -223,7 +233,6 @@ impl Evidence {
                 _ => time.physical(),
             },
         });
-        Some(previous)
     }
 
     pub(super) fn record_topology(&mut self, old: &Topology, new: &Topology, now: u64) {
@@ -248,7 +257,7 @@ impl Evidence {
         }
         let oldest = Some(now.saturating_sub(FORGET_NODE_MS));
         self.nodes
-            .retain(|_, node| node.is_up || node.left_at.max(node.reported_at) >= oldest);
+            .retain(|_, node| node.is_up || node.left_at.max(node.heard_at) >= oldest);
         self.absent.retain(|_, id| self.nodes.contains_key(id));
     }
 

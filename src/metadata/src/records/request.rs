@@ -48,7 +48,7 @@ pub enum StoreRequest {
     },
     /// Store a batch of leases.
     Write(Box<BatchWrite>),
-    /// A write that changes nothing. A standby measures with it how fast the store answers.
+    /// A write that changes nothing. A standby measures with it whether the store accepts writes, and how fast.
     Probe,
     /// Delete the snapshot and the deltas, if some of them are missing or damaged. The epoch must be unchanged.
     DeleteRemains(Epoch),

@@ -84,7 +84,7 @@ pub fn execute_request(
             .get(RECORD_KEY, None)
             .map(|entry| StoreReply::Record(entry.map(|entry| entry.value))),
         StoreRequest::SwapRecord(swap) => replace_record(store, swap),
-        StoreRequest::Probe => commit(store, Vec::new(), vec![Op::Delete(PROBE_KEY.into())]),
+        StoreRequest::Probe => probe(store),
         StoreRequest::DeleteRemains(epoch) => delete_remains(store, epoch),
         StoreRequest::Write(write) => write_batch(store, &write, encoded),
         StoreRequest::WriteOutage { epoch, write } => {
@@ -210,6 +210,17 @@ fn commit(
     } else {
         contents_reply(store, &outcome.reads, StoreReply::Conflict)
     })
+}
+
+/// Finds out whether the store would accept a heartbeat, without changing anything.
+fn probe(store: &dyn Metastorage) -> Result<StoreReply, StoreError> {
+    let outcome = store.invoke(Transaction {
+        conditions: Vec::new(),
+        success: vec![Op::Delete(PROBE_KEY.into())],
+        // This branch is never taken. But a full etcd accepts deletions, and refuses a transaction with a put in either branch.
+        failure: vec![Op::Put(PROBE_KEY.into(), Vec::new().into())],
+    })?;
+    Ok(StoreReply::Committed(outcome.revision))
 }
 
 /// Deletes the snapshot and the deltas if some of them are missing or damaged. A repeated request deletes no new leases.

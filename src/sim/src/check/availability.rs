@@ -16,6 +16,7 @@ use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::request::StoreRequest;
@@ -263,6 +264,16 @@ impl AvailabilityCheck {
     /// Whether the current event may have started or ended a fault.
     pub(crate) fn may_faults_have_changed(&self) -> bool {
         self.pending.may_faults_have_changed
+    }
+
+    /// Whether the node with this index works with the active driver, and is a member that is not draining.
+    pub(crate) fn can_take_leases(&self, cluster: &Cluster, index: usize) -> bool {
+        let (Some(faults), Some(node)) = (self.faults.nodes.get(index), cluster.nodes().get(index))
+        else {
+            return false;
+        };
+        faults.works_with(self.active)
+            && cluster.member_states().of(&node.name) == MemberState::Member
     }
 
     fn is_driver_disturbed(&self) -> bool {

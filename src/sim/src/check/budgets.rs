@@ -31,6 +31,8 @@ pub struct Budgets {
     /// For how long a partition may be unserved after the crash of its server: until the crash is detected, the lease has
     /// expired on every clock, and the successor serves.
     pub crash: Micros,
+    /// The wait for leases that the store may have lost.
+    pub lost_leases: Micros,
     /// The budget after a fault that stops a driver or the store or makes the store lose writes, and after the pause of a
     /// node.
     pub recovery: Micros,
@@ -76,6 +78,13 @@ impl Budgets {
             .map(|partitions| u64::from(*partitions))
             .sum();
         Self::new(scenario, groups, 0, 0)
+    }
+
+    /// For how long a partition may be unserved while a disturbance that costs no lease repeats with this period. A crash is
+    /// followed by one wait for lost leases and by a grant. The start of that wait and each of the two writes of the grant may
+    /// be delayed by a period.
+    pub(crate) fn under_disturbance(&self, period: Micros) -> Micros {
+        self.crash + self.lost_leases + self.grant + 3 * period
     }
 
     /// The budgets while either the timings of `self` or the longer timings of `longer` may be in force.
@@ -179,6 +188,7 @@ impl Budgets {
                 + ROUNDING,
             last_expiry: lease + detection.max(takeover) + write,
             crash,
+            lost_leases: lease + 2 * skew,
             recovery,
             detection: detection
                 + 2 * heartbeat

@@ -48,11 +48,11 @@ struct ActiveDriver {
     /// When the newest request with a reply was sent.
     sent_at: Micros,
     answered_at: Micros,
-    /// The last batch that the store has received, and the one before it.
+    /// The last batch that the store has received, and the one before it. After a conflict, both are the stored batch.
     batches: [LeaseBatch; 2],
     /// Until this time, any process may hold leases.
     unknown_until: Micros,
-    gap: Option<Gap>,
+    gaps: Vec<Gap>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -65,10 +65,27 @@ struct PendingRequest {
 #[derive(Debug)]
 struct Gap {
     ended_at: Micros,
+    /// The store had one of these batches during the gap.
+    batches: [LeaseBatch; 2],
+    /// The other driver can have prolonged the leases that expire after this time, milliseconds.
+    lost_from_ms: u64,
     /// The other driver's batches can have times up to this one, milliseconds.
     lost_until_ms: u64,
     /// The holders that have received no later batch.
     unconfirmed: BTreeSet<NodeId>,
+}
+
+impl Gap {
+    /// Whether a node may still hold a prolonged lease of this group.
+    fn may_have_prolonged(&self, group: GroupId) -> bool {
+        self.batches.iter().all(|batch| {
+            batch.get(group).is_some_and(|row| {
+                row.is_accepted()
+                    && row.expiration(batch.common_expiration()).physical() > self.lost_from_ms
+                    && self.unconfirmed.contains(&batch.holder_id(row))
+            })
+        })
+    }
 }
 
 /// The time after which a lease with the shortest timings of a run has expired on every clock.
@@ -156,7 +173,7 @@ impl WaitCheck {
         for gap in self
             .drivers
             .values_mut()
-            .filter_map(|driver| driver.gap.as_mut())
+            .flat_map(|driver| &mut driver.gaps)
         {
             if time.physical() > gap.lost_until_ms {
                 gap.unconfirmed.remove(&node);
@@ -182,7 +199,12 @@ impl WaitCheck {
         };
         let is_success = match reply {
             StoreReply::Committed(_) | StoreReply::Written { .. } => true,
-            StoreReply::Conflict(_) => false,
+            StoreReply::Conflict(stored) => {
+                if request.is_write && id > driver.finished_write {
+                    driver.batches.fill(stored.delta_log.batch().clone());
+                }
+                false
+            }
             StoreReply::Unknown(_) => return,
             _ => {
                 if request.is_write {
@@ -213,11 +235,16 @@ impl WaitCheck {
                 driver.unknown_until = now + expiry(cluster);
             }
             let time_ms = running.cluster_time(process.clocks(now).physical) / MICROS_PER_MILLI;
-            let [before, last] = driver.batches.each_ref().map(holders);
-            driver.gap = Some(Gap {
+            let since_takeover = now.saturating_sub(driver.sent_at + takeover);
+            driver
+                .gaps
+                .retain(|gap| now < gap.ended_at + expiry(cluster));
+            driver.gaps.push(Gap {
                 ended_at: now,
+                batches: driver.batches.clone(),
+                lost_from_ms: time_ms.saturating_sub(since_takeover / MICROS_PER_MILLI),
                 lost_until_ms: time_ms + first.max_skew_ms,
-                unconfirmed: &before & &last,
+                unconfirmed: driver.batches.iter().flat_map(holders).collect(),
             });
         }
         if request.is_write {
@@ -256,40 +283,42 @@ impl WaitCheck {
             return Ok(());
         };
         driver.batches = [write.delta_log.batch().clone(), write.batch.clone()];
-        let Some(group) = first_published(write) else {
-            return Ok(());
-        };
         let sent_at = call.sent_at;
-        let reason = match driver.gap.take_if(|gap| sent_at > gap.ended_at) {
-            // It was sent before the driver could know of the gap.
-            None if driver.gap.is_some() => return Ok(()),
-            _ if sent_at < earlier_generation_until => format!(
-                "leases of an earlier generation may last until {}",
-                format_true_time(earlier_generation_until)
-            ),
-            _ if sent_at < driver.unknown_until => {
+        // Such a write was sent before the driver could know of the gap.
+        if driver
+            .gaps
+            .last()
+            .is_some_and(|gap| sent_at <= gap.ended_at)
+        {
+            return Ok(());
+        }
+        for group in published_groups(write) {
+            let gap = driver.gaps.iter().find(|gap| {
+                sent_at < gap.ended_at + expiry(cluster) && gap.may_have_prolonged(group)
+            });
+            let reason = if sent_at < earlier_generation_until {
+                let until = format_true_time(earlier_generation_until);
+                format!("leases of an earlier generation may last until {until}")
+            } else if sent_at < driver.unknown_until {
+                let until = format_true_time(driver.unknown_until);
+                format!("unknown processes may hold leases until {until}")
+            } else if let Some(gap) = gap {
                 format!(
-                    "unknown processes may hold leases until {}",
-                    format_true_time(driver.unknown_until)
-                )
-            }
-            Some(gap)
-                if sent_at < gap.ended_at + expiry(cluster) && !gap.unconfirmed.is_empty() =>
-            {
-                format!(
-                    "the store's replies paused until {}, and a holder has not yet received a \
-                     batch that rules out lost leases",
+                    "the store's replies paused until {}, and the previous holder has not yet \
+                     received a batch that rules out lost leases",
                     format_true_time(gap.ended_at)
                 )
-            }
-            _ => {
-                counts.count(Invariant::LostLeasesAwaited);
-                return Ok(());
-            }
-        };
-        let name = Process::Driver(call.driver);
-        let published = format!("{name} published a lease at {}", format_true_time(sent_at));
-        check_failed(Invariant::LostLeasesAwaited, Some(group), reason, published)
+            } else {
+                continue;
+            };
+            let name = Process::Driver(call.driver);
+            let published = format!("{name} published a lease at {}", format_true_time(sent_at));
+            return check_failed(Invariant::LostLeasesAwaited, Some(group), reason, published);
+        }
+        if published_groups(write).next().is_some() {
+            counts.count(Invariant::LostLeasesAwaited);
+        }
+        Ok(())
     }
 }
 
@@ -297,13 +326,13 @@ fn holders(batch: &LeaseBatch) -> BTreeSet<NodeId> {
     batch.lease_counts().map(|(node, _)| node.id).collect()
 }
 
-/// The first group that gets a new accepted lease by a write.
-fn first_published(write: &BatchWrite) -> Option<GroupId> {
+/// The groups that get a new accepted lease by a write.
+fn published_groups(write: &BatchWrite) -> impl Iterator<Item = GroupId> {
     let accepted_start = |batch: &LeaseBatch, group| {
         let row = batch.get(group).filter(|row| row.is_accepted());
         row.map(|row| row.start())
     };
-    write.changed.iter().copied().find(|group| {
+    write.changed.iter().copied().filter(move |group| {
         let start = accepted_start(&write.batch, *group);
         start.is_some() && start != accepted_start(write.delta_log.batch(), *group)
     })

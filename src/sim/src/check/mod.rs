@@ -8,6 +8,7 @@
 //! | `clients` | the guards that nodes give, and writes with their tokens |
 //! | `availability` | each time in which a partition is not served, against the injected `faults`. `fault_table` and `budgets` say what each fault explains, and `allowances` until when |
 //! | `single_fault` | the tighter limits of a fault that is alone, such as one within the margin of a renewal |
+//! | `liveness` | failovers, drains and new tables while a disturbance keeps repeating |
 //! | `lost_leases` | the wait for leases that the store may have lost |
 //! | `quiet` | drains, moves, takeovers and renewals in a cluster without faults |
 //! | `replicas` | which nodes have replicas; `downtime` checks when a node loses them |
@@ -34,6 +35,7 @@ mod fault_table;
 mod faults;
 mod history;
 mod leadership;
+mod liveness;
 mod lost_leases;
 mod messages;
 mod outage_log;
@@ -70,6 +72,7 @@ use crate::check::clients::ClientCheck;
 use crate::check::commands::CommandCheck;
 use crate::check::history::HistoryCheck;
 use crate::check::leadership::{DriverRequest, LeadershipCheck};
+use crate::check::liveness::LivenessCheck;
 use crate::check::lost_leases::WaitCheck;
 use crate::check::messages::MessageLog;
 use crate::check::outage_log::OutageLogCheck;
@@ -133,6 +136,7 @@ pub struct Checker {
     commands: CommandCheck,
     availability: AvailabilityCheck,
     single_fault: SingleFaultCheck,
+    liveness: LivenessCheck,
     waits: WaitCheck,
     batch_log: BatchLog,
     history: HistoryCheck,
@@ -252,6 +256,7 @@ impl Checker {
     /// The checks that run at the periodic event, when the cluster knows which groups are served.
     fn check_sample(&mut self, cluster: &Cluster, store: &dyn Metastorage) -> CheckResult {
         let availability = &self.availability;
+        self.liveness.check(cluster, availability, &self.counts)?;
         self.replicas.downtimes.check_due(cluster, availability)?;
         if let Some(stored) = &self.replicas.stored {
             WaitCheck::check_progress(cluster, stored.record(), availability)?;
@@ -521,6 +526,7 @@ impl Observer for Checker {
             _ => {}
         }
         self.availability.on_cluster_event(cluster, event);
+        self.liveness.on_cluster_event(cluster, event);
         self.outage_log
             .on_cluster_event(cluster, event, &self.availability);
         self.served_count.on_cluster_event(cluster.now(), event);

@@ -8,7 +8,6 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::{NodeId, ObjectId};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
-use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::settings::BalancePolicy;
 use leasehold_metadata::records::request::BatchWrite;
 use leasehold_scenario::{Action, Operation, Process};
@@ -274,17 +273,7 @@ impl QuietCheck {
         if now < since.saturating_add(budget) {
             return Ok(());
         }
-        let can_take = |index: &usize| {
-            availability
-                .faults
-                .nodes
-                .get(*index)
-                .is_some_and(|faults| faults.works_with(availability.active))
-                && cluster
-                    .nodes()
-                    .get(*index)
-                    .is_some_and(|node| states.of(&node.name) == MemberState::Member)
-        };
+        let can_take = |index: &usize| availability.can_take_leases(cluster, *index);
         let stopping = cluster.nodes().iter().filter(|node| {
             node.id().is_some()
                 && (node.is_service_down(now)

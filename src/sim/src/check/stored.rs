@@ -129,6 +129,8 @@ impl StoreModel {
         self.is_latest_unknown |= store
             .revision()
             .is_ok_and(|last| last < self.latest.revision);
+        // A restore can bring back damaged leases that a driver had deleted.
+        self.is_latest_unknown |= self.latest.revision == 0;
         // If keys are missing, the active driver may not have noticed. It can continue as long as its last delta exists.
         if let Ok(state) = records::read(store, None) {
             let StoredState {

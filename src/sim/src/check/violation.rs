@@ -65,8 +65,8 @@ invariants! {
         "without faults or with a small one, no driver takes over or counts a node as down. Without faults, leases move only on request or for even shares, and drivers don't keep writing what has not changed",
     LostLeasesAwaited "lost-leases-awaited"
         "a driver publishes no lease while the store may have lost a valid lease. This applies \
-         after a takeover and in a new generation. It also applies after a pause in the store's \
-         replies, unless all holders have confirmed their leases",
+         after a takeover and in a new generation. After a short pause in the store's \
+         replies, it applies to each lease that was valid then, until its holder has confirmed it",
     DisjointLeases "disjoint-leases"
         "the accepted leases of a partition do not overlap. The time between them exceeds the \
          maximum clock skew, unless the store has recorded that the first holder was done",

@@ -45,7 +45,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leasehold_driver::election::Role;
-use leasehold_driver::messages::Input;
+use leasehold_driver::messages::{Input, LeaseWait};
 use leasehold_driver::store_call::CallId;
 use leasehold_driver::{Driver, DriverInput};
 use leasehold_exchange::stats::{Peer, TrafficCounts};
@@ -746,6 +746,11 @@ impl Cluster {
     pub fn groups_without_candidate(&self) -> usize {
         self.main_driver()
             .map_or(0, |driver| driver.placement().groups_without_candidate())
+    }
+
+    /// The active driver's wait for leases that the store may have lost.
+    pub fn lease_wait(&self) -> Option<LeaseWait> {
+        self.main_driver()?.placement().lease_wait()
     }
 
     /// Number of groups.

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metastorage::memory::MemoryStore;
-use leasehold_scenario::{Action, Scenario};
+use leasehold_scenario::{Action, Operation, Scenario};
 use leasehold_sim::campaign::{Campaign, CampaignSummary};
 use leasehold_sim::expectations::evaluate;
 
@@ -43,7 +43,17 @@ fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
         summary.elapsed_us >= seeds * 180_000_000,
         "three minutes each"
     );
-    let time = summary.partition_time;
+    // A disturbance that keeps repeating may interrupt at any time, so only the check of liveness judges such a seed.
+    let mut time = summary.partition_time;
+    let repeats = |operation: &Operation| {
+        operation.every.is_some()
+            && !matches!(operation.action, Action::Resign | Action::TimedRequests)
+    };
+    for seed in (0..seeds).filter(|seed| swarm.for_seed(*seed).operations.iter().any(repeats)) {
+        let disturbed = run_seeds(&swarm, seed..seed + 1, 1).partition_time;
+        time.total_ms -= disturbed.total_ms;
+        time.demanded_ms -= disturbed.demanded_ms;
+    }
     assert!(time.demanded_ms * 100 >= time.total_ms * 69, "{time:?}");
     assert_eq!(run_campaign(&swarm, seeds, 2), summary);
 }

@@ -1,7 +1,7 @@
 //! The files in a store's directory, and the check that none of them leads elsewhere.
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use leasehold_metastorage::store::StoreError;
@@ -80,4 +80,18 @@ pub fn is_in_use(directory: &Path) -> Result<bool, StoreError> {
 /// Whether a directory contains a store. The store may be damaged, or may have lost its marker.
 pub fn is_store(directory: &Path) -> bool {
     StoreMarker::new(directory).exists() || directory.join(REVISION_FILE).exists()
+}
+
+/// Whether a file begins like the file `db` of a store, which can be kept outside the store's directory. sled 0.34 starts
+/// each segment with the inverted CRC-32 of the next 16 bytes.
+pub fn is_database_file(path: &Path) -> bool {
+    let has_header = || -> io::Result<bool> {
+        let mut file = fs::File::open(path)?;
+        let mut checksum = [0; 4];
+        let mut header = [0; 16];
+        file.read_exact(&mut checksum)?;
+        file.read_exact(&mut header)?;
+        Ok(!u32::from_le_bytes(checksum) == crc32fast::hash(&header))
+    };
+    path.is_file() && has_header().unwrap_or(false)
 }

@@ -10,7 +10,7 @@ import { notify } from './redraw.js';
  * @typedef {{ error: string | null, pid: number, version: string, store: string, data: string | null,
  *   format: string, layout: string, snapshot_every: number, speed: string, time: number,
  *   elapsed_ms: number, revision: number, tables: number, groups: number, leases: number,
- *   served: number, unknown: number, outage: Outage | null, without_candidate: number,
+ *   served: number, unknown: number, outage: Outage | null, without_candidate: number, lease_wait: string | null,
  *   format_sample: import('./formats.js').FormatSample | null,
  *   commit_times: { encode_us: number, store_us: number, is_sync_deferred: boolean } | null,
  *   margin_ms: number | null, faults_allowed: boolean, nodes: NodeStatus[],

@@ -89,7 +89,7 @@ function summarize() {
   const lost = status.without_candidate;
   if (isOutage() || lost > 0) {
     const title = `${plural(groups - served, 'partition')} not served`;
-    const reasons = [error, lost > 0 && `${plural(lost, 'partition')} without a replica that is up`, nodes];
+    const reasons = [error, lost > 0 && `${plural(lost, 'partition')} without a replica that is up`, nodes, status.lease_wait];
     return { level: 'bad', title, details: reasons.filter(Boolean).join('; ') || 'New leases are being granted' };
   }
   if (error) return { level: 'bad', title: error, details: `${plural(served, 'partition')} still served` };

@@ -124,6 +124,7 @@ impl StoreProcess {
                 call.request,
                 StoreRequest::Heartbeat { .. }
                     | StoreRequest::TakeEpoch { .. }
+                    | StoreRequest::Probe
                     | StoreRequest::SwapRecord(_)
                     | StoreRequest::WriteOutage { .. }
             );

@@ -268,3 +268,39 @@ fn timed_requests_hardly_delay_a_handover() {
     ];
     assert!(longest_gap_ms(&simulate(3, "", &operations)) < 30);
 }
+
+/// With this limit, the search for even shares reads 80 of the 300 leases at a tick.
+#[test]
+fn leases_move_to_a_new_node_in_waves() {
+    let run = simulate(
+        3,
+        "wave-moves = 10",
+        &["at = '20s', do = 'add-node', node = 'node4'"],
+    );
+    let later = run.log.updates.iter().filter(|(at, _)| *at > 20.0);
+    let moved = later.map(|(_, update)| {
+        let pairs = update
+            .changes
+            .iter()
+            .filter_map(|change| change.old.as_ref().zip(change.new.as_ref()));
+        pairs.filter(|(old, new)| old.start != new.start).count()
+    });
+    // A wave for moved replicas and one for even shares can end together.
+    let largest = moved.max().unwrap();
+    assert!((10..=20).contains(&largest), "{largest}");
+    assert!((74..=76).contains(&run.lease_count("node4", 179.0)));
+    run.assert_served_within(0.1);
+}
+
+#[test]
+fn no_lease_moves_while_the_driver_keeps_restarting() {
+    for command in [
+        "do = 'add-node', node = 'node4'",
+        "do = 'drain-node', node = 'node1'",
+    ] {
+        let restarts = "at = '20s', every = '5s', do = 'restart-driver', down = '100ms'";
+        let run = simulate(3, "", &[restarts, &format!("at = '28s', {command}")]);
+        run.assert_no_elections_after(20.0);
+        run.assert_served_within(0.0);
+    }
+}

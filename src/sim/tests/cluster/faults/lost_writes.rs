@@ -143,11 +143,21 @@ fn standby_does_not_take_over_because_the_store_was_away() {
     }
 }
 
-/// The renewal arrives after the leases have lapsed, and in another term.
+#[test]
+fn leases_that_lapse_during_a_short_stall_are_served_again() {
+    let run = run_with_operations(&[
+        "at = '30s'\non = 'write'\nafter = '2400ms'\ndo = 'stall-store'\nfor = '3s'",
+    ]);
+    assert_eq!(run.elections_after(30.0).0, []);
+    run.assert_served_within(0.5);
+}
+
+/// The renewal arrives after the leases have lapsed, and in the term of another driver.
 #[test]
 fn stale_leases_are_replaced_and_recorded_as_an_outage() {
     let run = run_with_operations(&[
-        "at = '30s'\non = 'write'\nafter = '2400ms'\ndo = 'stall-store'\nfor = '3s'",
+        "at = '30s'\non = 'write'\nafter = '1400ms'\ndo = 'crash-driver'\ndown = '10s'",
+        "at = '30s'\non = 'write'\nafter = '2400ms'\ndo = 'clog'\nfrom = 'drivers'\nto = 'nodes'\nfor = '2700ms'",
     ]);
     assert_eq!(run.elections_after(30.0).0.len(), run.leases().len());
     run.assert_served_within(5.0);

@@ -175,3 +175,26 @@ fn drivers_halt_and_overwrite_nothing_if_all_reads_are_corrupted() {
     }
     assert!(run.log.updates.last().unwrap().0 < 31.0);
 }
+
+#[test]
+fn disturbance_that_keeps_repeating_blocks_no_failover_drain_or_new_table() {
+    for disturbance in [
+        "every = '2s'\ndo = 'stall-store'\nfor = '1600ms'",
+        "every = '2s'\ndo = 'clog'\nfrom = 'store'\nto = 'active'\nfor = '1600ms'",
+        "every = '5s'\ndo = 'crash-store'\ndown = '1700ms'",
+        "every = '5s'\ndo = 'fill-store'\nfor = '1700ms'",
+    ] {
+        for (action, limit) in [("crash-node", 15.0), ("drain-node", 6.0)] {
+            let run = run_with_operations(&[
+                &format!("at = '10s'\n{disturbance}"),
+                &format!("at = '21s'\ndo = '{action}'\nnode = 'node2'"),
+                "at = '24s'\ndo = 'create-tables'",
+            ]);
+            run.assert_served_within(limit);
+            assert_eq!(run.lease_count("node2", 45.0), 0, "{disturbance}");
+            assert_eq!(run.leases().len(), 25, "{disturbance}");
+            let takeovers = [0, 1].map(|driver| run.active_after(driver, 10.0));
+            assert_eq!(takeovers, [None; 2], "{disturbance}");
+        }
+    }
+}
