@@ -89,7 +89,8 @@ fn backup_with_leases_of_another_release_is_not_restored() {
     batch[9..13].copy_from_slice(&checksum.to_le_bytes());
     let put = Transaction::put(BATCH_KEY, batch);
     open(&path.join("data")).invoke(put).unwrap();
-    stdout_of(path, &["backup", "--data", "data", "old"]);
+    let text = failure_of(path, &["backup", "--data", "data", "old"], 1);
+    assert!(text.contains("this build can't read the leases"), "{text}");
     for arguments in [&["--dry-run"][..], &["--data", "new"]] {
         let error = failure_of(path, &[&["restore", "old"], arguments].concat(), 1);
         assert!(error.contains("version 2 is not supported"), "{error}");

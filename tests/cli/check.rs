@@ -431,6 +431,7 @@ fn invalid_arguments_are_refused() {
             "check --replay 1 --trace --from 2m --until 1m",
             "--from must be before --until",
         ),
+        ("check --html violation.toml --force", "ends with .html"),
         ("check none.toml", "can't read the scenario none.toml"),
         ("check typo.toml", "did you mean `until`?"),
         (

@@ -120,6 +120,7 @@ fn backup_to_a_stream_can_be_restored_or_fails() {
     }
     stdout_of(path, 2, "backup --data data /dev/stdout --json");
     stdout_of(path, 2, "backup --data data /dev/stderr");
+    stdout_of(path, 2, "backup --data data /dev/null");
 
     let appended = File::options().append(true).open(&piped).unwrap();
     assert_eq!(

@@ -85,6 +85,8 @@ impl Backup {
             .flush()
             .map_err(|error| target.write_error(&name, error))?;
         let size = target.finish(&self.file, self.force)?;
+        // The file is kept, because the build that wrote the leases can restore it.
+        contents.check_is_supported()?;
         if self.json {
             let mut document = contents.json("file", &name);
             if let Some(size) = size {
@@ -123,6 +125,8 @@ impl Backup {
             Some("--json and the backup can't both use standard output: name a file")
         } else if to_stdout && io::stdout().is_terminal() {
             Some(NO_TERMINAL)
+        } else if output_file::discards_data(path) {
+            Some("this device would discard the backup: name a file, or use a pipe")
         } else if output_file::shares_stream(path, "/dev/stderr") {
             Some("the backup would be mixed with standard error: send one elsewhere")
         } else if to_stdout && existing.is_some_and(|file| file.is_file() && file.len() > 0) {

@@ -82,7 +82,12 @@ pub(crate) fn is_stdout(file: &Path) -> bool {
 
 /// Whether the bytes of a file would be mixed with those of a standard stream, which is given by its device.
 pub(crate) fn shares_stream(file: &Path, device: &str) -> bool {
-    is_same_file(file, Path::new(device)) && !is_same_file(file, Path::new("/dev/null"))
+    is_same_file(file, Path::new(device)) && !discards_data(file)
+}
+
+/// Whether a file is a device that accepts all data and keeps none, or a link to one.
+pub(crate) fn discards_data(file: &Path) -> bool {
+    is_same_file(file, Path::new("/dev/null")) || is_same_file(file, Path::new("/dev/zero"))
 }
 
 /// The error of a command that would replace a file without `--force`.

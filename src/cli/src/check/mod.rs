@@ -506,7 +506,18 @@ impl Check {
                 output::short_duration(run_duration(&first))
             )));
         }
-        output_file::check(file, self.force, &self.given.files.except(&["html"]))
+        output_file::check(file, self.force, &self.given.files.except(&["html"]))?;
+        // The scenario of a violation is saved later, under a name that is not known yet.
+        if file
+            .extension()
+            .is_some_and(|extension| extension == "toml")
+        {
+            return Err(CommandError::Usage(format!(
+                "--html {} could replace a saved scenario: use a name that ends with .html",
+                file.display()
+            )));
+        }
+        Ok(())
     }
 
     /// Runs a seed again, and writes its page if --html is given. For a violation that is the run which the report shows.
