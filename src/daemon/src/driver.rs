@@ -51,6 +51,8 @@ pub struct DriverRuntime {
     started_at: Micros,
     now: Micros,
     next_tick_at: Micros,
+    /// Whether the driver waits for [`DriverInput::NextSlice`].
+    is_slice_due: bool,
     /// The machine's clock minus the event loop's. It changes only while the nodes find the clock wrong.
     clock_offset: i64,
     /// Whether the log has said that the cluster has a later generation.
@@ -74,6 +76,7 @@ impl DriverRuntime {
         let mut process = Self {
             catalog: driver.catalog().clone(),
             driver,
+            is_slice_due: false,
             next_tick_at: now + settings.cluster.timings.tick_ms * MICROS_PER_MILLI,
             settings: Arc::new(settings),
             queue_bytes,
@@ -148,6 +151,7 @@ impl DriverRuntime {
                 DriverOutput::Answer(id, answer) => {
                     self.outputs.push(DaemonOutput::Answer(id, answer));
                 }
+                DriverOutput::SliceDue => self.is_slice_due = true,
                 DriverOutput::TickDue => self.next_tick_at = self.now,
                 DriverOutput::Transmit(id) => self.transmit(id),
                 DriverOutput::NodeUp(node) => {
@@ -312,7 +316,7 @@ impl StateMachine for DriverRuntime {
 
     fn next_at(&self) -> Option<Micros> {
         let timer = self.timers.first().map_or(Micros::MAX, |(at, _)| *at);
-        Some(if self.outputs.is_empty() {
+        Some(if self.outputs.is_empty() && !self.is_slice_due {
             timer.min(self.next_tick_at)
         } else {
             self.now
@@ -327,6 +331,9 @@ impl StateMachine for DriverRuntime {
         self.advance_to(time);
         if self.next_tick_at <= self.now {
             self.tick();
+        }
+        if std::mem::take(&mut self.is_slice_due) {
+            self.step(DriverInput::NextSlice);
         }
         while let Some((_, id)) = self
             .timers

@@ -12,7 +12,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::{
     LeaseChange, LeaseUpdate, count_prolonged_after_expiry, earliest_prolonged_expiration,
 };
-use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::ids::{GroupKind, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};

@@ -35,6 +35,7 @@ use crate::membership::{Member, Membership};
 use crate::messages::{ClockReadings, DriverEvent, Input, Output};
 use crate::placement::{PlacementConfig, PlacementDriver};
 use crate::record_sync::{RecordSync, SyncOutput};
+use crate::replica_scan::ReplicaScan;
 
 /// Interval at which a driver reads the cluster record if other drivers may change it, milliseconds.
 const SHARED_POLL_MS: u64 = 500;
@@ -125,6 +126,8 @@ pub enum DriverInput<'a> {
     Received(ConnectionId, &'a [u8]),
     /// A connection is closed.
     Closed(ConnectionId),
+    /// Continues the work for which the driver has output [`DriverOutput::SliceDue`].
+    NextSlice,
 }
 
 /// Output of a driver.
@@ -136,6 +139,9 @@ pub enum DriverOutput {
     Transmit(ConnectionId),
     /// The next tick is due now: ticks have another length, or a takeover has used most of the time that the stored leases had left.
     TickDue,
+    /// The driver has more replicas to compute. The owner must pass [`DriverInput::NextSlice`] as soon as it has passed the
+    /// inputs that are waiting.
+    SliceDue,
     /// The nodes that are up have changed.
     Topology(Topology),
     /// A node that is connected is up now.
@@ -162,6 +168,7 @@ pub struct Driver {
     record: RecordSync,
     /// The version of the record that the placement driver has.
     catalog: Arc<Catalog>,
+    replica_scan: ReplicaScan,
     endpoint: Endpoint,
     /// The timings in force that the endpoint has. `None` after a change of the record.
     announced: Option<Timings>,
@@ -208,6 +215,7 @@ impl Driver {
             record: RecordSync::new(catalog.clone()),
             catalog,
             config,
+            replica_scan: ReplicaScan::default(),
             membership: Membership::default(),
             member_changes: MemberChanges::default(),
             watchers: Topology::default(),
@@ -397,6 +405,7 @@ impl Driver {
                 self.ready.push(id);
             }
             DriverInput::Received(id, bytes) => self.on_received(clocks, id, bytes, out),
+            DriverInput::NextSlice => self.scan_replicas(clocks, out),
             DriverInput::Closed(id) => {
                 if let Some((Some(hello), reason)) = self.endpoint.remove_connection(id) {
                     out.push(DriverOutput::Disconnected(hello.node.name, reason));
@@ -460,7 +469,8 @@ impl Driver {
             self.review_members(clocks);
             self.reconfigure();
             let draining = new.members().draining();
-            let changes = new.changes_since(&old);
+            let changes = new.table_changes_since(&old);
+            self.replica_scan.on_tables_changed(changes.len());
             let format = new.settings().store.storage_format();
             let inputs = [
                 (draining != old.members().draining()).then_some(Input::Draining(draining)),
@@ -470,6 +480,10 @@ impl Driver {
             ];
             for input in inputs.into_iter().flatten() {
                 self.step_placement(clocks, input, out);
+            }
+            if !new.has_placement_of(&old) {
+                self.replica_scan.start(self.placement.assignments());
+                self.scan_replicas(clocks, out);
             }
             self.drop_former_members(clocks.monotonic);
             self.report_membership(clocks, out);
@@ -482,6 +496,21 @@ impl Driver {
             SyncOutput::Answer(id, answer) => DriverOutput::Answer(id, answer),
             SyncOutput::Event(event) => DriverOutput::Placement(Output::Event(event)),
         }));
+    }
+
+    /// Passes on the new replicas of the next slice of groups.
+    fn scan_replicas(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
+        let changes = self
+            .replica_scan
+            .next_slice(self.placement.assignments(), &self.catalog);
+        self.placement
+            .set_replica_scan_running(self.replica_scan.is_running());
+        if self.replica_scan.is_running() {
+            out.push(DriverOutput::SliceDue);
+        }
+        if !changes.is_empty() {
+            self.step_placement(clocks, Input::Assignments(changes), out);
+        }
     }
 
     /// Executes a command that needs the active driver.
@@ -527,6 +556,9 @@ impl Driver {
                     "{name} has no replica of {group}: name another candidate, or none"
                 ));
             }
+        }
+        if self.placement.assignments().get(&group) != Some(&self.catalog.assignment(group)) {
+            return conflict(format!("the replicas of {group} are changing: try again"));
         }
         if !self.placement.knows_all_leases()
             && let Some(wait) = self.placement.lease_wait()

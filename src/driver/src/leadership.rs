@@ -2,7 +2,6 @@
 
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::{NodeReport, StopProlongation};
-use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::outages::{GroupState, Groups, OutageDetector};
@@ -80,6 +79,8 @@ pub(crate) struct Leadership {
     /// See [`RenewalPlan::delayed_until`].
     delayed_until: Option<u64>,
     wait_monitor: WaitMonitor,
+    /// The last tick at which the driver sent no heartbeat because it was [stuck](BatchWriter::is_stuck), on the monotonic clock.
+    withheld_heartbeat_at: Option<u64>,
     /// Whether no batch has been planned since the last tick. With a slow store, a write can be pending at every tick.
     are_grants_due: bool,
     /// See [`Renewals::since`].
@@ -122,6 +123,7 @@ impl Leadership {
             without_candidate: 0,
             delayed_until: None,
             wait_monitor: WaitMonitor::default(),
+            withheld_heartbeat_at: None,
             are_grants_due: false,
             renewed_since: HybridTimestamp::MIN,
             is_store_slow: false,
@@ -243,9 +245,12 @@ impl Leadership {
         if let Some(sent_at) = self.writer.unstored_since() {
             self.moves.record_store_call(sent_at, step);
         }
+        self.leases.end_misplaced(step.limits.wave_moves);
         self.moves.tick(time, is_slow, &self.leases, roster, step);
         let has_sent_batch = self.renew(time, roster, step);
-        if !has_sent_batch && !self.writer.is_stuck(now, &timings) {
+        if self.writer.is_stuck(now, &timings) {
+            self.withheld_heartbeat_at = Some(now);
+        } else if !has_sent_batch {
             // Readers conclude from a heartbeat that all batches before its time are stored.
             let time = self.writer.unstored_batch_time().unwrap_or(time);
             let reached_nodes = self.reach_to_report(roster, step);
@@ -349,11 +354,6 @@ impl Leadership {
             rules: step.rules,
             are_grants_due,
             may_add_groups: !self.writer.has_only_deltas(),
-            max_moves: if wait.is_some() {
-                0
-            } else {
-                step.limits.wave_moves
-            },
             max_changes: self.writer.max_changes(),
             is_write_forced: must_write || self.writer.snapshot_requested,
             time,
@@ -424,12 +424,14 @@ impl Leadership {
     /// Records the success of a request that had the epoch as its condition.
     pub(crate) fn confirm_epoch(&mut self, sent_at: u64, step: &mut Step<'_>) {
         self.moves.record_store_call(sent_at, step);
-        if self.with_ledger(step, |ledger, env| ledger.confirm_epoch(sent_at, env)) {
+        // A gap in which the driver has withheld its heartbeats does not show that replies are lost.
+        let previous = self.leases.ledger.lost().confirmation.sent_at;
+        let was_silent = self.withheld_heartbeat_at >= Some(previous);
+        let has_gap = self.with_ledger(step, |ledger, env| ledger.confirm_epoch(sent_at, env));
+        if has_gap && !was_silent {
             let batch = self.leases.batch();
-            let is_valid = |row: &Row| {
-                row.is_accepted() && row.expiration(batch.common_expiration()) > step.time()
-            };
-            let have_leases_expired = !batch.is_empty() && !batch.rows().iter().any(is_valid);
+            let mut valid = batch.accepted_expiring(|expiration| expiration > step.time());
+            let have_leases_expired = !batch.is_empty() && valid.next().is_none();
             self.wait_monitor
                 .record_gap(step.now, have_leases_expired, &step.timings);
         }
@@ -453,13 +455,21 @@ impl Leadership {
         step: &mut Step<'_>,
     ) -> Option<Box<StoreContents>> {
         let plan = self.writer.take_pending()?;
-        for group in &plan.stopped {
-            self.moves.stops.remove(group);
-        }
         let renewals = self.renewals(step.time(), &step.timings);
         let is_committed = self.with_ledger(step, |ledger, env| {
             ledger.on_write_reply(write, &reply, env)
         });
+        // A request to stop prolongation outlasts a refused write, because its node may repeat it only after the next batch.
+        // Ignite's driver makes a single attempt.
+        let is_refused = matches!(
+            reply,
+            StoreReply::Unavailable(_) | StoreReply::Unencodable(_)
+        );
+        if !is_refused || step.rules.writes_only_at_ticks {
+            for group in &plan.stopped {
+                self.moves.stops.remove(group);
+            }
+        }
         if !is_committed {
             self.writer.on_failed(&plan, step.now, &step.timings);
         }

@@ -4,9 +4,12 @@
 //! is accepted, prolongable and on the common expiration, and its holder is up and still a
 //! candidate. All others are **dirty**: the driver decides about each of them at every tick. So the
 //! cost of a tick depends on the number of dirty leases only.
+//!
+//! A lease is **misplaced** if its holder is up, but no longer has a replica of the group. When a node joins, that happens to a
+//! large part of all leases. As an exception, they count as steady until [their wave](LeaseTable::end_misplaced) begins.
 
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName, ObjectId};
 use leasehold_format::model::row::Row;
 use leasehold_format::model::topology::Assignment;
@@ -22,8 +25,10 @@ pub(crate) struct LeaseTable {
     pub ledger: Ledger,
     /// Groups with a lease that is not steady.
     pub dirty: GroupSet,
-    /// The dirty groups whose lease is accepted and [ending](Self::is_ending).
+    /// The dirty groups whose lease is accepted and [must end](Self::must_end).
     pub ending: GroupSet,
+    /// The groups whose lease is misplaced, and waits for its wave.
+    pub misplaced: GroupSet,
     /// Assigned groups without a lease that have a candidate.
     pub ungranted: GroupSet,
     /// Assigned groups without a lease and without a candidate. They need no decision until that changes.
@@ -36,14 +41,14 @@ pub(crate) struct LeaseTable {
 
 impl LeaseTable {
     pub(crate) fn new(ledger: Ledger) -> Self {
-        let [dirty, ending, ungranted, without_candidate, removed] = Default::default();
         Self {
             ledger,
-            dirty,
-            ending,
-            ungranted,
-            without_candidate,
-            removed,
+            dirty: GroupSet::default(),
+            ending: GroupSet::default(),
+            misplaced: GroupSet::default(),
+            ungranted: GroupSet::default(),
+            without_candidate: GroupSet::default(),
+            removed: GroupSet::default(),
             rechecks: 0,
         }
     }
@@ -72,15 +77,19 @@ impl LeaseTable {
     pub(crate) fn recheck_all(&mut self, roster: &Roster) {
         self.rechecks += 1;
         let batch = self.batch();
-        let (mut dirty, mut ending) = <(GroupSet, GroupSet)>::default();
+        let mut dirty = GroupSet::default();
+        let mut ending = GroupSet::default();
+        let mut misplaced = GroupSet::default();
         let holders = self.holder_states(roster);
         for row in batch.rows() {
-            let (is_dirty, is_ending) = self.classify(row, &holders, roster);
-            if is_dirty {
+            let state = self.classify(row, &holders, roster);
+            if state.is_dirty() {
                 dirty.insert(row.group());
             }
-            if is_ending {
+            if state == LeaseState::Ending {
                 ending.insert(row.group());
+            } else if state == LeaseState::Misplaced {
+                misplaced.insert(row.group());
             }
         }
         let assigned = roster.assignments.iter();
@@ -97,6 +106,7 @@ impl LeaseTable {
         self.without_candidate = without_candidate;
         self.dirty = dirty;
         self.ending = ending;
+        self.misplaced = misplaced;
     }
 
     /// Assigns some groups to their sets, after a change of their leases or assignments.
@@ -108,18 +118,31 @@ impl LeaseTable {
         let holders = self.holder_states(roster);
         for group in groups {
             let row = self.batch().get(*group);
-            let (is_dirty, is_ending) =
-                row.map_or((false, false), |row| self.classify(row, &holders, roster));
+            let state = row.map(|row| self.classify(row, &holders, roster));
             let assignment = roster.assignments.get(group).filter(|_| row.is_none());
             if assignment.is_none() {
                 self.removed.set(*group, false);
             }
             let has_candidate = assignment.map(|assignment| has_candidate(assignment, roster));
-            self.dirty.set(*group, is_dirty);
-            self.ending.set(*group, is_ending);
+            self.dirty
+                .set(*group, state.is_some_and(LeaseState::is_dirty));
+            self.ending.set(*group, state == Some(LeaseState::Ending));
+            self.misplaced
+                .set(*group, state == Some(LeaseState::Misplaced));
             self.ungranted.set(*group, has_candidate == Some(true));
             self.without_candidate
                 .set(*group, has_candidate == Some(false));
+        }
+    }
+
+    /// Lets misplaced leases end, until `max_ending` leases are ending.
+    pub(crate) fn end_misplaced(&mut self, max_ending: usize) {
+        let room = max_ending.saturating_sub(self.ending.len());
+        let wave: Vec<_> = self.misplaced.iter().take(room).collect();
+        for group in wave {
+            self.misplaced.remove(&group);
+            self.dirty.insert(group);
+            self.ending.insert(group);
         }
     }
 
@@ -149,18 +172,45 @@ impl LeaseTable {
         self.batch().len() - self.dirty.len()
     }
 
-    /// Whether a lease belongs in `dirty`, and whether in `ending`.
-    fn classify(&self, row: &Row, holders: &[HolderState], roster: &Roster) -> (bool, bool) {
+    fn classify(&self, row: &Row, holders: &[HolderState], roster: &Roster) -> LeaseState {
+        if !row.is_accepted() {
+            return LeaseState::Unsettled;
+        }
+        if !row.is_prolongable() {
+            return LeaseState::Ending;
+        }
         let holder = holders[row.holder() as usize];
-        let is_ending = row.is_accepted()
-            && !(row.is_prolongable() && self.is_candidate_in_state(row, holder, roster));
-        let is_steady = row.is_accepted() && !is_ending && row.own_expiration().is_none();
-        (!is_steady, is_ending)
+        let is_on_common = row.own_expiration().is_none();
+        if self.is_candidate_in_state(row, holder, roster) {
+            return if is_on_common {
+                LeaseState::Steady
+            } else {
+                LeaseState::Unsettled
+            };
+        }
+        let can_wait = is_on_common
+            && holder == HolderState::Up
+            && roster.assignments.contains_key(&row.group());
+        if can_wait && !self.ending.contains(&row.group()) {
+            LeaseState::Misplaced
+        } else {
+            LeaseState::Ending
+        }
     }
 
-    /// Whether a lease is not prolonged any more, however early the next batch is written.
-    pub(crate) fn is_ending(&self, row: &Row, roster: &Roster) -> bool {
+    /// Whether a lease must end, because it is denied or its holder is no candidate.
+    pub(crate) fn must_end(&self, row: &Row, roster: &Roster) -> bool {
         !row.is_prolongable() || !self.is_holder_candidate(row, roster)
+    }
+
+    /// Whether all leases in `ending` are still ending. Debug builds assert it, to find a change of the roster after which
+    /// the leases were not checked again.
+    pub(crate) fn is_ending_current(&self, roster: &Roster) -> bool {
+        self.ending.iter().all(|group| {
+            self.batch()
+                .get(group)
+                .is_some_and(|row| self.must_end(row, roster))
+        })
     }
 
     /// Id of a lease's holder.
@@ -205,6 +255,22 @@ impl LeaseTable {
             Some(_) if roster.health.is_stalled(id) => HolderState::Stalled,
             Some(_) => HolderState::Up,
         }
+    }
+}
+
+/// The sets of a [`LeaseTable`] to which a lease belongs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum LeaseState {
+    Steady,
+    Misplaced,
+    /// The lease is not accepted yet, or is not on the common expiration yet.
+    Unsettled,
+    Ending,
+}
+
+impl LeaseState {
+    fn is_dirty(self) -> bool {
+        matches!(self, Self::Unsettled | Self::Ending)
     }
 }
 

@@ -38,6 +38,7 @@ pub mod placement;
 mod record_sync;
 mod recorder;
 mod renewal;
+mod replica_scan;
 mod roster;
 mod step;
 pub mod store_call;

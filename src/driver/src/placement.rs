@@ -100,6 +100,16 @@ impl PlacementDriver {
         self.roster.assignments = assignments;
     }
 
+    /// The replicas of all groups, as far as the driver has applied their changes.
+    pub(crate) fn assignments(&self) -> &Assignments {
+        &self.roster.assignments
+    }
+
+    /// Sets whether more changes of replicas will follow. Meanwhile no move begins for a drain or for even shares.
+    pub(crate) fn set_replica_scan_running(&mut self, is_running: bool) {
+        self.roster.has_outdated_replicas = is_running;
+    }
+
     /// Changes the settings, in any role. An active driver takes the timings when it has stored a batch for them.
     pub fn reconfigure(&mut self, config: PlacementConfig) {
         let is_balance_changed = config.balance != self.config.balance;
@@ -442,6 +452,7 @@ impl Dispatcher<'_> {
         }
         if let Some(leadership) = self.election.leadership_mut() {
             leadership.leases.recheck(&groups, self.roster);
+            leadership.leases.end_misplaced(self.step.limits.wave_moves);
             leadership.moves.by_share.recheck();
             self.step.recorder.outages.recheck();
         }

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
 use leasehold_format::model::lease::{GrantDecision, LeaseGranted};
@@ -49,8 +49,6 @@ pub(crate) struct RenewalPlanner<'a> {
     pub may_add_groups: bool,
     /// The number of changes after which the others wait for a later batch, because a larger one did not fit into the store.
     pub max_changes: Option<u32>,
-    /// The number of leases that a renewal may leave out although their holder serves them well, because its replica has moved.
-    pub max_moves: usize,
     pub time: HybridTimestamp,
     /// Time of the last tick; equal to `time` during a tick. Prolonged leases last from this time,
     /// so that they become due, and expire, at ticks.
@@ -93,9 +91,16 @@ impl<'a> RenewalPlanner<'a> {
             return plan;
         }
         let mut prolongable = Vec::new();
+        debug_assert!(self.leases.is_ending_current(self.roster));
+        let has_replaceable = self.draft.has_replaceable_leases();
         for group in self.leases.dirty.iter() {
-            match self.leases.batch().get(*group) {
-                Some(row) if self.may_be_prolonged(row) => prolongable.push(row),
+            // All leases of a failed node are ending for several ticks, and need no decision until they expire.
+            let is_ending = self.leases.ending.contains(&group) && !bug_enabled(Bug::ProlongDenied);
+            if is_ending && !has_replaceable {
+                continue;
+            }
+            match self.leases.batch().get(group) {
+                Some(row) if !is_ending && self.may_be_prolonged(row) => prolongable.push(row),
                 _ if !self.has_room(&plan) => {}
                 Some(row) if row.is_accepted() => self.plan_ended(&mut plan, row),
                 Some(row) => self.plan_unaccepted(&mut plan, row),
@@ -108,11 +113,11 @@ impl<'a> RenewalPlanner<'a> {
                     break;
                 }
                 let predecessor = Predecessor {
-                    is_first_lease: !self.leases.removed.contains(group),
+                    is_first_lease: !self.leases.removed.contains(&group),
                     ..Predecessor::default()
                 };
-                if self.may_add_groups || self.leases.may_have_had_lease(*group) {
-                    self.plan_grant(&mut plan, *group, predecessor);
+                if self.may_add_groups || self.leases.may_have_had_lease(group) {
+                    self.plan_grant(&mut plan, group, predecessor);
                 }
             }
         }
@@ -161,32 +166,31 @@ impl<'a> RenewalPlanner<'a> {
             .is_none_or(|max| plan.cause.changed() < max)
     }
 
-    /// The dirty groups that a renewal leaves out. Each lease that leaves the common expiration is a change now, and a handover
-    /// later. So those beyond the limits are prolonged once more, if their holder is up and the draft allows it.
+    /// The dirty groups that a renewal leaves out. Some are prolonged once more, if their holder is up and the draft allows it:
+    ///
+    /// * Those beyond `max_changes`. A lease that is left out must be written with an expiration of its own, which takes room.
+    /// * During the wait for lost leases, those whose holder has only lost its replica. They could not be handed over.
     fn exceptions(&self) -> Cow<'a, GroupSet> {
-        if self.max_changes.is_none() && self.leases.ending.len() <= self.max_moves {
+        let is_waiting = self.leases.ledger.lost().wait.is_some();
+        if self.max_changes.is_none() && (!is_waiting || self.leases.ending.is_empty()) {
             return Cow::Borrowed(&self.leases.dirty);
         }
-        let mut exceptions = GroupSet::default();
+        let mut exceptions = self.leases.dirty.clone();
         let mut changes = 0;
-        let mut moves = 0;
         for group in self.leases.dirty.iter() {
-            if let Some(row) = self.leases.batch().get(*group)
+            if let Some(row) = self.leases.batch().get(group)
                 && row.own_expiration().is_none()
                 && self.draft.may_prolong(row)
                 && self.roster.topology.is_alive(self.leases.holder(row))
             {
                 let is_move = self.roster.health.can_serve(self.leases.holder(row))
-                    && self.roster.assignments.contains_key(group);
-                if Some(changes) == self.max_changes || (is_move && moves == self.max_moves) {
-                    continue;
-                }
-                changes += 1;
-                if is_move {
-                    moves += 1;
+                    && self.roster.assignments.contains_key(&group);
+                if Some(changes) == self.max_changes || (is_move && is_waiting) {
+                    exceptions.remove(&group);
+                } else {
+                    changes += 1;
                 }
             }
-            exceptions.insert(*group);
         }
         Cow::Owned(exceptions)
     }

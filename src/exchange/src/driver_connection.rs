@@ -12,7 +12,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::{differing_rows, to_changes};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
-use leasehold_format::model::lease::{Lease, Prepare};
+use leasehold_format::model::lease::Prepare;
 use leasehold_format::model::row::Row;
 use leasehold_injected_bugs::{Bug, bug_enabled};
 
@@ -54,8 +54,10 @@ pub(crate) struct DriverConnection {
 struct UnsentUpdate {
     /// The latest message.
     message: LeasesMessage,
-    /// The changes that are still to be sent.
-    changes: vec::IntoIter<HeldLeaseChange>,
+    /// The leases that the update sends.
+    batch: LeaseBatch,
+    /// The changed groups that are still to be sent. Their leases are read for one packet at a time.
+    groups: vec::IntoIter<GroupId>,
 }
 
 impl DriverConnection {
@@ -216,16 +218,28 @@ impl DriverConnection {
             // Messages of version 0 always have all leases.
             let previous = last_sent.filter(|_| version > 0);
             let message = latest.stored.to_message(previous);
-            let changes = latest.changes_for(hello.node.id, previous);
+            let groups = latest.changes_for(hello.node.id, previous);
             self.unsent = Some(UnsentUpdate {
                 message,
-                changes: changes.into_iter(),
+                batch: latest.stored.batch.clone(),
+                groups: groups.into_iter(),
             });
             self.last_sent = Some(latest.stored.clone());
         }
-        if let Some(UnsentUpdate { message, changes }) = &mut self.unsent {
-            message.changes = changes.take(self.max_rows).collect();
-            message.more = changes.len() > 0;
+        if let Some(UnsentUpdate {
+            message,
+            batch,
+            groups,
+        }) = &mut self.unsent
+        {
+            let with_lease = |group| {
+                let held = batch
+                    .get(group)
+                    .filter(|row| batch.holder_id(row) == hello.node.id);
+                (group, held.map(|row| batch.lease(row)))
+            };
+            message.changes = groups.take(self.max_rows).map(with_lease).collect();
+            message.more = groups.len() > 0;
             let write = |out: &mut Vec<u8>| message.write(version, out);
             self.inner.send(PacketKind::Leases, write);
             if !message.more {
@@ -315,17 +329,14 @@ impl StoredLeases {
     }
 }
 
-/// A group, and its new lease, or `None` if the node no longer holds it.
-type HeldLeaseChange = (GroupId, Option<Lease>);
-
 /// The latest stored leases, and their changes since the previous ones. Most nodes have received the previous
 /// leases, so the changes are computed once for all nodes.
 #[derive(Debug)]
 pub(crate) struct PublishedLeases {
     pub stored: StoredLeases,
     previous: Option<LeaseBatch>,
-    /// Changes since `previous` by node, ascending by group. Computed when the first node needs them.
-    changes: OnceLock<BTreeMap<NodeId, Vec<HeldLeaseChange>>>,
+    /// The groups of each node that have changed since `previous`, ascending. Computed when the first node needs them.
+    changes: OnceLock<BTreeMap<NodeId, Vec<GroupId>>>,
 }
 
 impl PublishedLeases {
@@ -337,8 +348,8 @@ impl PublishedLeases {
         }
     }
 
-    /// The changes of a node's leases since `last_sent`, or all its leases.
-    fn changes_for(&self, node: NodeId, last_sent: Option<&StoredLeases>) -> Vec<HeldLeaseChange> {
+    /// The groups in which a node's lease has changed since `last_sent`, or all its groups.
+    fn changes_for(&self, node: NodeId, last_sent: Option<&StoredLeases>) -> Vec<GroupId> {
         let nothing = LeaseBatch::default();
         let mut sent = last_sent.map_or(&nothing, |last_sent| &last_sent.batch);
         if bug_enabled(Bug::OnlyLastChangesSent) && last_sent.is_some() {
@@ -355,37 +366,33 @@ impl PublishedLeases {
         {
             let by_node = self.changes.get_or_init(|| {
                 let mut by_node = BTreeMap::<_, Vec<_>>::new();
-                for (node, group, row) in changed_rows(sent, new) {
-                    let lease = row.map(|row| new.lease(row));
-                    by_node.entry(node).or_default().push((group, lease));
+                for (node, group) in changed_groups(sent, new) {
+                    by_node.entry(node).or_default().push(group);
                 }
                 by_node
             });
             return by_node.get(&node).cloned().unwrap_or_default();
         }
-        let changes = changed_rows(sent, new).filter(|(holder, ..)| *holder == node);
-        let changes = changes.map(|(_, group, row)| (group, row.map(|row| new.lease(row))));
-        changes.collect()
+        let changes = changed_groups(sent, new).filter(|(holder, _)| *holder == node);
+        changes.map(|(_, group)| group).collect()
     }
 }
 
-/// Returns the leases that differ between two batches, ascending by group: the holder, the group, and the new row,
-/// or `None` for a node that no longer holds the lease. A lease that has the common expiration in both batches has
-/// not changed.
-fn changed_rows<'a>(
+/// Returns the groups whose lease differs between two batches, ascending, each with its holder. A group that has moved is
+/// listed for both nodes. A lease that has the common expiration in both batches has not changed.
+fn changed_groups<'a>(
     old: &'a LeaseBatch,
     new: &'a LeaseBatch,
-) -> impl Iterator<Item = (NodeId, GroupId, Option<&'a Row>)> {
+) -> impl Iterator<Item = (NodeId, GroupId)> {
     let is_sent = move |pair: &(Option<&Row>, Option<&Row>)| {
         !bug_enabled(Bug::ExpirationNotSent)
             || !to_changes(old, new, [*pair].into_iter()).is_empty()
     };
     let changed = differing_rows(old, new).filter(is_sent);
     changed.flat_map(move |(old_row, new_row)| {
-        let added = new_row.map(|row| (new.holder_id(row), row.group(), Some(row)));
-        let removed = old_row.map(|row| (old.holder_id(row), row.group(), None));
-        let new_holder = added.map(|(holder, ..)| holder);
-        let removed = removed.filter(|(holder, ..)| Some(*holder) != new_holder);
+        let added = new_row.map(|row| (new.holder_id(row), row.group()));
+        let removed = old_row.map(|row| (old.holder_id(row), row.group()));
+        let removed = removed.filter(|removed| Some(*removed) != added);
         removed.into_iter().chain(added)
     })
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use leasehold_format::codec::record::encode_record;
 use leasehold_format::codec::{Decoded, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
 use leasehold_metadata::records::sizes::SizeEstimator;

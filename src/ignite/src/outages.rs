@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::topology::Assignments;
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::timings::Timings;

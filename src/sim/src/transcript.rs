@@ -194,6 +194,9 @@ impl Entry {
 fn event_entry(cluster: &Cluster, event: &Event) -> Option<Entry> {
     Some(match event {
         Event::Driver { index, input, .. } => driver_input_entry(cluster, *index, input),
+        Event::NextSlice { index, .. } => {
+            Entry::routine(Process::Driver(*index), "next slice of replicas")
+        }
         Event::Tick { index, .. } => Entry::routine(Process::Driver(*index), "tick"),
         Event::SafeTime => Entry::routine(Process::Store, "safe time sent to watchers"),
         Event::Synced { revision, .. } => {

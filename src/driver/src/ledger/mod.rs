@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::AppliedLeases;

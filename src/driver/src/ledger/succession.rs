@@ -12,7 +12,8 @@
 use std::collections::BTreeMap;
 
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::group_map::{GroupMap, GroupSet};
+use leasehold_format::model::group_map::GroupMap;
+use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
@@ -93,6 +94,16 @@ impl Draft<'_> {
         }
         // Ticks often fall 1 ms before the earliest start. The next lease is then granted now, and starts 1 ms later.
         (start <= self.time.plus_millis(1)).then_some(self.time.max(start))
+    }
+
+    /// Whether some accepted lease may have expired on some clock. Until then no accepted lease can be replaced or removed.
+    pub(crate) fn has_replaceable_leases(&self) -> bool {
+        if bug_enabled(Bug::EarlyRelease) {
+            return true;
+        }
+        self.batch
+            .expirations()
+            .any(|expiration| !expiration.after(self.time, self.timings.max_skew_ms))
     }
 
     /// Whether a granted lease can still be published, now or after the wait for lost leases.
@@ -184,7 +195,7 @@ impl Draft<'_> {
             .iter()
             .filter(|group| !excepted.contains(group));
         let kept = excepted.iter().chain(others);
-        let kept: Vec<_> = kept.filter_map(|group| batch.get(*group)).collect();
+        let kept: Vec<_> = kept.filter_map(|group| batch.get(group)).collect();
         let common = if kept.len() == batch.len() {
             // No lease depends on the common expiration, which may be far in the future.
             self.renewed

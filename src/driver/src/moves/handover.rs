@@ -187,18 +187,19 @@ impl Handovers {
                 self.has_choices_left = true;
                 return;
             }
-            let row = leases.batch().get(*group);
-            let row = row.filter(|row| self.of(row).is_none());
-            let Some(row) = row.filter(|row| leases.is_ending(row, roster)) else {
+            if self.by_group.contains_key(&group) {
+                continue;
+            }
+            let Some(row) = leases.batch().get(group) else {
                 continue;
             };
-            let Some(assignment) = roster.assignments.get(group) else {
+            let Some(assignment) = roster.assignments.get(&group) else {
                 continue;
             };
             if has_even_shares {
                 self.select_table(
                     shares.get_or_insert_with(|| self.count_shares(leases, roster)),
-                    *group,
+                    group,
                     leases,
                     roster,
                 );
@@ -210,7 +211,7 @@ impl Handovers {
                 resigned: (!lease.prolongable).then_some(lease.holder_id),
                 shares: shares.as_ref(),
             };
-            let successor = choose_holder(*group, assignment, roster, preference, rules);
+            let successor = choose_holder(group, assignment, roster, preference, rules);
             if let Some(successor) = successor.filter(|node| roster.health.can_serve(node.id)) {
                 for shares in shares.iter_mut() {
                     shares.transfer(None, Some(successor.id));
@@ -305,7 +306,8 @@ impl Handovers {
     ) -> Option<NodeId> {
         match self.of(row) {
             Some(handover) => Some(handover.successor.id),
-            None => (!leases.dirty.contains(&row.group()) || !leases.is_ending(row, roster))
+            None if leases.ending.contains(&row.group()) => None,
+            None => (!leases.dirty.contains(&row.group()) || !leases.must_end(row, roster))
                 .then(|| leases.holder(row)),
         }
     }
@@ -328,12 +330,13 @@ impl Handovers {
         let moving = self
             .by_group
             .keys()
+            .copied()
             .filter(|group| !leases.dirty.contains(group));
         for row in leases
             .dirty
             .iter()
             .chain(moving)
-            .filter_map(|group| batch.get(*group))
+            .filter_map(|group| batch.get(group))
         {
             shares.transfer(
                 Some(leases.holder(row)),
@@ -344,14 +347,14 @@ impl Handovers {
     }
 
     /// Counts the leases of one table.
-    pub(crate) fn count_table(
+    pub(crate) fn count_table<'a>(
         &self,
-        table: ObjectId,
+        rows: impl Iterator<Item = &'a Row>,
         leases: &LeaseTable,
         roster: &Roster,
     ) -> Shares {
         let mut shares = Shares::default();
-        for row in leases.rows_of(table) {
+        for row in rows {
             shares.transfer(None, self.counted_for(row, leases, roster));
         }
         shares
@@ -373,7 +376,9 @@ impl Handovers {
         {
             shares.table = Some(TableShares {
                 table,
-                shares: self.count_table(table, leases, roster).into(),
+                shares: self
+                    .count_table(leases.rows_of(table), leases, roster)
+                    .into(),
             });
         }
     }

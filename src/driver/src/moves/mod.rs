@@ -75,7 +75,8 @@ impl Moves {
         if rules.hands_over_leases {
             self.handovers
                 .choose_successors(leases, roster, step.has_even_shares, rules);
-            let is_busy = leases.ending.len() > MAX_CHOICES_PER_STEP;
+            let is_busy =
+                leases.ending.len() > MAX_CHOICES_PER_STEP || roster.has_outdated_replicas;
             if !would_be_slow
                 && !is_busy
                 && !self.handovers.has_moves()
@@ -135,8 +136,10 @@ impl Moves {
         roster: &Roster,
         step: &Step<'_>,
     ) -> Vec<Move> {
+        // The shares are not known until the misplaced leases have their successors. A drain does not wait for that.
         let trusted = roster.topology.iter().filter(|&(name, id)| {
             step.has_even_shares
+                && leases.misplaced.is_empty()
                 && step.now >= self.balances_from
                 && !roster.draining.contains(name)
                 && roster.health.is_trusted(name, id, step.now, &step.timings)

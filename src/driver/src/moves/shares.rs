@@ -272,7 +272,9 @@ impl ShareBalancer {
 
 impl WaveInput<'_> {
     fn is_movable(&self, row: &Row) -> bool {
-        !self.leases.dirty.contains(&row.group()) && self.handovers.of(row).is_none()
+        !self.leases.dirty.contains(&row.group())
+            && !self.leases.misplaced.contains(&row.group())
+            && self.handovers.of(row).is_none()
     }
 
     /// The trusted candidates of a group.
@@ -494,12 +496,10 @@ impl<'a> Wave<'a> {
     fn count(&self, rows: &[Row]) -> PlannedShares {
         let input = self.input;
         let leases = self.input.leases;
-        let shares = rows.first().map(|row| {
-            input
-                .handovers
-                .count_table(table_of(row), leases, input.roster)
-        });
-        let mut shares = PlannedShares::new(shares.unwrap_or_default());
+        let shares = input
+            .handovers
+            .count_table(rows.iter(), leases, input.roster);
+        let mut shares = PlannedShares::new(shares);
         for row in rows {
             if let Some((_, to)) = self.moves.get(&row.group()) {
                 shares.record_move(leases.holder(row), to.id);

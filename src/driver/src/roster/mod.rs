@@ -23,6 +23,8 @@ pub(crate) struct Roster {
     pub topology: Topology,
     /// The replicas of all groups.
     pub assignments: Arc<Assignments>,
+    /// Whether some groups have not got their [new replicas](crate::replica_scan) yet.
+    pub has_outdated_replicas: bool,
     /// Wrong clocks, recent absences and reachability of the nodes.
     pub health: NodeHealth,
     /// Nodes that get only the leases that no other node can take.
@@ -99,10 +101,12 @@ impl Roster {
             .outages
             .evidence
             .record_wrong_clock(id, step.time_ms());
-        if self.health.record_wrong_clock(id, ahead_ms, step.now) {
+        let is_new = self.health.record_wrong_clock(id, ahead_ms, step.now);
+        if is_new {
             step.emit(DriverEvent::WrongClock { node, ahead_ms });
         }
-        self.update_eligible(step)
+        // A stalled holder keeps its leases if no other candidate can serve.
+        self.update_eligible(step) || (is_new && self.health.has_stalled_nodes())
     }
 
     /// Forgets the clocks that have not been wrong for some time.

@@ -2,9 +2,9 @@
 
 use leasehold_driver::messages::Input;
 use leasehold_format::model::lease::{AppliedLeases, Lease, NodeReport, StopProlongation};
-use leasehold_format::model::topology::Topology;
+use leasehold_format::model::topology::{Assignment, Topology};
 
-use crate::harness::{Harness, START, at, group, node};
+use crate::harness::{Harness, START, at, default_config, group, node};
 
 /// Lets time pass while all nodes report.
 fn advance(harness: &mut Harness, milliseconds: u64) {
@@ -148,4 +148,51 @@ fn a_draining_node_keeps_its_lease_until_a_successor_is_ready_and_if_there_is_no
     assert!(!harness.lease(0).prolongable && !harness.driver.holds_no_lease(&holder));
     advance(&mut harness, 6_000);
     assert!(harness.driver.holds_no_lease(&holder));
+}
+
+/// 30 leases and waves of 4. The 10 leases of node 1 have just become misplaced.
+fn with_misplaced_leases() -> Harness {
+    let mut config = default_config();
+    config.limits.wave_moves = 4;
+    let mut harness = Harness::with_leases_and_config(30, config);
+    let others = Assignment::stable([node(2).name, node(3).name]);
+    let changes = (0..30).map(|partition| (group(partition), Some(others.clone())));
+    harness.input(Input::Assignments(changes.collect()));
+    harness
+}
+
+fn prepared_count(harness: &Harness) -> usize {
+    harness
+        .prepares
+        .iter()
+        .map(|(_, prepare)| prepare.leases.len())
+        .sum()
+}
+
+#[test]
+fn misplaced_leases_are_prolonged_and_not_prepared_until_their_wave() {
+    let mut harness = with_misplaced_leases();
+    let mut waves = Vec::new();
+    for _ in 0..40 {
+        advance(&mut harness, 500);
+        if !harness.prepares.is_empty() {
+            waves.push(prepared_count(&harness));
+        }
+        harness.get_ready();
+        let leases = harness.leases();
+        let unrenewed = leases
+            .iter()
+            .filter(|lease| lease.expiration < at(harness.time + 2_500));
+        assert!(unrenewed.count() <= 4);
+    }
+    assert_eq!(waves, [4, 4, 2]);
+    assert!(harness.driver.holds_no_lease(&node(1).name));
+}
+
+#[test]
+fn misplaced_leases_of_a_node_that_goes_down_do_not_wait_for_their_wave() {
+    let mut harness = with_misplaced_leases();
+    harness.input(Input::Topology(Box::new(Topology::new([node(2), node(3)]))));
+    advance(&mut harness, 500);
+    assert_eq!(prepared_count(&harness), 10);
 }

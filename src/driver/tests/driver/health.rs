@@ -288,3 +288,19 @@ fn unreachable_node_does_not_delay_other_leases() {
     harness.answer(&offer, holder, GrantDecision::Accepted);
     assert!(harness.lease(1).accepted && !harness.lease(0).accepted);
 }
+
+#[test]
+fn holder_whose_service_is_down_keeps_its_lease_when_all_other_clocks_become_slow() {
+    let mut harness = Harness::with_leases(1);
+    let before = harness.lease(0);
+    harness.input(Input::ServiceDown(before.holder_id, true));
+    for _ in 0..6 {
+        for number in 1..=3 {
+            let is_holder = node(number).id == before.holder_id;
+            report_clock(&mut harness, number, if is_holder { 0 } else { -2_000 });
+        }
+        harness.advance(500);
+    }
+    let after = harness.lease(0);
+    assert!(after.start == before.start && after.expiration > before.expiration);
+}

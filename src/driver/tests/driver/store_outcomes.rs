@@ -121,6 +121,25 @@ fn lost_write_is_repeated_at_once_and_then_at_each_tick() {
 }
 
 #[test]
+fn stop_request_is_kept_if_its_write_is_refused() {
+    let mut harness = Harness::with_leases(1);
+    let lease = harness.lease(0);
+    harness.held_requests = Some(Vec::new());
+    harness.input(Input::StopProlongation(StopProlongation {
+        start: Some(lease.start),
+        group: group(0),
+        holder: lease.holder_id,
+        candidate: None,
+    }));
+    harness.advance(500);
+    let (id, _) = take_held_write(&mut harness);
+    harness.input(Input::Reply(id, StoreReply::Unavailable("full".to_owned())));
+    harness.held_requests = None;
+    harness.advance(500);
+    assert!(!harness.lease(0).prolongable);
+}
+
+#[test]
 fn stop_request_is_rejected_if_its_write_conflicts() {
     let mut harness = Harness::with_leases(1);
     let lease = harness.lease(0);

@@ -6,11 +6,14 @@ pub mod diff;
 pub mod digest;
 #[doc(hidden)]
 pub mod group_map;
+#[doc(hidden)]
+pub mod group_set;
 pub mod hlc;
 #[doc(hidden)]
 pub mod identity;
 pub mod ids;
 pub mod lease;
+mod pages;
 #[doc(hidden)]
 pub mod random;
 pub mod row;

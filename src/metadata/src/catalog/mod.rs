@@ -183,7 +183,14 @@ impl Catalog {
 
     /// Whether a node has a replica of a group, or is getting one.
     pub fn has_replica_on(&self, group: GroupId, name: &NodeName) -> bool {
-        self.assignment(group).has_replica_on(name)
+        match self.record.pinned.get(&group) {
+            Some(assignment) => assignment.has_replica_on(name),
+            None => self
+                .placement
+                .replicas(group)
+                .iter()
+                .any(|replica| replica.name == *name),
+        }
     }
 
     /// A table or zone as reports name it: `table 7`, or `zone Default` if its name is known.
@@ -206,34 +213,18 @@ impl Catalog {
     }
 
     /// Whether the groups that both have also have the same replicas.
-    pub(crate) fn has_placement_of(&self, other: &Self) -> bool {
+    pub fn has_placement_of(&self, other: &Self) -> bool {
         self.placement == other.placement && self.record.pinned == other.record.pinned
     }
 
-    fn has_same_replicas(&self, other: &Self, group: GroupId) -> bool {
-        if self.record.pinned.contains_key(&group) || other.record.pinned.contains_key(&group) {
-            self.assignment(group) == other.assignment(group)
-        } else {
-            self.placement.replicas(group) == other.placement.replicas(group)
-        }
-    }
-
-    /// The groups that are new or have other replicas, and with `None` those that were dropped. Ascending.
-    pub fn changes_since(&self, old: &Self) -> Vec<(GroupId, Option<Assignment>)> {
-        let groups = self
-            .tables()
-            .groups_not_in(self.has_placement_of(old).then(|| old.tables()));
-        let mut changes: Vec<_> = groups
-            .filter(|group| !old.contains(*group) || !self.has_same_replicas(old, *group))
+    /// The groups that are new, with their replicas, and with `None` the groups that were dropped.
+    pub fn table_changes_since(&self, old: &Self) -> Vec<(GroupId, Option<Assignment>)> {
+        let added = self.tables().groups_not_in(Some(old.tables()));
+        let dropped = old.tables().groups_not_in(Some(self.tables()));
+        added
             .map(|group| (group, Some(self.assignment(group))))
-            .collect();
-        changes.extend(
-            old.tables()
-                .groups_not_in(Some(self.tables()))
-                .map(|group| (group, None)),
-        );
-        changes.sort_by_key(|(group, _)| *group);
-        changes
+            .chain(dropped.map(|group| (group, None)))
+            .collect()
     }
 
     /// The record with other members.
@@ -336,17 +327,15 @@ impl Catalog {
         }
         let can_take =
             |node: &NodeName| is_up(node) && after.members().of(node) == MemberState::Member;
-        let groups = after
-            .changes_since(self)
-            .into_iter()
-            .map(|(group, _)| group);
-        let groups: Vec<_> = groups
+        let groups: Vec<_> = after
+            .groups()
             .filter(|group| {
-                !after
-                    .assignment(*group)
+                let assignment = after.assignment(*group);
+                !assignment
                     .stable
                     .iter()
                     .any(|replica| can_take(&replica.name))
+                    && assignment != self.assignment(*group)
             })
             .collect();
         let partitions = match groups.len() {
@@ -419,6 +408,12 @@ mod tests {
         catalog.with_record(catalog.with_members(members))
     }
 
+    fn groups_with_other_replicas(old: &Catalog, new: &Catalog) -> Vec<GroupId> {
+        old.groups()
+            .filter(|group| old.assignment(*group) != new.assignment(*group))
+            .collect()
+    }
+
     #[test]
     fn only_the_replicas_of_an_added_or_removed_node_move() {
         let hashed = catalog_with(6, 3, 25);
@@ -440,14 +435,14 @@ mod tests {
             ] {
                 let new = with_state(&old, name, state);
                 let name = name.into();
-                let changes = new.changes_since(&old);
+                let changes = groups_with_other_replicas(&old, &new);
                 assert!((350..600).contains(&changes.len()), "{}", changes.len());
-                for (group, assignment) in changes {
+                for group in changes {
                     assert_ne!(
                         old.has_replica_on(group, &name),
                         new.has_replica_on(group, &name)
                     );
-                    let stable = assignment.unwrap().stable;
+                    let stable = new.assignment(group).stable;
                     assert_eq!(
                         (
                             stable.len(),
@@ -489,7 +484,7 @@ mod tests {
                     assert_eq!(counts, expected);
                 }
             }
-            for (group, _) in without.changes_since(&spread) {
+            for group in groups_with_other_replicas(&spread, &without) {
                 assert!(spread.has_replica_on(group, &"node1".into()));
             }
         }

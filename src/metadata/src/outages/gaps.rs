@@ -9,7 +9,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use leasehold_format::model::group_map::{GroupMap, GroupSet};
+use leasehold_format::model::group_map::GroupMap;
+use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::ids::GroupId;
 
 /// A gap is remembered for at least this long after its end, milliseconds.
@@ -131,7 +132,6 @@ impl Gaps {
     pub(super) fn resume(&mut self, groups: Arc<GroupSet>, from: u64) -> SpanId {
         let lost: Vec<_> = groups
             .iter()
-            .copied()
             .filter(|group| self.is_served(*group))
             .collect();
         let id = self.add_span(Span {
@@ -146,7 +146,7 @@ impl Gaps {
     /// Moves some waiting groups of a span to a new span, and returns the new one. Does nothing if either would be empty.
     pub(super) fn split(&mut self, id: SpanId, groups: &[GroupId]) -> Option<SpanId> {
         let old = self.open.get_mut(&id)?;
-        let start_of = |group: &GroupId| match self.last.get(group) {
+        let start_of = |group| match self.last.get(&group) {
             Some(gap) if gap.span == id => gap.from,
             _ => old.from,
         };
@@ -179,7 +179,7 @@ impl Gaps {
         };
         debug_assert!(span.waiting.is_empty());
         for group in span.groups.iter() {
-            if let Some(gap) = self.last.get_mut(group).filter(|gap| gap.span == id) {
+            if let Some(gap) = self.last.get_mut(&group).filter(|gap| gap.span == id) {
                 gap.to = gap.to.max(span.served_at);
             }
         }
@@ -402,7 +402,7 @@ mod tests {
                     prop_assert!(from <= to);
                 }
                 let spans = gaps.open.values();
-                let mut waiting: Vec<_> = spans.flat_map(|span| span.waiting.iter().copied()).collect();
+                let mut waiting: Vec<_> = spans.flat_map(|span| span.waiting.iter()).collect();
                 waiting.sort();
                 prop_assert_eq!(waiting, groups(lost));
             }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::ids::NodeName;
 use serde::{Deserialize, Serialize};
 

@@ -119,7 +119,7 @@ impl OpenOutage {
         {
             return Vec::new();
         }
-        let waiting = span.waiting.iter().copied();
+        let waiting = span.waiting.iter();
         waiting
             .filter(|group| (groups.state)(*group) == GroupState::WithoutReplica)
             .collect()
@@ -152,7 +152,7 @@ impl OpenOutage {
         let horizon = now + evidence.early_stop_ms();
         let outage = &self.record.outage;
         let is_node_lost = outage.cause == OutageCause::NodeLost && !self.holders.is_empty();
-        for &group in span.waiting.iter() {
+        for group in span.waiting.iter() {
             if let Some(row) = leases.batch().get(group) {
                 let (id, name) = leases.batch().dictionary().node(row.holder());
                 if !row.is_accepted() {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{Reader, invalid, put};
-use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::MAX_PHYSICAL;
 use leasehold_format::model::ids::{GroupId, GroupSelection, NodeName};
 use leasehold_metastorage::store::{
@@ -55,7 +55,7 @@ fn key(prefix: &[u8], number: u64) -> Bytes {
 }
 
 fn encode(record: &OutageRecord) -> Bytes {
-    let groups: Vec<_> = record.groups.iter().copied().collect();
+    let groups: Vec<_> = record.groups.iter().collect();
     let (mut bitmaps, mut previous) = (Vec::new(), 0u64);
     for groups in groups.chunk_by(|a, b| a.packed() >> 8 == b.packed() >> 8) {
         let [.., last] = groups else { continue };

@@ -14,6 +14,7 @@ use std::mem;
 use leasehold_driver::messages::DriverEvent;
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::group_map::GroupMap;
+use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_metadata::catalog::members::MemberState;
@@ -65,6 +66,8 @@ pub(crate) struct AvailabilityCheck {
     history: FaultHistory,
     /// The groups whose holder has lost its replica, and when their lease ends at the latest. The replica may return too late.
     unassigned: GroupMap<Micros>,
+    /// The start of each lease whose holder had no replica at the last search. Such a lease can be renewed until its wave begins.
+    misplaced: GroupMap<HybridTimestamp>,
     /// While a partial fault lasts, the outages of a group at successive renewals count as one.
     repeated: GroupMap<RepeatedOutage>,
     pending: PendingWork,
@@ -661,6 +664,9 @@ impl AvailabilityCheck {
             if have_links_changed || must_reconnect {
                 self.history.reconnected_at = now + self.budgets.reconnect;
             }
+            if must_reconnect {
+                self.disturb_reports(now + self.budgets.reconnect);
+            }
             if have_links_changed && new.is_paused {
                 self.history.paused_while_cut_off.insert(index);
             }
@@ -836,17 +842,21 @@ impl AvailabilityCheck {
         self.check_outages(cluster, GroupOutage::lasting(cluster))
     }
 
-    /// Records the groups whose server has no replica of them any more.
+    /// Records the groups whose server has no replica of them any more, or has had none until now.
     fn find_unassigned(&mut self, cluster: &Cluster) {
         let now = cluster.now();
+        let were_misplaced = mem::take(&mut self.misplaced);
         for node in cluster.nodes() {
             let Some((replica, time)) = node.replica(now) else {
                 continue;
             };
             for row in replica.served_rows(time) {
-                if !cluster.catalog().contains(row.group())
-                    || !replicas_of(cluster, row.group()).contains(&node.index)
-                {
+                let is_misplaced = !cluster.catalog().contains(row.group())
+                    || !replicas_of(cluster, row.group()).contains(&node.index);
+                if is_misplaced {
+                    self.misplaced.insert(row.group(), row.start());
+                }
+                if is_misplaced || were_misplaced.get(&row.group()) == Some(&row.start()) {
                     self.unassigned
                         .insert(row.group(), now + self.budgets.last_expiry);
                 }

@@ -7,7 +7,7 @@ use leasehold_driver::messages::DriverEvent;
 use leasehold_format::codec::record::decode_record;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::group_map::GroupSet;
+use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::time::Micros;
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::records::request::BatchWrite;

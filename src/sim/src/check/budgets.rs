@@ -146,7 +146,8 @@ impl Budgets {
 
         // The worst restart: a request is repeated, and two drivers take over. The second one waits for lost leases, and
         // then repeats the offers of that time.
-        let restart = lease / 2 + 2 * (takeover + request) + lease + 2 * skew + round + grant;
+        let lost_leases = lease + 2 * skew;
+        let restart = lease / 2 + 2 * (takeover + request) + lost_leases + round + grant;
         let recovery = restart.max(crash) + membership;
         let timeouts =
             (lease + lease.max(timings.scaled(UNREACHABLE))).max(IDLE_HEARTBEATS * heartbeat);
@@ -188,7 +189,7 @@ impl Budgets {
                 + ROUNDING,
             last_expiry: lease + detection.max(takeover) + write,
             crash,
-            lost_leases: lease + 2 * skew,
+            lost_leases,
             recovery,
             detection: detection
                 + 2 * heartbeat

@@ -12,7 +12,8 @@ use std::mem;
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::{LeaseChanges, LeaseUpdate};
-use leasehold_format::model::group_map::{GroupMap, GroupSet};
+use leasehold_format::model::group_map::GroupMap;
+use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
@@ -224,7 +225,7 @@ impl ClientCheck {
             CheckedGroups::Changes(changes) => {
                 changes.iter().filter_map(|change| change.group()).collect()
             }
-            CheckedGroups::All => self.groups.iter().copied().collect(),
+            CheckedGroups::All => self.groups.iter().collect(),
         };
         if self.is_sample {
             self.check_list(cluster, &groups)?;
@@ -306,7 +307,7 @@ impl ClientCheck {
                 .groups
                 .iter_from(last)
                 .filter(move |group| *group != last),
-            None => &mut self.groups.iter().copied(),
+            None => &mut self.groups.iter(),
         };
         let sample: Vec<_> = groups.take(GROUPS_PER_SAMPLE).collect();
         self.last_sampled = sample.last().copied();

@@ -399,7 +399,7 @@ impl OutageLogCheck {
         let distance = self.max_shift(recorded, availability);
         let mut actual: Option<Period> = None;
         let mut has_all_groups = true;
-        for &group in record.groups.iter() {
+        for group in record.groups.iter() {
             if !self.follows(group) || !cluster.catalog().contains(group) {
                 has_all_groups = false;
                 continue;

@@ -44,6 +44,8 @@ pub enum Event {
     },
     /// Periodic tick of a driver.
     Tick { index: usize, generation: u64 },
+    /// A driver continues a long task.
+    NextSlice { index: usize, generation: u64 },
     /// A driver's request arrives at the store.
     Request(StoreCall),
     /// The store sends the reply to a request.
@@ -141,9 +143,10 @@ impl Event {
     #[inline]
     pub(crate) fn process(&self) -> Option<Process> {
         match self {
-            Self::Driver { index, .. } | Self::Tick { index, .. } | Self::Command { index, .. } => {
-                Some(Process::Driver(*index))
-            }
+            Self::Driver { index, .. }
+            | Self::Tick { index, .. }
+            | Self::NextSlice { index, .. }
+            | Self::Command { index, .. } => Some(Process::Driver(*index)),
             Self::Node { index, .. }
             | Self::RequestsEnd { index, .. }
             | Self::Watch { index, .. }
@@ -182,6 +185,9 @@ impl Event {
                 digest_driver_input(input, hash);
             }
             Self::Tick { index, generation } => hash.add_words(&[2, *index as u64, *generation]),
+            Self::NextSlice { index, generation } => {
+                hash.add_words(&[31, *index as u64, *generation]);
+            }
             Self::Request(call) => {
                 hash.add_words(&[3, call.driver as u64, call.generation, call.id]);
                 if let StoreRequest::Write(write) = &call.request {

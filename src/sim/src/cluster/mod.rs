@@ -422,6 +422,7 @@ impl Cluster {
             Event::Driver { index, input, .. } => {
                 self.step_driver(index, DriverInput::Placement(input));
             }
+            Event::NextSlice { index, .. } => self.step_driver(index, DriverInput::NextSlice),
             Event::Tick { index, .. } if self.ctx.now < self.drivers[index].next_tick_at => {}
             Event::Tick { index, .. } => {
                 self.drivers[index].schedule_tick(&mut self.ctx);
@@ -562,6 +563,7 @@ impl Cluster {
                 index, generation, ..
             }
             | Event::Tick { index, generation }
+            | Event::NextSlice { index, generation }
             | Event::Command {
                 index, generation, ..
             } => {

@@ -49,6 +49,7 @@ impl Cluster {
                     }
                 }
                 DriverOutput::Answer(id, answer) => self.on_answer(id, answer),
+                DriverOutput::SliceDue => self.drivers[index].schedule_slice(&mut self.ctx),
                 DriverOutput::TickDue => self.drivers[index].schedule_tick_after(&mut self.ctx, 0),
                 DriverOutput::Disconnected(node, reason) => {
                     self.ctx.emit(ClusterEvent::Disconnected(node, reason));

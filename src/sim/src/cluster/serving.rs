@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use leasehold_format::model::batch::{HolderExpirations, LeaseBatch};
 use leasehold_format::model::diff::{HeldLease, HolderChanges, LeaseChanges, diff};
-use leasehold_format::model::group_map::{GroupMap, GroupSet};
+use leasehold_format::model::group_map::GroupMap;
+use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::row::Row;

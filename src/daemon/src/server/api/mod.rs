@@ -77,7 +77,7 @@ impl From<OutageRecord> for OutageDetails {
     fn from(record: OutageRecord) -> Self {
         let mut tables = BTreeMap::<ObjectId, u64>::new();
         for group in record.groups.iter() {
-            *tables.entry((*group).into()).or_default() += 1;
+            *tables.entry(group.into()).or_default() += 1;
         }
         let tables = tables.into_iter();
         Self {

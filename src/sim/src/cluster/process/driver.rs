@@ -164,6 +164,15 @@ impl SimulatedDriver {
         ctx.schedule(self.next_tick_at, tick);
     }
 
+    /// Queues the next slice of a long task. Computing takes no simulated time, so only events that are already due come first.
+    pub(crate) fn schedule_slice(&self, ctx: &mut Context) {
+        let slice = Event::NextSlice {
+            index: self.index,
+            generation: self.generation,
+        };
+        ctx.schedule(ctx.now, slice);
+    }
+
     /// Stops the driver. It loses all state, and events that it has not handled.
     pub(crate) fn stop(&mut self, ctx: &mut Context) {
         ctx.emit(ClusterEvent::DriverDown(self.index));

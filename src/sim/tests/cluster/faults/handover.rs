@@ -292,6 +292,24 @@ fn leases_move_to_a_new_node_in_waves() {
     run.assert_served_within(0.1);
 }
 
+/// Each partition of the node needs its new replica before its lease expires, and there are 60 slices of replicas.
+#[test]
+fn slices_of_replicas_do_not_delay_the_stop_of_a_node() {
+    let stop = "at = '30s', do = 'stop-node', node = 'node1', down = '2m'";
+    simulate(3, "replicas = 1\nwave-moves = 5", &[stop]).assert_served_within(0.1);
+}
+
+#[test]
+fn a_drain_ends_although_replicas_keep_changing() {
+    let operations = [
+        "at = '30s', every = '4s', do = 'remove-node', node = 'node2'",
+        "at = '30200ms', every = '4s', do = 'resume-node', node = 'node2'",
+        "at = '31s', do = 'drain-node', node = 'node1'",
+    ];
+    let run = simulate(5, "wave-moves = 5", &operations);
+    assert_eq!(run.lease_count("node1", 120.0), 0);
+}
+
 #[test]
 fn no_lease_moves_while_the_driver_keeps_restarting() {
     for command in [
