@@ -368,10 +368,12 @@ impl OutageDetector {
         self.lost(&groups, from, Symptom::Inherited { has_offers }, now);
     }
 
-    /// Records that the store has no batch at all, not even an empty one. If a node has reported a batch, the store has lost it.
+    /// Records that the store has no batch at all, not even an empty one. If a node has reported leases, the store has lost them.
     /// Call it after [`load`](Self::load).
     pub fn record_missing_batch(&mut self) {
-        self.lost_until = self.evidence.reported_expiration();
+        if self.evidence.has_reported_leases() {
+            self.lost_until = self.evidence.reported_expiration();
+        }
     }
 
     /// Records that the cluster had an earlier generation. If the store has none of its leases, all groups are in an outage, also

@@ -55,6 +55,8 @@ pub(super) struct NodeEvidence {
     usual_report_age: u64,
     /// The newest batch that the node has reported.
     pub applied: Option<AppliedBatch>,
+    /// Whether it has reported a batch with leases, or leases that its batch lacks.
+    knows_leases: bool,
     /// Whether it has announced its end.
     pub is_leaving: bool,
     /// The last period in which the node's service was down.
@@ -170,6 +172,12 @@ impl Evidence {
         applied.filter(move |batch| batch.expiration < batch.time + max_ms)
     }
 
+    /// Whether the reports show that the cluster has had leases. A batch alone does not show that, because a driver sends the
+    /// nodes an empty one before it has stored any.
+    pub(super) fn has_reported_leases(&self) -> bool {
+        self.nodes.values().any(|node| node.knows_leases)
+    }
+
     /// The latest expiration that any node has reported.
     pub(super) fn reported_expiration(&self) -> Option<u64> {
         // A batch without any lease has no expiration, and has ended the leases of its nodes.
@@ -222,6 +230,8 @@ impl Evidence {
     pub fn record_applied(&mut self, node: NodeId, leases: &AppliedLeases, now: u64) {
         let node = self.node_mut(node);
         node.heard_at = Some(now);
+        node.knows_leases |= leases.held_until.is_some()
+            || leases.expiration.is_some_and(|until| until.physical() > 0);
         let applied = leases.batch_time.zip(leases.expiration);
         node.applied = applied.map(|(time, until)| AppliedBatch {
             time: time.physical(),

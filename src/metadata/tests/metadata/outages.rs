@@ -190,3 +190,29 @@ fn missing_batch_shows_lost_writes_and_an_empty_one_does_not() {
         assert_eq!(driver.outages(), expected.as_slice());
     }
 }
+
+#[test]
+fn a_store_without_a_batch_has_lost_writes_only_if_a_node_knows_leases() {
+    for (expiration, held_until, expected) in [
+        (at(0), None, OutageCause::NoDriver),
+        (at(0), Some(at(10_000)), StoreLostWrites),
+        (at(15_000), None, StoreLostWrites),
+    ] {
+        let mut driver = Driver::new();
+        let leases = AppliedLeases {
+            batch_time: Some(at(10_000)),
+            expiration: Some(expiration),
+            held_until,
+        };
+        let detector = &mut driver.detector;
+        detector
+            .evidence
+            .record_applied(node(1).id, &leases, 20_000);
+        detector.load(&LeaseBatch::default(), None, 20_000);
+        detector.record_missing_batch();
+        detector.record_inherited_outage(&driver.assignments, 20_000);
+        driver.tick(20_500);
+        let causes: Vec<_> = driver.outages().iter().map(|(cause, ..)| *cause).collect();
+        assert_eq!(causes, [expected]);
+    }
+}
