@@ -331,6 +331,7 @@ fn crates_do_not_depend_on_what_they_must_not_use() {
     for (name, forbidden) in [
         // `cc` runs a C compiler.
         ("format", &["cc", "tokio", "sled", "clap"][..]),
+        ("format", &["leasehold-injected-bugs"]),
         ("node", &["leasehold-driver", "tokio", "sled", "clap"]),
         ("driver", &["leasehold-node", "tokio", "sled", "clap"]),
         ("metadata", &["leasehold-driver", "tokio", "sled", "clap"]),

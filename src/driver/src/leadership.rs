@@ -2,7 +2,7 @@
 
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::{NodeReport, StopProlongation};
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::outages::{GroupState, Groups, OutageDetector};
 use leasehold_metadata::records::request::{
@@ -284,7 +284,9 @@ impl Leadership {
         if !step.has_other_drivers() {
             return None;
         }
-        if self.is_store_slow && !bug_enabled(Bug::SlowDriverKept) {
+        let is_store_slow = self.is_store_slow;
+        inject!(SlowDriverKept, let is_store_slow = false);
+        if is_store_slow {
             return Some(0);
         }
         let reached = roster
@@ -317,7 +319,7 @@ impl Leadership {
         if self.leases.steady_count() > 0 && self.leases.batch().common_expiration() <= time {
             self.leases.mark_all_dirty();
         }
-        if bug_enabled(Bug::DownAsDone) {
+        inject!(DownAsDone, {
             let batch = self.leases.batch().clone();
             for (node, _) in batch
                 .lease_counts()
@@ -327,10 +329,10 @@ impl Leadership {
                     .ledger
                     .record_done(node.id, time.plus_millis(step.timings.max_skew_ms + 1));
             }
-        }
+        });
         // Only a stored batch ends the state in which the driver sends no heartbeats.
-        let is_retry = self.writer.is_stuck(step.now, &step.timings)
-            && !bug_enabled(Bug::FailedWriteNotRepeated);
+        let is_retry = self.writer.is_stuck(step.now, &step.timings);
+        inject!(FailedWriteNotRepeated, let is_retry = false);
         let are_waits_due = !step.trusts_store() && step.in_force.is_write_due();
         let must_write = is_retry || are_waits_due || self.writer.is_loss_suspected;
         let are_grants_due = std::mem::take(&mut self.are_grants_due);

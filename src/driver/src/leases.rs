@@ -13,7 +13,7 @@ use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName, ObjectId};
 use leasehold_format::model::row::Row;
 use leasehold_format::model::topology::Assignment;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::records::request::BatchWrite;
 
 use crate::ledger::Ledger;
@@ -247,13 +247,16 @@ impl LeaseTable {
 
     fn holder_state(&self, holder: u32, roster: &Roster) -> HolderState {
         let (id, name) = self.batch().dictionary().node(holder);
-        match roster.topology.id_of(name) {
-            None => HolderState::Gone,
-            Some(current) if current != id && !bug_enabled(Bug::ProlongForRestartedNode) => {
-                HolderState::Gone
-            }
-            Some(_) if roster.health.is_stalled(id) => HolderState::Stalled,
-            Some(_) => HolderState::Up,
+        let Some(current) = roster.topology.id_of(name) else {
+            return HolderState::Gone;
+        };
+        inject!(ProlongForRestartedNode, let current = id);
+        if current != id {
+            HolderState::Gone
+        } else if roster.health.is_stalled(id) {
+            HolderState::Stalled
+        } else {
+            HolderState::Up
         }
     }
 }

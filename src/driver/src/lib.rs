@@ -26,6 +26,7 @@
 pub mod clock;
 mod driver;
 pub mod election;
+mod injected;
 mod leadership;
 mod leases;
 mod ledger;

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use leasehold_exchange::endpoint::Endpoint;
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::topology::Topology;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::members::MemberState::{
     Forgotten, Joining, Removed, Removing, Replaced,
@@ -71,9 +71,7 @@ struct Downtime {
 
 impl Downtime {
     fn total(self) -> u64 {
-        if bug_enabled(Bug::DowntimeNotContinued) {
-            return self.counted;
-        }
+        inject!(DowntimeNotContinued, return self.counted);
         self.inherited.saturating_add(self.counted)
     }
 
@@ -237,16 +235,14 @@ impl MemberChanges {
     ) -> Option<ClusterRecord> {
         let old = catalog.members();
         let is_active = placement.role().is_active();
+        let may_rejoin = is_active;
+        inject!(ReplacedNodeNotRestored, let may_rejoin = false);
         let mut members = Cow::Borrowed(old);
         for (name, id) in topology.iter() {
             match old.get(name) {
                 None | Some(Joining) => members.to_mut().join(name),
                 Some(Replaced) if placement.is_service_down(id) => {}
-                Some(Replaced | Forgotten)
-                    if is_active && !bug_enabled(Bug::ReplacedNodeNotRestored) =>
-                {
-                    members.to_mut().join(name);
-                }
+                Some(Replaced | Forgotten) if may_rejoin => members.to_mut().join(name),
                 _ => {}
             }
             if let Some(peer) = endpoint.last_peer(name)
@@ -327,13 +323,11 @@ impl MemberChanges {
             .filter(|limit| {
                 self.can_replace_since
                     .is_some_and(|since| now >= since + RECONNECT_MS.min(*limit))
-                    && !bug_enabled(Bug::DeadNodeKept)
             });
+        inject!(DeadNodeKept, let limit = None);
         self.downtimes.iter().filter_map(move |(name, downtime)| {
-            let mut down_ms = downtime.total().saturating_add(downtime.isolated);
-            if bug_enabled(Bug::ReplacedTooEarly) {
-                down_ms *= 2;
-            }
+            let down_ms = downtime.total().saturating_add(downtime.isolated);
+            inject!(ReplacedTooEarly, let down_ms = 2 * down_ms);
             (downtime.is_down && down_ms >= limit?).then_some(name)
         })
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use leasehold_exchange::message::HeartbeatStatus;
 use leasehold_format::model::ids::{Incarnation, NodeId, NodeName};
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 
 /// The latest incarnation of a node that has connected.
 #[derive(Clone, Copy, Debug)]
@@ -33,9 +33,12 @@ impl Member {
     ///
     /// The reported expiration can be that of offers, which is minutes ahead. So a batch counts for at most `lease_interval_ms`.
     pub fn served_count(&self, time_ms: u64, lease_interval_ms: u64) -> u64 {
-        if self.is_leaving && bug_enabled(Bug::LeavingNodeNotCounted) {
-            return 0;
-        }
+        inject!(
+            LeavingNodeNotCounted,
+            if self.is_leaving {
+                return 0;
+            }
+        );
         let is_valid = |status: &HeartbeatStatus| {
             let leases = &status.leases;
             leases

@@ -5,13 +5,12 @@
 
 use std::sync::Arc;
 
-use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::{AppliedLeases, LeaseGrantedResponse, NodeReport};
 use leasehold_format::model::topology::{Assignment, Assignments};
-use leasehold_injected_bugs::{Bug, any_bug_enabled, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
@@ -22,6 +21,7 @@ use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metastorage::store::Revision;
 
 use crate::election::{Election, Role};
+use crate::injected;
 use crate::ledger::waits::TimingsInForce;
 use crate::messages::{ClockReadings, DriverEvent, Input, LeaseWait, Output, RequestId};
 use crate::moves::balance::Balancer;
@@ -426,12 +426,10 @@ impl Dispatcher<'_> {
     }
 
     fn on_reply(&mut self, id: RequestId, reply: StoreReply) {
-        let reply = if any_bug_enabled() {
-            self.inject_bugs(id, reply)
-        } else {
-            reply
-        };
         let step = &mut self.step;
+        inject!(UnknownOutcomeAsCommitted, let reply = injected::assume_committed(id, reply, step));
+        inject!(UpdateDropped, let reply = injected::keep_own_batch(id, reply, step));
+        inject!(LateReplyDropped, injected::send_again(id, &reply, step));
         if step.recorder.has_sent(id, step.store) {
             let time = step.time_ms();
             step.recorder
@@ -542,39 +540,6 @@ impl Dispatcher<'_> {
                     .next_write(leadership.epoch(), step.time_ms(), step.store)
         {
             step.send(write);
-        }
-    }
-}
-
-impl Dispatcher<'_> {
-    /// The injected bugs that mishandle a reply of the store. Returns the reply as the driver then sees it.
-    fn inject_bugs(&mut self, id: RequestId, reply: StoreReply) -> StoreReply {
-        match (self.step.store.get(id), reply) {
-            (Some(StoreRequest::Write(write)), StoreReply::Unknown(_))
-                if bug_enabled(Bug::UnknownOutcomeAsCommitted) =>
-            {
-                let encoded = leasehold_metadata::records::encode(write);
-                StoreReply::Written {
-                    revision: 0,
-                    delta_log: encoded
-                        .map(|encoded| Box::new(encoded.delta_log(0)))
-                        .unwrap_or_default(),
-                }
-            }
-            (Some(StoreRequest::Write(write)), StoreReply::Conflict(mut stored))
-                if bug_enabled(Bug::UpdateDropped) && *stored.delta_log.batch() != write.batch =>
-            {
-                let own = write.delta_log.batch().clone();
-                stored.delta_log = DeltaLog::new(stored.delta_log.snapshot_revision(), own);
-                StoreReply::Conflict(stored)
-            }
-            (Some(_), reply @ StoreReply::Unknown(_)) if bug_enabled(Bug::LateReplyDropped) => {
-                if let Some(request) = self.step.store.finish(id) {
-                    self.step.send(request);
-                }
-                reply
-            }
-            (_, reply) => reply,
         }
     }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::topology::Topology;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::command::{
     AdminError, AdminResult, Answer, CommandId, RecordChange,
@@ -273,18 +273,11 @@ impl RecordSync {
             return;
         };
         let history = &self.catalog.record().history;
-        let mut versions = history
+        let version = history
             .iter()
-            .rev()
-            .take(if bug_enabled(Bug::CommandRepeated) {
-                1
-            } else {
-                usize::MAX
-            });
-        match (
-            versions.find(|version| version.command == command.id),
-            &command.change,
-        ) {
+            .rfind(|version| version.command == command.id);
+        inject!(CommandRepeated, let version = history.back().filter(|last| last.command == command.id));
+        match (version, &command.change) {
             (Some(version), RecordChange::CreateTables { tables, .. }) => {
                 let first = version.last_table.saturating_sub_unsigned(tables - 1);
                 self.answer(Ok(AdminResult::Created(first..=version.last_table)));

@@ -12,7 +12,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
 use leasehold_format::model::lease::{GrantDecision, LeaseGranted};
 use leasehold_format::model::row::Row;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::request::WriteCause;
@@ -95,7 +95,8 @@ impl<'a> RenewalPlanner<'a> {
         let has_replaceable = self.draft.has_replaceable_leases();
         for group in self.leases.dirty.iter() {
             // All leases of a failed node are ending for several ticks, and need no decision until they expire.
-            let is_ending = self.leases.ending.contains(&group) && !bug_enabled(Bug::ProlongDenied);
+            let is_ending = self.leases.ending.contains(&group);
+            inject!(ProlongDenied, let is_ending = false);
             if is_ending && !has_replaceable {
                 continue;
             }
@@ -206,9 +207,9 @@ impl<'a> RenewalPlanner<'a> {
         // wait for the store's reply, and leases must not expire until then.
         let is_written =
             self.is_write_forced || plan.cause.confirmation || plan.cause.changed() > 0;
-        let is_early_renewal = is_written && !bug_enabled(Bug::RenewOnlyWhenDue);
+        inject!(RenewOnlyWhenDue, let is_written = false);
         expirations.any(|expiration| {
-            self.is_due(expiration) || (is_early_renewal && expiration < self.renewed_expiration())
+            self.is_due(expiration) || (is_written && expiration < self.renewed_expiration())
         })
     }
 
@@ -426,9 +427,12 @@ impl<'a> RenewalPlanner<'a> {
     /// Denies leases at the request of their holders.
     fn plan_stops(&mut self, plan: &mut RenewalPlan) {
         for (group, stop) in self.moves.stops.iter() {
-            if let Some(row) = self.leases.batch().get(*group)
-                && (stop.start.is_none_or(|start| start == row.start())
-                    || bug_enabled(Bug::StopWithoutStart))
+            let Some(row) = self.leases.batch().get(*group) else {
+                continue;
+            };
+            let is_same_start = stop.start.is_none_or(|start| start == row.start());
+            inject!(StopWithoutStart, let is_same_start = true);
+            if is_same_start
                 && self.leases.holder(row) == stop.holder
                 && !self.is_fulfilled(row, stop.candidate.as_ref())
                 && self.has_room(plan)

@@ -14,7 +14,7 @@
 //! with equal faults do not replace each other.
 
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::request::StoreRequest;
 use leasehold_metastorage::store::Revision;
@@ -129,7 +129,8 @@ impl Takeover {
         };
         let fewer = self
             .impaired_reach(now, &timings)
-            .filter(|nodes| *nodes < own && !bug_enabled(Bug::IsolatedDriverKept));
+            .filter(|nodes| *nodes < own);
+        inject!(IsolatedDriverKept, let fewer = None);
         self.reaches_more_since = fewer.and(self.reaches_more_since.or(Some(now)));
         // The reports must cover the whole time: the active driver may have recovered since the last one.
         let reported_until = self

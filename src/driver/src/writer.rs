@@ -15,7 +15,7 @@ use leasehold_format::codec::{Format, naive_row_size, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::NodeName;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::catalog::timings::{Timings, Waits};
 use leasehold_metadata::records::request::{BatchWrite, RecordKind, StoreContents};
@@ -123,9 +123,9 @@ impl BatchWriter {
     /// Whether no batch could be stored for two lease intervals. Then the driver sends no more
     /// heartbeats, so that another driver takes over, which may reach the store.
     pub(crate) fn is_stuck(&self, now: u64, timings: &Timings) -> bool {
+        inject!(HeartbeatWhenStuck, return false);
         self.unstored_since()
             .is_some_and(|since| now >= since + timings.stuck_after_ms())
-            && !bug_enabled(Bug::HeartbeatWhenStuck)
     }
 
     /// Chooses the encoding of a plan's batch, and returns its write, which is pending from now on. The write also
@@ -187,8 +187,8 @@ impl BatchWriter {
             if let Some(row) = old.get(*group) {
                 let candidate = row
                     .candidate()
-                    .filter(|_| !bug_enabled(Bug::NaiveSizeKeepsCandidate))
                     .map(|candidate| old.dictionary().name(candidate));
+                inject!(NaiveSizeKeepsCandidate, let candidate = None);
                 bytes -= row_size(old.dictionary().node(row.holder()).1, candidate);
             }
             if let Some(new) = change {
@@ -218,10 +218,13 @@ impl BatchWriter {
         self.first_unstored = None;
         self.naive_bytes = write.naive_bytes;
         self.has_stored_waits |= write.waits.is_some();
-        self.changed_since_snapshot = match stored.delta_index() {
-            0 if !bug_enabled(Bug::SnapshotKeepsChanges) => 0,
-            _ => self.changed_since_snapshot + write.changed.len(),
-        };
+        let is_snapshot = stored.delta_index() == 0;
+        inject!(SnapshotKeepsChanges, let is_snapshot = false);
+        if is_snapshot {
+            self.changed_since_snapshot = 0;
+        } else {
+            self.changed_since_snapshot += write.changed.len();
+        }
         if write.record_kind != RecordKind::Delta {
             self.snapshot_format = Some(write.format);
         }

@@ -13,8 +13,7 @@ use leasehold_format::model::diff::{differing_rows, to_changes};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::Prepare;
-use leasehold_format::model::row::Row;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 
 use crate::compression::Locality;
 use crate::config::ConnectionConfig;
@@ -351,10 +350,8 @@ impl PublishedLeases {
     /// The groups in which a node's lease has changed since `last_sent`, or all its groups.
     fn changes_for(&self, node: NodeId, last_sent: Option<&StoredLeases>) -> Vec<GroupId> {
         let nothing = LeaseBatch::default();
-        let mut sent = last_sent.map_or(&nothing, |last_sent| &last_sent.batch);
-        if bug_enabled(Bug::OnlyLastChangesSent) && last_sent.is_some() {
-            sent = self.previous.as_ref().unwrap_or(sent);
-        }
+        let sent = last_sent.map_or(&nothing, |last_sent| &last_sent.batch);
+        inject!(OnlyLastChangesSent, let sent = last_sent.and(self.previous.as_ref()).unwrap_or(sent));
         let new = &self.stored.batch;
         if sent.shares_rows_with(new) {
             return Vec::new();
@@ -384,12 +381,13 @@ fn changed_groups<'a>(
     old: &'a LeaseBatch,
     new: &'a LeaseBatch,
 ) -> impl Iterator<Item = (NodeId, GroupId)> {
-    let is_sent = move |pair: &(Option<&Row>, Option<&Row>)| {
-        !bug_enabled(Bug::ExpirationNotSent)
-            || !to_changes(old, new, [*pair].into_iter()).is_empty()
-    };
-    let changed = differing_rows(old, new).filter(is_sent);
-    changed.flat_map(move |(old_row, new_row)| {
+    differing_rows(old, new).flat_map(move |(old_row, new_row)| {
+        inject!(
+            ExpirationNotSent,
+            if to_changes(old, new, [(old_row, new_row)].into_iter()).is_empty() {
+                return None.into_iter().chain(None);
+            }
+        );
         let added = new_row.map(|row| (new.holder_id(row), row.group()));
         let removed = old_row.map(|row| (old.holder_id(row), row.group()));
         let removed = removed.filter(|removed| Some(*removed) != added);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use leasehold_format::model::identity::{ClusterIdentity, IdentityMismatch};
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::Prepare;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use thiserror::Error;
 
 use crate::config::ConnectionConfig;
@@ -300,7 +300,8 @@ impl Endpoint {
         }
         let successors = || {
             processes.iter().rev().take_while(|process| {
-                process.id != peer.id && !bug_enabled(Bug::ZombieEndsSuccessor)
+                inject!(ZombieEndsSuccessor, return false);
+                process.id != peer.id
             })
         };
         let has_connected_successor = successors().any(|process| {

@@ -18,7 +18,7 @@
 use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use thiserror::Error;
 
 /// The first bytes of each packet. No JSON text begins with them.
@@ -345,7 +345,8 @@ impl PacketReader {
 
 fn verify(part: &'static str, stored: u32, bytes: &[u8]) -> Result<(), PacketError> {
     let computed = crc32fast::hash(bytes);
-    if stored == computed || bug_enabled(Bug::DamagedPacketAccepted) {
+    inject!(DamagedPacketAccepted, return Ok(()));
+    if stored == computed {
         return Ok(());
     }
     Err(PacketError::Checksum {

@@ -6,6 +6,7 @@
 #[doc(hidden)]
 pub mod bom;
 pub mod codec;
+mod injected;
 pub mod model;
 
 pub use crate::codec::{DecodeError, Decoded, DeltaLog, EncodeError, Format, decode, encode};

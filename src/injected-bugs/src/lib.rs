@@ -2,11 +2,11 @@
 //!
 //! Protocol bugs that tests can enable, to show that the simulator's checker finds them.
 //!
-//! Each [`Bug`] is a condition in the code of the protocol: search for its name. `src/sim/tests/injected_bugs.rs` enables
+//! Each [`Bug`] is an [`inject!`] statement in the protocol: search for its name. `src/sim/tests/injected_bugs.rs` enables
 //! one bug after the other, and expects a violation for each.
 //!
 //! Enabling a bug needs the feature `enable` and debug assertions. In all other builds, and so in every release build,
-//! [`bug_enabled`] is the constant `false`, and the compiler removes the conditions.
+//! the compiler removes these statements.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
@@ -110,14 +110,35 @@ bugs! {
     ReplacedTooEarly "a node is replaced after half of replace-after",
 }
 
-impl Bug {
-    /// The bug that skips the wait for lost leases, when a driver has read the batch of this revision.
-    pub const fn no_wait_after(revision: u64) -> Self {
-        match revision {
-            0 => Self::NoWaitAfterDeletion,
-            _ => Self::NoWaitAfterRestore,
+/// `inject!(Name, statement);` runs the statement only if the [`Bug`] with that name is enabled on this thread.
+///
+/// A reader can skip these statements, because deleting all of them leaves the correct program.
+///
+/// ```text
+/// inject!(ServeExpired, return true);
+/// inject!(DoneWhileServing, let is_in_use = false);
+/// ```
+///
+/// A `let` shadows an existing variable, which therefore need not be mutable. The name `AnyBug` matches every bug. It
+/// skips the assertions of the safety rules, so that it is the checker that finds the bug.
+#[macro_export]
+macro_rules! inject {
+    (AnyBug, $statement:expr) => {
+        if $crate::enabled_bug().is_some() {
+            $statement;
         }
-    }
+    };
+    ($bug:ident, let $variable:ident = $value:expr) => {
+        let $variable = match $crate::enabled_bug() {
+            Some($crate::Bug::$bug) => $value,
+            _ => $variable,
+        };
+    };
+    ($bug:ident, $statement:expr) => {
+        if let Some($crate::Bug::$bug) = $crate::enabled_bug() {
+            $statement;
+        }
+    };
 }
 
 #[cfg(all(feature = "enable", debug_assertions))]
@@ -132,25 +153,15 @@ pub fn enable_bug(bug: Option<Bug>) {
 }
 
 #[cfg(all(feature = "enable", debug_assertions))]
+#[doc(hidden)]
 #[inline]
-fn enabled_bug() -> Option<Bug> {
+pub fn enabled_bug() -> Option<Bug> {
     ENABLED_BUG.get()
 }
 
 #[cfg(not(all(feature = "enable", debug_assertions)))]
+#[doc(hidden)]
 #[inline]
-const fn enabled_bug() -> Option<Bug> {
+pub const fn enabled_bug() -> Option<Bug> {
     None
-}
-
-/// Whether a bug is enabled on this thread.
-#[inline]
-pub fn bug_enabled(bug: Bug) -> bool {
-    enabled_bug() == Some(bug)
-}
-
-/// Whether any bug is enabled on this thread. Assertions of the safety rules are then off, so that the checker finds the bug.
-#[inline]
-pub fn any_bug_enabled() -> bool {
-    enabled_bug().is_some()
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use leasehold_format::model::time::MAX_DRIFT_PPM;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 
 /// Two clocks drift apart by at most one unit in this many.
 const DRIFT_PERIOD: u64 = 1_000_000 / MAX_DRIFT_PPM - 1;
@@ -142,10 +142,8 @@ impl ClusterClock {
     #[inline]
     pub(crate) fn cluster_time(&self, local: u64) -> Option<u64> {
         let offset = self.offset?;
-        let mut bound = offset.max;
-        if bug_enabled(Bug::ClockLowerBound) {
-            bound = offset.min;
-        }
+        let bound = offset.max;
+        inject!(ClockLowerBound, let bound = offset.min);
         local
             .checked_add(offset.drift_at(local))?
             .checked_add_signed(bound)
@@ -219,9 +217,7 @@ impl WallClockSteps {
             return None;
         };
         let change = new.saturating_sub(old);
-        if bug_enabled(Bug::WallClockIgnored) {
-            return None;
-        }
+        inject!(WallClockIgnored, return None);
         if (0..MIN_STEP).contains(&change) {
             return None;
         }

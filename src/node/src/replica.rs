@@ -15,7 +15,7 @@ use leasehold_format::model::lease::{
 use leasehold_format::model::row::Row;
 use leasehold_format::model::rows::near_partition_point;
 use leasehold_format::model::time::MICROS_PER_MILLI;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 
 use crate::right::Right;
 
@@ -199,8 +199,13 @@ impl Replica {
 
     /// Whether the node may serve a request to a group now. `physical` as for [`step`](Self::step).
     pub fn serves(&self, group: GroupId, physical: u64) -> bool {
+        inject!(
+            ServeFromGrant,
+            if self.has_accepted(group, self.time(physical)) {
+                return true;
+            }
+        );
         self.right.served_row(group, physical).is_some()
-            || (bug_enabled(Bug::ServeFromGrant) && self.has_accepted(group, self.time(physical)))
     }
 
     /// Number of the leases under which it may serve. It does not read the rows.
@@ -218,9 +223,12 @@ impl Replica {
 
     /// Begins a request, if the node may serve its group: see `Right::begin_request`.
     pub fn begin_request(&mut self, group: GroupId, physical: u64) -> Option<Lease> {
-        if bug_enabled(Bug::ServeFromGrant) && self.has_accepted(group, self.time(physical)) {
-            return Some(self.batch().lease(self.batch().get(group)?));
-        }
+        inject!(
+            ServeFromGrant,
+            if self.has_accepted(group, self.time(physical)) {
+                return Some(self.batch().lease(self.batch().get(group)?));
+            }
+        );
         self.right.begin_request(group, physical)
     }
 
@@ -237,7 +245,7 @@ impl Replica {
         self.leaves_at.is_some_and(|at| at <= self.time(physical)) && self.is_done_with_all()
     }
 
-    /// Only for [`Bug::ServeFromGrant`].
+    /// Only for the injected bug `ServeFromGrant`.
     fn has_accepted(&self, group: GroupId, time: HybridTimestamp) -> bool {
         self.offers.get(&group).is_some_and(|pending| {
             pending.state == OfferState::Accepted && time < pending.offer.expiration
@@ -340,10 +348,11 @@ impl Replica {
             self.offers.remove(&group);
             return;
         }
-        if let Some(expiration) = pending.offer.predecessor_expiration
+        let predecessor_expiration = pending.offer.predecessor_expiration;
+        inject!(NoPredecessorWait, let predecessor_expiration = None);
+        inject!(NoSkewWait, let predecessor_expiration = None);
+        if let Some(expiration) = predecessor_expiration
             && !time.after(expiration, self.max_skew)
-            && !bug_enabled(Bug::NoPredecessorWait)
-            && !bug_enabled(Bug::NoSkewWait)
         {
             let expired_at = expiration.physical() + self.max_skew + 1;
             let wait = expired_at.saturating_sub(time.physical()).max(1);

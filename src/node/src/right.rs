@@ -13,7 +13,7 @@ use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::lease::{AppliedLeases, Lease};
 use leasehold_format::model::row::Row;
-use leasehold_injected_bugs::{Bug, any_bug_enabled, bug_enabled};
+use leasehold_injected_bugs::inject;
 
 /// A node's right to serve. In all methods, `physical` is the node's estimate of cluster time, milliseconds.
 #[derive(Debug)]
@@ -87,12 +87,13 @@ impl Right {
         if !row.is_accepted() || holder != self.id {
             return false;
         }
-        if bug_enabled(Bug::ServeExpired) {
-            return true;
-        }
-        if bug_enabled(Bug::EarlyRelease) && !row.is_prolongable() {
-            return false;
-        }
+        inject!(ServeExpired, return true);
+        inject!(
+            EarlyRelease,
+            if !row.is_prolongable() {
+                return false;
+            }
+        );
         time < expiration
     }
 
@@ -100,8 +101,9 @@ impl Right {
     /// [`end_request`](Self::end_request).
     pub(crate) fn begin_request(&mut self, group: GroupId, physical: u64) -> Option<Lease> {
         let lease = self.batch.lease(self.served_row(group, physical)?);
-        debug_assert!(Some(lease.expiration) > self.done_until || any_bug_enabled());
         *self.requests.get_or_insert_with(group, || 0) += 1;
+        inject!(AnyBug, return Some(lease));
+        debug_assert!(Some(lease.expiration) > self.done_until);
         Some(lease)
     }
 
@@ -143,18 +145,15 @@ impl Right {
             .requests
             .keys()
             .filter_map(|group| self.batch.get(*group));
-        let mut is_in_use = in_use.any(|row| row.expiration(common) <= expired);
-        if bug_enabled(Bug::DoneWhileServing) {
-            is_in_use = false;
-        }
+        let is_in_use = in_use.any(|row| row.expiration(common) <= expired);
+        inject!(DoneWhileServing, let is_in_use = false);
         if is_in_use {
             return None;
         }
-        // These leases must stay expired if the machine's clock steps back.
-        if !bug_enabled(Bug::DoneNotRemembered) {
-            self.clock.restore(expired);
-        }
         self.done_until = Some(expired);
+        inject!(DoneNotRemembered, return self.done_until);
+        // These leases must stay expired if the machine's clock steps back.
+        self.clock.restore(expired);
         self.done_until
     }
 
@@ -199,10 +198,8 @@ impl Right {
             self.must_compare = true;
             return None;
         }
-        let mut is_next = update.previous_revision == self.revision && !self.must_compare;
-        if bug_enabled(Bug::MissedRevisionsNotCompared) {
-            is_next = true;
-        }
+        let is_next = update.previous_revision == self.revision && !self.must_compare;
+        inject!(MissedRevisionsNotCompared, let is_next = true);
         let changes = if is_next {
             update.changes.clone()
         } else {
@@ -241,9 +238,7 @@ impl Right {
             .iter()
             .map(|lease| lease.start)
             .max();
-        if bug_enabled(Bug::ClockNotMovedToStart) {
-            return;
-        }
+        inject!(ClockNotMovedToStart, return);
         if let Some(start) = latest_start {
             self.clock.restore(start);
         }

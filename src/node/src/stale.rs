@@ -7,7 +7,7 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::LeaseId;
 use leasehold_format::model::row::Row;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 
 use crate::right::Right;
 
@@ -22,9 +22,7 @@ impl StaleLeases {
     /// Finds the stale leases in the first batch of a term, before the node applies that batch. `time` is the node's clock in
     /// milliseconds. Without a time, the node serves nothing.
     pub(crate) fn find(batch: &LeaseBatch, right: &Right, time: Option<u64>) -> Self {
-        if bug_enabled(Bug::StaleLeaseServed) {
-            return Self::default();
-        }
+        inject!(StaleLeaseServed, return Self::default());
         let is_served = |row: &Row| {
             let served = time.and_then(|time| right.served_row(row.group(), time));
             served.is_some_and(|served| served.start() == row.start())

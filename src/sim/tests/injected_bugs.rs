@@ -6,6 +6,8 @@
 #![cfg(debug_assertions)]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may panic")]
 
+use std::fs;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
@@ -389,7 +391,7 @@ fn each_known_hole_is_found_without_its_mend_and_only_then() {
             "{}/tests/data/checker/hole-{name}.toml",
             env!("CARGO_MANIFEST_DIR")
         );
-        let scenario = parse(&std::fs::read_to_string(file).expect("a file"));
+        let scenario = parse(&fs::read_to_string(file).expect("a file"));
         let found = [Some(bug), None].map(|bug| {
             enable_bug(bug);
             run_seed(&scenario, 1)
@@ -398,5 +400,40 @@ fn each_known_hole_is_found_without_its_mend_and_only_then() {
                 .map(|violation| violation.invariant)
         });
         assert_eq!(found, [Some(invariant), None], "{name}");
+    }
+}
+
+/// Appends the code of all Rust files in a folder, without tests, comments and white space.
+fn read_code(folder: &Path, code: &mut String) {
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.ends_with("tests") || path.ends_with("injected-bugs") {
+            continue;
+        }
+        if path.is_dir() {
+            read_code(&path, code);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            for line in fs::read_to_string(&path).unwrap().lines() {
+                code.extend(line.split("//").next().unwrap().split_whitespace());
+            }
+        }
+    }
+}
+
+#[test]
+fn each_bug_is_injected_and_only_by_the_macro() {
+    let mut code = String::new();
+    read_code(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut code);
+    for bug in Bug::ALL {
+        assert!(
+            code.contains(&format!("inject!({bug:?},")),
+            "{bug:?} is not injected anywhere"
+        );
+    }
+    for rest in code.split("leasehold_injected_bugs").skip(1) {
+        assert!(
+            rest.starts_with("::inject;"),
+            "import only `inject`, not {rest:.40}"
+        );
     }
 }

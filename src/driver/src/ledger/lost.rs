@@ -28,7 +28,7 @@ use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
 use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::{AppliedLeases, Lease};
 use leasehold_format::model::row::Row;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::timings::Timings;
 
 /// All that the safety rules read of their driver.
@@ -230,7 +230,8 @@ impl LostLeases {
         }
         let longest_gap = env.now.saturating_sub(self.confirmation.sent_at);
         let is_short = longest_gap < env.timings.takeover_ms + env.timings.lease_interval_ms;
-        if is_short || bug_enabled(Bug::LongGapConfirmed) {
+        inject!(LongGapConfirmed, let is_short = true);
+        if is_short {
             self.record_short_gap(env);
         } else {
             self.begin_term(WaitReason::Gap, env.wait_ms, env);
@@ -240,12 +241,11 @@ impl LostLeases {
 
     /// Records a gap that has lasted from the last confirmed request until now.
     fn record_short_gap(&mut self, env: &mut Environment<'_>) {
-        if bug_enabled(Bug::ShortGapIgnored) {
-            return;
-        }
-        if bug_enabled(Bug::ShortGapBeginsTerm) {
-            return self.begin_term(WaitReason::Gap, 0, env);
-        }
+        inject!(ShortGapIgnored, return);
+        inject!(
+            ShortGapBeginsTerm,
+            return self.begin_term(WaitReason::Gap, 0, env)
+        );
         let time = env.clock.peek(env.physical);
         let began_at = self.confirmation.sent_at;
         // The other driver's clock may be behind by the maximum skew.

@@ -16,7 +16,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::AppliedLeases;
 use leasehold_format::model::row::Row;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::request::{BatchWrite, Epoch, StoreContents, StoreReply};
@@ -123,12 +123,32 @@ impl Ledger {
             env.clock.restore(latest);
         }
         let time = env.clock.now(env.physical);
-        if !bug_enabled(Bug::no_wait_after(self.revision)) {
-            self.lost.begin_term(reason, unknown_ms, env);
-        }
+        self.wait_for_lost_leases(reason, unknown_ms, env);
         self.lost.holders = holders(stored.delta_log.batch()).collect();
         self.lost.replaced_expiration = None;
         time
+    }
+
+    /// Begins a term, because the leases that were just loaded may not be all that the nodes hold.
+    fn wait_for_lost_leases(
+        &mut self,
+        reason: WaitReason,
+        unknown_ms: u64,
+        env: &mut Environment<'_>,
+    ) {
+        inject!(
+            NoWaitAfterDeletion,
+            if self.revision == 0 {
+                return;
+            }
+        );
+        inject!(
+            NoWaitAfterRestore,
+            if self.revision != 0 {
+                return;
+            }
+        );
+        self.lost.begin_term(reason, unknown_ms, env);
     }
 
     /// Starts or ends the wait for lost leases if that is due, and returns the time of this tick. That time is drawn last,

@@ -18,7 +18,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::row::Row;
-use leasehold_injected_bugs::{Bug, any_bug_enabled, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::timings::Timings;
 
@@ -66,16 +66,21 @@ impl Draft<'_> {
         group: GroupId,
         holder: &Incarnation,
     ) -> Option<[HybridTimestamp; 2]> {
-        let start = match self.batch.get(group) {
-            None => self.time,
-            Some(row) if bug_enabled(Bug::StartReused) => row.start(),
-            Some(row) => self.next_start(row)?,
-        };
+        let start = self.start_of_grant(group)?;
         let expiration = start.plus_millis(self.timings.acceptance_limit_ms);
         let mut lease = Lease::new(group, holder, start, expiration);
         lease.accepted = false;
         self.set(group, Some(lease));
         Some([start, expiration])
+    }
+
+    /// Start of a group's next lease. `None` if its current lease can't be replaced yet.
+    fn start_of_grant(&self, group: GroupId) -> Option<HybridTimestamp> {
+        let Some(row) = self.batch.get(group) else {
+            return Some(self.time);
+        };
+        inject!(StartReused, return Some(row.start()));
+        self.next_start(row)
     }
 
     /// Start of the lease after `row`. `None` if `row` is accepted, and may still be valid on some clock.
@@ -86,21 +91,17 @@ impl Draft<'_> {
         if !row.is_accepted() {
             return Some(self.time.max(row.start().tick()));
         }
-        let mut start = self
+        let start = self
             .expiration(row)
             .plus_millis(self.timings.max_skew_ms + 1);
-        if bug_enabled(Bug::NoSkewWait) {
-            start = self.expiration(row);
-        }
+        inject!(NoSkewWait, let start = self.expiration(row));
         // Ticks often fall 1 ms before the earliest start. The next lease is then granted now, and starts 1 ms later.
         (start <= self.time.plus_millis(1)).then_some(self.time.max(start))
     }
 
     /// Whether some accepted lease may have expired on some clock. Until then no accepted lease can be replaced or removed.
     pub(crate) fn has_replaceable_leases(&self) -> bool {
-        if bug_enabled(Bug::EarlyRelease) {
-            return true;
-        }
+        inject!(EarlyRelease, return true);
         self.batch
             .expirations()
             .any(|expiration| !expiration.after(self.time, self.timings.max_skew_ms))
@@ -138,20 +139,19 @@ impl Draft<'_> {
 
     /// Start of the next lease if the holder of `row` is done with it, and its expiration is at most the skew ahead.
     fn start_after_done(&self, row: &Row) -> Option<HybridTimestamp> {
-        if bug_enabled(Bug::EarlyRelease) && !row.is_prolongable() {
-            return Some(self.time);
-        }
+        inject!(
+            EarlyRelease,
+            if !row.is_prolongable() {
+                return Some(self.time);
+            }
+        );
         let expiration = self.expiration(row);
-        let mut done_until = *self.done_until.get(&self.batch.holder_id(row))?;
-        if bug_enabled(Bug::DoneNotCompared) {
-            done_until = expiration;
-        }
+        let done_until = *self.done_until.get(&self.batch.holder_id(row))?;
+        inject!(DoneNotCompared, let done_until = expiration);
         if done_until < expiration || expiration.after(self.time, self.timings.max_skew_ms) {
             return None;
         }
-        if bug_enabled(Bug::StartBeforeDone) {
-            return Some(self.time);
-        }
+        inject!(StartBeforeDone, return Some(self.time));
         Some(self.time.max(expiration.tick()))
     }
 
@@ -174,15 +174,9 @@ impl Draft<'_> {
         let is_accepted = row.is_accepted();
         let is_denied = !row.is_prolongable();
         let has_expired = self.has_lapsed(self.expiration(row));
-        if bug_enabled(Bug::ProlongUnaccepted) {
-            return !is_denied && !has_expired;
-        }
-        if bug_enabled(Bug::ProlongDenied) {
-            return is_accepted && !has_expired;
-        }
-        if bug_enabled(Bug::ProlongExpired) {
-            return is_accepted && !is_denied;
-        }
+        inject!(ProlongUnaccepted, return !is_denied && !has_expired);
+        inject!(ProlongDenied, return is_accepted && !has_expired);
+        inject!(ProlongExpired, return is_accepted && !is_denied);
         is_accepted && !is_denied && !has_expired
     }
 
@@ -239,10 +233,8 @@ impl Draft<'_> {
     /// Removes a lease. The group's next one can then start at the time of any later batch. Returns false if
     /// the lease may still be valid on some clock.
     pub(crate) fn remove(&mut self, row: &Row) -> bool {
-        let mut has_ended = self.next_start(row) == Some(self.time);
-        if bug_enabled(Bug::RemovedTooEarly) {
-            has_ended = true;
-        }
+        let has_ended = self.next_start(row) == Some(self.time);
+        inject!(RemovedTooEarly, let has_ended = true);
         if has_ended {
             self.set(row.group(), None);
         }
@@ -267,12 +259,13 @@ impl Draft<'_> {
 
     /// Records a change. `None` removes the lease.
     fn set(&mut self, group: GroupId, new: Option<Lease>) {
-        debug_assert!(self.keeps_rules(group, new.as_ref()) || any_bug_enabled());
+        debug_assert!(self.keeps_rules(group, new.as_ref()));
         self.changes.leases.insert(group, new);
     }
 
     /// Whether a change keeps the rules at the top of this file. Debug builds assert it.
     fn keeps_rules(&self, group: GroupId, new: Option<&Lease>) -> bool {
+        inject!(AnyBug, return true);
         let old = self.batch.get(group).filter(|row| row.is_accepted());
         let end = old.map(|row| self.expiration(row));
         match (old, new) {

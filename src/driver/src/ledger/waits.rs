@@ -5,7 +5,7 @@
 //! 3. **A replaced lease interval or skew stays in force** until all leases of that time have expired on every clock.
 //! 4. **The takeover time grows only after the leases have.** Otherwise they would not outlast a takeover.
 
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::timings::{Timings, Waits};
 
 /// The timings that a driver works with while settings change. In all methods, `now` is the monotonic clock, milliseconds.
@@ -132,9 +132,7 @@ impl TimingsInForce {
         // No lease depends on the takeover time, and short leases would not outlast a long takeover.
         waits.takeover_ms = 0;
         let current = Waits::of(self.current);
-        if bug_enabled(Bug::EarlierWaitsIgnored) {
-            return;
-        }
+        inject!(EarlierWaitsIgnored, return);
         if current.max(Some(waits)) != current {
             let kept = self.earlier.unwrap_or_default();
             self.earlier = Some(EarlierWaits {

@@ -29,7 +29,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName, ObjectId};
 use leasehold_format::model::lease::{LeaseId, Prepare, Ready};
 use leasehold_format::model::row::Row;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::timings::Timings;
 
@@ -391,7 +391,6 @@ impl Handovers {
 /// Whether a node can get the next lease of a group. If it has just failed, the group would lose another lease interval.
 fn can_succeed(node: &Incarnation, group: GroupId, roster: &Roster) -> bool {
     let is_candidate = |assignment| is_candidate(&node.name, assignment, &roster.topology);
-    bug_enabled(Bug::SuccessorNotChecked)
-        || (roster.health.can_serve(node.id)
-            && roster.assignments.get(&group).is_some_and(is_candidate))
+    inject!(SuccessorNotChecked, return true);
+    roster.health.can_serve(node.id) && roster.assignments.get(&group).is_some_and(is_candidate)
 }

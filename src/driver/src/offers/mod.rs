@@ -15,7 +15,7 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::{GrantDecision, LeaseGrantedResponse};
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::timings::Timings;
 
 use crate::ledger::succession::Changes;
@@ -194,7 +194,8 @@ impl Offers {
     /// ones with pauses that double up to half the lease interval.
     fn resend_due(&mut self, time: HybridTimestamp, step: &mut Step<'_>) {
         let (now, timings) = (step.now, step.timings);
-        if !step.rules.repeats_offers || bug_enabled(Bug::OfferSentOnce) {
+        inject!(OfferSentOnce, return);
+        if !step.rules.repeats_offers {
             return;
         }
         for batch in &mut self.batches {

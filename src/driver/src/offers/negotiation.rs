@@ -13,7 +13,7 @@ use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName, Objec
 use leasehold_format::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
 use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::topology::Assignment;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::rules::Rules;
 
 use crate::roster::{Roster, eligible_holders};
@@ -65,8 +65,8 @@ impl Negotiation {
     /// Applies the holder's first answer and returns true. Ignores later answers, answers about
     /// another start, and answers of another incarnation.
     pub(crate) fn apply_answer(&mut self, answer: &LeaseGrantedResponse) -> bool {
-        let is_same_start =
-            answer.start == self.offer.start || bug_enabled(Bug::ReplyMatchedByGroup);
+        let is_same_start = answer.start == self.offer.start;
+        inject!(ReplyMatchedByGroup, let is_same_start = true);
         let is_valid = is_same_start && answer.node == self.holder.id;
         if !is_valid || self.answer.is_some() {
             return false;

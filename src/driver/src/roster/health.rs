@@ -32,7 +32,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::{AppliedLeases, NodeReport};
 use leasehold_format::model::topology::Topology;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::timings::Timings;
 
 /// A clock counts as wrong for this time after the last message that showed it, milliseconds.
@@ -360,9 +360,7 @@ impl NodeHealth {
 
     /// Number of recent absences; one less for a preferred node.
     pub(crate) fn absences(&self, name: &str, is_preferred: bool) -> u32 {
-        if bug_enabled(Bug::FlappingNodeIgnored) {
-            return 0;
-        }
+        inject!(FlappingNodeIgnored, return 0);
         self.absences.get(name).map_or(0, |absences| {
             absences.count.saturating_sub(is_preferred.into())
         })
@@ -404,9 +402,10 @@ impl NodeHealth {
 
     /// Whether a node is up but does not serve.
     pub(crate) fn is_stalled(&self, node: NodeId) -> bool {
+        inject!(StalledHolderKept, return false);
         self.progress.get(&node).is_some_and(|progress| {
             progress.state == ProgressState::Stalled || progress.is_service_down
-        }) && !bug_enabled(Bug::StalledHolderKept)
+        })
     }
 
     pub(crate) fn is_service_down(&self, node: NodeId) -> bool {

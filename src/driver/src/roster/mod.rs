@@ -8,7 +8,7 @@ use std::sync::Arc;
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::NodeReport;
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments, Topology};
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 
 use crate::messages::DriverEvent;
 use crate::roster::health::{NodeHealth, clock_error_ms};
@@ -93,8 +93,11 @@ impl Roster {
         ahead_ms: i64,
         step: &mut Step<'_>,
     ) -> bool {
-        let is_tracked = step.rules.tracks_node_health && !bug_enabled(Bug::WrongClockIgnored);
-        let Some(node) = self.up.name_of(id).filter(|_| is_tracked).cloned() else {
+        inject!(WrongClockIgnored, return false);
+        if !step.rules.tracks_node_health {
+            return false;
+        }
+        let Some(node) = self.up.name_of(id).cloned() else {
             return false;
         };
         step.recorder

@@ -5,7 +5,6 @@
 use std::ops::RangeInclusive;
 
 use bytes::BufMut;
-use leasehold_injected_bugs::{Bug, bug_enabled};
 
 use crate::codec::dictionary;
 use crate::codec::format::{
@@ -13,6 +12,7 @@ use crate::codec::format::{
 };
 use crate::codec::reader::{self, Reader, invalid, out_of_range, put, put_at};
 use crate::codec::varint_words::{Code, read_pair, read_times};
+use crate::injected::inject;
 use crate::model::batch::{LeaseBatch, most_frequent};
 use crate::model::dictionary::{Dictionary, UsedEntries};
 use crate::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
@@ -89,7 +89,8 @@ pub(crate) fn encode(
     let names = dictionary.names().len();
     let ids = dictionary.nodes().len();
     let is_ambiguous = version == 1 && is_ambiguous_in_v1(names, ids);
-    if is_ambiguous && !bug_enabled(Bug::TooManyIdsPacked) {
+    inject!(TooManyIdsPacked, let is_ambiguous = false);
+    if is_ambiguous {
         return Err(EncodeError::TooManyIdsForV1 { names, ids });
     }
     let [tables, zones] = [tables, zones].map(split_objects);

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-use leasehold_injected_bugs::{Bug, bug_enabled};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use uuid::Uuid;
+
+use crate::injected::inject;
 
 /// The id that `leasehold init` or `leasehold import` gives a cluster: a UUID. The default is that of a simulated cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -55,7 +56,9 @@ impl ClusterIdentity {
 
     /// Checks that a node of this cluster may follow a driver. The error is for the logs of both.
     pub fn check_driver(self, driver: Self) -> Result<(), IdentityMismatch> {
-        if driver.id != self.id && !bug_enabled(Bug::OtherClusterFollowed) {
+        let is_other_cluster = driver.id != self.id;
+        inject!(OtherClusterFollowed, let is_other_cluster = false);
+        if is_other_cluster {
             Err(IdentityMismatch::OtherCluster { node: self, driver })
         } else if driver.generation < self.generation {
             Err(IdentityMismatch::EarlierGeneration { node: self, driver })

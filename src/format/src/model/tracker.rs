@@ -4,14 +4,12 @@
 //! [`TrackerEvent::Expired`] for every lease that has ended, then [`TrackerEvent::Elected`] for
 //! every lease that has begun. So a group never seems to have two primaries.
 
-use leasehold_injected_bugs::{Bug, bug_enabled};
-
+use crate::injected::inject;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseChange;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, NodeName};
 use crate::model::lease::Lease;
-use crate::model::time::DEFAULT_MAX_SKEW_MS;
 
 /// The start or the end of a lease that its holder has accepted.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -55,9 +53,10 @@ pub fn tracker_events(revision: u64, changes: &[LeaseChange]) -> Vec<TrackerEven
         expired.extend(old.map(|lease| TrackerEvent::Expired { revision, lease }));
         elected.extend(new.map(|lease| TrackerEvent::Elected { revision, lease }));
     }
-    if bug_enabled(Bug::ElectedBeforeExpired) {
-        std::mem::swap(&mut expired, &mut elected);
-    }
+    inject!(
+        ElectedBeforeExpired,
+        std::mem::swap(&mut expired, &mut elected)
+    );
     expired.append(&mut elected);
     expired
 }
@@ -98,11 +97,12 @@ pub fn primary(
 ///
 /// Unlike [`primary`] this promises nothing: the node itself decides whether it serves.
 pub fn route(batch: &LeaseBatch, group: GroupId, at: HybridTimestamp) -> Option<&NodeName> {
-    if bug_enabled(Bug::RouteByPrimary)
-        && primary(batch, DEFAULT_MAX_SKEW_MS, None, group, at) == Primary::Unknown
-    {
-        return None;
-    }
+    inject!(RouteByPrimary, {
+        let max_skew = crate::model::time::DEFAULT_MAX_SKEW_MS;
+        if primary(batch, max_skew, None, group, at) == Primary::Unknown {
+            return None;
+        }
+    });
     let row = batch.get(group)?;
     let has_expired = row.expiration(batch.common_expiration()) <= at;
     Some(match row.candidate().filter(|_| has_expired) {

@@ -9,7 +9,7 @@ use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::time::MAX_LEASE_INTERVAL_MS;
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::catalog::command::CommandId;
@@ -113,10 +113,8 @@ impl ClusterRecord {
         self.is_unused_copy = false;
         // The generation before may not have finished its own wait.
         let lease_ms = longest_lease_ms.unwrap_or(MAX_LEASE_INTERVAL_MS);
-        self.earlier_lease_ms = self
-            .earlier_lease_ms
-            .max(Some(lease_ms))
-            .filter(|_| !bug_enabled(Bug::EarlierGenerationIgnored));
+        self.earlier_lease_ms = self.earlier_lease_ms.max(Some(lease_ms));
+        inject!(EarlierGenerationIgnored, self.earlier_lease_ms = None);
     }
 
     /// Whether real nodes may hold leases of this cluster. A simulation must then not change its store: the next driver would take a
@@ -212,8 +210,9 @@ impl ClusterRecord {
             Ordering::Greater => return self.clone(),
             Ordering::Equal => {}
         }
-        let (mut merged, other) = if self.supersedes(stored) && !bug_enabled(Bug::RecordNotRestored)
-        {
+        let is_newer = self.supersedes(stored);
+        inject!(RecordNotRestored, let is_newer = false);
+        let (mut merged, other) = if is_newer {
             (self.clone(), stored)
         } else {
             (stored.clone(), self)

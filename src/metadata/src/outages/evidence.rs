@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::{AppliedLeases, NodeReport};
 use leasehold_format::model::topology::Topology;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 
 use crate::catalog::rules::Rules;
 use crate::catalog::timings::Timings;
@@ -189,10 +189,8 @@ impl Evidence {
     /// The nodes that are up, and have sent no report for so long that they count as unreachable. With each, the time from which it
     /// has no confirmed lease. Nodes with a missed renewal are left out.
     pub(super) fn silent_nodes(&self, now: u64) -> Vec<(NodeId, u64)> {
-        let mut silent_ms = self.timings.unreachable_after_ms() + MAX_REPORT_INTERVAL_MS;
-        if bug_enabled(Bug::SilentTooEarly) {
-            silent_ms = MAX_REPORT_INTERVAL_MS;
-        }
+        let silent_ms = self.timings.unreachable_after_ms() + MAX_REPORT_INTERVAL_MS;
+        inject!(SilentTooEarly, let silent_ms = MAX_REPORT_INTERVAL_MS);
         let silent = self.nodes.iter().filter_map(|(id, node)| {
             let reported_at = node
                 .reported_at

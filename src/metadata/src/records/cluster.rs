@@ -1,6 +1,6 @@
 //! Reads and replaces the [`ClusterRecord`](crate::catalog::record::ClusterRecord).
 
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{Bytes, Condition, Metastorage, Op, StoreError, Transaction};
 
 use crate::catalog::Catalog;
@@ -34,12 +34,11 @@ pub fn swap_record(
 ) -> Result<StoreReply, StoreError> {
     let mut transaction = Transaction::put(RECORD_KEY, new.encoded().to_vec());
     transaction.failure.push(Op::Get(RECORD_KEY.into()));
-    if !bug_enabled(Bug::RecordWithoutCondition) {
-        transaction.conditions.push(match expected {
-            Some(value) => Condition::Value(RECORD_KEY.into(), value),
-            None => Condition::Absent(RECORD_KEY.into()),
-        });
-    }
+    transaction.conditions.push(match expected {
+        Some(value) => Condition::Value(RECORD_KEY.into(), value),
+        None => Condition::Absent(RECORD_KEY.into()),
+    });
+    inject!(RecordWithoutCondition, transaction.conditions.pop());
     let mut outcome = store.invoke(transaction)?;
     Ok(if outcome.succeeded {
         StoreReply::Committed(outcome.revision)

@@ -3,7 +3,7 @@
 //! Only the driver that has last written the epoch can write. It can't overwrite a batch that it has not read, or continue
 //! one that the store has lost. Once a batch is stored, its conditions are false, so repeating its request stores nothing.
 
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{Condition, Revision};
 
 use crate::records::keys::{BATCH_KEY, EPOCH_KEY, HEARTBEAT_KEY, delta_key, encode_time, size_key};
@@ -15,9 +15,7 @@ const MAX_CONDITIONS: usize = 7;
 /// The conditions of a takeover: the standby has seen the last epoch and, if one is given, the last heartbeat.
 pub(super) fn takeover_conditions(epoch: Revision, heartbeat: Option<Revision>) -> Vec<Condition> {
     let mut conditions = vec![Condition::ModRevision(EPOCH_KEY.into(), epoch)];
-    if bug_enabled(Bug::HeartbeatIgnored) {
-        return conditions;
-    }
+    inject!(HeartbeatIgnored, return conditions);
     if let Some(heartbeat) = heartbeat {
         conditions.push(Condition::ModRevision(HEARTBEAT_KEY.into(), heartbeat));
     }
@@ -38,45 +36,44 @@ pub(super) fn epoch_conditions(epoch: Epoch) -> Vec<Condition> {
 /// The conditions of a batch: the driver has the epoch, and the store has exactly the state that the batch continues.
 pub(super) fn batch_conditions(write: &BatchWrite) -> Vec<Condition> {
     let mut conditions = epoch_conditions(write.epoch);
-    if bug_enabled(Bug::NoEpochCondition) {
-        conditions.clear();
-    }
-    if bug_enabled(Bug::CasWithoutRevision) {
-        return conditions;
-    }
+    inject!(NoEpochCondition, conditions.clear());
+    inject!(CasWithoutRevision, return conditions);
 
     // The store has the snapshot that the batch continues,
     let snapshot = write.delta_log.snapshot_revision();
     conditions.push(Condition::ModRevision(BATCH_KEY.into(), snapshot));
     // and the last delta after that snapshot, if there is one,
     let last_delta = write.delta_log.delta_index();
-    if last_delta > 0 && !bug_enabled(Bug::DeltaWithoutPredecessor) {
+    if last_delta > 0 {
         conditions.push(Condition::ModRevision(
             delta_key(last_delta),
             write.previous_revision,
         ));
+        inject!(DeltaWithoutPredecessor, conditions.pop());
     }
     // and no later delta.
     conditions.push(Condition::Absent(delta_key(last_delta + 1)));
 
     // Each batch is stored with a size record, whose key has the time of the batch. A restored store uses revisions again, but
     // that key belongs to one batch only. The driver knows the previous time from the reply to one of its writes.
-    if let Some(time) = write.previous_time
-        && !bug_enabled(Bug::SizeRecordNotCompared)
-    {
+    if let Some(time) = write.previous_time {
         conditions.push(Condition::ModRevision(
             size_key(time),
             write.previous_revision,
         ));
+        inject!(SizeRecordNotCompared, conditions.pop());
     }
     // A repeated request is not stored again, even if its delta was deleted meanwhile.
     conditions.push(Condition::Absent(size_key(write.time)));
-
-    let is_snapshot = write.record_kind != RecordKind::Delta;
-    if bug_enabled(Bug::DeltaOnWrongSnapshot)
-        || (bug_enabled(Bug::SnapshotIgnoresDelta) && is_snapshot)
-    {
-        conditions.retain(|condition| !matches!(condition, Condition::Absent(_)));
-    }
+    inject!(
+        DeltaOnWrongSnapshot,
+        conditions.retain(|condition| !matches!(condition, Condition::Absent(_)))
+    );
+    inject!(
+        SnapshotIgnoresDelta,
+        if write.record_kind != RecordKind::Delta {
+            conditions.retain(|condition| !matches!(condition, Condition::Absent(_)));
+        }
+    );
     conditions
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
 
 use crate::catalog::Catalog;
@@ -29,9 +29,7 @@ pub(super) fn find_expired(
             Err(error) => return Err(error),
         };
     }
-    if bug_enabled(Bug::HistoryNotCompacted) {
-        by_age = None;
-    }
+    inject!(HistoryNotCompacted, by_age = None);
     Ok(by_age.max(by_size))
 }
 

@@ -9,7 +9,7 @@ use leasehold_format::codec::delta::DeltaFrame;
 use leasehold_format::codec::naive_size;
 use leasehold_format::codec::record::decode_record;
 use leasehold_format::model::batch::LeaseBatch;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Revision, StoreError, WatchEvent};
 use serde::Serialize;
 use serde::de::IgnoredAny;
@@ -279,7 +279,8 @@ impl Verifier<'_> {
             if let Some(error) = find_damage(entry) {
                 self.add_finding(revision, Some(key), error.to_string());
             }
-            if key == DONE_KEY && !bug_enabled(Bug::VerifyIgnoresDone) {
+            if key == DONE_KEY {
+                inject!(VerifyIgnoresDone, return None);
                 self.history_checker
                     .record_done(decode_done(entry).unwrap_or_default());
             }

@@ -5,7 +5,7 @@ use leasehold_format::codec::record::encode_record;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{
     Bytes, Condition, Entry, Metastorage, Op, Range, Revision, StoreError, Transaction,
 };
@@ -166,7 +166,8 @@ fn decode_contents(
         {
             return Err(error.into());
         }
-        Err(error) if error.is_loss() && !bug_enabled(Bug::DeletedKeysHalt) => {
+        Err(error) if error.is_loss() => {
+            inject!(DeletedKeysHalt, return Err(error.into()));
             (None, Some(error.to_string()))
         }
         state => (state?, None),
@@ -290,9 +291,8 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
         operations.push(Op::Put(delta_key(index), record));
     } else {
         operations.push(Op::Put(BATCH_KEY.into(), record));
-        if !bug_enabled(Bug::DeltaOnWrongSnapshot) {
-            operations.extend((1..=last_delta).map(|index| Op::Delete(delta_key(index))));
-        }
+        inject!(DeltaOnWrongSnapshot, let last_delta = 0);
+        operations.extend((1..=last_delta).map(|index| Op::Delete(delta_key(index))));
     }
     for (key, value) in done_and_waits(write) {
         operations.push(Op::Put(key.into(), value));
@@ -312,8 +312,9 @@ fn write_transaction(write: &BatchWrite, encoded: &EncodedBatch) -> Transaction 
 /// The keys and values that are stored with only some batches.
 fn done_and_waits(write: &BatchWrite) -> Vec<(&'static [u8], Bytes)> {
     let mut values = Vec::new();
-    if !write.done_until.is_empty() && !bug_enabled(Bug::DoneNotStored) {
+    if !write.done_until.is_empty() {
         values.push((DONE_KEY, encode_done(&write.done_until)));
+        inject!(DoneNotStored, values.pop());
     }
     if let Some(waits) = write.waits {
         values.push((WAITS_KEY, encode_waits(waits)));

@@ -2,14 +2,13 @@
 
 use std::sync::{Arc, OnceLock};
 
-use leasehold_injected_bugs::{Bug, bug_enabled};
-
 use crate::codec::bits::check_max;
 use crate::codec::delta::dictionary::{LogDictionary, find_duplicate};
 use crate::codec::delta::frame::{DeltaError, DeltaFrame, Header, Offsets};
 use crate::codec::delta::rows::{RowChanges, RowEdit, millis_between, offset_timestamp};
 use crate::codec::format::{DecodeError, EncodeError};
 use crate::codec::reader::invalid;
+use crate::injected::inject;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::{LeaseChange, differing_rows, to_changes};
 use crate::model::digest::Digest;
@@ -324,9 +323,9 @@ impl DeltaLog {
     }
 
     fn check_is_next(&self, delta: &DeltaFrame) -> Result<(), DeltaError> {
-        if delta.snapshot_revision != self.snapshot_revision
-            && !bug_enabled(Bug::DeltaOnWrongSnapshot)
-        {
+        let is_same_snapshot = delta.snapshot_revision == self.snapshot_revision;
+        inject!(DeltaOnWrongSnapshot, let is_same_snapshot = true);
+        if !is_same_snapshot {
             return Err(DeltaError::WrongSnapshot {
                 expected: self.snapshot_revision,
                 found: delta.snapshot_revision,
@@ -400,7 +399,8 @@ impl DeltaLog {
 }
 
 fn check_digest(delta: &DeltaFrame, computed: Digest) -> Result<(), DeltaError> {
-    if delta.digest == computed || bug_enabled(Bug::DeltaOnWrongSnapshot) {
+    inject!(DeltaOnWrongSnapshot, return Ok(()));
+    if delta.digest == computed {
         return Ok(());
     }
     Err(DeltaError::DigestMismatch {

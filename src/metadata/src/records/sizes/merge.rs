@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{Condition, Entry, Metastorage, Op, StoreError, Transaction};
 
 use crate::catalog::limits::FixedLimits;
@@ -149,9 +149,7 @@ fn merge_packs(
         let revision = stored.as_ref().map_or(0, |entry| entry.mod_revision);
         let stored = stored.and_then(|entry| decode_bucket(&entry).ok());
         let mut sums = stored.unwrap_or_default();
-        if bug_enabled(Bug::MergeOverwritesBucket) {
-            sums = SizeSums::default();
-        }
+        inject!(MergeOverwritesBucket, sums = SizeSums::default());
         sums.append(&rows);
         transaction
             .conditions

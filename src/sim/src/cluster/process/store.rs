@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use leasehold_driver::messages::Input;
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_format::model::time::Micros;
-use leasehold_injected_bugs::{Bug, bug_enabled};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metastorage::store::Revision;
@@ -175,11 +175,8 @@ impl StoreProcess {
         if call.is_record_swap {
             self.record_durable_at = done;
         }
-        let sent_at = if bug_enabled(Bug::AckBeforeFlush) {
-            ctx.now
-        } else {
-            done
-        };
+        let sent_at = done;
+        inject!(AckBeforeFlush, let sent_at = ctx.now);
         let replied = Event::Replied {
             incarnation: self.incarnation,
             call,
