@@ -94,13 +94,14 @@ impl LeaseTable {
         }
         let assigned = roster.assignments.iter();
         let without_lease = assigned.filter(|(group, _)| batch.get(**group).is_none());
-        let (mut ungranted, mut without_candidate) = <(GroupSet, GroupSet)>::default();
+        let mut ungranted = GroupSet::default();
+        let mut without_candidate = GroupSet::default();
         for (group, assignment) in without_lease {
             if has_candidate(assignment, roster) {
-                ungranted.insert(*group)
+                ungranted.insert(*group);
             } else {
-                without_candidate.insert(*group)
-            };
+                without_candidate.insert(*group);
+            }
         }
         self.ungranted = ungranted;
         self.without_candidate = without_candidate;
@@ -119,19 +120,22 @@ impl LeaseTable {
         for group in groups {
             let row = self.batch().get(*group);
             let state = row.map(|row| self.classify(row, &holders, roster));
-            let assignment = roster.assignments.get(group).filter(|_| row.is_none());
-            if assignment.is_none() {
-                self.removed.set(*group, false);
-            }
-            let has_candidate = assignment.map(|assignment| has_candidate(assignment, roster));
             self.dirty
                 .set(*group, state.is_some_and(LeaseState::is_dirty));
             self.ending.set(*group, state == Some(LeaseState::Ending));
             self.misplaced
                 .set(*group, state == Some(LeaseState::Misplaced));
-            self.ungranted.set(*group, has_candidate == Some(true));
-            self.without_candidate
-                .set(*group, has_candidate == Some(false));
+            if state.is_none()
+                && let Some(assignment) = roster.assignments.get(group)
+            {
+                let has_candidate = has_candidate(assignment, roster);
+                self.ungranted.set(*group, has_candidate);
+                self.without_candidate.set(*group, !has_candidate);
+            } else {
+                self.ungranted.set(*group, false);
+                self.without_candidate.set(*group, false);
+                self.removed.set(*group, false);
+            }
         }
     }
 

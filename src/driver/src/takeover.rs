@@ -113,53 +113,62 @@ impl Takeover {
     /// Requests the epoch if the active driver is silent, or reaches fewer nodes.
     pub(crate) fn request_if_due(&mut self, roster: &Roster, step: &mut Step<'_>) {
         let (now, timings) = (step.now, step.timings);
-        // A tick less than an active driver may take, so that equally slow drivers do not replace each other.
-        let max_age = timings.due_within_ms().saturating_sub(timings.tick_ms);
-        let own = if step
-            .store
-            .has_recent_success(now, max_age.max(2 * timings.tick_ms))
-        {
-            // A single report must not outlast the wait below. After a pause, it can be from a node that has crashed since.
-            let within_ms = (2 * timings.takeover_ms)
-                .saturating_sub(timings.tick_ms)
-                .min(timings.unreachable_after_ms());
-            roster.health.reached_nodes(within_ms, &timings)
-        } else {
-            0
-        };
-        let fewer = self
+        let own = own_reach(roster, step);
+        inject!(IsolatedDriverKept, let own = 0);
+        if self
             .impaired_reach(now, &timings)
-            .filter(|nodes| *nodes < own);
-        inject!(IsolatedDriverKept, let fewer = None);
-        self.reaches_more_since = fewer.and(self.reaches_more_since.or(Some(now)));
-        // The reports must cover the whole time: the active driver may have recovered since the last one.
-        let reported_until = self
-            .reached_by_active
-            .map_or(0, |report| now.min(report.seen_at + timings.tick_ms));
+            .is_some_and(|active| active < own)
+        {
+            self.reaches_more_since.get_or_insert(now);
+        } else {
+            self.reaches_more_since = None;
+        }
         if step.store.has_overdue_probe(now, timings.takeover_ms) {
             self.probe_overdue_at = Some(now);
         }
+
+        if !self.is_allowed || step.store.undecided_since().is_some() {
+            return;
+        }
+        if self.is_silent(now, &timings) && self.has_store_worked(step) {
+            self.activation_delay_ms = 0;
+            self.request_epoch(Some(self.heartbeat), step);
+        } else if let Some(report) = self.reached_by_active
+            && self.has_reached_more_long_enough(report, now, &timings)
+        {
+            let active = report.nodes;
+            step.emit(DriverEvent::ReachesMoreNodes { own, active });
+            self.activation_delay_ms = timings.takeover_ms;
+            self.request_epoch(None, step);
+        }
+    }
+
+    /// Whether this standby has reached more nodes than the active driver for long enough to replace it.
+    fn has_reached_more_long_enough(
+        &self,
+        report: ReachReport,
+        now: u64,
+        timings: &Timings,
+    ) -> bool {
+        let Some(since) = self.reaches_more_since else {
+            return false;
+        };
+        // The reports must cover the whole time: the active driver may have recovered since the last one.
+        let reported_until = now.min(report.seen_at + timings.tick_ms);
         // A standby that has the same fault may do no better, so it waits longer for the fault to end. The active driver still
         // reports the fault for a lease interval after its end.
         let mut wait_ms = 2 * timings.takeover_ms;
         let has_same_fault = self
             .probe_overdue_at
             .is_some_and(|at| reported_until < at + timings.lease_interval_ms + wait_ms);
-        if fewer == Some(0) && has_same_fault {
+        if report.nodes == 0 && has_same_fault {
             wait_ms += 2 * timings.lease_interval_ms;
         }
-        let heartbeat = match fewer.zip(self.reaches_more_since) {
-            _ if !self.is_allowed || step.store.undecided_since().is_some() => return,
-            _ if self.is_silent(now, &timings) && self.has_store_worked(step) => {
-                Some(self.heartbeat)
-            }
-            Some((active, since)) if reported_until >= since + wait_ms => {
-                step.emit(DriverEvent::ReachesMoreNodes { own, active });
-                None
-            }
-            _ => return,
-        };
-        self.activation_delay_ms = heartbeat.map_or(timings.takeover_ms, |_| 0);
+        reported_until >= since + wait_ms
+    }
+
+    /// Requests the epoch. With the revision of a `heartbeat`, the store refuses the request if it has another heartbeat.
+    fn request_epoch(&self, heartbeat: Option<Revision>, step: &mut Step<'_>) {
         let time = step.next_time();
         let time =
             HybridTimestamp::from_packed(time.packed() + u64::from(self.nonce)).unwrap_or(time);
@@ -176,6 +185,24 @@ impl Takeover {
     pub(crate) fn has_only_wrong_epoch(&self, epoch: Revision, heartbeat: Revision) -> bool {
         self.epoch != epoch && heartbeat == self.heartbeat && heartbeat > epoch
     }
+}
+
+/// The number of nodes that this standby reaches. It is 0 if the store answers the standby too slowly.
+fn own_reach(roster: &Roster, step: &Step<'_>) -> u32 {
+    let timings = &step.timings;
+    // A tick less than an active driver may take, so that equally slow drivers do not replace each other.
+    let max_age = timings
+        .due_within_ms()
+        .saturating_sub(timings.tick_ms)
+        .max(2 * timings.tick_ms);
+    if !step.store.has_recent_success(step.now, max_age) {
+        return 0;
+    }
+    // A single report must not outlast the wait for a takeover. After a pause, it can be from a node that has crashed since.
+    let within_ms = (2 * timings.takeover_ms)
+        .saturating_sub(timings.tick_ms)
+        .min(timings.unreachable_after_ms());
+    roster.health.reached_nodes(within_ms, timings)
 }
 
 #[cfg(test)]
