@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use crate::gaps::{TooManyGaps, check_measurable};
 use crate::rounds::Rounds;
-use crate::timing::{OnProgress, Task, Timing, measure_rounds, task};
+use crate::timing::{OnProgress, Task, Timing, in_order, measure_rounds, task};
 
 const ZSTD_LEVEL: i32 = 1;
 
@@ -160,8 +160,7 @@ impl FormatTimes {
 
         let (timings, rounds) = measure_rounds(tasks, MEASURING_TIME, on_progress);
         // The times are in the order of the tasks.
-        let mut timings = timings.into_iter();
-        let mut next_time = || timings.next().unwrap_or_default();
+        let mut next_time = in_order(timings);
         let copy = next_time();
         let mut next_entry = |bytes| Entry {
             bytes,

@@ -111,8 +111,17 @@ pub(crate) fn measure_in_order(
     budget: Duration,
     on_progress: OnProgress<'_>,
 ) -> impl FnMut() -> Timing + use<> {
-    let mut timings = measure(tasks, budget, on_progress).into_iter();
-    move || timings.next().unwrap_or_default()
+    in_order(measure(tasks, budget, on_progress))
+}
+
+/// Each call of the result returns the next time. It must be called at most once for each task.
+#[expect(
+    clippy::expect_used,
+    reason = "callers take one time for each of their tasks"
+)]
+pub(crate) fn in_order(timings: Vec<Timing>) -> impl FnMut() -> Timing {
+    let mut timings = timings.into_iter();
+    move || timings.next().expect("each task has a time")
 }
 
 /// Returns how often the task must run for one sample.

@@ -98,7 +98,7 @@ impl EventLoop {
                 SampleRecorder::new(view.clone(), speed),
             )?,
             progress_store: view.store().clone(),
-            view: ViewUpdater::new(view, &mut recovered.machine, leases, speed),
+            view: ViewUpdater::new(view, &mut recovered.machine, leases, speed)?,
             clock,
             last_visible_at: 0,
             machine: Box::new(recovered.machine),

@@ -9,6 +9,7 @@ use leasehold_format::model::hlc::MAX_PHYSICAL;
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::outages::{OutageCause, OutageDetector, OutageProgress, OutageRecord};
 use leasehold_metadata::records::outages;
+use leasehold_metastorage::store::StoreError;
 use tracing::{info, warn};
 
 use crate::view::{DriverState, LiveEvent, View};
@@ -36,11 +37,11 @@ pub(crate) struct OutageLog {
 
 impl OutageLog {
     /// May block.
-    pub(crate) fn new(view: Arc<View>, is_simulated: bool) -> Self {
-        let stored = outages::read_stored(&**view.store()).unwrap_or_default();
+    pub(crate) fn new(view: Arc<View>, is_simulated: bool) -> Result<Self, StoreError> {
+        let stored = outages::read_stored(&**view.store())?;
         // Until a driver is active, `check_expired_leases` would find these again.
         let open = stored.open.into_iter().filter(|_| is_simulated);
-        Self {
+        Ok(Self {
             progress: stored.progress,
             view,
             is_simulated,
@@ -49,7 +50,7 @@ impl OutageLog {
                 .collect(),
             has_changed: false,
             active_driver: 0,
-        }
+        })
     }
 
     pub(crate) fn on_driver_event(&mut self, driver: usize, event: &DriverEvent) {

@@ -109,7 +109,7 @@ impl ViewUpdater {
         cluster: &mut dyn StateMachine,
         stored: Option<(&StoredState, &Arc<LeaseUpdate>)>,
         speed: Speed,
-    ) -> Self {
+    ) -> Result<Self, DaemonError> {
         view.set_tables(cluster.catalog().tables());
         view.metrics().speed.set(match speed {
             Speed::Times(factor) => factor,
@@ -123,7 +123,7 @@ impl ViewUpdater {
             unanswered_since: None,
             accepted: LeasesByHolder::new(),
             has_served_all: false,
-            outages: OutageLog::new(view.clone(), cluster.is_simulated()),
+            outages: OutageLog::new(view.clone(), cluster.is_simulated())?,
             redirected: GroupSet::default(),
             starts: BTreeMap::new(),
             clock_steps: ClockStepDetector::start(),
@@ -144,7 +144,7 @@ impl ViewUpdater {
             });
         }
         updater.update_status(cluster);
-        updater
+        Ok(updater)
     }
 
     fn show_settings(&self, settings: Arc<ProcessSettings>) {
@@ -970,6 +970,7 @@ mod tests {
     use leasehold_format::model::workload::Workload;
     use leasehold_metadata::start::{InitRequest, initialize, start_driver};
     use leasehold_metastorage::memory::MemoryStore;
+    use leasehold_metastorage::mvcc::Limits;
 
     use super::*;
     use crate::driver::DriverRuntime;
@@ -984,7 +985,20 @@ mod tests {
         let mut driver = DriverRuntime::recover(started, "host".to_owned(), false, true).machine;
         let view = Arc::new(View::new(store, Status::default()));
         let updater = ViewUpdater::new(view.clone(), &mut driver, None, Speed::Times(1.0));
-        (driver, updater, view)
+        (driver, updater.unwrap(), view)
+    }
+
+    #[test]
+    fn start_fails_if_the_store_fails_to_read_the_outages() {
+        let (mut driver, ..) = new_driver();
+        // Reading the outages takes two operations.
+        let store = MemoryStore::with_limits(Limits {
+            max_operations: 1,
+            ..Limits::default()
+        });
+        let view = Arc::new(View::new(Arc::new(store), Status::default()));
+        let result = ViewUpdater::new(view, &mut driver, None, Speed::Times(1.0));
+        assert!(matches!(result, Err(DaemonError::Store(_))));
     }
 
     #[test]

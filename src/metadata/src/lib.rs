@@ -15,6 +15,7 @@
 pub mod catalog;
 pub mod config;
 pub mod counted;
+mod json;
 pub mod outages;
 pub mod records;
 pub mod start;

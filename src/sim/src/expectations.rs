@@ -27,7 +27,12 @@ pub struct ExpectationResult {
 pub fn evaluate(expectations: &[Expectation], summary: &CampaignSummary) -> Vec<ExpectationResult> {
     let mut results = Vec::new();
     for expectation in expectations {
-        for limit in expectation.limits().unwrap_or_default() {
+        #[expect(
+            clippy::expect_used,
+            reason = "a scenario with invalid limits is refused"
+        )]
+        let limits = expectation.limits().expect("the expectation is valid");
+        for limit in limits {
             let (worst, allowed) = match limit {
                 Limit::AtLeast(min) => (0.0, min..=u64::MAX),
                 Limit::AtMost(max) => (100.0, 0..=max),

@@ -512,14 +512,15 @@ pub struct Distribution {
 
 impl Distribution {
     /// Adds a value.
+    #[expect(
+        clippy::expect_used,
+        reason = "a histogram with a valid precision grows as needed"
+    )]
     pub fn record(&mut self, value: u64) {
-        if self.values.is_none() {
-            self.values = Histogram::new(SIGNIFICANT_DIGITS).ok();
-        }
-        if let Some(values) = &mut self.values {
-            // This can't fail, as the histogram grows as needed.
-            values.record(value).unwrap_or_default();
-        }
+        let values = self.values.get_or_insert_with(|| {
+            Histogram::new(SIGNIFICANT_DIGITS).expect("the precision is valid")
+        });
+        values.record(value).expect("the histogram grows");
     }
 
     /// Adds all values of another distribution.
@@ -527,8 +528,8 @@ impl Distribution {
         match (&mut self.values, &other.values) {
             (_, None) => {}
             (None, Some(_)) => self.values.clone_from(&other.values),
-            // This can't fail, as both have the same precision and grow as needed.
-            (Some(values), Some(others)) => values.add(others).unwrap_or_default(),
+            #[expect(clippy::expect_used, reason = "a histogram grows as needed")]
+            (Some(values), Some(others)) => values.add(others).expect("the histogram grows"),
         }
     }
 

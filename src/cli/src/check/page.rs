@@ -42,7 +42,8 @@ impl SeedPage<'_> {
             "lease_interval": self.scenario.timings.lease_interval_ms * 1_000,
             "max_skew": self.scenario.timings.max_skew_ms * 1_000,
         });
-        let library = |name| dashboard::content_of(name).unwrap_or_default();
+        #[expect(clippy::expect_used, reason = "the files are part of the program")]
+        let library = |name| dashboard::content_of(name).expect("the dashboard has the file");
         let sections = format!(
             include_str!("page.html"),
             verdict = self.verdict(),

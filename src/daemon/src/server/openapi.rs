@@ -140,7 +140,8 @@ pub(crate) fn reference(kind: &str, name: &str) -> Value {
 
 /// The description of these methods in OpenAPI 3.1.
 pub(crate) fn document<S>(methods: Vec<RouteMethod<S>>) -> Value {
-    let mut document: Value = serde_json::from_str(BASE).unwrap_or_default();
+    #[expect(clippy::expect_used, reason = "the text is part of the program")]
+    let mut document: Value = serde_json::from_str(BASE).expect("openapi.json is valid JSON");
     document["info"]["version"] = env!("CARGO_PKG_VERSION").into();
     let mut generator = generator(SchemaSettings::draft2020_12().for_serialize());
     // BASE refers to it.

@@ -36,6 +36,9 @@ impl BitWriter {
     /// Writes fields given as (value, width). A width is at most [`MAX_WIDTH`] and large enough for the
     /// value. `max_bits` is an upper bound for the sum of all widths. Much faster than one call of
     /// [`write_bits`](Self::write_bits) per field.
+    ///
+    /// # Panics
+    /// If the fields don't fit, because `max_bits` is too low.
     #[inline]
     pub(crate) fn write_fields(
         &mut self,
@@ -45,13 +48,11 @@ impl BitWriter {
         let start = self.out.len();
         // Each field writes 8 bytes; the next field overwrites those that are not full.
         self.out.resize(start + max_bits / 8 + 9, 0);
-        let room = self.out.get_mut(start..).unwrap_or_default();
+        let room = &mut self.out[start..];
         let (mut pending, mut filled, mut at) = (self.pending, self.filled, 0);
         for (value, width) in fields {
             pending |= value << filled;
-            if let Some(slot) = room.get_mut(at..).and_then(<[u8]>::first_chunk_mut) {
-                *slot = pending.to_le_bytes();
-            }
+            room[at..at + 8].copy_from_slice(&pending.to_le_bytes());
             filled += width;
             at += (filled >> 3) as usize;
             pending >>= filled & !7;
@@ -455,4 +456,33 @@ pub(crate) const fn zigzag(value: i64) -> u64 {
 /// The inverse of [`zigzag`].
 pub(crate) const fn unzigzag(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exact_bound_is_enough_at_every_bit_position() {
+        for offset in 0..8 {
+            for width in 0..=MAX_WIDTH {
+                let fields = [(low_bits(u64::MAX, width), width), (1, 1), (0, 0)];
+                let mut together = BitWriter::default();
+                together.write_bits(0, offset);
+                together.write_fields(fields.into_iter(), width as usize + 1);
+                let mut singly = BitWriter::default();
+                singly.write_bits(0, offset);
+                for (value, width) in fields {
+                    singly.write_bits(value, width);
+                }
+                assert_eq!(together.finish(), singly.finish());
+            }
+        }
+    }
+
+    #[test]
+    #[should_panic(expected = "out of range")]
+    fn fields_beyond_the_bound_are_not_dropped() {
+        BitWriter::default().write_fields([(1, 32); 4].into_iter(), 32);
+    }
 }

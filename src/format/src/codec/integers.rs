@@ -262,13 +262,14 @@ fn distinct_values<T: Int>(values: &[T]) -> Option<Vec<T>> {
     Some(distinct)
 }
 
+#[expect(clippy::expect_used, reason = "`distinct` was collected from `values`")]
 fn write_dictionary<T: Int>(bits: &mut BitWriter, values: &[T], distinct: &[T]) {
     bits.write_number(DICTIONARY);
     bits.write_number(distinct.len() as u64);
     write_column(bits, distinct, false);
     let indexes = values.iter().map(|value| {
         let index = distinct.iter().position(|entry| entry == value);
-        index.unwrap_or_default() as u64
+        index.expect("the dictionary has each value") as u64
     });
     bits.write_packed(indexes, index_width(distinct.len() as u64));
 }

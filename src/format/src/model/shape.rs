@@ -160,8 +160,8 @@ impl Shape {
             }
             leases.push(lease);
         }
-        // This can't fail, because the groups are distinct.
-        LeaseBatch::from_leases(&leases).unwrap_or_default()
+        #[expect(clippy::expect_used, reason = "`groups` yields each group once")]
+        LeaseBatch::from_leases(&leases).expect("the groups are distinct")
     }
 
     fn holders(&self, random: &mut SplitMix64) -> Vec<Incarnation> {

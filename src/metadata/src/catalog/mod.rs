@@ -48,6 +48,9 @@ pub struct Catalog {
 
 impl Catalog {
     /// The catalog of a record that was decoded, or made of a configuration.
+    ///
+    /// The record is not validated. If its settings can't be parsed, the catalog has the default settings, and
+    /// [`decode`](Self::decode) refuses its encoding.
     pub fn new(record: ClusterRecord) -> Self {
         let settings = record.settings.parse().unwrap_or_default();
         Self::with_settings(record, settings)

@@ -22,6 +22,7 @@ use crate::catalog::rules::Model;
 use crate::catalog::setting::check_ranges;
 use crate::catalog::settings::StoredSettings;
 use crate::catalog::tables::Tables;
+use crate::json::to_json;
 
 /// Everything that the drivers of a cluster share, except the leases. It is stored as JSON.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -95,8 +96,9 @@ fn checksum_field(rest: &[u8]) -> Vec<u8> {
 
 impl ClusterRecord {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let json = serde_json::to_vec(self).unwrap_or_default();
-        let rest = json.get(1..).unwrap_or_default();
+        let json = to_json(self);
+        // The checksum field replaces the opening brace.
+        let rest = &json[1..];
         [&checksum_field(rest), rest].concat()
     }
 

@@ -12,7 +12,7 @@ use crate::catalog::Catalog;
 use crate::catalog::limits::FixedLimits;
 use crate::records::cluster::RECORD_KEY;
 use crate::records::keys::{HEARTBEAT_KEY, LEASE_PREFIX, WAITS_KEY, decode_time};
-use crate::records::read::read;
+use crate::records::read::{ReadError, read};
 use crate::records::request::{BatchWrite, StoreReply, StoreRequest};
 use crate::records::sizes::merge_transaction;
 use crate::records::write::execute_request;
@@ -149,11 +149,16 @@ pub fn copy_cluster(
     }
     write(Some(&id), puts)?;
 
-    // A driver replaces leases that can't be read.
+    let state = match read(source, None) {
+        Ok(state) => state,
+        Err(ReadError::Store(error)) => return Err(error.into()),
+        // A driver replaces leases that are damaged.
+        Err(ReadError::Record(_)) => None,
+    };
     let time = source
         .get(HEARTBEAT_KEY, None)?
         .and_then(|entry| decode_time(&entry).ok());
-    if let (Ok(Some(state)), Some(time)) = (read(source, None), time) {
+    if let (Some(state), Some(time)) = (state, time) {
         let batch = BatchWrite::first(
             state.batch().clone(),
             catalog.settings().store.storage_format(),

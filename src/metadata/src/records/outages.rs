@@ -19,6 +19,7 @@ use leasehold_metastorage::store::{
 
 use crate::catalog::limits::FixedLimits;
 use crate::catalog::record::ClusterKind;
+use crate::json::to_json;
 use crate::outages::{Outage, OutageProgress, OutageRecord, OutageWrite, StoredOutages};
 use crate::records::checksum::with_checksum;
 use crate::records::cluster::read_catalog;
@@ -69,7 +70,7 @@ fn encode(record: &OutageRecord) -> Bytes {
         bitmaps.extend(bitmap);
         previous = first;
     }
-    let json = serde_json::to_vec(record).unwrap_or_default();
+    let json = to_json(record);
     let mut value = Vec::new();
     put(&mut value, json.len() as i64);
     value.extend(json);

@@ -6,12 +6,13 @@ use leasehold_metadata::catalog::members::MemberStates;
 use leasehold_metadata::catalog::record::{ClusterKind, ClusterRecord};
 use leasehold_metadata::config::Settings;
 use leasehold_metadata::records::cluster::RECORD_KEY;
-use leasehold_metadata::records::copy::copy_cluster;
+use leasehold_metadata::records::copy::{PrefixError, copy_cluster};
 use leasehold_metadata::records::read;
 use leasehold_metadata::start::{
     Confirmation, Environment, LongestLeaseTooShort, RestorePlan, find_cluster, start_driver,
 };
 use leasehold_metastorage::memory::MemoryStore;
+use leasehold_metastorage::mvcc::Limits;
 
 use crate::support::{NOW_MS, TestEnvironment, catalog, put, real_cluster};
 
@@ -99,4 +100,18 @@ fn copy_into_another_store_has_the_leases_and_the_new_generation() {
     find_cluster(&target).unwrap();
     assert_eq!(catalog(&target).record().identity.generation, NOW_MS);
     assert_eq!(read(&target, None).unwrap().unwrap().batch().len(), 2);
+}
+
+#[test]
+fn copy_fails_if_the_source_fails_to_read_the_leases() {
+    let (cluster, _) = real_cluster();
+    // Reading the leases takes two operations.
+    let source = MemoryStore::with_limits(Limits {
+        max_operations: 1,
+        ..Limits::default()
+    });
+    let target = MemoryStore::new();
+    let result = copy_cluster(&source, &catalog(&cluster), &target);
+    assert!(matches!(result, Err(PrefixError::Store(_))), "{result:?}");
+    assert!(find_cluster(&target).is_err());
 }

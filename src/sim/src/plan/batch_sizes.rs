@@ -1,5 +1,7 @@
 //! `BatchSizes`: the size of a batch in one format, while its leases get older and the cluster gets more tables.
 
+use std::collections::BTreeSet;
+
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::reader::varint_len;
 use leasehold_format::codec::{self, Format, record};
@@ -120,11 +122,11 @@ impl GrownLeases {
         let objects: Vec<_> = all
             .chunk_by(|a, b| a.group().same_object(b.group()))
             .collect();
-        let last_id = all
+        let used_ids: BTreeSet<_> = objects
             .iter()
-            .map(|row| row.group().object())
-            .max()
-            .unwrap_or(0);
+            .map(|rows| rows[0].group().object())
+            .collect();
+        let mut id = used_ids.last().copied().unwrap_or(0);
         let mut grown = all.to_vec();
         // Each is copied equally often, as they can differ in size.
         let added = objects.len() * ADDED_LEASES.div_ceil(batch.len().max(1));
@@ -136,8 +138,13 @@ impl GrownLeases {
                 None => random.below((DEFAULT_GROWTH_DAYS * DAY_SECONDS * 1e3) as u64),
             };
             let start = now.plus_millis(after_ms.next_multiple_of(tick_ms));
+            // After the highest possible id, the ids wrap around.
+            id = id.wrapping_add(1);
+            while used_ids.contains(&id) {
+                id = id.wrapping_add(1);
+            }
             grown.extend(rows.iter().map(|row| {
-                let first = GroupId::first_of(row.group().kind(), last_id.wrapping_add(number));
+                let first = GroupId::first_of(row.group().kind(), id);
                 let group = first.with_partition(row.group().partition());
                 row.with_id(LeaseId { group, start })
             }));
@@ -146,9 +153,11 @@ impl GrownLeases {
         for row in &mut grown {
             *row = row.with_expiration(last_start.plus_millis(1), HybridTimestamp::MIN);
         }
-        let grown = LeaseBatch::from_unsorted_rows(batch.dictionary().clone(), grown);
+        #[expect(clippy::expect_used, reason = "each added table has an unused id")]
+        let grown = LeaseBatch::from_unsorted_rows(batch.dictionary().clone(), grown)
+            .expect("the groups are distinct");
         Self {
-            leases: grown.unwrap_or_default().normalized(),
+            leases: grown.normalized(),
             added_tables: added.max(1) as f64,
         }
     }
@@ -156,9 +165,19 @@ impl GrownLeases {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_format::model::ids::GroupKind;
     use leasehold_format::model::workload::Workload;
 
     use super::*;
+
+    #[test]
+    fn added_tables_get_unused_ids_after_the_highest_id() {
+        let mut leases: Vec<_> = Workload::Steady.with_tables(1).leases().take(2).collect();
+        leases[0].group = GroupId::first_of(GroupKind::Table, i32::MIN);
+        leases[1].group = GroupId::first_of(GroupKind::Table, i32::MAX);
+        let grown = GrownLeases::new(&LeaseBatch::from_leases(&leases).unwrap(), None, 500);
+        assert_eq!(grown.leases.len(), 2 + grown.added_tables as usize);
+    }
 
     #[test]
     fn size_of_older_leases_is_that_of_their_encoding() {

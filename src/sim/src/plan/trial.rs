@@ -443,8 +443,10 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
             expiration,
         ))
     });
-    // No group occurs twice.
-    state.leases = LeaseBatch::from_leases(&leases.collect::<Vec<_>>()).unwrap_or_default();
+    #[expect(clippy::expect_used, reason = "the groups are the keys of a map")]
+    let leases =
+        LeaseBatch::from_leases(&leases.collect::<Vec<_>>()).expect("the groups are distinct");
+    state.leases = leases;
     state
 }
 

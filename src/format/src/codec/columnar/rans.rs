@@ -128,7 +128,7 @@ impl Encoder {
         for state in states.iter().take(lanes) {
             out.extend_from_slice(&state.to_le_bytes());
         }
-        out.extend_from_slice(words.get(first..).unwrap_or_default().as_flattened());
+        out.extend_from_slice(words[first..].as_flattened());
     }
 }
 
