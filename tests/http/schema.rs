@@ -1,6 +1,7 @@
-//! The part of JSON Schema that `openapi.json` uses. Unknown keywords are errors.
+//! Validates values against the schemas of `openapi.json`.
 
-use serde_json::{Map, Value};
+use jsonschema::Draft;
+use serde_json::{Value, json};
 
 /// An OpenAPI document.
 pub struct Description(pub Value);
@@ -17,82 +18,86 @@ impl Description {
         }
     }
 
-    /// Checks a value against a schema.
+    /// Checks a value against a schema, which may refer to the components of the document.
     pub fn check(&self, schema: &Value, value: &Value) -> Result<(), String> {
-        let schema = self
-            .resolve(schema)
-            .as_object()
-            .ok_or("a schema is an object")?;
-        for (keyword, expected) in schema {
-            let is_valid = match keyword.as_str() {
-                "type" => has_type(expected, value),
-                "enum" => expected.as_array().unwrap().contains(value),
-                "const" => expected == value,
-                "oneOf" | "anyOf" => {
-                    let mut schemas = expected.as_array().unwrap().iter();
-                    schemas.any(|schema| self.check(schema, value).is_ok())
-                }
-                "minimum" => value.is_null() || value.as_f64() >= expected.as_f64(),
-                "maximum" => value.is_null() || value.as_f64() <= expected.as_f64(),
-                "items" => {
-                    for item in value.as_array().into_iter().flatten() {
-                        self.check(expected, item)?;
-                    }
-                    true
-                }
-                "required" => {
-                    let mut names = expected.as_array().unwrap().iter();
-                    value.is_null() || names.all(|name| value.get(name.as_str().unwrap()).is_some())
-                }
-                "properties" | "additionalProperties" => {
-                    self.check_properties(schema, value)?;
-                    true
-                }
-                "format" => match expected.as_str().unwrap() {
-                    "uuid" => value.is_null() || value.as_str().unwrap().len() == 36,
-                    "binary" | "double" => true,
-                    format if format.starts_with("int") || format.starts_with("uint") => true,
-                    other => return Err(format!("unknown format {other}")),
-                },
-                "title" | "pattern" | "description" | "examples" | "default" => true,
-                other => return Err(format!("unknown keyword {other}")),
-            };
-            if !is_valid {
-                return Err(format!("{value} does not match {keyword}: {expected}"));
-            }
+        let components = &self.0["components"];
+        check_vocabulary(schema)?;
+        for component in components["schemas"].as_object().unwrap().values() {
+            check_vocabulary(component)?;
         }
-        Ok(())
-    }
-
-    fn check_properties(&self, schema: &Map<String, Value>, value: &Value) -> Result<(), String> {
-        let properties = schema.get("properties").and_then(Value::as_object);
-        for (name, value) in value.as_object().into_iter().flatten() {
-            let property = properties.and_then(|properties| properties.get(name));
-            match property.or(schema.get("additionalProperties")) {
-                None => {}
-                Some(Value::Bool(false)) => return Err(format!("`{name}` is not described")),
-                Some(schema) => self
-                    .check(schema, value)
-                    .map_err(|error| format!("{name}: {error}"))?,
-            }
-        }
-        Ok(())
+        let validator = jsonschema::options()
+            .with_draft(Draft::Draft202012)
+            .should_validate_formats(true)
+            .build(&json!({"allOf": [schema], "components": components}))
+            .map_err(|error| format!("invalid schema: {error}"))?;
+        validator
+            .validate(value)
+            .map_err(|error| format!("{}: {error}", error.instance_path()))?;
+        // JSON Schema counts `1.0` as an integer, but a client with typed fields can't read it as one.
+        validator
+            .validate(&with_fractions(value))
+            .map_err(|error| format!("{}: an integer has a decimal point", error.instance_path()))
     }
 }
 
-/// `expected` is the name of a type, or a list of names.
-fn has_type(expected: &Value, value: &Value) -> bool {
-    match expected {
-        Value::Array(types) => types.iter().any(|name| has_type(name, value)),
-        name => match name.as_str().unwrap() {
-            "string" => value.is_string(),
-            "integer" => value.is_i64() || value.is_u64(),
-            "number" => value.is_number(),
-            "boolean" => value.is_boolean(),
-            "object" => value.is_object(),
-            "array" => value.is_array(),
-            "null" => value.is_null(),
-            other => panic!("unknown type {other}"),
-        },
+/// Replaces each number that has a decimal point by 0.5.
+fn with_fractions(value: &Value) -> Value {
+    match value {
+        Value::Number(number) if number.is_f64() => json!(0.5),
+        Value::Array(items) => items.iter().map(with_fractions).collect(),
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(name, field)| (name, with_fractions(field)))
+            .collect(),
+        other => other.clone(),
+    }
+}
+
+/// Refuses unknown keywords and formats. JSON Schema ignores them, so a misspelled one would check nothing.
+fn check_vocabulary(schema: &Value) -> Result<(), String> {
+    if schema.is_boolean() {
+        return Ok(());
+    }
+    for keyword in schema.as_object().ok_or("a schema is an object")?.keys() {
+        let is_annotation = ["title", "description", "examples", "default"].contains(&&**keyword);
+        if !is_annotation && !Draft::Draft202012.is_known_keyword(keyword) {
+            return Err(format!("unknown keyword {keyword}"));
+        }
+    }
+    if let Some(format) = schema["format"].as_str() {
+        let is_integer = format.starts_with("int") || format.starts_with("uint");
+        if !is_integer && !["uuid", "binary", "double"].contains(&format) {
+            return Err(format!("unknown format {format}"));
+        }
+    }
+    Draft::Draft202012
+        .subresources_of(schema)
+        .try_for_each(check_vocabulary)
+}
+
+#[test]
+fn invalid_values_and_misspelled_schemas_are_refused() {
+    let node = json!({
+        "properties": {"name": {"pattern": "^node"}, "id": {"format": "uuid"}},
+        "additionalProperties": false,
+    });
+    let description = Description(json!({"components": {"schemas": {"Node": node}}}));
+    let node = json!({"$ref": "#/components/schemas/Node"});
+    assert_eq!(description.check(&node, &json!({"name": "node1"})), Ok(()));
+    for value in [json!({"name": "a"}), json!({"id": "1"}), json!({"age": 1})] {
+        assert!(description.check(&node, &value).is_err(), "{value}");
+    }
+    assert!(
+        description
+            .check(&json!({"type": "integer"}), &json!(1.0))
+            .is_err()
+    );
+    for schema in [
+        json!({"oneOf": [{"minimum": 0}, {"maximum": 2}]}),
+        json!({"items": {"minimun": 0}}),
+        json!({"format": "uid"}),
+        Value::Null,
+    ] {
+        assert!(description.check(&schema, &json!(1)).is_err(), "{schema}");
     }
 }
