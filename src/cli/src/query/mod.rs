@@ -36,6 +36,7 @@ use leasehold_metadata::records::ReadError;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metastorage::store::{Metastorage, Reason, StoreError};
 use leasehold_stores::sled::{SledOptions, SledStore, disk_size, is_in_use};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -588,16 +589,8 @@ impl Client {
     }
 }
 
-/// Escapes a text for the path of a URL.  
+/// Escapes a text for the path of a URL.
 fn percent_encode(text: &str) -> String {
-    let mut result = String::new();
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' => {
-                result.push(char::from(byte));
-            }
-            _ => result.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    result
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
