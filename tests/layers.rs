@@ -1,5 +1,5 @@
-//! The rules of the structure that Cargo can't enforce: the order of the modules within a crate, the absence of I/O and of
-//! unordered maps in the protocol, and the independence of the safety rules from policy.
+//! The rules of the structure that Cargo and clippy can't enforce: the order of the modules within a crate, the absence of
+//! I/O in the protocol, and the independence of the safety rules from policy. `.clippy.toml` forbids clocks and hash maps.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may panic")]
 
@@ -38,27 +38,23 @@ const DETERMINISTIC: &[&str] = &[
     "sim::cluster",
 ];
 
+/// The attribute with which clippy refuses clocks and hash maps in a module.
+const DENY_TYPES: &str = "#![deny(clippy::disallowed_types)]";
+
 /// The other code without I/O. It may use hash maps, because no trace depends on their order.
 const FORMATS: &[&str] = &["format", "sketch", "stores::backup", "text"];
 
-/// What code without I/O must not name, and why.
+/// What code without I/O must not name, and why. Clippy can forbid single items, but no whole modules.
 const IMPURE: &[(&str, &str)] = &[
     ("tokio", "async runtimes belong to the daemon"),
     ("async fn", "async runtimes belong to the daemon"),
-    ("Instant", "time is an argument"),
-    ("SystemTime", "time is an argument"),
     (
         "std::thread",
         "threads make a trace depend on the scheduler",
     ),
     ("std::fs", "files belong to the stores and the command line"),
     ("std::net", "sockets belong to the daemon and the server"),
-    ("rand::rng()", "the global random source is not seeded"),
 ];
-
-/// What deterministic code must not name either: the order of iteration
-/// differs from run to run, and so would the trace.
-const UNORDERED: &[&str] = &["HashMap", "HashSet"];
 
 /// The safety rules. They import only each other and [`TRUSTED`].
 const SAFETY_RULES: &[&str] = &[
@@ -99,8 +95,9 @@ struct Source {
 
 impl Source {
     fn new(module: &str, text: &str) -> Self {
-        let text = text.split("#[cfg(test)]\nmod ").next().unwrap();
-        let lines = text.lines().map(|line| line.split("//").next().unwrap());
+        let lines = lines_outside_tests(text)
+            .into_iter()
+            .map(|line| line.split("//").next().unwrap());
         let code = lines.collect::<Vec<_>>().join("\n");
         let own_crate = format!("crate::{}::", first(module));
         Self {
@@ -122,6 +119,23 @@ impl Source {
         let paths = |statements: Vec<&str>| statements.into_iter().flat_map(paths_in).collect();
         (paths(re_exports), paths(others))
     }
+}
+
+/// The lines of a file without its test modules. With rustfmt, a module ends at the first brace that is not indented.
+fn lines_outside_tests(text: &str) -> Vec<&str> {
+    let mut kept = Vec::new();
+    let mut is_in_tests = false;
+    for line in text.lines() {
+        if is_in_tests {
+            is_in_tests = line != "}";
+        } else if kept.last() == Some(&"#[cfg(test)]") && line.starts_with("mod ") {
+            kept.pop();
+            is_in_tests = line.ends_with('{');
+        } else {
+            kept.push(line);
+        }
+    }
+    kept
 }
 
 /// All paths that begin with `crate::`, without it. `crate::a::{b, c}` are two.
@@ -193,10 +207,10 @@ fn violations(source: &Source) -> Vec<String> {
             found.push(format!("{module} names {word}: {reason}"));
         }
     }
-    if is_in(DETERMINISTIC, module) {
-        for word in UNORDERED.iter().filter(|word| code.contains(**word)) {
-            found.push(format!("{module} names {word}: its order is random"));
-        }
+    if DETERMINISTIC.contains(&module.as_str()) && !code.contains(DENY_TYPES) {
+        found.push(format!(
+            "{module} must be deterministic: add `{DENY_TYPES}`"
+        ));
     }
     let is_relative =
         |line: &str| line.starts_with("use super::") || line.starts_with("use self::");
@@ -392,11 +406,11 @@ fn violations_are_found() {
             "metadata::outages::detector",
             "use crate::{catalog, records::read};",
         ),
-        ("exchange::packet", "use std::collections::HashMap;"),
-        (
-            "sim::cluster::context",
-            "let t = std::time::Instant::now();",
-        ),
+        // These two don't let clippy check their types.
+        ("exchange", "use std::collections::HashMap;"),
+        ("sim::cluster", "let t = std::time::Instant::now();"),
+        ("node::node", "#[cfg(test)]\nmod tests {\n}\nuse std::fs;"),
+        ("node::node", "#[cfg(test)]\nmod tests;\nuse std::fs;"),
         ("daemon::view", "use crate::server::Service;"),
     ] {
         assert!(
@@ -412,6 +426,11 @@ fn violations_are_found() {
         (
             "driver::ledger::lost",
             "use leasehold_metastorage::store::Revision;",
+        ),
+        ("exchange", DENY_TYPES),
+        (
+            "node::node",
+            "#[cfg(test)]\nmod tests {\n    use std::fs;\n}",
         ),
         ("format::model::hlc", "// crate::codec is above"),
     ] {

@@ -21,6 +21,7 @@
 //! most the maximum skew.
 
 #![forbid(unsafe_code)]
+#![deny(clippy::disallowed_types)]
 #![warn(unreachable_pub)]
 
 pub mod clock;

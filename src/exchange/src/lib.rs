@@ -23,6 +23,7 @@
 //! specifies all bytes.
 
 #![forbid(unsafe_code)]
+#![deny(clippy::disallowed_types)]
 #![warn(unreachable_pub)]
 
 pub mod chunk;

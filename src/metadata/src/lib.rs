@@ -10,6 +10,7 @@
 //! * [`outages`]: how outages and their causes are found.
 
 #![forbid(unsafe_code)]
+#![deny(clippy::disallowed_types)]
 #![warn(unreachable_pub)]
 
 pub mod catalog;

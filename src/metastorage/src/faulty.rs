@@ -4,6 +4,8 @@
 //! The faults respect the store's contract: a failed write changed nothing, a write with an unknown
 //! outcome may have been applied, and a value that was corrupted in one read is intact in the next.
 
+#![deny(clippy::disallowed_types)]
+
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -5,6 +5,8 @@
 //! [`superseded_versions`] return, each atomically. Deleting a key appends a tombstone: a version
 //! without a value, which stays until it is compacted.
 
+#![deny(clippy::disallowed_types)]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

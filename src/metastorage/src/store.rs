@@ -18,6 +18,8 @@
 //!
 //! All stores pass the tests in `tests/store/contract.rs` of `leasehold-stores`.
 
+#![deny(clippy::disallowed_types)]
+
 mod error;
 
 use std::fmt;

@@ -8,6 +8,7 @@
 //! [`replica`] answers offers.
 
 #![forbid(unsafe_code)]
+#![deny(clippy::disallowed_types)]
 #![warn(unreachable_pub)]
 
 mod clock;

@@ -7,6 +7,7 @@
 //! fault or another event, and `swarm.rs` draws the operations of a seed.
 
 #![forbid(unsafe_code)]
+#![deny(clippy::disallowed_types)]
 #![warn(unreachable_pub)]
 
 mod config;

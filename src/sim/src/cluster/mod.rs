@@ -23,6 +23,8 @@
 //! [`operations`] (faults), `schedule` (their times), `mistakes` (of operators), `commands` (to drivers) and `packets` (the ends of connections). A [`Scenario`] describes a cluster
 //! and its operations.
 
+#![deny(clippy::disallowed_types)]
+
 mod clients;
 mod commands;
 mod connections;
