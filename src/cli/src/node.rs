@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use clap::Args;
 use leasehold_daemon::server::node::{NodeService, serve};
 use leasehold_embed::NodeError;
-use leasehold_embed::embedded::{EmbeddedNode, NodeOptions};
+use leasehold_embed::embedded::{EmbeddedNode, NodeOptions, SidecarOptions};
 use leasehold_embed::handle::NodeSummary;
 use leasehold_embed::health_check::HealthCheck;
 use leasehold_exchange::packet::SUPPORTED_VERSIONS;
@@ -96,20 +96,19 @@ impl NodeArgs {
         let (runtime, mut signals) = live::start_runtime(1)?;
         let (listener, address) = runtime.block_on(args::listen(self.listen))?;
         let versions = self.protocol.versions(SUPPORTED_VERSIONS);
-        let (node, _) = EmbeddedNode::start(NodeOptions {
-            name: self.name.clone(),
-            drivers,
-            cluster_id: self.cluster_id,
-            token: access.token.clone(),
-            tls: access.tls.clone(),
+        let mut options = NodeOptions::new(&self.name, drivers);
+        options.cluster_id = self.cluster_id;
+        options.token = access.token.clone();
+        options.tls = access.tls.clone();
+        options.advertise = self.advertise;
+        options.availability_zone = self.availability_zone;
+        let sidecar = SidecarOptions {
+            has_health_checks: self.service_health.is_some(),
             host: self.protocol.host(),
             versions,
             listen_address: Some(address),
-            advertise: self.advertise,
-            availability_zone: self.availability_zone,
-            confirms_readiness: false,
-            has_health_checks: self.service_health.is_some(),
-        })?;
+        };
+        let (node, _) = EmbeddedNode::start(options, sidecar)?;
         print_message(&format!(
             "{}; listening on {}",
             self.name,

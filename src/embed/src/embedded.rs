@@ -37,6 +37,7 @@ const MAX_ROUTE_BYTES: usize = 4096;
 
 /// What an [`EmbeddedNode`] needs to join a cluster.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct NodeOptions {
     /// Name of the node: 1 to 255 bytes. A new name joins the cluster; a second process with a name replaces the first.
     pub name: String,
@@ -55,15 +56,6 @@ pub struct NodeOptions {
     /// Whether a new lease waits until the program has answered [`LeaseEvent::Preparing`](super::events::LeaseEvent::Preparing).
     /// Otherwise the node is ready at once.
     pub confirms_readiness: bool,
-    #[doc(hidden)]
-    pub has_health_checks: bool,
-    #[doc(hidden)]
-    pub host: String,
-    #[doc(hidden)]
-    pub versions: VersionRange,
-    /// Address of the HTTP server of `leasehold node`.
-    #[doc(hidden)]
-    pub listen_address: Option<SocketAddr>,
 }
 
 impl NodeOptions {
@@ -81,6 +73,26 @@ impl NodeOptions {
             advertise: None,
             availability_zone: None,
             confirms_readiness: false,
+        }
+    }
+}
+
+/// The options of a node that only `leasehold node` sets. They are not part of the public API.
+#[derive(Clone, Debug)]
+pub struct SidecarOptions {
+    /// Whether health checks report the state of the service next to the node.
+    pub has_health_checks: bool,
+    /// The name of this machine.
+    pub host: String,
+    /// The exchange versions that the node offers to drivers.
+    pub versions: VersionRange,
+    /// The address of the node's HTTP server.
+    pub listen_address: Option<SocketAddr>,
+}
+
+impl Default for SidecarOptions {
+    fn default() -> Self {
+        Self {
             has_health_checks: false,
             host: host_name(),
             versions: SUPPORTED_VERSIONS,
@@ -135,7 +147,7 @@ impl EmbeddedNode {
     /// # Errors
     /// If the options are not valid, or all drivers refuse the node.
     pub async fn join(options: NodeOptions) -> Result<(Self, LeaseEvents), NodeError> {
-        let (node, events) = Self::start(options)?;
+        let (node, events) = Self::start(options, SidecarOptions::default())?;
         let mut summaries = node.handle().summaries().subscribe();
         tokio::select! {
             _ = summaries.wait_for(|summary| summary.totals.connections > 0) => {}
@@ -147,7 +159,10 @@ impl EmbeddedNode {
     /// Starts a node without waiting for a driver.
     #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
     #[doc(hidden)]
-    pub fn start(options: NodeOptions) -> Result<(Self, LeaseEvents), NodeError> {
+    pub fn start(
+        options: NodeOptions,
+        sidecar: SidecarOptions,
+    ) -> Result<(Self, LeaseEvents), NodeError> {
         let invalid = |reason: &str| Err(NodeError::InvalidOptions(reason.to_owned()));
         let mut drivers: Vec<ServerUrl> = Vec::new();
         for text in &options.drivers {
@@ -179,7 +194,7 @@ impl EmbeddedNode {
             availability_zone: options.availability_zone.map(Into::into),
             service: ServiceConfig {
                 address: options.advertise,
-                is_checked: options.has_health_checks,
+                is_checked: sidecar.has_health_checks,
                 readiness: if options.confirms_readiness {
                     Readiness::Confirmed
                 } else {
@@ -192,12 +207,12 @@ impl EmbeddedNode {
             cluster: options
                 .cluster_id
                 .map(|id| ClusterIdentity { id, generation: 0 }),
-            host: options.host,
-            versions: options.versions,
+            host: sidecar.host,
+            versions: sidecar.versions,
         };
         let client = |timeout| HttpClient::new(options.token.as_ref(), &options.tls, timeout);
         let name = options.name.as_str().into();
-        let address = options.listen_address;
+        let address = sidecar.listen_address;
         let (node, handle) = NodeRuntime::new(
             name,
             config,
