@@ -65,6 +65,15 @@ pub(super) struct Impacts {
     pub without_failover: Option<Impact>,
 }
 
+/// The cost of a fault at one moment. Samples are compared field by field, and the greater one is worse.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct MomentSample {
+    unserved_us: Micros,
+    all_back_us: Option<Micros>,
+    /// Time from the last renewal until the fault.
+    moment: Micros,
+}
+
 /// The partitions whose outages count, if the fault hits the node of the active driver. Its election delays all.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Counted {
@@ -107,11 +116,22 @@ impl Experiment {
         let mut trial = self.trial.reduced();
         // A replacement does not depend on the moment, and takes long to simulate.
         trial.scenario.failures.replace_after_ms = None;
-        let node = trial.busiest_node().pop();
+        // The busiest node stands for all failed nodes, and for the host of the driver.
+        let busiest = trial.busiest_node().pop();
+        let nodes = if self.nodes.is_empty() {
+            Vec::new()
+        } else {
+            Vec::from_iter(busiest.clone())
+        };
+        let driver_host = if self.driver_host.is_some() {
+            busiest
+        } else {
+            None
+        };
         Self {
             trial,
-            nodes: self.nodes.first().and(node.clone()).into_iter().collect(),
-            driver_host: self.driver_host.as_ref().and(node),
+            nodes,
+            driver_host,
             ..*self
         }
     }
@@ -123,22 +143,31 @@ impl Experiment {
     pub(crate) fn find_moments(&self) -> Result<(Micros, Micros), SimulationError> {
         let reduced = self.reduced();
         let interval = self.trial.renewal_interval();
-        // Each is the time without a server, the time until all is back, and the moment.
-        let mut best = (Micros::MAX, None, 0);
-        let mut worst = (0, None, 0);
+        let sample_at = |moment| -> Result<MomentSample, SimulationError> {
+            let impact = reduced.run(moment)?.main;
+            Ok(MomentSample {
+                unserved_us: impact.unserved_us,
+                all_back_us: impact.all_back_us,
+                moment,
+            })
+        };
+        let first = sample_at(0)?;
+        let mut best = first;
+        let mut worst = first;
         let mut from = 0;
         let mut step = interval / STEPS_PER_ROUND;
         loop {
             for moment in (0..=STEPS_PER_ROUND).map(|index| (from + index * step) % interval) {
-                let impact = reduced.run(moment)?.main;
-                let result = (impact.unserved_us, impact.all_back_us, moment);
-                best = best.min(result);
-                worst = worst.max(result);
+                if moment != first.moment {
+                    let sample = sample_at(moment)?;
+                    best = best.min(sample);
+                    worst = worst.max(sample);
+                }
             }
             if step <= MICROS_PER_MILLI {
-                return Ok((best.2, worst.2));
+                return Ok((best.moment, worst.moment));
             }
-            from = worst.2 + interval - step;
+            from = worst.moment + interval - step;
             step = 2 * step / STEPS_PER_ROUND;
         }
     }
