@@ -10,7 +10,7 @@ use crate::Action::{self, *};
 use crate::generator::Generator;
 use crate::process::{ACTIVE, STANDBY};
 use crate::tolerance::Tolerances;
-use crate::{Operation, Scenario, Trigger};
+use crate::{Operation, Parameter, Scenario, Trigger};
 
 /// The operations of one incident. Their times count from its begin.
 pub(crate) struct Incident<'a> {
@@ -637,11 +637,11 @@ impl<'a> Incident<'a> {
 
     /// Adds an operation. `length` is its duration or its downtime, if it has one.
     fn add(&mut self, action: Action, at: Duration, length: Duration) -> &mut Operation {
-        let setting = |name| action.settings().contains(&name).then_some(length);
+        let setting = |parameter| action.takes(parameter).then_some(length);
         let index = self.operations.len();
         self.operations.push(Operation {
-            duration: setting("for"),
-            down: setting("down"),
+            duration: setting(Parameter::For),
+            down: setting(Parameter::Down),
             ..Operation::new(at, action)
         });
         &mut self.operations[index]

@@ -12,6 +12,7 @@ use leasehold_metadata::settings;
 use serde::{Deserialize, Serialize};
 
 use crate::error::ScenarioError;
+use crate::parameter::{Argument, Parameter};
 use crate::process::{Process, ProcessNames, ProcessSelector};
 use crate::sections;
 use crate::sections::{TableError, check_range, check_time, from_table};
@@ -226,20 +227,27 @@ impl Operation {
     pub fn validate(&self, names: &ProcessNames) -> Result<(), ScenarioError> {
         let invalid = |reason: String| Err(ScenarioError::Invalid(format!("operation: {reason}")));
         let action = self.action;
-        let accepted = action.settings();
-        let mut given = self.given_settings().into_iter();
-        let unknown = given.find(|(name, value)| value.is_some() && !accepted.contains(name));
-        if let Some((name, _)) = unknown {
-            let accepted = match accepted {
-                [] => "only `at` and `every`".to_owned(),
-                accepted => format!("`at`, `every`, `{}`", accepted.join("`, `")),
+        if let Some((name, _)) = self
+            .arguments()
+            .find(|(parameter, _)| !action.takes(*parameter))
+        {
+            let accepted: Vec<_> = action
+                .parameters()
+                .iter()
+                .map(|parameter| parameter.name())
+                .collect();
+            let accepted = if accepted.is_empty() {
+                "only `at` and `every`".to_owned()
+            } else {
+                format!("`at`, `every`, `{}`", accepted.join("`, `"))
             };
             return invalid(format!("`{action}` has no `{name}`: it takes {accepted}"));
         }
-        for (name, value) in self.given_settings() {
-            let may_be_zero = ["node", "target", "from", "to", "down", "version"].contains(&name);
-            if !may_be_zero && matches!(value.as_deref(), Some("0" | "0s" | "0ms")) {
-                return invalid(format!("`{self}` has no effect: `{name}` must not be 0"));
+        for (parameter, argument) in self.arguments() {
+            if argument.is_zero() && !parameter.may_be_zero() {
+                return invalid(format!(
+                    "`{self}` has no effect: `{parameter}` must not be 0"
+                ));
             }
         }
         if self.every.is_some_and(|every| every < MIN_PERIOD) {
@@ -328,33 +336,33 @@ impl Operation {
         }
     }
 
-    /// Names and values of all settings except `at` and `every`, as in a scenario file.
-    fn given_settings(&self) -> [(&'static str, Option<String>); 17] {
-        fn text<T: ToString>(value: &Option<T>) -> Option<String> {
-            value.as_ref().map(T::to_string)
+    /// The parameters that are given, with their values.
+    fn arguments(&self) -> impl Iterator<Item = (Parameter, Argument<'_>)> {
+        Parameter::ALL
+            .into_iter()
+            .filter_map(|parameter| Some((parameter, self.argument(parameter)?)))
+    }
+
+    fn argument(&self, parameter: Parameter) -> Option<Argument<'_>> {
+        match parameter {
+            Parameter::Node => self.node.as_deref().map(Argument::Text),
+            Parameter::Target => self.target.as_deref().map(Argument::Text),
+            Parameter::From => self.from.as_deref().map(Argument::Text),
+            Parameter::To => self.to.as_deref().map(Argument::Text),
+            Parameter::For => self.duration.map(Argument::Time),
+            Parameter::Down => self.down.map(Argument::Time),
+            Parameter::Delay => self.delay.map(Argument::Time),
+            Parameter::Count => self.count.map(Argument::number),
+            Parameter::Percent => self.percent.map(Argument::number),
+            Parameter::Step => self.step_ms.map(Argument::Millis),
+            Parameter::Ppm => self.ppm.map(Argument::Number),
+            Parameter::Point => self.point.map(|point| Argument::Text(point.name())),
+            Parameter::Version => self.version.map(Argument::number),
+            Parameter::Age => self.age.map(Argument::Time),
+            Parameter::Prefix => self.prefix.as_deref().map(Argument::Text),
+            Parameter::Partitions => self.partitions.map(Argument::number),
+            Parameter::Table => self.table.map(Argument::number),
         }
-        let time = |value: Option<Duration>| {
-            value.map(|time| humantime::format_duration(time).to_string())
-        };
-        [
-            ("node", self.node.clone()),
-            ("target", text(&self.target)),
-            ("from", text(&self.from)),
-            ("to", text(&self.to)),
-            ("for", time(self.duration)),
-            ("down", time(self.down)),
-            ("delay", time(self.delay)),
-            ("count", text(&self.count)),
-            ("percent", text(&self.percent)),
-            ("step", self.step_ms.map(|step| format!("{step}ms"))),
-            ("ppm", text(&self.ppm)),
-            ("point", self.point.map(|point| point.name().to_owned())),
-            ("version", text(&self.version)),
-            ("age", time(self.age)),
-            ("prefix", self.prefix.clone()),
-            ("partitions", text(&self.partitions)),
-            ("table", text(&self.table)),
-        ]
     }
 }
 
@@ -362,11 +370,10 @@ impl Operation {
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.action.name())?;
-        for (name, value) in self.given_settings() {
-            match value {
-                Some(value) if name == "node" => write!(f, " {value}")?,
-                Some(value) => write!(f, " {name} {value}")?,
-                None => {}
+        for (parameter, argument) in self.arguments() {
+            match parameter {
+                Parameter::Node => write!(f, " {argument}")?,
+                _ => write!(f, " {parameter} {argument}")?,
             }
         }
         Ok(())
@@ -383,12 +390,12 @@ impl FromStr for Operation {
             .iter()
             .find(|action| words.first() == Some(&action.name()));
         // The name of the first setting can be left out if that is a process.
-        let first = action.map_or(Some(&"node"), |action| action.settings().first());
-        if let Some(name @ (&"node" | &"target" | &"from")) = first
+        let first = action.map_or(Some(&Parameter::Node), |action| action.parameters().first());
+        if let Some(parameter @ (Parameter::Node | Parameter::Target | Parameter::From)) = first
             && !words.is_empty()
             && words.len() % 2 == 0
         {
-            words.insert(1, name);
+            words.insert(1, parameter.name());
         }
         words.splice(..0, ["do"]);
         let mut table = serde_json::Map::new();
@@ -403,11 +410,13 @@ impl FromStr for Operation {
                     return Err(ScenarioError::Invalid(reason.to_owned()));
                 }
             };
-            let number = value.parse::<i64>().ok();
-            let number = number.filter(|_| {
-                ["count", "percent", "ppm", "version", "partitions", "table"].contains(&name)
-            });
-            let value = number.map_or(value.into(), Into::into);
+            let value = match value.parse::<i64>() {
+                Ok(number) if Parameter::named(name).is_some_and(Parameter::is_number) => {
+                    number.into()
+                }
+                // `from_table` reports a text where a number belongs.
+                _ => value.into(),
+            };
             if table.insert(name.to_owned(), value).is_some() {
                 return Err(ScenarioError::Invalid(match name {
                     "do" => "an operation has one action: repeat --do for another".to_owned(),
@@ -507,7 +516,7 @@ impl CrashPoint {
 }
 
 macro_rules! actions {
-    ($($(#[$doc:meta])* $variant:ident $name:literal [$($field:literal),*] ,)*) => {
+    ($($(#[$doc:meta])* $variant:ident $name:literal [$($parameter:ident),*] ,)*) => {
         /// What an operation does. Random draws depend on the order.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
         #[serde(rename_all = "kebab-case")]
@@ -524,9 +533,9 @@ macro_rules! actions {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// Names of the settings that the action takes, except `at` and `every`.
-            pub const fn settings(self) -> &'static [&'static str] {
-                match self { $(Self::$variant => &[$($field),*],)* }
+            /// The parameters that the action takes. Random draws depend on the order.
+            pub const fn parameters(self) -> &'static [Parameter] {
+                match self { $(Self::$variant => &[$(Parameter::$parameter),*],)* }
             }
         }
     };
@@ -534,118 +543,123 @@ macro_rules! actions {
 
 actions! {
     /// A node crashes, and comes back under a new id.
-    RestartNode "restart-node" ["node", "down"],
+    RestartNode "restart-node" [Node, Down],
     /// A node crashes, and stays down.
-    CrashNode "crash-node" ["node"],
+    CrashNode "crash-node" [Node],
     /// A node that is down comes back under a new id.
-    StartNode "start-node" ["node"],
+    StartNode "start-node" [Node],
     /// All nodes are stopped and started again, one after the other.
-    RollingRestart "rolling-restart" ["down"],
+    RollingRestart "rolling-restart" [Down],
     /// A node restarts `count` times in a row.
-    RestartStorm "restart-storm" ["node", "down", "count"],
+    RestartStorm "restart-storm" [Node, Down, Count],
     /// A node is paused, as in a long garbage collection.
-    PauseNode "pause-node" ["node", "for"],
+    PauseNode "pause-node" [Node, For],
     /// All messages from and to a node are delayed.
-    SlowNode "slow-node" ["node", "for", "delay"],
+    SlowNode "slow-node" [Node, For, Delay],
     /// A node leaves the topology, and joins it again under the same id.
-    LeaveNode "leave-node" ["node", "for"],
+    LeaveNode "leave-node" [Node, For],
     /// Messages are lost and streams wait, in one direction.
-    Cut "cut" ["from", "to", "for"],
+    Cut "cut" [From, To, For],
     /// Messages are lost and streams wait, in both directions.
-    Partition "partition" ["from", "to", "for"],
+    Partition "partition" [From, To, For],
     /// Some messages are lost.
-    Drop "drop" ["from", "to", "for", "percent"],
+    Drop "drop" [From, To, For, Percent],
     /// Some messages arrive twice.
-    Duplicate "duplicate" ["from", "to", "for", "percent"],
+    Duplicate "duplicate" [From, To, For, Percent],
     /// Messages arrive in another order: each has an extra delay of up to `delay`.
-    Reorder "reorder" ["from", "to", "for", "delay"],
+    Reorder "reorder" [From, To, For, Delay],
     /// Messages and streams are delayed.
-    SlowLink "slow-link" ["from", "to", "for", "delay"],
+    SlowLink "slow-link" [From, To, For, Delay],
     /// Messages are held back, and arrive together at the end.
-    Clog "clog" ["from", "to", "for"],
+    Clog "clog" [From, To, For],
     /// Clocks step, within the bound on clocks.
-    StepClock "step-clock" ["target", "step"],
+    StepClock "step-clock" [Target, Step],
     /// Clocks run fast or slow, within the bound on clocks.
-    DriftClock "drift-clock" ["target", "ppm"],
+    DriftClock "drift-clock" [Target, Ppm],
     /// The store crashes, loses what it had not synced, and comes back.
-    CrashStore "crash-store" ["down"],
+    CrashStore "crash-store" [Down],
     /// The store needs more time for each request.
-    SlowStore "slow-store" ["for", "delay"],
+    SlowStore "slow-store" [For, Delay],
     /// The store process is paused.
-    StallStore "stall-store" ["for"],
+    StallStore "stall-store" [For],
     /// The store has no space left, and rejects writes.
-    FillStore "fill-store" ["for"],
+    FillStore "fill-store" [For],
     /// Another writer stores the leases again: unchanged or with one denied, in full or as a delta.
     ConcurrentWrite "concurrent-write" [],
     /// The outcome of the next `count` batch writes is lost.
-    DropAck "drop-ack" ["count"],
+    DropAck "drop-ack" [Count],
     /// Watchers receive revisions late.
-    LagWatch "lag-watch" ["target", "for", "delay"],
+    LagWatch "lag-watch" [Target, For, Delay],
     /// Watchers receive nothing, and resume at the end.
-    CutWatch "cut-watch" ["target", "for"],
+    CutWatch "cut-watch" [Target, For],
     /// The store's history is compacted.
     CompactHistory "compact-history" [],
     /// The next `count` reads from the store have a flipped bit or are truncated.
-    CorruptReads "corrupt-reads" ["count"],
+    CorruptReads "corrupt-reads" [Count],
     /// A driver crashes at a point of its work, and comes back without its state.
-    CrashDriver "crash-driver" ["target", "point", "down"],
+    CrashDriver "crash-driver" [Target, Point, Down],
     /// The active driver crashes, and comes back without its state.
-    RestartDriver "restart-driver" ["down"],
+    RestartDriver "restart-driver" [Down],
     /// Nodes and drivers restart, one after the other, with a release that has another exchange version.
-    Upgrade "upgrade" ["target", "version", "down"],
+    Upgrade "upgrade" [Target, Version, Down],
     /// A driver is paused.
-    PauseDriver "pause-driver" ["target", "for"],
+    PauseDriver "pause-driver" [Target, For],
     /// Tables are created.
-    CreateTables "create-tables" ["count", "partitions", "target"],
+    CreateTables "create-tables" [Count, Partitions, Target],
     /// The oldest tables are dropped.
-    DropTables "drop-tables" ["count", "table", "target"],
+    DropTables "drop-tables" [Count, Table, Target],
     /// The replicas of `count` groups move to other nodes. The move takes `for`.
-    MoveAssignments "move-assignments" ["count", "for"],
+    MoveAssignments "move-assignments" [Count, For],
     /// A node gives up `count` of the groups that it serves.
-    Resign "resign" ["node", "count"],
+    Resign "resign" [Node, Count],
     /// Some packets between drivers and nodes arrive corrupted.
-    CorruptPackets "corrupt-packets" ["from", "to", "for", "percent"],
+    CorruptPackets "corrupt-packets" [From, To, For, Percent],
     /// A node announces its stop, hands its leases over when they expire, stops, and comes back.
-    StopNode "stop-node" ["node", "down"],
+    StopNode "stop-node" [Node, Down],
     /// `count` groups of a node get a percentage of all client requests.
-    Hotspot "hotspot" ["node", "count", "percent", "for"],
+    Hotspot "hotspot" [Node, Count, Percent, For],
     /// The batch writes of a driver don't reach the store; its heartbeats do.
-    BlockBatches "block-batches" ["target", "for"],
+    BlockBatches "block-batches" [Target, For],
     /// The store stops, and comes back with a backup that is `age` old.
-    RestoreStore "restore-store" ["age", "down"],
+    RestoreStore "restore-store" [Age, Down],
     /// The keys with a prefix are deleted from the store.
-    DeleteKeys "delete-keys" ["prefix"],
+    DeleteKeys "delete-keys" [Prefix],
     /// The leases of a node move to other nodes, and it gets no new ones.
-    DrainNode "drain-node" ["node", "target"],
+    DrainNode "drain-node" [Node, Target],
     /// A node that is draining gets leases again.
-    ResumeNode "resume-node" ["node", "target"],
+    ResumeNode "resume-node" [Node, Target],
     /// A new node starts, and gets replicas.
-    AddNode "add-node" ["node", "target"],
+    AddNode "add-node" [Node, Target],
     /// The replicas and leases of a node move to other nodes. Then it stops for good.
-    RemoveNode "remove-node" ["node", "target"],
+    RemoveNode "remove-node" [Node, Target],
     /// A node begins a request to each group that it serves, which takes `for`.
-    LongRequests "long-requests" ["node", "for"],
+    LongRequests "long-requests" [Node, For],
     /// The virtual machine of a node is paused: its monotonic clock stands still, its wall clock does not.
-    FreezeNode "freeze-node" ["node", "for"],
+    FreezeNode "freeze-node" [Node, For],
     /// The wall clocks of machines are wrong by `step`, whatever the bound on clocks. A driver reads it when it starts.
-    WrongClock "wrong-clock" ["target", "step", "for"],
+    WrongClock "wrong-clock" [Target, Step, For],
     /// The timings of the running cluster change to a percentage of those at its start.
-    ScaleTimings "scale-timings" ["percent"],
+    ScaleTimings "scale-timings" [Percent],
     /// The value of one key with a prefix gets a flipped bit, or is truncated.
-    DamageKey "damage-key" ["prefix"],
+    DamageKey "damage-key" [Prefix],
     /// The service next to a node fails its health checks.
-    FailService "fail-service" ["node", "for"],
+    FailService "fail-service" [Node, For],
     /// The previous process of a node has only hung, and connects again. Without an earlier restart nothing happens.
-    ZombieNode "zombie-node" ["node"],
+    ZombieNode "zombie-node" [Node],
     /// A driver runs on the store of another cluster, or of an earlier generation.
-    WrongStore "wrong-store" ["target", "for"],
+    WrongStore "wrong-store" [Target, For],
     /// The store is lost and all drivers stop. They come back with a new generation of the cluster as it was at the start.
-    RecreateCluster "recreate-cluster" ["down"],
+    RecreateCluster "recreate-cluster" [Down],
     /// A sidecar asks a node for the token of each group that it serves. These requests end by themselves, at their deadlines.
-    TimedRequests "timed-requests" ["node"],
+    TimedRequests "timed-requests" [Node],
 }
 
 impl Action {
+    /// Whether the action takes this parameter.
+    pub fn takes(self, parameter: Parameter) -> bool {
+        self.parameters().contains(&parameter)
+    }
+
     /// Whether the action needs a simulated store.
     pub const fn needs_simulated_store(self) -> bool {
         matches!(

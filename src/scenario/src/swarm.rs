@@ -24,7 +24,8 @@ use rand::RngExt;
 use crate::generator::Generator;
 use crate::incident::Incident;
 use crate::{
-    Action, CrashPoint, Operation, Process, ProcessNames, ProcessSelector, Scenario, Swarm, Trigger,
+    Action, CrashPoint, Operation, Parameter, Process, ProcessNames, ProcessSelector, Scenario,
+    Swarm, Trigger,
 };
 
 /// What `delete-keys` deletes: all keys of the leases, each kind of them, or one delta.
@@ -746,9 +747,9 @@ impl Generator {
         let at = self.rng.random_range(from as u64..until as u64);
         let mut operation = Operation::new(Duration::from_millis(at), action);
         let name = |selector| names.name(selector);
-        for setting in action.settings() {
-            match *setting {
-                "node" => {
+        for parameter in action.parameters() {
+            match parameter {
+                Parameter::Node => {
                     // An added node is a new one, or one that may have been removed.
                     let count = names.nodes().len() as u32 + u32::from(action == Action::AddNode);
                     let number = self.rng.random_range(1..=count.max(1));
@@ -757,8 +758,8 @@ impl Generator {
                     ))));
                 }
                 // An incident sends commands to standbys.
-                "target" if action.is_command() => {}
-                "target" => {
+                Parameter::Target if action.is_command() => {}
+                Parameter::Target => {
                     let target = match action {
                         Action::Upgrade => self.upgrade_target(scenario),
                         _ if action.targets_driver() => self.driver(scenario),
@@ -767,37 +768,39 @@ impl Generator {
                     operation.target = target.map(name);
                 }
                 // Draws `to` as well.
-                "from" => {
+                Parameter::From => {
                     let (from, to) = self.link_ends(scenario);
                     operation.from = from.map(name);
                     operation.to = to.map(name);
                 }
                 // Some faults outlast the time in which the cluster has to work around them.
-                "for" if self.rng.random_range(0..8) == 0 => {
+                Parameter::For if self.rng.random_range(0..8) == 0 => {
                     operation.duration = Some(self.millis(20_000..=90_000));
                 }
-                "for" if action == Action::FailService => {
+                Parameter::For if action == Action::FailService => {
                     operation.duration = Some(self.millis(1_000..=60_000));
                 }
-                "for" => operation.duration = Some(self.millis(100..=20_000)),
-                "age" => operation.age = Some(self.millis(500..=120_000)),
-                "prefix" if action == Action::DamageKey => {
+                Parameter::For => operation.duration = Some(self.millis(100..=20_000)),
+                Parameter::Age => operation.age = Some(self.millis(500..=120_000)),
+                Parameter::Prefix if action == Action::DamageKey => {
                     operation.prefix = self.one_of(DAMAGED_PREFIXES).map(str::to_owned);
                 }
-                "prefix" => operation.prefix = self.one_of(&DELETED_PREFIXES).map(str::to_owned),
-                "down" => {
+                Parameter::Prefix => {
+                    operation.prefix = self.one_of(&DELETED_PREFIXES).map(str::to_owned);
+                }
+                Parameter::Down => {
                     let max = match action {
                         Action::RestartStorm | Action::Upgrade => 500,
                         _ => 15_000,
                     };
                     operation.down = Some(self.millis(10..=max));
                 }
-                "delay" => {
+                Parameter::Delay => {
                     let delay_ms =
                         shortened(self.millis(5..=4_000).as_millis() as u64, &scenario.timings);
                     operation.delay = Some(Duration::from_millis(delay_ms));
                 }
-                "count" => {
+                Parameter::Count => {
                     operation.count = Some(match action {
                         Action::CreateTables | Action::DropTables => 1,
                         Action::RestartStorm => self.rng.random_range(2..=10),
@@ -805,8 +808,8 @@ impl Generator {
                         _ => self.rng.random_range(1..=8),
                     });
                 }
-                "percent" => operation.percent = Some(self.rng.random_range(5..=90)),
-                "step" => {
+                Parameter::Percent => operation.percent = Some(self.rng.random_range(5..=90)),
+                Parameter::Step => {
                     let bound = scenario.clock_bound_ms().max(1) as i64;
                     // Half of the steps take the clock to a limit.
                     operation.step_ms = Some(
@@ -815,12 +818,12 @@ impl Generator {
                             .clamp(-bound, bound),
                     );
                 }
-                "ppm" => operation.ppm = Some(self.rng.random_range(-20_000..=20_000)),
-                "version" => {
+                Parameter::Ppm => operation.ppm = Some(self.rng.random_range(-20_000..=20_000)),
+                Parameter::Version => {
                     operation.version = Some(self.rng.random_range(0..=SUPPORTED_VERSIONS.max));
                 }
-                "point" => operation.point = self.one_of(&CrashPoint::ALL),
-                _ => {}
+                Parameter::Point => operation.point = self.one_of(&CrashPoint::ALL),
+                Parameter::To | Parameter::Partitions | Parameter::Table => {}
             }
         }
         // Handovers are short, so only frequent ones meet the other faults.
@@ -944,9 +947,9 @@ mod tests {
                 .map(|operation| operation.to_string() + " ");
             let text: String = texts.collect();
             for setting in action
-                .settings()
+                .parameters()
                 .iter()
-                .filter(|setting| **setting != "node")
+                .filter(|setting| **setting != Parameter::Node)
             {
                 assert!(
                     text.contains(&format!(" {setting} ")),

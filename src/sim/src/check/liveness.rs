@@ -7,7 +7,7 @@
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{Micros, micros};
-use leasehold_scenario::{Action, Operation};
+use leasehold_scenario::{Action, Operation, Parameter};
 
 use crate::check::availability::{AvailabilityCheck, GroupOutage, replicas_of};
 use crate::check::faults::NodeFaults;
@@ -68,7 +68,7 @@ impl LivenessCheck {
             ClusterEvent::OperationExecuted(operation)
                 if operation.action != Action::TimedRequests =>
             {
-                let is_lasting = operation.action.settings().contains(&"for");
+                let is_lasting = operation.action.takes(Parameter::For);
                 let length = if is_lasting {
                     micros(operation.duration())
                 } else {

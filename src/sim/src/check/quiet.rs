@@ -10,7 +10,7 @@ use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_metadata::catalog::settings::BalancePolicy;
 use leasehold_metadata::records::request::BatchWrite;
-use leasehold_scenario::{Action, Operation, Process};
+use leasehold_scenario::{Action, Operation, Parameter, Process};
 
 use crate::check::availability::{AvailabilityCheck, replicas_of};
 use crate::check::messages::MessageLog;
@@ -42,7 +42,7 @@ pub(crate) struct QuietCheck {
 impl QuietCheck {
     pub(crate) fn on_operation(&mut self, now: Micros, operation: &Operation) {
         self.has_unknown_stops |=
-            operation.action.is_fault() && operation.action.settings().contains(&"for");
+            operation.action.is_fault() && operation.action.takes(Parameter::For);
         self.on_change(now);
     }
 

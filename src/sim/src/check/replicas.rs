@@ -9,7 +9,7 @@ use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::members::MemberState;
-use leasehold_scenario::Operation;
+use leasehold_scenario::{Operation, Parameter};
 
 use crate::check::Invariant;
 use crate::check::availability::{AvailabilityCheck, replicas_of};
@@ -38,7 +38,7 @@ pub(crate) struct ReplicaCheck {
 impl ReplicaCheck {
     pub(crate) fn on_operation(&mut self, now: Micros, operation: &Operation) {
         self.unchanged_since = now;
-        if operation.action.is_fault() && operation.action.settings().contains(&"for") {
+        if operation.action.is_fault() && operation.action.takes(Parameter::For) {
             self.connected_since = self.connected_since.max(now + micros(operation.duration()));
         }
     }

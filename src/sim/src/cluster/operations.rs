@@ -11,7 +11,7 @@ use leasehold_metadata::catalog::command::{
 };
 use leasehold_node::replica;
 use leasehold_scenario::{
-    ACTIVE, Action, CrashPoint, Operation, Process, ProcessSelector, STANDBY,
+    ACTIVE, Action, CrashPoint, Operation, Parameter, Process, ProcessSelector, STANDBY,
 };
 use rand::RngExt;
 
@@ -222,10 +222,9 @@ impl Cluster {
                 self.begin_requests(node, end);
             }
         }
-        let settings = operation.action.settings();
-        if settings.contains(&"for") {
+        if operation.action.takes(Parameter::For) {
             Effect::Until(end)
-        } else if settings.contains(&"down") {
+        } else if operation.action.takes(Parameter::Down) {
             Effect::Until(self.ctx.now + downtime)
         } else {
             Effect::Until(self.ctx.now)

@@ -12,7 +12,7 @@ use leasehold_metadata::counted::counted;
 use leasehold_metadata::records::RecordError;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metastorage::store::Metastorage;
-use leasehold_scenario::{Action, Operation, Process};
+use leasehold_scenario::{Action, Operation, Parameter, Process};
 
 use crate::campaign::CheckObserver;
 use crate::check::{Checker, GroupOutage, OutageBudget};
@@ -155,7 +155,7 @@ impl<'a> ChartRecorder<'a> {
             now,
             operation.to_string(),
         );
-        if operation.action.settings().contains(&"for") {
+        if operation.action.takes(Parameter::For) {
             let end = now + micros(operation.duration());
             bar.to = cluster
                 .scenario()

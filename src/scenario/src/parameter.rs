@@ -1,0 +1,154 @@
+//! [`Parameter`]: the settings that the action of an operation can take.
+
+use std::fmt;
+use std::time::Duration;
+
+/// A setting of an [`Operation`](crate::Operation) that only some actions take.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Parameter {
+    /// The name of a node.
+    Node,
+    /// The affected processes.
+    Target,
+    /// The senders on the affected links.
+    From,
+    /// The receivers on the affected links.
+    To,
+    /// How long the fault lasts.
+    For,
+    /// The downtime of a process.
+    Down,
+    /// The added delay.
+    Delay,
+    /// The number of tables, groups, restarts or requests.
+    Count,
+    /// A percentage of messages, requests or timings.
+    Percent,
+    /// The step of a clock.
+    Step,
+    /// The drift of a clock.
+    Ppm,
+    /// The point at which a driver crashes.
+    Point,
+    /// The newest exchange version of a release.
+    Version,
+    /// The age of a backup.
+    Age,
+    /// A prefix of keys of the store.
+    Prefix,
+    /// The number of partitions of each new table.
+    Partitions,
+    /// The lowest id of the tables to drop.
+    Table,
+}
+
+impl Parameter {
+    /// All parameters, in the order in which an operation prints them.
+    pub(crate) const ALL: [Self; 17] = [
+        Self::Node,
+        Self::Target,
+        Self::From,
+        Self::To,
+        Self::For,
+        Self::Down,
+        Self::Delay,
+        Self::Count,
+        Self::Percent,
+        Self::Step,
+        Self::Ppm,
+        Self::Point,
+        Self::Version,
+        Self::Age,
+        Self::Prefix,
+        Self::Partitions,
+        Self::Table,
+    ];
+
+    /// Name in scenarios and reports.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Node => "node",
+            Self::Target => "target",
+            Self::From => "from",
+            Self::To => "to",
+            Self::For => "for",
+            Self::Down => "down",
+            Self::Delay => "delay",
+            Self::Count => "count",
+            Self::Percent => "percent",
+            Self::Step => "step",
+            Self::Ppm => "ppm",
+            Self::Point => "point",
+            Self::Version => "version",
+            Self::Age => "age",
+            Self::Prefix => "prefix",
+            Self::Partitions => "partitions",
+            Self::Table => "table",
+        }
+    }
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::ALL
+            .into_iter()
+            .find(|parameter| parameter.name() == name)
+    }
+
+    /// Whether a scenario file has the value as a number, without quotes.
+    pub(crate) const fn is_number(self) -> bool {
+        matches!(
+            self,
+            Self::Count
+                | Self::Percent
+                | Self::Ppm
+                | Self::Version
+                | Self::Partitions
+                | Self::Table
+        )
+    }
+
+    /// Whether an operation still has an effect if the value is 0.
+    pub(crate) const fn may_be_zero(self) -> bool {
+        matches!(self, Self::Down | Self::Version)
+    }
+}
+
+impl fmt::Display for Parameter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// The value that an operation gives to a [`Parameter`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Argument<'a> {
+    Text(&'a str),
+    Time(Duration),
+    /// A time that can be negative, milliseconds.
+    Millis(i64),
+    Number(i64),
+}
+
+impl Argument<'_> {
+    pub(crate) fn number(value: impl Into<i64>) -> Self {
+        Self::Number(value.into())
+    }
+
+    pub(crate) const fn is_zero(self) -> bool {
+        match self {
+            Self::Text(_) => false,
+            Self::Time(time) => time.is_zero(),
+            Self::Millis(value) | Self::Number(value) => value == 0,
+        }
+    }
+}
+
+impl fmt::Display for Argument<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Text(text) => f.write_str(text),
+            Self::Time(time) => humantime::format_duration(*time).fmt(f),
+            Self::Millis(millis) => write!(f, "{millis}ms"),
+            Self::Number(number) => number.fmt(f),
+        }
+    }
+}
