@@ -6,13 +6,65 @@ use std::time::Duration;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
+/// An independent sequence of random numbers. A new draw from one stream does not change the draws from the others, so
+/// give a new kind of draw its own stream.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Stream {
+    Main,
+    Timings,
+    Exchange,
+    Store,
+    Balance,
+    BalanceLatency,
+    Replacement,
+    Limits,
+    CompactVariant,
+    Join,
+    AvailabilityZones,
+    LoneIncident,
+    RacingCommands,
+    OperatorWork,
+    RareIncident,
+    Sidecar,
+    TimingChanges,
+    DamageKey,
+    FailService,
+}
+
+impl Stream {
+    /// The bytes that are mixed into the seed. They only have to be distinct, but a change gives each seed another schedule.
+    const fn salt(self) -> &'static [u8; 8] {
+        match self {
+            Self::Main => b"Swarm\0\0\0",
+            Self::Timings => b"Timings\0",
+            Self::Exchange => b"Packets\0",
+            Self::Store => b"SlowSto\0",
+            Self::Balance => b"Balance\0",
+            Self::BalanceLatency => b"Latency\0",
+            Self::Replacement => b"Replace\0",
+            Self::Limits => b"Limits\0\0",
+            Self::CompactVariant => b"Variant\0",
+            Self::Join => b"Joins\0\0\0",
+            Self::AvailabilityZones => b"Zones\0\0\0",
+            Self::LoneIncident => b"Alone\0\0\0",
+            Self::RacingCommands => b"Record\0\0",
+            Self::OperatorWork => b"Operator",
+            Self::RareIncident => b"Rare\0\0\0\0",
+            Self::Sidecar => b"Sidecar\0",
+            Self::TimingChanges => b"Scale\0\0\0",
+            Self::DamageKey => b"Damage\0\0",
+            Self::FailService => b"Service\0",
+        }
+    }
+}
+
 pub(crate) struct Generator {
     pub rng: ChaCha8Rng,
 }
 
 impl Generator {
-    pub(crate) fn new(seed: u64) -> Self {
-        let rng = ChaCha8Rng::seed_from_u64(seed);
+    pub(crate) fn new(seed: u64, stream: Stream) -> Self {
+        let rng = ChaCha8Rng::seed_from_u64(seed ^ u64::from_be_bytes(*stream.salt()));
         Self { rng }
     }
 
@@ -20,6 +72,13 @@ impl Generator {
         self.rng.random_range(0..count) == 0
     }
 
+    /// Draws an element of an array.
+    pub(crate) fn choose<T: Copy, const N: usize>(&mut self, choices: [T; N]) -> T {
+        const { assert!(N > 0) };
+        choices[self.rng.random_range(0..N)]
+    }
+
+    /// Draws an element of a list that may be empty.
     pub(crate) fn one_of<T: Copy>(&mut self, choices: &[T]) -> Option<T> {
         let index = self.rng.random_range(0..choices.len().max(1));
         choices.get(index).copied()

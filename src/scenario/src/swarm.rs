@@ -21,7 +21,7 @@ use leasehold_metadata::catalog::settings::{BalancePolicy, Layout, has_tables_on
 use leasehold_metadata::catalog::timings::Timings;
 use rand::RngExt;
 
-use crate::generator::Generator;
+use crate::generator::{Generator, Stream};
 use crate::incident::Incident;
 use crate::{
     Action, CrashPoint, Operation, Parameter, Process, ProcessNames, ProcessSelector, Scenario,
@@ -52,10 +52,17 @@ const DAMAGED_PREFIXES: &[&str] = &[
     "cluster/",
 ];
 
-/// The kinds that [`Generator::draw_around`] adds to a schedule, each with the seed of its own generator.
-const ADDED_KINDS: &[(Action, u64)] = &[
-    (Action::DamageKey, 0x4461_6D61_6765_0000),
-    (Action::FailService, 0x5365_7276_6963_6500),
+/// The kinds that [`Generator::draw_around`] adds to a schedule, each with its own random stream.
+const ADDED_KINDS: &[(Action, Stream)] = &[
+    (Action::DamageKey, Stream::DamageKey),
+    (Action::FailService, Stream::FailService),
+];
+
+/// The kinds that an incident or a step of their own draws, because random parameters would not suit them.
+const SPECIAL_KINDS: [Action; 3] = [
+    Action::WrongClock,
+    Action::ScaleTimings,
+    Action::TimedRequests,
 ];
 
 /// Only an incident has these operations, unless each seed must have them.
@@ -186,216 +193,286 @@ impl Scenario {
             return scenario;
         };
         scenario.crash_at_heal = scenario.heal.is_some();
-        // Exchange and store have generators of their own: their draws don't change the others.
-        let mut generator = Generator::new(seed ^ 0x5377_6172_6D00_0000);
+        let mut generator = Generator::new(seed, Stream::Main);
         if swarm.settings {
-            if swarm.draws("lease-interval") {
-                Generator::new(seed ^ 0x5469_6D69_6E67_7300).draw_timings(&mut scenario);
-            }
-            generator.draw_settings(&mut scenario);
-            Generator::new(seed ^ 0x5061_636B_6574_7300).draw_exchange(&mut scenario);
-            Generator::new(seed ^ 0x536C_6F77_5374_6F00).draw_store(&mut scenario);
-            if Generator::new(seed ^ 0x4261_6C61_6E63_6500)
-                .rng
-                .random_range(0..4)
-                == 0
-            {
-                scenario.balance.by = BalancePolicy::Off;
-            }
-            // Most seeds move leases on a slow store too.
-            if !Generator::new(seed ^ 0x4C61_7465_6E63_7900).is_one_in(4) {
-                scenario.balance.max_latency_ms = 600_000;
-            }
-            Generator::new(seed ^ 0x5265_706C_6163_6500).draw_replacement(&mut scenario);
-            Generator::new(seed ^ 0x4C69_6D69_7473_0000).draw_limits(&mut scenario);
-            if scenario.store.format.is_compact()
-                && Generator::new(seed ^ 0x5661_7269_616E_7400).is_one_in(4)
-            {
-                scenario.store.format = Format::Compact;
-            }
-            shorten_drawn_times(&mut scenario);
+            draw_all_settings(&mut generator, &swarm, &mut scenario);
             swarm.restore_fixed(self, &mut scenario);
             swarm.fit_detection_and_delay(&mut scenario);
         }
-        let joins = Generator::new(seed ^ 0x4A6F_696E_7300_0000).draw_join(&scenario, &swarm);
-        scenario.operations.extend(joins);
+        if let Some(join) = Generator::new(seed, Stream::Join).draw_join(&scenario, &swarm) {
+            scenario.operations.push(join);
+        }
         if swarm.settings
             && scenario.availability_zones.is_empty()
             && scenario.initial_state.is_none()
         {
-            Generator::new(seed ^ 0x5A6F_6E65_7300_0000).draw_availability_zones(&mut scenario);
+            Generator::new(seed, Stream::AvailabilityZones).draw_availability_zones(&mut scenario);
         }
+        let operations = ScheduleBuilder::new(&scenario, &swarm, generator).build();
+        scenario.operations.extend(operations);
+        scenario.operations.sort_by_key(|operation| operation.at);
+        scenario
+    }
+}
 
-        let percent = generator.rng.random_range(3..=21);
-        let bursts: Vec<_> = (0..generator.rng.random_range(1..=swarm.max_per_kind))
-            .map(|_| generator.draw_burst(&swarm))
-            .collect();
-        let names = scenario.all_process_names();
-        let mut drawn = Vec::new();
-        let is_valid = |operation: &Operation| {
-            operation.validate(&names).is_ok() && scenario.check_effect(operation, &names).is_ok()
-        };
-        for action in Action::ALL
-            .iter()
-            .filter(|action| {
-                ![
-                    Action::WrongClock,
-                    Action::ScaleTimings,
-                    Action::TimedRequests,
-                ]
-                .contains(action)
-            })
-            .filter(|action| {
-                ADDED_KINDS.iter().all(|(added, _)| added != *action) && !MISTAKES.contains(action)
-            })
-        {
-            // Drawn for all kinds, so that leaving one out does not change the others.
-            let is_drawn = generator.rng.random_range(0..100) < percent;
-            let count = generator.rng.random_range(1..=swarm.max_per_kind);
-            let operations: Vec<_> = (0..count)
-                .map(|_| generator.draw_operation(&scenario, &names, &swarm, *action))
-                .filter(is_valid)
-                .collect();
-            let is_included = swarm.always.contains(action) || is_drawn || swarm.single;
-            if is_included && !swarm.without.contains(action) && !operations.is_empty() {
-                drawn.push(operations);
-            }
+/// Draws the settings for the seed of the scenario. `main` is the generator of [`Stream::Main`].
+fn draw_all_settings(main: &mut Generator, swarm: &Swarm, scenario: &mut Scenario) {
+    let seed = scenario.seed;
+    let generator = |stream| Generator::new(seed, stream);
+    if swarm.draws("lease-interval") {
+        generator(Stream::Timings).draw_timings(scenario);
+    }
+    main.draw_settings(scenario);
+    generator(Stream::Exchange).draw_exchange(scenario);
+    generator(Stream::Store).draw_store(scenario);
+    if generator(Stream::Balance).is_one_in(4) {
+        scenario.balance.by = BalancePolicy::Off;
+    }
+    // Most seeds move leases on a slow store too.
+    if !generator(Stream::BalanceLatency).is_one_in(4) {
+        scenario.balance.max_latency_ms = 600_000;
+    }
+    generator(Stream::Replacement).draw_replacement(scenario);
+    generator(Stream::Limits).draw_limits(scenario);
+    if scenario.store.format.is_compact() && generator(Stream::CompactVariant).is_one_in(4) {
+        scenario.store.format = Format::Compact;
+    }
+    shorten_drawn_times(scenario);
+}
+
+/// A time around which several operations happen.
+#[derive(Clone, Copy)]
+struct Burst {
+    at: Duration,
+    /// The event that some of the operations wait for.
+    trigger: Trigger,
+}
+
+/// Draws the operations of one seed, for a scenario whose settings are final.
+struct ScheduleBuilder<'a> {
+    scenario: &'a Scenario,
+    swarm: &'a Swarm,
+    names: ProcessNames,
+    /// The generator of [`Stream::Main`].
+    main: Generator,
+    operations: Vec<Operation>,
+}
+
+impl<'a> ScheduleBuilder<'a> {
+    fn new(scenario: &'a Scenario, swarm: &'a Swarm, main: Generator) -> Self {
+        Self {
+            scenario,
+            swarm,
+            names: scenario.all_process_names(),
+            main,
+            operations: Vec::new(),
         }
-        if swarm.single && !drawn.is_empty() {
-            let mut kind = drawn.swap_remove(generator.rng.random_range(0..drawn.len()));
-            kind.truncate(1);
-            drawn = vec![kind];
-        }
-        let mut drawn = drawn.concat();
-        let alone =
-            Generator::new(seed ^ 0x416C_6F6E_6500_0000).draw_lone_incident(&scenario, &swarm);
+    }
+
+    fn build(mut self) -> Vec<Operation> {
+        let Self {
+            scenario, swarm, ..
+        } = self;
+        let alone = self
+            .generator(Stream::LoneIncident)
+            .draw_lone_incident(scenario, swarm);
         if !alone.is_empty()
             && alone
                 .iter()
-                .all(|operation| is_valid(operation) && !swarm.without.contains(&operation.action))
+                .all(|operation| self.is_allowed(operation, &self.names))
         {
-            scenario.operations.extend(alone);
-            scenario.operations.sort_by_key(|operation| operation.at);
-            return scenario;
+            return alone;
         }
+
+        let percent = self.main.rng.random_range(3..=21);
+        let bursts: Vec<_> = (0..self.main.rng.random_range(1..=swarm.max_per_kind))
+            .map(|_| self.main.draw_burst(swarm))
+            .collect();
+        self.add_independent_kinds(percent);
         if !swarm.single {
-            for operation in &mut drawn {
-                generator.move_to_burst(operation, &bursts, &scenario.timings);
+            for operation in &mut self.operations {
+                self.main
+                    .move_to_burst(operation, &bursts, &scenario.timings);
             }
-            // An incident begins early enough to show its effects before all faults end.
-            let (mut at, _) = generator.draw_burst(&swarm);
-            at = match bursts.first() {
-                Some((burst, _)) if generator.is_one_in(3) => *burst,
-                _ => (swarm.from + at) / 2,
-            };
-            let (at, late) = (whole_millis(at), whole_millis((at + 3 * swarm.until) / 4));
-            if swarm.always.contains(&Action::WrongClock) {
-                drawn.extend(Incident::draw(
-                    &mut generator,
-                    &scenario,
-                    at,
-                    Incident::wrong_clock,
-                ));
-            } else if swarm.always.is_empty() && generator.is_one_in(7) {
-                drawn = Incident::draw(&mut generator, &scenario, at, Incident::routine);
-            } else {
-                drawn.extend(Incident::draw(&mut generator, &scenario, at, Incident::any));
-                if generator.is_one_in(2) {
-                    drawn.extend(Incident::draw(
-                        &mut generator,
-                        &scenario,
-                        late,
-                        Incident::short,
-                    ));
-                }
-                // Its own generator leaves the other draws as they are.
-                let mut generator = Generator::new(seed ^ 0x5265_636F_7264_0000);
-                if generator.is_one_in(4) {
-                    let (at, _) = generator.draw_burst(&swarm);
-                    drawn.extend(Incident::draw(
-                        &mut generator,
-                        &scenario,
-                        at,
-                        Incident::racing_commands,
-                    ));
-                }
-                let mut generator = Generator::new(seed ^ 0x4F70_6572_6174_6F72);
-                if generator.is_one_in(4) && scenario.rules().hands_over_leases {
-                    let (at, _) = generator.draw_burst(&swarm);
-                    drawn.extend(Incident::draw(
-                        &mut generator,
-                        &scenario,
-                        whole_millis((swarm.from + at) / 2),
-                        Incident::operator_work,
-                    ));
-                }
-                let mut generator = Generator::new(seed ^ 0x5261_7265_0000_0000);
-                if generator.is_one_in(4) {
-                    let (at, _) = generator.draw_burst(&swarm);
-                    drawn.extend(Incident::draw(
-                        &mut generator,
-                        &scenario,
-                        whole_millis((swarm.from + at) / 2),
-                        Incident::rare,
-                    ));
-                }
-                for action in MISTAKES
-                    .into_iter()
-                    .filter(|action| swarm.always.contains(action))
-                {
-                    drawn.push(generator.draw_operation(&scenario, &names, &swarm, action));
-                }
+            self.add_incidents(&bursts);
+            if let Some(requests) = self.generator(Stream::Sidecar).draw_sidecar(swarm) {
+                self.operations.push(requests);
             }
-            if drawn.iter().any(|operation| {
-                operation.action == Action::WrongClock && operation.target.is_none()
-            }) {
-                // Without any right clock, cluster time depends on the store.
-                drawn.retain(|operation| {
-                    !matches!(
-                        operation.action,
-                        Action::RestoreStore
-                            | Action::DeleteKeys
-                            | Action::ConcurrentWrite
-                            | Action::RecreateCluster
-                    )
-                });
-            }
-            drawn.extend(Generator::new(seed ^ 0x5369_6465_6361_7200).draw_sidecar(&swarm));
-            // An incident can add a node, and name it in its other operations.
-            let names = Scenario {
-                operations: [&scenario.operations[..], &drawn].concat(),
-                ..scenario.clone()
-            }
-            .all_process_names();
-            let may_add_nodes =
-                scenario.rules().hands_over_leases && !swarm.without.contains(&Action::AddNode);
-            drawn.retain(|operation| {
-                let is_about_new_node = may_add_nodes
-                    && operation.validate(&names).is_ok()
-                    && scenario.check_effect(operation, &names).is_ok();
-                (is_valid(operation) || is_about_new_node)
-                    && !swarm.without.contains(&operation.action)
-            });
-            let all = drawn.clone();
-            drawn.retain(|operation| {
-                !all.iter()
-                    .any(|other| operation.freezes_clock_set_by(other, &names))
-            });
-            for operation in drawn.iter_mut() {
+            self.remove_losses_of_cluster_time();
+            self.remove_invalid();
+            for operation in &mut self.operations {
                 operation.at = operation.at.min(swarm.until);
             }
         }
-        let changes = Generator::new(seed ^ 0x5363_616C_6500_0000)
-            .draw_timing_changes(&scenario, &swarm, &drawn);
-        drawn.extend(changes.into_iter().filter(is_valid));
-        for (action, own_seed) in ADDED_KINDS {
+
+        let changes = self.generator(Stream::TimingChanges).draw_timing_changes(
+            scenario,
+            swarm,
+            &self.operations,
+        );
+        self.add_allowed(changes);
+        for &(action, stream) in ADDED_KINDS {
             let added =
-                Generator::new(seed ^ own_seed).draw_around(&scenario, &swarm, *action, &drawn);
-            drawn.extend(added.into_iter().filter(is_valid));
+                self.generator(stream)
+                    .draw_around(scenario, swarm, action, &self.operations);
+            self.add_allowed(added);
         }
-        scenario.operations.extend(drawn);
-        scenario.operations.sort_by_key(|operation| operation.at);
-        scenario
+        self.operations
+    }
+
+    fn generator(&self, stream: Stream) -> Generator {
+        Generator::new(self.scenario.seed, stream)
+    }
+
+    /// Whether the swarm permits an operation, and it has an effect in a cluster with these processes.
+    fn is_allowed(&self, operation: &Operation, names: &ProcessNames) -> bool {
+        !self.swarm.without.contains(&operation.action)
+            && operation.validate(names).is_ok()
+            && self.scenario.check_effect(operation, names).is_ok()
+    }
+
+    fn add_allowed(&mut self, mut operations: Vec<Operation>) {
+        operations.retain(|operation| self.is_allowed(operation, &self.names));
+        self.operations.extend(operations);
+    }
+
+    /// Adds operations that don't depend on each other. Each kind is included with a probability of `percent`.
+    fn add_independent_kinds(&mut self, percent: i32) {
+        let Self {
+            scenario, swarm, ..
+        } = *self;
+        let mut kinds = Vec::new();
+        for action in Action::ALL {
+            if SPECIAL_KINDS.contains(action)
+                || MISTAKES.contains(action)
+                || ADDED_KINDS.iter().any(|(added, _)| added == action)
+            {
+                continue;
+            }
+            // Drawn for all kinds, so that leaving one out does not change the others.
+            let is_drawn = self.main.rng.random_range(0..100) < percent;
+            let count = self.main.rng.random_range(1..=swarm.max_per_kind);
+            let mut operations: Vec<_> = (0..count)
+                .map(|_| {
+                    self.main
+                        .draw_operation(scenario, &self.names, swarm, *action)
+                })
+                .collect();
+            operations.retain(|operation| self.is_allowed(operation, &self.names));
+            let is_included = swarm.always.contains(action) || is_drawn || swarm.single;
+            if is_included && !operations.is_empty() {
+                kinds.push(operations);
+            }
+        }
+        if swarm.single && !kinds.is_empty() {
+            let mut kind = kinds.swap_remove(self.main.rng.random_range(0..kinds.len()));
+            kind.truncate(1);
+            kinds = vec![kind];
+        }
+        self.operations.extend(kinds.into_iter().flatten());
+    }
+
+    /// Adds the incidents of the seed. A routine incident replaces all operations so far.
+    fn add_incidents(&mut self, bursts: &[Burst]) {
+        let Self {
+            scenario, swarm, ..
+        } = *self;
+        let main = &mut self.main;
+        // An incident begins early enough to show its effects before all faults end.
+        let early = main.draw_early_time(swarm);
+        let at = match bursts.first() {
+            Some(burst) if main.is_one_in(3) => burst.at,
+            _ => early,
+        };
+        let late = whole_millis((at + 3 * swarm.until) / 4);
+        let at = whole_millis(at);
+        if swarm.always.contains(&Action::WrongClock) {
+            self.operations
+                .extend(Incident::draw(main, scenario, at, Incident::wrong_clock));
+        } else if swarm.always.is_empty() && main.is_one_in(7) {
+            self.operations = Incident::draw(main, scenario, at, Incident::routine);
+        } else {
+            self.operations
+                .extend(Incident::draw(main, scenario, at, Incident::any));
+            if main.is_one_in(2) {
+                self.operations
+                    .extend(Incident::draw(main, scenario, late, Incident::short));
+            }
+            self.add_occasional_incidents();
+        }
+    }
+
+    /// Adds the incidents that one of four seeds has, and the [`MISTAKES`] that each seed must have.
+    fn add_occasional_incidents(&mut self) {
+        let Self {
+            scenario, swarm, ..
+        } = *self;
+        let mut generator = self.generator(Stream::RacingCommands);
+        if generator.is_one_in(4) {
+            let at = generator.draw_burst(swarm).at;
+            let incident = Incident::draw(&mut generator, scenario, at, Incident::racing_commands);
+            self.operations.extend(incident);
+        }
+        let mut generator = self.generator(Stream::OperatorWork);
+        if generator.is_one_in(4) && scenario.rules().hands_over_leases {
+            let at = whole_millis(generator.draw_early_time(swarm));
+            let incident = Incident::draw(&mut generator, scenario, at, Incident::operator_work);
+            self.operations.extend(incident);
+        }
+        let mut generator = self.generator(Stream::RareIncident);
+        if generator.is_one_in(4) {
+            let at = whole_millis(generator.draw_early_time(swarm));
+            let incident = Incident::draw(&mut generator, scenario, at, Incident::rare);
+            self.operations.extend(incident);
+        }
+        for action in MISTAKES {
+            if swarm.always.contains(&action) {
+                let mistake = generator.draw_operation(scenario, &self.names, swarm, action);
+                self.operations.push(mistake);
+            }
+        }
+    }
+
+    /// Without any right clock, cluster time depends on the store. Removes the operations that would then lose that time.
+    fn remove_losses_of_cluster_time(&mut self) {
+        let are_all_clocks_wrong = self
+            .operations
+            .iter()
+            .any(|operation| operation.action == Action::WrongClock && operation.target.is_none());
+        if are_all_clocks_wrong {
+            self.operations.retain(|operation| {
+                !matches!(
+                    operation.action,
+                    Action::RestoreStore
+                        | Action::DeleteKeys
+                        | Action::ConcurrentWrite
+                        | Action::RecreateCluster
+                )
+            });
+        }
+    }
+
+    /// Removes the operations that are not allowed, and the freezes that a change of a clock could hide.
+    fn remove_invalid(&mut self) {
+        let mut drawn = std::mem::take(&mut self.operations);
+        // An incident can add a node, and name it in its other operations.
+        let mut extended = self.scenario.clone();
+        extended.operations.extend_from_slice(&drawn);
+        let names = extended.all_process_names();
+        let may_add_nodes = self.scenario.rules().hands_over_leases
+            && !self.swarm.without.contains(&Action::AddNode);
+        drawn.retain(|operation| {
+            self.is_allowed(operation, &self.names)
+                || (may_add_nodes && self.is_allowed(operation, &names))
+        });
+        for operation in &drawn {
+            if !drawn
+                .iter()
+                .any(|other| operation.freezes_clock_set_by(other, &names))
+            {
+                self.operations.push(operation.clone());
+            }
+        }
     }
 }
 
@@ -430,9 +507,7 @@ fn shorten_drawn_times(scenario: &mut Scenario) {
 
 impl Generator {
     fn draw_timings(&mut self, scenario: &mut Scenario) {
-        let Some((interval_ms, skew_ms)) = self.one_of(&TIMINGS) else {
-            return;
-        };
+        let (interval_ms, skew_ms) = self.choose(TIMINGS);
         let timings = scenario.timings.with_lease_interval(interval_ms, skew_ms);
         if self.is_one_in(2)
             && timings
@@ -585,11 +660,9 @@ impl Generator {
 
     fn draw_settings(&mut self, scenario: &mut Scenario) {
         let skew = scenario.timings.max_skew_ms;
-        scenario.clocks.max_offset_ms = self.one_of(&[0, skew / 4, skew, skew]).unwrap_or(0);
-        scenario.clocks.drift_ppm = self
-            .one_of(&[0, MAX_DRIFT_PPM / 10, MAX_DRIFT_PPM])
-            .unwrap_or(0);
-        scenario.cluster.drivers = self.one_of(&[1, 2, 2, 2, 3]).unwrap_or(2);
+        scenario.clocks.max_offset_ms = self.choose([0, skew / 4, skew, skew]);
+        scenario.clocks.drift_ppm = self.choose([0, MAX_DRIFT_PPM / 10, MAX_DRIFT_PPM]);
+        scenario.cluster.drivers = self.choose([1, 2, 2, 2, 3]);
         scenario.network.min_us = self.log_uniform(50..=2_000);
         scenario.network.max_us = scenario.network.min_us + self.log_uniform(100..=200_000);
         scenario
@@ -601,7 +674,7 @@ impl Generator {
             .max(5_000)
             .max(scenario.timings.lease_interval_ms);
         let limits = [limit, shortest, shortest + 5_000];
-        scenario.timings.acceptance_limit_ms = self.one_of(&limits).unwrap_or(limit);
+        scenario.timings.acceptance_limit_ms = self.choose(limits);
         let has_zones = scenario.cluster.zones > 0;
         let formats: Vec<_> = Format::ALL
             .into_iter()
@@ -610,8 +683,7 @@ impl Generator {
         let format = self.one_of(&formats);
         scenario.store.format = format.unwrap_or(scenario.store.format);
         let layouts = [Layout::Full, Layout::Delta, Layout::Delta, Layout::Delta];
-        let layout = self.one_of(&layouts);
-        scenario.store.layout = layout.unwrap_or(scenario.store.layout);
+        scenario.store.layout = self.choose(layouts);
         scenario.store.snapshot_every = self.log_uniform(2..=64) as u32;
         scenario.store.retain = self.millis(5_000..=600_000);
         let nodes = scenario.cluster.nodes;
@@ -701,34 +773,37 @@ impl Generator {
 
     fn draw_exchange(&mut self, scenario: &mut Scenario) {
         let exchange = &mut scenario.exchange;
-        exchange.compression = self.one_of(&CompressionLevel::ALL).unwrap_or_default();
+        exchange.compression = self.choose(CompressionLevel::ALL);
         exchange.flush_ms = self.log_uniform(1..=200);
         exchange.queue_bytes = self.log_uniform(MIN_QUEUE_BYTES..=1 << 20);
     }
 
-    /// The time of a burst, and the event that it waits for.
-    fn draw_burst(&mut self, swarm: &Swarm) -> (Duration, Option<Trigger>) {
+    /// A time in the first half of the period with faults.
+    fn draw_early_time(&mut self, swarm: &Swarm) -> Duration {
+        (swarm.from + self.draw_burst(swarm).at) / 2
+    }
+
+    fn draw_burst(&mut self, swarm: &Swarm) -> Burst {
         let at = self
             .rng
             .random_range(swarm.from.as_millis() as u64..=swarm.until.as_millis() as u64);
-        (Duration::from_millis(at), self.one_of(&Trigger::ALL))
+        Burst {
+            at: Duration::from_millis(at),
+            trigger: self.choose(Trigger::ALL),
+        }
     }
 
-    fn move_to_burst(
-        &mut self,
-        operation: &mut Operation,
-        bursts: &[(Duration, Option<Trigger>)],
-        timings: &Timings,
-    ) {
+    fn move_to_burst(&mut self, operation: &mut Operation, bursts: &[Burst], timings: &Timings) {
         // Operations that are no faults also have to work in a cluster without any.
         let odds = if operation.action.is_fault() { 8 } else { 2 };
-        let Some((at, trigger)) = self.one_of(bursts).filter(|_| !self.is_one_in(odds)) else {
+        let Some(Burst { at, trigger }) = self.one_of(bursts).filter(|_| !self.is_one_in(odds))
+        else {
             return;
         };
         let interval_ms = timings.lease_interval_ms;
         if self.is_one_in(3) && operation.every.is_none() {
             operation.at = at;
-            operation.on = trigger;
+            operation.on = Some(trigger);
         } else {
             operation.at = at + self.millis(interval_ms / 50..=2 * interval_ms);
             operation.on = None;
