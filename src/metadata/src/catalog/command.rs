@@ -122,7 +122,7 @@ pub enum AdminResult {
     Created(RangeInclusive<i32>),
 }
 
-/// Reason why an admin command has failed. The cluster is unchanged, unless it is `Unavailable`.
+/// Reason why an admin command has failed. The cluster is unchanged, unless it is `OutcomeUnknown`.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum AdminError {
     /// The command is never valid, or exceeds a limit.
@@ -137,13 +137,16 @@ pub enum AdminError {
     /// The process or its store does not answer.
     #[error("{0}")]
     Unavailable(String),
+    /// The command may have been executed. The text says why there is no answer.
+    #[error(
+        "{0}, so the outcome is unknown: check whether the change was made, and repeat it if not"
+    )]
+    OutcomeUnknown(String),
 }
 
 impl AdminError {
     /// The error of a command that may have been executed.
     pub fn outcome_unknown(reason: &str) -> Self {
-        Self::Unavailable(format!(
-            "{reason}, so the outcome is unknown: check whether the change was made, and repeat it if not"
-        ))
+        Self::OutcomeUnknown(reason.to_owned())
     }
 }

@@ -326,7 +326,7 @@ impl CommandCheck {
 
     /// Checks that a failed command was not stored, unless its error tells the user that it may have been.
     pub(crate) fn on_failed(&mut self, id: CommandId, error: &AdminError) -> CheckResult {
-        if error.to_string().contains("the outcome is unknown") {
+        if matches!(error, AdminError::OutcomeUnknown(_)) {
             return Ok(());
         }
         // From now on, a new version with this command is a violation too.

@@ -125,7 +125,7 @@ impl DowntimeCheck {
                 || !cluster
                     .member_states()
                     .get(&node.name)
-                    .is_some_and(MemberState::is_in_cluster)
+                    .is_some_and(may_hold_leases)
             {
                 downtime.at_least = 0;
                 downtime.up_at = now;
@@ -293,4 +293,15 @@ fn failed(node: &NodeProcess, bound: &str, downtime: Micros, what: String) -> Ch
         millis_text(downtime / MICROS_PER_MILLI)
     );
     check_failed(Invariant::ReplicasKept, None, first, what)
+}
+
+/// Whether a node in this state may hold leases. The checker has its own list, so that it notices a mistake in the driver's.
+pub(super) fn may_hold_leases(state: MemberState) -> bool {
+    match state {
+        MemberState::Member
+        | MemberState::Draining
+        | MemberState::Removing
+        | MemberState::Replaced => true,
+        MemberState::Joining | MemberState::Removed | MemberState::Forgotten => false,
+    }
 }

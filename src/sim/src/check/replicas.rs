@@ -13,7 +13,7 @@ use leasehold_scenario::{Operation, Parameter};
 
 use crate::check::Invariant;
 use crate::check::availability::{AvailabilityCheck, replicas_of};
-use crate::check::downtime::DowntimeCheck;
+use crate::check::downtime::{DowntimeCheck, may_hold_leases};
 use crate::check::faults::{DriverFaults, Faults};
 use crate::check::violation::{CheckCounts, CheckResult, check_failed, format_true_time};
 use crate::cluster::Cluster;
@@ -77,7 +77,7 @@ impl ReplicaCheck {
         for (holder, _) in batch.lease_counts() {
             let name = batch.dictionary().name(holder.name);
             let state = new.members().of(name);
-            if !state.is_in_cluster() && old.members().of(name).is_in_cluster() {
+            if !may_hold_leases(state) && may_hold_leases(old.members().of(name)) {
                 return check_failed(
                     Invariant::ReplicasKept,
                     None,
