@@ -1,6 +1,5 @@
 //! [`SettingsFile`]: the TOML form of settings and scenarios.
 
-use std::fmt::Write;
 use std::ops::Range;
 
 use leasehold_metadata::catalog::setting::Key;
@@ -254,16 +253,16 @@ impl Scenario {
             if let (Some(name), Some(value)) = (key.name_in(key.section), key.read(&fields)) {
                 if section != key.section {
                     section = key.section;
-                    let _ = writeln!(text, "\n[{section}]");
+                    text += &format!("\n[{section}]\n");
                 }
                 text += &to_toml(&json!({ name: value }))?;
             }
         }
         for operation in &self.operations {
-            let _ = write!(text, "\n[[operation]]\n{}", to_toml(operation)?);
+            text += &format!("\n[[operation]]\n{}", to_toml(operation)?);
         }
         for expectation in &self.expectations {
-            let _ = write!(text, "\n[[expect]]\n{}", to_toml(expectation)?);
+            text += &format!("\n[[expect]]\n{}", to_toml(expectation)?);
         }
         Ok(text)
     }

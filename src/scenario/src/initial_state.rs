@@ -25,6 +25,7 @@ impl InitialState {
     pub fn leases_at(&self, now: HybridTimestamp, renewed_until: HybridTimestamp) -> LeaseBatch {
         let shift = |time: HybridTimestamp| {
             let physical = (time.physical() + now.physical()).saturating_sub(self.time.physical());
+            // An imported time can be too close to a limit of timestamps to be shifted. It is far from now either way.
             HybridTimestamp::new(physical, time.logical()).unwrap_or(time)
         };
         let rows = self.leases.rows().iter().map(|row| {

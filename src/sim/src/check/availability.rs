@@ -22,7 +22,7 @@ use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::request::StoreRequest;
 use leasehold_metadata::records::{EPOCH_KEY, LEASE_PREFIX, SIZE_PREFIX, is_batch_key};
-use leasehold_metastorage::store::{Bytes, Metastorage, Range};
+use leasehold_metastorage::store::{Bytes, Metastorage, Range, StoreError};
 use leasehold_scenario::{Action, Operation, Process};
 use serde::Serialize;
 
@@ -538,13 +538,15 @@ impl AvailabilityCheck {
 
     /// Handles keys that were deleted or damaged. The epoch and the last size record are conditions of the next write. No lease
     /// depends on older size records or on the record of outages.
-    pub(crate) fn on_values_lost(&mut self, now: Micros, store: &dyn Metastorage, keys: &[Bytes]) {
+    pub(crate) fn on_values_lost(
+        &mut self,
+        now: Micros,
+        store: &dyn Metastorage,
+        keys: &[Bytes],
+    ) -> CheckResult {
         if keys.iter().any(|key| is_batch_key(key)) {
             self.allow(now, None, FaultEvent::WritesLost);
-        } else if keys
-            .iter()
-            .any(|key| **key == *EPOCH_KEY || is_last_size_record(store, key))
-        {
+        } else if keys.iter().any(|key| **key == *EPOCH_KEY) || has_last_size_record(store, keys)? {
             self.allow_repeated_write(now);
         } else if keys
             .iter()
@@ -552,6 +554,7 @@ impl AvailabilityCheck {
         {
             self.allow(now, None, FaultEvent::BookkeepingLost);
         }
+        Ok(())
     }
 
     /// Handles a change of the timings. It explains no outage, and only prolongs what faults explain.
@@ -1051,16 +1054,15 @@ fn node_event(
     }
 }
 
-/// Whether a key is that of the size record of the last stored batch.
-fn is_last_size_record(store: &dyn Metastorage, key: &Bytes) -> bool {
+/// Whether one of the keys is that of the size record of the last stored batch.
+fn has_last_size_record(store: &dyn Metastorage, keys: &[Bytes]) -> Result<bool, StoreError> {
     let last_row = Range {
         limit: Some(1),
         reverse: true,
         ..Range::prefix(SIZE_PREFIX)
     };
-    store
-        .range(&last_row)
-        .is_ok_and(|rows| rows.iter().any(|row| row.key == *key))
+    let rows = store.range(&last_row)?;
+    Ok(rows.iter().any(|row| keys.contains(&row.key)))
 }
 
 /// Whether copies of a driver's heartbeats may reach the store after its death. A standby takes them for new ones.

@@ -15,7 +15,7 @@ use leasehold_metadata::records::{BATCH_KEY, DELTA_PREFIX, SIZE_PREFIX, SizeReco
 use leasehold_metastorage::store::{Bytes, Entry, Metastorage, Range, Revision, WatchEvent};
 
 use crate::check::stored::is_exhaustive;
-use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
+use crate::check::violation::{CheckCounts, CheckFailure, CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
 
 /// What a size record must say about its batch.
@@ -105,17 +105,22 @@ impl BatchLog {
     }
 
     /// Takes the batch of the scenario's initial state, which was stored before the checker existed.
-    pub(crate) fn add_initial(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
-        let rows = store.range(&Range::prefix(SIZE_PREFIX)).unwrap_or_default();
+    pub(crate) fn add_initial(
+        &mut self,
+        cluster: &Cluster,
+        store: &dyn Metastorage,
+    ) -> CheckResult {
+        let rows = store.range(&Range::prefix(SIZE_PREFIX))?;
         if let Some(entry) = rows.first()
-            && let Ok(row) = SizeRecord::from_entry(entry)
-            && let Ok(Some(record)) = store.get(BATCH_KEY, None)
+            && let Some(record) = store.get(BATCH_KEY, None)?
         {
+            let row = SizeRecord::from_entry(entry).map_err(|error| unreadable(entry, error))?;
             self.batches
-                .push(LoggedBatch::new(cluster.now(), &record, entry, &row));
+                .push(LoggedBatch::new(cluster.now(), &record, entry, &row)?);
             self.known_groups.extend(cluster.catalog().groups());
             self.has_missed_writes = true;
         }
+        Ok(())
     }
 
     /// Records a write that the store is about to execute, or has just executed.
@@ -204,7 +209,7 @@ impl BatchLog {
             );
         };
         counts.count(Invariant::ExactSizes);
-        let mut batch = LoggedBatch::new(cluster.now(), record, entry, &row);
+        let mut batch = LoggedBatch::new(cluster.now(), record, entry, &row)?;
         // Another writer knows only the bytes of its own transaction.
         let stored_bytes = if !is_of_driver {
             bytes
@@ -363,7 +368,7 @@ impl BatchLog {
     ) -> CheckResult {
         let settings = &cluster.scenario().store;
         let digits = String::from_utf8_lossy(&record.key[DELTA_PREFIX.len()..]);
-        let number = u32::from_str_radix(&digits, 16).unwrap_or(0);
+        let number = u32::from_str_radix(&digits, 16).map_err(|error| unreadable(record, error))?;
         self.counted_edits += write.changed.len();
         let follows_renewal = matches!(&self.batches[..], [.., before, last]
             if last.whole.is_none() && last.edits_since_snapshot == before.edits_since_snapshot);
@@ -440,13 +445,18 @@ impl BatchLog {
 
 impl LoggedBatch {
     /// Takes the numbers of a size record. The caller compares them with the batch.
-    fn new(now: Micros, record: &Entry, row_entry: &Entry, row: &SizeRecord) -> Self {
+    fn new(
+        now: Micros,
+        record: &Entry,
+        row_entry: &Entry,
+        row: &SizeRecord,
+    ) -> Result<Self, CheckFailure> {
         let whole = if *record.key == *BATCH_KEY {
-            decode_record(&record.value).ok()
+            Some(decode_record(&record.value).map_err(|error| unreadable(record, error))?)
         } else {
             None
         };
-        Self {
+        Ok(Self {
             revision: record.mod_revision,
             stored_at: now,
             time: row.time,
@@ -465,7 +475,21 @@ impl LoggedBatch {
             lost_at: None,
             row_key: row_entry.key.clone(),
             edits_since_snapshot: 0,
-        }
+        })
+    }
+}
+
+/// The failure for a key or a value that has just been stored, and is not valid.
+fn unreadable(entry: &Entry, error: impl std::error::Error) -> CheckFailure {
+    CheckFailure {
+        invariant: Invariant::ExactSizes,
+        group: None,
+        first: format!(
+            "{} was stored at revision {}",
+            entry.key.escape_ascii(),
+            entry.mod_revision
+        ),
+        second: format!("it can't be read: {error}"),
     }
 }
 

@@ -15,12 +15,12 @@ use leasehold_metadata::catalog::record::{ClusterRecord, RecordVersion};
 use leasehold_metadata::catalog::tables::{Objects, Tables};
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
-use leasehold_metastorage::store::Metastorage;
+use leasehold_metastorage::store::{Metastorage, StoreError};
 use leasehold_scenario::Process;
 
 use crate::check::availability::AvailabilityCheck;
 use crate::check::faults::Health;
-use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
+use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed, if_intact};
 use crate::cluster::Cluster;
 use crate::cluster::event::Event;
 
@@ -241,7 +241,7 @@ impl CommandCheck {
             return Ok(());
         }
         counts.count(Invariant::CommandsKept);
-        let Some(record) = read(store) else {
+        let Some(record) = read(store)? else {
             return failed("a record was stored", "it can't be read");
         };
         let version = record.version();
@@ -315,13 +315,14 @@ impl CommandCheck {
         }
     }
 
-    pub(crate) fn on_writes_lost(&mut self, store: &dyn Metastorage) {
-        let record = read(store);
+    pub(crate) fn on_writes_lost(&mut self, store: &dyn Metastorage) -> CheckResult {
+        let record = read(store)?;
         self.stored = record.as_ref().map(ClusterRecord::version);
         self.generation = record
             .as_ref()
             .map_or(0, |record| record.identity.generation);
         self.last_table = record.map_or(0, |record| record.tables.last_id);
+        Ok(())
     }
 
     /// Checks that a failed command was not stored, unless its error tells the user that it may have been.
@@ -363,8 +364,10 @@ impl CommandCheck {
     }
 }
 
-fn read(store: &dyn Metastorage) -> Option<ClusterRecord> {
-    Some(read_catalog(store).ok()??.record().clone())
+/// The stored cluster record. `None` if it is missing or damaged.
+fn read(store: &dyn Metastorage) -> Result<Option<ClusterRecord>, StoreError> {
+    let catalog = if_intact(read_catalog(store))?.flatten();
+    Ok(catalog.map(|catalog| catalog.record().clone()))
 }
 
 fn failed(first: impl Into<String>, second: impl Into<String>) -> CheckResult {

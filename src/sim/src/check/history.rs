@@ -61,14 +61,16 @@ impl HistoryCheck {
         store: &dyn Metastorage,
         revision: Revision,
         keys: &[Bytes],
-    ) {
-        let is_damage = keys
-            .iter()
-            .any(|key| matches!(store.get(key, None), Ok(Some(_))));
+    ) -> CheckResult {
+        let mut is_damage = false;
+        for key in keys {
+            is_damage |= store.get(key, None)?.is_some();
+        }
         self.losses.push(Loss {
             revision,
             is_damage,
         });
+        Ok(())
     }
 
     /// Records that the store has lost all revisions after `kept`.
@@ -120,7 +122,7 @@ impl HistoryCheck {
         let Some(batch) = expired.last() else {
             return Ok(());
         };
-        let is_compacted = store.compacted_revision().unwrap_or(0) + 1 >= batch.revision;
+        let is_compacted = store.compacted_revision()? + 1 >= batch.revision;
         // A driver finds the revision in a size record. If that one is damaged, it waits for the next cleanup.
         if is_compacted
             || batch.time * MICROS_PER_MILLI + retain < since + clock_error(cluster, availability)
@@ -195,12 +197,10 @@ impl HistoryCheck {
         {
             return retention_failed(batch, "its size record is still not merged");
         }
-        let keys = store
-            .range(&Range {
-                limit: Some(1),
-                ..Range::prefix(SIZE_PREFIX)
-            })
-            .unwrap_or_default();
+        let keys = store.range(&Range {
+            limit: Some(1),
+            ..Range::prefix(SIZE_PREFIX)
+        })?;
         let oldest = keys.first().and_then(|key| {
             single
                 .iter()

@@ -267,6 +267,32 @@ impl Checker {
         self.served_count.check(cluster, availability, &self.counts)
     }
 
+    fn follow_lost_writes(&mut self, cluster: &Cluster, store: &dyn Metastorage) -> CheckResult {
+        let revision = store.revision()?;
+        self.acknowledged = self.acknowledged.min(revision);
+        self.leadership.on_writes_lost(revision);
+        self.store_model.on_writes_lost(cluster, store)?;
+        self.tracker_log.on_writes_lost(cluster);
+        self.commands.on_writes_lost(store)?;
+        self.replicas.on_writes_lost();
+        Ok(())
+    }
+
+    fn follow_lost_values(
+        &mut self,
+        cluster: &Cluster,
+        store: &dyn Metastorage,
+        keys: &[Bytes],
+    ) -> CheckResult {
+        self.availability
+            .on_values_lost(cluster.now(), store, keys)?;
+        let revision = store.revision()?;
+        self.batch_log.on_values_lost(revision, keys);
+        self.history.on_values_lost(store, revision, keys)?;
+        self.outage_log.on_values_lost(keys);
+        Ok(())
+    }
+
     fn record(&mut self, cluster: &Cluster, result: CheckResult) {
         if let Err(failure) = result
             && failure.invariant.exemption(self.rules).is_none()
@@ -320,7 +346,8 @@ impl Observer for Checker {
     }
 
     fn on_request(&mut self, cluster: &Cluster, store: &dyn Metastorage, call: &StoreCall) {
-        self.store_model.on_request(store, call);
+        let result = self.store_model.on_request(store, call);
+        self.record(cluster, result);
         self.commands.on_request(call);
         self.availability.on_request(cluster, call);
         let result = self.waits.on_request(cluster, call, &self.counts);
@@ -442,7 +469,10 @@ impl Observer for Checker {
         write: &BatchWrite,
     ) {
         self.batch_log.on_write(write, false);
-        self.leadership.on_revision(store.revision().unwrap_or(0));
+        match store.revision() {
+            Ok(revision) => self.leadership.on_revision(revision),
+            Err(error) => self.record(cluster, Err(error.into())),
+        }
         let result = self.store_model.on_concurrent_write(store);
         self.record(cluster, result);
     }
@@ -455,7 +485,8 @@ impl Observer for Checker {
 
     fn on_store_crash(&mut self, cluster: &Cluster, store: &dyn Metastorage, kept: Revision) {
         self.leadership.on_writes_lost(kept);
-        self.commands.on_writes_lost(store);
+        let result = self.commands.on_writes_lost(store);
+        self.record(cluster, result);
         self.counts.count(Invariant::NothingLost);
         let result = if kept < self.acknowledged {
             check_failed(
@@ -471,21 +502,13 @@ impl Observer for Checker {
     }
 
     fn on_writes_lost(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
-        self.acknowledged = self.acknowledged.min(store.revision().unwrap_or(0));
-        self.leadership
-            .on_writes_lost(store.revision().unwrap_or(0));
-        self.store_model.on_writes_lost(cluster, store);
-        self.tracker_log.on_writes_lost(cluster);
-        self.commands.on_writes_lost(store);
-        self.replicas.on_writes_lost();
+        let result = self.follow_lost_writes(cluster, store);
+        self.record(cluster, result);
     }
 
     fn on_values_lost(&mut self, cluster: &Cluster, store: &dyn Metastorage, keys: &[Bytes]) {
-        self.availability.on_values_lost(cluster.now(), store, keys);
-        let revision = store.revision().unwrap_or(0);
-        self.batch_log.on_values_lost(revision, keys);
-        self.history.on_values_lost(store, revision, keys);
-        self.outage_log.on_values_lost(keys);
+        let result = self.follow_lost_values(cluster, store, keys);
+        self.record(cluster, result);
     }
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
@@ -603,10 +626,11 @@ impl Observer for Checker {
 
     fn after_step(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
         self.counts.count(Invariant::NoFailure);
-        let next_audit = *self.next_audit.get_or_insert_with(|| {
-            self.batch_log.add_initial(cluster, store);
-            FIRST_AUDIT
-        });
+        if self.next_audit.is_none() {
+            let result = self.batch_log.add_initial(cluster, store);
+            self.record(cluster, result);
+        }
+        let next_audit = *self.next_audit.get_or_insert(FIRST_AUDIT);
         let is_sample = std::mem::take(&mut self.is_sample);
         let may_faults_have_changed = self.availability.may_faults_have_changed();
         let result = self.availability.after_step(cluster, &self.counts);

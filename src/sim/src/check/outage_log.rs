@@ -510,7 +510,7 @@ impl OutageLogCheck {
         let fail = |first: String, second: &str| {
             check_failed(Invariant::OutagesRecorded, None, first, second)
         };
-        let list = outages::list(store, &OutageFilter::default(), &[]).unwrap_or_default();
+        let list = outages::list(store, &OutageFilter::default(), &[])?;
         let listed: BTreeMap<_, _> = list
             .outages
             .iter()
@@ -536,8 +536,7 @@ impl OutageLogCheck {
                 None => {}
                 Some(outage)
                     if **outage != record.outage
-                        || outages::get(store, number, &[]).ok().flatten().as_ref()
-                            != Some(record) =>
+                        || outages::get(store, number, &[])?.as_ref() != Some(record) =>
                 {
                     return fail(
                         written(),

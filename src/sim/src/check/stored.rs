@@ -24,7 +24,7 @@ use crate::check::transitions::{
 };
 use crate::check::violation::{
     CheckCounts, CheckFailure, CheckResult, Invariant, MAX_EXHAUSTIVE_LEASES, check_failed,
-    describe_lease,
+    describe_lease, if_intact,
 };
 use crate::cluster::Cluster;
 use crate::cluster::event::WatchedBatch;
@@ -109,30 +109,33 @@ impl StoreModel {
     }
 
     /// Handles a loss of writes. The model continues from what is left in the store, as the drivers do.
-    pub(crate) fn on_writes_lost(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
+    pub(crate) fn on_writes_lost(
+        &mut self,
+        cluster: &Cluster,
+        store: &dyn Metastorage,
+    ) -> CheckResult {
         self.lost_until =
             cluster.now() / MICROS_PER_MILLI + cluster.first_scenario().clock_bound_ms();
-        self.reload(store);
+        self.reload(store)
     }
 
-    fn reload(&mut self, store: &dyn Metastorage) {
+    fn reload(&mut self, store: &dyn Metastorage) -> CheckResult {
         self.earlier.clear();
         self.history.clear();
         self.is_incomplete = true;
-        let unread = self.unread.take().filter(|unread| {
-            unread.revision > self.latest.revision
-                && store.revision().is_ok_and(|last| last >= unread.revision)
-        });
+        let last = store.revision()?;
+        let unread = self
+            .unread
+            .take()
+            .filter(|unread| unread.revision > self.latest.revision && last >= unread.revision);
         if let Some(unread) = unread {
             self.latest = unread;
         }
-        self.is_latest_unknown |= store
-            .revision()
-            .is_ok_and(|last| last < self.latest.revision);
+        self.is_latest_unknown |= last < self.latest.revision;
         // A restore can bring back damaged leases that a driver had deleted.
         self.is_latest_unknown |= self.latest.revision == 0;
         // If keys are missing, the active driver may not have noticed. It can continue as long as its last delta exists.
-        if let Ok(state) = records::read(store, None) {
+        if let Some(state) = if_intact(records::read(store, None))? {
             let StoredState {
                 revision,
                 delta_log,
@@ -141,6 +144,7 @@ impl StoreModel {
             self.is_latest_unknown = false;
             self.latest = StoredBatch::of(revision, &delta_log);
         }
+        Ok(())
     }
 
     /// The last lease of a group that was accepted and has ended. `None` if the store may have lost the grant of the lease that
@@ -154,10 +158,12 @@ impl StoreModel {
         last.filter(|_| next_start.physical() > self.lost_until)
     }
 
-    pub(crate) fn on_request(&mut self, store: &dyn Metastorage, call: &StoreCall) {
+    pub(crate) fn on_request(&mut self, store: &dyn Metastorage, call: &StoreCall) -> CheckResult {
         self.pending_write = None;
         if let StoreRequest::Write(write) = &call.request {
-            self.epoch = epoch_revision(store);
+            self.epoch = store
+                .get(EPOCH_KEY, None)?
+                .map_or(0, |entry| entry.mod_revision);
             if self
                 .sent
                 .get(&call.driver)
@@ -168,7 +174,7 @@ impl StoreModel {
             }
             // A driver may have deleted the remains, or a crash may have undone a deletion.
             if self.is_incomplete {
-                self.reload(store);
+                self.reload(store)?;
             }
             self.pending_write = Some(DriverWrite {
                 driver: call.driver,
@@ -177,6 +183,7 @@ impl StoreModel {
                 stored_done: BTreeMap::new(),
             });
         }
+        Ok(())
     }
 
     /// Checks a batch that the store has just written for a driver.
@@ -199,12 +206,12 @@ impl StoreModel {
         else {
             return Ok(());
         };
-        if write.cause.handed_over > 0 {
-            let entry = store.get(DONE_KEY, None).ok().flatten();
-            let entry = entry.filter(|entry| entry.mod_revision == *revision);
-            *stored_done = entry
-                .and_then(|entry| decode_done(&entry).ok())
-                .unwrap_or_default();
+        if write.cause.handed_over > 0
+            && let Some(entry) = store.get(DONE_KEY, None)?
+            && entry.mod_revision == *revision
+        {
+            *stored_done =
+                decode_done(&entry).map_err(|error| unreadable(*revision, &error.to_string()))?;
         }
         let (driver, write) = (&*driver, &*write);
         let name = Process::Driver(*driver);
@@ -252,12 +259,7 @@ impl StoreModel {
         }
         // A delta may follow its predecessor although an earlier one was deleted.
         self.is_incomplete = self.is_incomplete && write.record_kind == RecordKind::Delta;
-        if self.is_incomplete
-            && deltas > 0
-            && store
-                .get(&delta_key(deltas), None)
-                .is_ok_and(|entry| entry.is_none())
-        {
+        if self.is_incomplete && deltas > 0 && store.get(&delta_key(deltas), None)?.is_none() {
             return check_failed(
                 Invariant::NoLostUpdate,
                 None,
@@ -265,7 +267,7 @@ impl StoreModel {
                 format!("{name} stored the next delta at revision {revision}"),
             );
         }
-        self.is_incomplete = self.is_incomplete && records::read(store, None).is_err();
+        self.is_incomplete = self.is_incomplete && if_intact(records::read(store, None))?.is_none();
         if self.is_incomplete {
             self.unread = Some(StoredBatch {
                 revision: *revision,
@@ -433,8 +435,7 @@ impl StoreModel {
     ) -> CheckResult {
         self.pending_write = None;
         if self.lost_until > 0 {
-            self.reload(store);
-            return Ok(());
+            return self.reload(store);
         }
         while self.latest.revision > kept {
             let previous = self.earlier.pop_back().unwrap_or_default();
@@ -569,12 +570,6 @@ fn leases_of(batch: &LeaseBatch, holder: NodeId) -> GroupMap<Lease> {
 
 fn lease(batch: &LeaseBatch, group: GroupId) -> Option<Lease> {
     batch.get(group).map(|row| batch.lease(row))
-}
-
-/// Revision of the epoch; 0 if there is none or it can't be read.
-fn epoch_revision(store: &dyn Metastorage) -> Revision {
-    let entry = store.get(EPOCH_KEY, None).ok().flatten();
-    entry.map_or(0, |entry| entry.mod_revision)
 }
 
 /// Reads the stored batch after the write of `revision`.

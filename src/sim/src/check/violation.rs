@@ -7,6 +7,8 @@ use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_metadata::catalog::rules::Rules;
+use leasehold_metadata::records::ReadError;
+use leasehold_metastorage::store::StoreError;
 use serde::{Serialize, Serializer};
 
 use crate::transcript::{format_clock, format_time, short_id};
@@ -203,6 +205,33 @@ pub(crate) struct CheckFailure {
     pub group: Option<GroupId>,
     pub first: String,
     pub second: String,
+}
+
+/// Simulated faults don't affect the checker's own requests to the store, so an error of the store fails the run.
+impl From<StoreError> for CheckFailure {
+    fn from(error: StoreError) -> Self {
+        ReadError::Store(error).into()
+    }
+}
+
+impl From<ReadError> for CheckFailure {
+    fn from(error: ReadError) -> Self {
+        Self {
+            invariant: Invariant::NoFailure,
+            group: None,
+            first: "the checker was reading the store".to_owned(),
+            second: format!("it failed: {error}"),
+        }
+    }
+}
+
+/// Returns `None` for values that are damaged or incomplete, as they can be after an injected fault.
+pub(crate) fn if_intact<T>(result: Result<T, ReadError>) -> Result<Option<T>, StoreError> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(ReadError::Record(_)) => Ok(None),
+        Err(ReadError::Store(error)) => Err(error),
+    }
 }
 
 /// The result of a check.
