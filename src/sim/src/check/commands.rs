@@ -18,7 +18,7 @@ use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metastorage::store::{Metastorage, StoreError};
 use leasehold_scenario::Process;
 
-use crate::check::availability::AvailabilityCheck;
+use crate::check::fault_model::FaultModel;
 use crate::check::faults::Health;
 use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed, if_intact};
 use crate::cluster::Cluster;
@@ -147,7 +147,7 @@ impl CommandCheck {
         &mut self,
         cluster: &Cluster,
         event: &Event,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
     ) -> CheckResult {
         match event {
             Event::Command { id, command, .. } => {
@@ -157,17 +157,13 @@ impl CommandCheck {
                 }
                 Ok(())
             }
-            Event::SafeTime => self.check_drivers(cluster, availability),
+            Event::SafeTime => self.check_drivers(cluster, fault_model),
             _ => Ok(()),
         }
     }
 
     /// Checks that no driver goes back to an earlier version, and that without faults all get the stored one.
-    fn check_drivers(
-        &mut self,
-        cluster: &Cluster,
-        availability: &AvailabilityCheck,
-    ) -> CheckResult {
+    fn check_drivers(&mut self, cluster: &Cluster, fault_model: &FaultModel) -> CheckResult {
         let mut differing = None;
         for (index, driver) in cluster.drivers().iter().enumerate() {
             let Some(record) = driver
@@ -205,7 +201,7 @@ impl CommandCheck {
                 }
             }
             if Some(version) != self.stored
-                && availability.faults.driver(index).health == Health::Working
+                && fault_model.faults.driver(index).health == Health::Working
             {
                 differing = Some((Process::Driver(index), version.number));
             }
@@ -214,9 +210,9 @@ impl CommandCheck {
             self.agreed_at = cluster.now();
             return Ok(());
         };
-        if availability.quiet_since().map_or(0, |since| {
+        if fault_model.quiet_since().map_or(0, |since| {
             cluster.now().saturating_sub(self.agreed_at.max(since))
-        }) > POLL + availability.budgets.recovery
+        }) > POLL + fault_model.budgets.recovery
         {
             failed(
                 format!("{driver} works, and has version {number} of the record"),

@@ -8,7 +8,7 @@ use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::duration::millis_text;
 use leasehold_metadata::catalog::members::MemberState;
 
-use crate::check::availability::AvailabilityCheck;
+use crate::check::fault_model::FaultModel;
 use crate::check::violation::{CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
 use crate::cluster::process::NodeProcess;
@@ -59,20 +59,20 @@ impl DowntimeCheck {
     }
 
     /// Adds the time since the last call. Call it at the periodic event, and whenever a fault may have started or ended.
-    pub(crate) fn update(&mut self, cluster: &Cluster, availability: &AvailabilityCheck) {
+    pub(crate) fn update(&mut self, cluster: &Cluster, fault_model: &FaultModel) {
         let now = cluster.now();
         let elapsed = now - std::mem::replace(&mut self.updated_at, now).max(cluster.started_at());
-        let faults = &availability.faults;
-        let budgets = &availability.budgets;
-        let is_driver_settled = availability
+        let faults = &fault_model.faults;
+        let budgets = &fault_model.budgets;
+        let is_driver_settled = fault_model
             .driver_undisturbed_since()
             .is_some_and(|since| now > since);
         let nodes = || cluster.nodes().iter().zip(&faults.nodes);
-        let is_counting = availability
+        let is_counting = fault_model
             .undisturbed_since()
             .is_some_and(|since| now > since)
             && nodes().any(|(node, faults)| {
-                faults.works_with(availability.active)
+                faults.works_with(fault_model.active)
                     && cluster.catalog().nodes().contains(&node.name)
             });
         let has_stopped_counting = self.counting_since.is_some() && !is_counting;
@@ -89,14 +89,14 @@ impl DowntimeCheck {
             downtime.is_stopping |= is_stopping;
             downtime.has_ever_stopped |= is_stopping;
             if faults.links.iter().any(|(driver, _)| {
-                *driver == availability.active || cluster.drivers()[*driver].is_active()
+                *driver == fault_model.active || cluster.drivers()[*driver].is_active()
             }) || faults.is_paused
                 || !is_driver_settled
             {
                 downtime.known_up_at = downtime
                     .known_up_at
                     .max(now + budgets.reconnect + budgets.detection);
-            } else if node.id().is_none() || !faults.works_with(availability.active) {
+            } else if node.id().is_none() || !faults.works_with(fault_model.active) {
                 downtime.known_up_at = downtime
                     .known_up_at
                     .max(now + budgets.detection + 4 * budgets.request);
@@ -130,7 +130,7 @@ impl DowntimeCheck {
                 downtime.at_least = 0;
                 downtime.up_at = now;
             } else if has_stopped_counting {
-                downtime.at_least = downtime.stored_at_least(cluster, availability);
+                downtime.at_least = downtime.stored_at_least(cluster, fault_model);
             } else if self
                 .counting_since
                 .is_some_and(|since| now > since.max(downtime.up_at) + budgets.detection)
@@ -223,19 +223,15 @@ impl DowntimeCheck {
     }
 
     /// Checks that no node is counted, replaced or forgotten too late.
-    pub(crate) fn check_due(
-        &self,
-        cluster: &Cluster,
-        availability: &AvailabilityCheck,
-    ) -> CheckResult {
+    pub(crate) fn check_due(&self, cluster: &Cluster, fault_model: &FaultModel) -> CheckResult {
         let (Some(limit), Some(since)) = (replace_after(cluster), self.counting_since) else {
             return Ok(());
         };
-        let budgets = &availability.budgets;
+        let budgets = &fault_model.budgets;
         let members = cluster.member_states();
         let counted_for =
             (cluster.now() - since).saturating_sub(RECONNECT.min(limit) + budgets.detection);
-        if counted_for <= availability.record_write_time() {
+        if counted_for <= fault_model.record_write_time() {
             return Ok(());
         }
         for (node, downtime) in cluster.nodes().iter().zip(&self.nodes) {
@@ -249,7 +245,7 @@ impl DowntimeCheck {
                     return failed(node, "at most", 0, stored());
                 }
                 MemberState::Member | MemberState::Draining
-                    if overdue_for > availability.record_write_time() =>
+                    if overdue_for > fault_model.record_write_time() =>
                 {
                     "it still has replicas".to_owned()
                 }
@@ -259,7 +255,7 @@ impl DowntimeCheck {
                     "it is not forgotten".to_owned()
                 }
                 _ if stored_ms * MICROS_PER_MILLI
-                    < downtime.stored_at_least(cluster, availability) =>
+                    < downtime.stored_at_least(cluster, fault_model) =>
                 {
                     stored()
                 }
@@ -273,11 +269,11 @@ impl DowntimeCheck {
 
 impl Downtime {
     /// The part of `at_least` that must be in the cluster record, from where the next driver continues.
-    fn stored_at_least(&self, cluster: &Cluster, availability: &AvailabilityCheck) -> Micros {
+    fn stored_at_least(&self, cluster: &Cluster, fault_model: &FaultModel) -> Micros {
         let limit = replace_after(cluster).unwrap_or(0);
         let step = STORED_STEP.min(limit / 4).max(self.at_most / 20);
         self.at_least
-            .saturating_sub(step + availability.record_write_time())
+            .saturating_sub(step + fault_model.record_write_time())
             .min(limit)
     }
 }

@@ -5,8 +5,8 @@ use leasehold_metadata::records::verify::verify;
 use leasehold_metadata::records::{SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX};
 use leasehold_metastorage::store::{Bytes, Metastorage, Range, Revision, WatchEvent};
 
-use crate::check::availability::AvailabilityCheck;
 use crate::check::batch_log::LoggedBatch;
+use crate::check::fault_model::FaultModel;
 use crate::check::size_queries;
 use crate::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
@@ -85,7 +85,7 @@ impl HistoryCheck {
         cluster: &Cluster,
         revision: Revision,
         batches: &[LoggedBatch],
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
         counts: &CheckCounts,
     ) -> CheckResult {
         let oldest_kept = batches.iter().rfind(|batch| batch.revision <= revision + 1);
@@ -93,7 +93,7 @@ impl HistoryCheck {
             return Ok(());
         };
         counts.count(Invariant::HistoryRetained);
-        if max_age(cluster, batch, availability) >= micros(cluster.scenario().store.retain) {
+        if max_age(cluster, batch, fault_model) >= micros(cluster.scenario().store.retain) {
             return Ok(());
         }
         retention_failed(batch, "the history before it is compacted already")
@@ -105,9 +105,9 @@ impl HistoryCheck {
         cluster: &Cluster,
         store: &dyn Metastorage,
         batches: &[LoggedBatch],
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
     ) -> CheckResult {
-        let Some(since) = availability
+        let Some(since) = fault_model
             .driver_undisturbed_since()
             .filter(|_| !self.may_time_lag)
         else {
@@ -116,7 +116,7 @@ impl HistoryCheck {
         let retain = micros(cluster.scenario().store.retain);
         let expired_until = cluster
             .now()
-            .saturating_sub(retain.saturating_add(cleanup_time(cluster, availability)));
+            .saturating_sub(retain.saturating_add(cleanup_time(cluster, fault_model)));
         let (expired, later) =
             batches.split_at(batches.partition_point(|batch| batch.stored_at < expired_until));
         let Some(batch) = expired.last() else {
@@ -125,7 +125,7 @@ impl HistoryCheck {
         let is_compacted = store.compacted_revision()? + 1 >= batch.revision;
         // A driver finds the revision in a size record. If that one is damaged, it waits for the next cleanup.
         if is_compacted
-            || batch.time * MICROS_PER_MILLI + retain < since + clock_error(cluster, availability)
+            || batch.time * MICROS_PER_MILLI + retain < since + clock_error(cluster, fault_model)
             || later
                 .iter()
                 .chain([batch])
@@ -142,7 +142,7 @@ impl HistoryCheck {
         cluster: &Cluster,
         store: &dyn Metastorage,
         batches: &[LoggedBatch],
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
         counts: &CheckCounts,
     ) -> CheckResult {
         let mut intact: Vec<_> = batches
@@ -154,11 +154,11 @@ impl HistoryCheck {
         let settings = &cluster.scenario().store;
         let retain_sizes = micros(settings.retain_sizes.max(settings.retain));
         if let Some(batch) = merged.last()
-            && max_age(cluster, batch, availability) < retain_sizes
+            && max_age(cluster, batch, fault_model) < retain_sizes
         {
             return retention_failed(batch, "its size record is merged already");
         }
-        self.check_merged(cluster, store, single, availability)?;
+        self.check_merged(cluster, store, single, fault_model)?;
         counts.count(Invariant::StoreVerified);
         self.check_verify(cluster, store, single.len() as u64)
     }
@@ -169,15 +169,15 @@ impl HistoryCheck {
         cluster: &Cluster,
         store: &dyn Metastorage,
         single: &[&LoggedBatch],
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
     ) -> CheckResult {
         let scenario = cluster.scenario();
         // One cleanup packs a row, and the next one merges it.
         let start = cluster
             .now()
-            .saturating_sub(2 * cleanup_time(cluster, availability));
+            .saturating_sub(2 * cleanup_time(cluster, fault_model));
         if self.may_time_lag
-            || availability
+            || fault_model
                 .driver_undisturbed_since()
                 .is_none_or(|since| since > start)
         {
@@ -258,23 +258,21 @@ impl HistoryCheck {
 }
 
 /// By how much a driver's clock can be ahead of true time.
-fn clock_error(cluster: &Cluster, availability: &AvailabilityCheck) -> Micros {
-    (cluster.first_scenario().clock_bound_ms() + availability.timings.max_skew_ms)
-        * MICROS_PER_MILLI
+fn clock_error(cluster: &Cluster, fault_model: &FaultModel) -> Micros {
+    (cluster.first_scenario().clock_bound_ms() + fault_model.timings.max_skew_ms) * MICROS_PER_MILLI
 }
 
 /// The age of a batch on the clock that is furthest ahead.
-fn max_age(cluster: &Cluster, batch: &LoggedBatch, availability: &AvailabilityCheck) -> Micros {
-    (cluster.now() + clock_error(cluster, availability))
+fn max_age(cluster: &Cluster, batch: &LoggedBatch, fault_model: &FaultModel) -> Micros {
+    (cluster.now() + clock_error(cluster, fault_model))
         .saturating_sub(batch.time * MICROS_PER_MILLI)
 }
 
 /// The time within which a driver without faults completes its next cleanup.
-fn cleanup_time(cluster: &Cluster, availability: &AvailabilityCheck) -> Micros {
-    (cluster.scenario().limits.cleanup_interval_ms + availability.timings.tick_ms)
-        * MICROS_PER_MILLI
-        + clock_error(cluster, availability)
-        + 2 * availability.budgets.request
+fn cleanup_time(cluster: &Cluster, fault_model: &FaultModel) -> Micros {
+    (cluster.scenario().limits.cleanup_interval_ms + fault_model.timings.tick_ms) * MICROS_PER_MILLI
+        + clock_error(cluster, fault_model)
+        + 2 * fault_model.budgets.request
 }
 
 fn retention_failed(batch: &LoggedBatch, what: &str) -> CheckResult {

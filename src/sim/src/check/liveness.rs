@@ -1,6 +1,6 @@
 //! [`LivenessCheck`]: a disturbance that repeats for ever, but costs no lease, must not block other work.
 //!
-//! `availability.rs` gives each fault a new budget, so it demands nothing while a fault keeps returning. This check ignores the
+//! `FaultModel` gives each fault a new budget, so it demands nothing while a fault keeps returning. This check ignores the
 //! repetitions. As long as the leases are renewed in time, a failover, a drain and a new table must finish within one budget.
 //! The idea is that of the liveness mode of TigerBeetle's simulator.
 
@@ -9,7 +9,8 @@ use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{Micros, micros};
 use leasehold_scenario::{Action, Operation, Parameter};
 
-use crate::check::availability::{AvailabilityCheck, GroupOutage, replicas_of};
+use crate::check::availability::{GroupOutage, replicas_of};
+use crate::check::fault_model::FaultModel;
 use crate::check::faults::NodeFaults;
 use crate::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
@@ -113,7 +114,7 @@ impl LivenessCheck {
     pub(crate) fn check(
         &mut self,
         cluster: &Cluster,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
         counts: &CheckCounts,
     ) -> CheckResult {
         let Some(period) = self.period else {
@@ -122,23 +123,23 @@ impl LivenessCheck {
         let now = cluster.now();
         let is_any_served = (cluster.unserved_count() as u64) < cluster.group_count();
         if !is_any_served
-            || availability.are_reports_disturbed()
-            || self.nodes != availability.faults.nodes
+            || fault_model.are_reports_disturbed()
+            || self.nodes != fault_model.faults.nodes
         {
-            self.nodes.clone_from(&availability.faults.nodes);
+            self.nodes.clone_from(&fault_model.faults.nodes);
             self.restart_at(now);
         }
         for outage in GroupOutage::lasting(cluster) {
             self.on_outage(outage);
         }
-        let budget = availability.budgets.under_disturbance(period);
+        let budget = fault_model.budgets.under_disturbance(period);
         if now <= self.steady_since + budget {
             return Ok(());
         }
 
         counts.count(Invariant::ServedInTime);
         for GroupOutage { group, since, .. } in GroupOutage::lasting(cluster) {
-            if now > since + budget && has_successor(cluster, availability, group) {
+            if now > since + budget && has_successor(cluster, fault_model, group) {
                 let outage = format!(
                     "no node has served {group} since {}",
                     format_true_time(since)
@@ -161,7 +162,7 @@ impl LivenessCheck {
                 continue;
             };
             let mut served = replica.served_rows(time).map(|row| row.group());
-            if let Some(group) = served.find(|group| has_successor(cluster, availability, *group)) {
+            if let Some(group) = served.find(|group| has_successor(cluster, fault_model, *group)) {
                 let kept = format!("the draining {name} still serves {group}");
                 return self.fail(Invariant::DrainsEnd, group, kept);
             }
@@ -179,8 +180,8 @@ impl LivenessCheck {
 }
 
 /// Whether a working node that is not draining has a replica of a group.
-fn has_successor(cluster: &Cluster, availability: &AvailabilityCheck, group: GroupId) -> bool {
+fn has_successor(cluster: &Cluster, fault_model: &FaultModel, group: GroupId) -> bool {
     replicas_of(cluster, group)
         .into_iter()
-        .any(|index| availability.can_take_leases(cluster, index))
+        .any(|index| fault_model.can_take_leases(cluster, index))
 }

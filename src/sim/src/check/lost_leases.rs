@@ -16,7 +16,7 @@ use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::request::{BatchWrite, StoreReply, StoreRequest};
 use leasehold_scenario::Process;
 
-use crate::check::availability::AvailabilityCheck;
+use crate::check::fault_model::FaultModel;
 use crate::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
 };
@@ -139,21 +139,20 @@ impl WaitCheck {
     pub(crate) fn check_progress(
         cluster: &Cluster,
         stored: &ClusterRecord,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
     ) -> CheckResult {
-        let (Some(stored_ms), Some(since)) = (
-            stored.earlier_lease_ms,
-            availability.generation_wait_since(),
-        ) else {
+        let (Some(stored_ms), Some(since)) =
+            (stored.earlier_lease_ms, fault_model.generation_wait_since())
+        else {
             return Ok(());
         };
         // The whole wait is a quarter longer than the leases, because their maximum skew is not known.
         let stored_progress =
             cluster.longest_lease_ms().saturating_sub(stored_ms) * MICROS_PER_MILLI * 5 / 4;
         // The wait ends with the usual one for lost leases, which each driver makes in full.
-        if stored_ms <= availability.timings.lease_interval_ms
+        if stored_ms <= fault_model.timings.lease_interval_ms
             || cluster.now()
-                <= since + stored_progress + STORED_STEP + availability.record_write_time()
+                <= since + stored_progress + STORED_STEP + fault_model.record_write_time()
         {
             return Ok(());
         }

@@ -6,7 +6,7 @@
 //! | module | checks |
 //! |---|---|
 //! | `clients` | the guards that nodes give, and writes with their tokens |
-//! | `availability` | each time in which a partition is not served, against the injected `faults`. `fault_table` and `budgets` say what each fault explains, and `allowances` until when |
+//! | `availability` | each time in which a partition is not served, against the `fault_model`, which follows the injected `faults`. `fault_table` and `budgets` say what each fault explains, and `allowances` until when |
 //! | `single_fault` | the tighter limits of a fault that is alone, such as one within the margin of a renewal |
 //! | `liveness` | failovers, drains and new tables while a disturbance keeps repeating |
 //! | `lost_leases` | the wait for leases that the store may have lost |
@@ -31,6 +31,7 @@ mod budgets;
 mod clients;
 mod commands;
 mod downtime;
+mod fault_model;
 mod fault_table;
 mod faults;
 mod history;
@@ -70,6 +71,7 @@ use crate::check::batch_log::BatchLog;
 pub use crate::check::budgets::Budgets;
 use crate::check::clients::ClientCheck;
 use crate::check::commands::CommandCheck;
+use crate::check::fault_model::FaultModel;
 use crate::check::history::HistoryCheck;
 use crate::check::leadership::{DriverRequest, LeadershipCheck};
 use crate::check::liveness::LivenessCheck;
@@ -134,6 +136,7 @@ pub struct Checker {
     quiet: QuietCheck,
     replicas: ReplicaCheck,
     commands: CommandCheck,
+    fault_model: FaultModel,
     availability: AvailabilityCheck,
     single_fault: SingleFaultCheck,
     liveness: LivenessCheck,
@@ -182,7 +185,7 @@ impl Checker {
                 .unwrap_or_default(),
             clients,
             commands: CommandCheck::new(cluster),
-            availability: AvailabilityCheck::new(cluster),
+            fault_model: FaultModel::new(cluster),
             ..Self::default()
         }
     }
@@ -211,14 +214,14 @@ impl Checker {
 
     /// The budget of an outage that lasts, or that the last event has ended.
     pub(crate) fn budget(&self, cluster: &Cluster, outage: GroupOutage) -> OutageBudget {
-        self.availability.budget(cluster, outage)
+        self.availability.budget(cluster, &self.fault_model, outage)
     }
 
     /// What the run has not checked. Call it at the end.
     pub(crate) fn omissions(&self, cluster: &Cluster) -> Vec<Omission> {
         let all = [
             (!Budgets::of(cluster.first_scenario()).can_renew).then_some(Omission::SlowSettings),
-            (!self.availability.faults.has_driver() && cluster.unserved_count() > 0)
+            (!self.fault_model.faults.has_driver() && cluster.unserved_count() > 0)
                 .then_some(Omission::NoDriver),
             cluster
                 .has_untriggered_operation()
@@ -245,26 +248,37 @@ impl Checker {
             cluster,
             store,
             self.batch_log.batches(),
-            &self.availability,
+            &self.fault_model,
             &self.counts,
         );
         self.record(cluster, result);
-        let result = self.outage_log.audit(cluster, store, &self.availability);
+        let result = self.outage_log.audit(cluster, store, &self.fault_model);
         self.record(cluster, result);
     }
 
     /// The checks that run at the periodic event, when the cluster knows which groups are served.
     fn check_sample(&mut self, cluster: &Cluster, store: &dyn Metastorage) -> CheckResult {
-        let availability = &self.availability;
-        self.liveness.check(cluster, availability, &self.counts)?;
-        self.replicas.downtimes.check_due(cluster, availability)?;
+        let fault_model = &self.fault_model;
+        self.liveness.check(cluster, fault_model, &self.counts)?;
+        self.replicas.downtimes.check_due(cluster, fault_model)?;
         if let Some(stored) = &self.replicas.stored {
-            WaitCheck::check_progress(cluster, stored.record(), availability)?;
+            WaitCheck::check_progress(cluster, stored.record(), fault_model)?;
         }
         self.history
-            .check_compacted(cluster, store, self.batch_log.batches(), availability)?;
-        self.outage_log.check_complete(cluster, availability)?;
-        self.served_count.check(cluster, availability, &self.counts)
+            .check_compacted(cluster, store, self.batch_log.batches(), fault_model)?;
+        self.outage_log.check_complete(cluster, fault_model)?;
+        self.served_count.check(cluster, fault_model, &self.counts)
+    }
+
+    /// Checks the outages that the event has ended. At the periodic event, also checks those that still last.
+    fn check_availability(&mut self, cluster: &Cluster, is_sample: bool) -> CheckResult {
+        self.availability.check_ended(cluster, &self.fault_model)?;
+        if is_sample {
+            self.fault_model.allow_generation_wait(cluster);
+            self.availability
+                .check_lasting(cluster, &self.fault_model, &self.counts)?;
+        }
+        Ok(())
     }
 
     fn follow_lost_writes(&mut self, cluster: &Cluster, store: &dyn Metastorage) -> CheckResult {
@@ -284,7 +298,7 @@ impl Checker {
         store: &dyn Metastorage,
         keys: &[Bytes],
     ) -> CheckResult {
-        self.availability
+        self.fault_model
             .on_values_lost(cluster.now(), store, keys)?;
         let revision = store.revision()?;
         self.batch_log.on_values_lost(revision, keys);
@@ -314,10 +328,10 @@ impl Observer for Checker {
         self.message_log.before_event(event);
         let result = self
             .commands
-            .before_event(cluster, event, &self.availability);
+            .before_event(cluster, event, &self.fault_model);
         self.record(cluster, result);
         self.clients.before_event(cluster, event);
-        self.availability.before_event(cluster, event);
+        self.fault_model.before_event(cluster, event);
         match event {
             Event::Replied {
                 reply: StoreReply::Committed(revision) | StoreReply::Written { revision, .. },
@@ -331,7 +345,7 @@ impl Observer for Checker {
                 ..
             } => {
                 self.waits
-                    .on_reply(cluster, *index, *id, reply, &self.availability.timings);
+                    .on_reply(cluster, *index, *id, reply, &self.fault_model.timings);
             }
             Event::Driver {
                 input: Input::KeysDeleted,
@@ -349,7 +363,7 @@ impl Observer for Checker {
         let result = self.store_model.on_request(store, call);
         self.record(cluster, result);
         self.commands.on_request(call);
-        self.availability.on_request(cluster, call);
+        self.fault_model.on_request(cluster, call);
         let result = self.waits.on_request(cluster, call, &self.counts);
         self.record(cluster, result);
         self.new_record = match &call.request {
@@ -369,7 +383,7 @@ impl Observer for Checker {
                 cluster,
                 revision,
                 self.batch_log.batches(),
-                &self.availability,
+                &self.fault_model,
                 &self.counts,
             );
             self.record(cluster, result);
@@ -378,13 +392,13 @@ impl Observer for Checker {
             self.batch_log.on_write(write, true);
             let result = self
                 .write_volume
-                .on_write(cluster, write, &self.availability);
+                .on_write(cluster, write, &self.fault_model);
             self.record(cluster, result);
             let result = self.quiet.on_write(
                 cluster,
                 write,
                 call.sent_at,
-                &self.availability,
+                &self.fault_model,
                 &self.counts,
             );
             self.record(cluster, result);
@@ -398,7 +412,7 @@ impl Observer for Checker {
         if let (Some(new), StoreReply::Committed(_)) = (self.new_record.take(), reply) {
             let result =
                 self.replicas
-                    .on_record(cluster, new.driver, &new.catalog, &self.availability);
+                    .on_record(cluster, new.driver, &new.catalog, &self.fault_model);
             self.record(cluster, result);
         }
         let result = self.commands.on_reply(store, reply, &self.counts);
@@ -414,26 +428,26 @@ impl Observer for Checker {
                 cluster,
                 (driver, request),
                 *revision,
-                self.availability.timings.max_skew_ms,
+                self.fault_model.timings.max_skew_ms,
                 &self.counts,
             );
             if matches!(request, DriverRequest::Takeover(_)) {
                 // The end of a pause can cause a takeover before the next periodic event shows it.
-                self.availability.update_faults(cluster);
+                self.fault_model.update_faults(cluster);
                 result = result.and(self.quiet.on_takeover(
                     cluster,
                     driver,
-                    &self.availability,
+                    &self.fault_model,
                     &self.counts,
                 ));
             }
             self.record(cluster, result);
-            self.availability.on_driver_write(cluster, driver);
+            self.fault_model.on_driver_write(cluster, driver);
         }
     }
 
     fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
-        self.store_model.longest_skew_ms = self.availability.timings.max_skew_ms;
+        self.store_model.longest_skew_ms = self.fault_model.timings.max_skew_ms;
         let result = self
             .store_model
             .on_stored(cluster, update, &self.message_log, &self.counts);
@@ -441,7 +455,7 @@ impl Observer for Checker {
         let result = self.quiet.on_stored(
             cluster,
             update,
-            &self.availability,
+            &self.fault_model,
             &self.message_log,
             &self.counts,
         );
@@ -452,13 +466,13 @@ impl Observer for Checker {
         self.history.on_revision(cluster.now(), event);
         let result = self
             .write_volume
-            .on_revision(cluster, event, &self.availability);
+            .on_revision(cluster, event, &self.fault_model);
         self.record(cluster, result);
         let result = self.batch_log.on_revision(cluster, event, &self.counts);
         self.record(cluster, result);
         let result = self
             .outage_log
-            .on_revision(cluster, event, &self.availability, &self.counts);
+            .on_revision(cluster, event, &self.fault_model, &self.counts);
         self.record(cluster, result);
     }
 
@@ -513,10 +527,10 @@ impl Observer for Checker {
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         self.message_log
-            .on_cluster_event(cluster, event, self.availability.faults.has_old_release);
+            .on_cluster_event(cluster, event, self.fault_model.faults.has_old_release);
         let result =
             self.single_fault
-                .on_cluster_event(cluster, event, &self.availability, &self.counts);
+                .on_cluster_event(cluster, event, &self.fault_model, &self.counts);
         self.record(cluster, result);
         match event {
             // Requests of clients change nothing in the cluster.
@@ -530,8 +544,8 @@ impl Observer for Checker {
                 self.quiet.on_operation(cluster.now(), operation);
             }
             ClusterEvent::NodeDown(name) => {
-                self.replicas.downtimes.update(cluster, &self.availability);
-                self.quiet.on_node_down(cluster, name, &self.availability);
+                self.replicas.downtimes.update(cluster, &self.fault_model);
+                self.quiet.on_node_down(cluster, name, &self.fault_model);
             }
             ClusterEvent::Driver(driver, DriverEvent::Active { .. }) => {
                 self.waits.on_active(cluster, *driver);
@@ -548,10 +562,12 @@ impl Observer for Checker {
             | ClusterEvent::TablesDropped(_) => self.quiet.on_change(cluster.now()),
             _ => {}
         }
-        self.availability.on_cluster_event(cluster, event);
+        self.fault_model.on_cluster_event(cluster, event);
+        self.availability
+            .on_cluster_event(cluster.now(), event, &self.fault_model);
         self.liveness.on_cluster_event(cluster, event);
         self.outage_log
-            .on_cluster_event(cluster, event, &self.availability);
+            .on_cluster_event(cluster, event, &self.fault_model);
         self.served_count.on_cluster_event(cluster.now(), event);
         if let ClusterEvent::Driver(_, event) = event {
             self.batch_log.on_driver_event(event);
@@ -632,13 +648,14 @@ impl Observer for Checker {
         }
         let next_audit = *self.next_audit.get_or_insert(FIRST_AUDIT);
         let is_sample = std::mem::take(&mut self.is_sample);
-        let may_faults_have_changed = self.availability.may_faults_have_changed();
-        let result = self.availability.after_step(cluster, &self.counts);
+        let may_faults_have_changed = self.fault_model.may_faults_have_changed();
+        self.fault_model.after_step(cluster);
+        let result = self.check_availability(cluster, is_sample);
         self.record(cluster, result);
         if is_sample || may_faults_have_changed {
             self.outage_log
-                .follow_faults(cluster.now(), &self.availability);
-            self.replicas.downtimes.update(cluster, &self.availability);
+                .follow_faults(cluster.now(), &self.fault_model);
+            self.replicas.downtimes.update(cluster, &self.fault_model);
         }
         if is_sample {
             let result = self.check_sample(cluster, store);
@@ -650,11 +667,11 @@ impl Observer for Checker {
         }
         let result = self
             .replicas
-            .check(cluster, &self.availability, &self.counts);
+            .check(cluster, &self.fault_model, &self.counts);
         self.record(cluster, result);
         let result = self
             .quiet
-            .check_moves(cluster, &self.availability, &self.counts);
+            .check_moves(cluster, &self.fault_model, &self.counts);
         self.record(cluster, result);
     }
 }

@@ -17,7 +17,7 @@ use leasehold_metadata::records::request::StoreRequest;
 use leasehold_metastorage::store::{Bytes, Metastorage, Revision, WatchEvent};
 use leasehold_scenario::Action;
 
-use crate::check::availability::AvailabilityCheck;
+use crate::check::fault_model::FaultModel;
 use crate::check::violation::{
     CheckCounts, CheckResult, Invariant, MAX_EXHAUSTIVE_LEASES, check_failed, format_true_time,
 };
@@ -123,7 +123,7 @@ impl OutageLogCheck {
         &mut self,
         cluster: &Cluster,
         event: &ClusterEvent,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
     ) {
         let now = cluster.now();
         match event {
@@ -161,8 +161,8 @@ impl OutageLogCheck {
                         spans_takeover && cluster.scenario().world_rules().store_runs_on_nodes;
                     if start.last_server.is_some()
                         && !is_election
-                        && (self.is_observable(period, availability)
-                            || self.was_noticed(start.group, period, availability))
+                        && (self.is_observable(period, fault_model)
+                            || self.was_noticed(start.group, period, fault_model))
                     {
                         self.expected.push_back((start.group, period));
                     }
@@ -173,11 +173,11 @@ impl OutageLogCheck {
     }
 
     /// Whether the active driver must have noticed an outage.
-    fn is_observable(&self, period: Period, availability: &AvailabilityCheck) -> bool {
-        let budgets = &availability.budgets;
+    fn is_observable(&self, period: Period, fault_model: &FaultModel) -> bool {
+        let budgets = &fault_model.budgets;
 
-        if self.has_single_cause(period, availability)
-            && availability.were_reports_reliable(period.from)
+        if self.has_single_cause(period, fault_model)
+            && fault_model.were_reports_reliable(period.from)
         {
             period.to - period.from > MIN_RECORDED + 2 * budgets.observation
         } else if self.may_seem_new && period.from <= self.recorded_since + budgets.last_expiry {
@@ -185,26 +185,21 @@ impl OutageLogCheck {
         } else {
             // A new driver needs the time of a lease to learn from the nodes what they hold.
             let from = period.from.max(self.recorded_since + budgets.last_expiry);
-            period.to > from + max_unnoticed(availability)
+            period.to > from + max_unnoticed(fault_model)
         }
     }
 
     /// Whether the start of an outage with a single cause is stored already. Its end must then be right too.
-    fn was_noticed(
-        &self,
-        group: GroupId,
-        period: Period,
-        availability: &AvailabilityCheck,
-    ) -> bool {
+    fn was_noticed(&self, group: GroupId, period: Period, fault_model: &FaultModel) -> bool {
         let has_same_start = |written: &WrittenOutage| {
             Period::of(&written.record, period.to)
                 .from
                 .abs_diff(period.from)
-                <= availability.budgets.observation
+                <= fault_model.budgets.observation
                 && written.record.groups.contains(&group)
         };
         period.to - period.from > MIN_RECORDED
-            && self.has_single_cause(period, availability)
+            && self.has_single_cause(period, fault_model)
             && self
                 .latest()
                 .rev()
@@ -213,25 +208,25 @@ impl OutageLogCheck {
     }
 
     /// Whether at most one operation has run during an outage, or within a recovery before it.
-    fn has_single_cause(&self, period: Period, availability: &AvailabilityCheck) -> bool {
+    fn has_single_cause(&self, period: Period, fault_model: &FaultModel) -> bool {
         let count_until = |time: Micros| self.operations.partition_point(|at| *at <= time);
         count_until(period.to)
-            <= count_until(period.from.saturating_sub(availability.budgets.recovery)) + 1
+            <= count_until(period.from.saturating_sub(fault_model.budgets.recovery)) + 1
     }
 
     /// Whether the recorded times of an outage must be the true ones.
-    fn is_exact(&self, period: Period, availability: &AvailabilityCheck) -> bool {
-        self.has_single_cause(period, availability) && availability.was_undisturbed(period.from)
+    fn is_exact(&self, period: Period, fault_model: &FaultModel) -> bool {
+        self.has_single_cause(period, fault_model) && fault_model.was_undisturbed(period.from)
     }
 
     /// By how much the recorded times of an outage can differ from the true ones. For example, a node with a slow link takes
     /// the driver's clock to be ahead by up to half a lease interval.
-    fn max_shift(&self, period: Period, availability: &AvailabilityCheck) -> Micros {
-        let observation = availability.budgets.observation;
-        if self.is_exact(period, availability) {
+    fn max_shift(&self, period: Period, fault_model: &FaultModel) -> Micros {
+        let observation = fault_model.budgets.observation;
+        if self.is_exact(period, fault_model) {
             observation
         } else {
-            observation + availability.timings.lease_interval_ms * MICROS_PER_MILLI / 2
+            observation + fault_model.timings.lease_interval_ms * MICROS_PER_MILLI / 2
         }
     }
 
@@ -246,7 +241,7 @@ impl OutageLogCheck {
         cluster: &Cluster,
         record: &OutageRecord,
         recorded: Period,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
     ) -> bool {
         let first = self
             .written
@@ -259,17 +254,17 @@ impl OutageLogCheck {
         let is_near = |at: &Micros| {
             (recorded
                 .from
-                .saturating_sub(availability.budgets.last_expiry)..=noticed_at)
+                .saturating_sub(fault_model.budgets.last_expiry)..=noticed_at)
                 .contains(at)
         };
         let is_within_skew = !record.outage.at_least
-            && recorded.to <= recorded.from + availability.timings.max_skew_ms * MICROS_PER_MILLI;
+            && recorded.to <= recorded.from + fault_model.timings.max_skew_ms * MICROS_PER_MILLI;
         let is_before_next_report = cluster.scenario().world_rules().nodes_watch_store
             && self.unanswered_write_at + self.shortest_lease >= recorded.from
             && recorded.to
                 <= recorded.from
-                    + availability.budgets.observation
-                    + availability.timings.tick_ms * MICROS_PER_MILLI;
+                    + fault_model.budgets.observation
+                    + fault_model.timings.tick_ms * MICROS_PER_MILLI;
         is_within_skew
             || is_before_next_report
             || self.unreliable_reports.iter().any(is_long)
@@ -277,11 +272,11 @@ impl OutageLogCheck {
     }
 
     /// Records whether the reports of nodes are disturbed. Call it at the periodic event, and whenever a fault may have started.
-    pub(crate) fn follow_faults(&mut self, now: Micros, availability: &AvailabilityCheck) {
-        if !availability.are_reports_disturbed() {
+    pub(crate) fn follow_faults(&mut self, now: Micros, fault_model: &FaultModel) {
+        if !fault_model.are_reports_disturbed() {
             return;
         }
-        let to = now + availability.budgets.reconnect + availability.budgets.last_expiry;
+        let to = now + fault_model.budgets.reconnect + fault_model.budgets.last_expiry;
         match self.unreliable_reports.last_mut() {
             Some(last) if last.to >= now => last.to = last.to.max(to),
             _ => self.unreliable_reports.push(Period { from: now, to }),
@@ -323,7 +318,7 @@ impl OutageLogCheck {
         &mut self,
         cluster: &Cluster,
         event: &WatchEvent,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
         counts: &CheckCounts,
     ) -> CheckResult {
         let is_written = |_: &_| {
@@ -347,7 +342,7 @@ impl OutageLogCheck {
             return Ok(());
         }
         counts.count(Invariant::OutagesRecorded);
-        self.check_ended(cluster, &record, availability)
+        self.check_ended(cluster, &record, fault_model)
     }
 
     /// Checks that each partition of an ended outage was not served, and that the outage is not longer than the true one.
@@ -355,11 +350,11 @@ impl OutageLogCheck {
         &self,
         cluster: &Cluster,
         record: &OutageRecord,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
     ) -> CheckResult {
         let now = cluster.now();
         let recorded = Period::of(record, now);
-        let budgets = &availability.budgets;
+        let budgets = &fault_model.budgets;
         let outage = &record.outage;
         let fail = |group, truth: String| {
             let listed = format!(
@@ -389,14 +384,14 @@ impl OutageLogCheck {
             .take(COMPARED_OUTAGES)
             .map(|written| &*written.record)
             .find(is_repeated)
-            && !self.is_unverifiable(cluster, record, recorded, availability)
+            && !self.is_unverifiable(cluster, record, recorded, fault_model)
         {
             return fail(
                 None,
                 format!("outage {} lists them already", other.outage.number),
             );
         }
-        let distance = self.max_shift(recorded, availability);
+        let distance = self.max_shift(recorded, fault_model);
         let mut actual: Option<Period> = None;
         let mut has_all_groups = true;
         for group in record.groups.iter() {
@@ -413,7 +408,7 @@ impl OutageLogCheck {
                 .chain(present)
                 .filter(|period| period.is_near(recorded, distance));
             let Some(first) = near.next() else {
-                if self.is_unverifiable(cluster, record, recorded, availability) {
+                if self.is_unverifiable(cluster, record, recorded, fault_model) {
                     return Ok(());
                 }
                 return fail(Some(group), format!("{group} was served all that time"));
@@ -426,7 +421,7 @@ impl OutageLogCheck {
         match actual.filter(|_| {
             has_all_groups
                 && outage.cause != OutageCause::ServiceDown
-                && self.is_exact(recorded, availability)
+                && self.is_exact(recorded, fault_model)
         }) {
             Some(actual)
                 if recorded.from + budgets.observation < actual.from
@@ -442,11 +437,11 @@ impl OutageLogCheck {
     pub(crate) fn check_complete(
         &mut self,
         cluster: &Cluster,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
     ) -> CheckResult {
         let now = cluster.now();
-        let budgets = &availability.budgets;
-        let Some(since) = availability.undisturbed_since() else {
+        let budgets = &fault_model.budgets;
+        let Some(since) = fault_model.undisturbed_since() else {
             return Ok(());
         };
         while let Some(&(group, period)) = self.expected.front()
@@ -456,16 +451,16 @@ impl OutageLogCheck {
             let records = self.latest().map(|written| &written.record);
             let mut listed = records
                 .filter(|record| {
-                    Period::of(record, now).is_near(period, self.max_shift(period, availability))
+                    Period::of(record, now).is_near(period, self.max_shift(period, fault_model))
                         && record.groups.contains(&group)
                 })
                 .map(|record| (Period::of(record, now), record.outage.at_least));
-            let is_exact = self.is_exact(period, availability);
+            let is_exact = self.is_exact(period, fault_model);
             // A further fault can hit the next holder, which then seems to serve.
-            let max_early_end = if self.has_single_cause(period, availability) {
-                self.max_shift(period, availability)
+            let max_early_end = if self.has_single_cause(period, fault_model) {
+                self.max_shift(period, fault_model)
             } else {
-                max_unnoticed(availability)
+                max_unnoticed(fault_model)
             };
             let what = if listed.clone().next().is_none() {
                 "no stored outage covers this time"
@@ -502,7 +497,7 @@ impl OutageLogCheck {
         &self,
         cluster: &Cluster,
         store: &dyn Metastorage,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
     ) -> CheckResult {
         if self.is_damaged {
             return Ok(());
@@ -518,9 +513,9 @@ impl OutageLogCheck {
             .collect();
         let kept = cluster.scenario().limits.kept_outages;
         let is_settled = |at: Micros| {
-            availability
+            fault_model
                 .undisturbed_since()
-                .is_some_and(|since| cluster.now() > since.max(at) + availability.budgets.recovery)
+                .is_some_and(|since| cluster.now() > since.max(at) + fault_model.budgets.recovery)
         };
         // Number of newer outages that have ended, and of those that have ended without a fault since.
         let mut newer = 0;
@@ -566,7 +561,7 @@ impl OutageLogCheck {
             }
             if !is_open {
                 newer += 1;
-                if is_settled(*at) && availability.was_undisturbed(*at) {
+                if is_settled(*at) && fault_model.was_undisturbed(*at) {
                     newer_undisturbed += 1;
                 }
             }
@@ -576,7 +571,7 @@ impl OutageLogCheck {
 }
 
 /// For how long a driver can take a partition for served while faults keep the reports of its holder away.
-fn max_unnoticed(availability: &AvailabilityCheck) -> Micros {
-    let budgets = &availability.budgets;
+fn max_unnoticed(fault_model: &FaultModel) -> Micros {
+    let budgets = &fault_model.budgets;
     budgets.silence + budgets.last_expiry + 2 * budgets.observation
 }

@@ -12,7 +12,8 @@ use leasehold_metadata::catalog::settings::BalancePolicy;
 use leasehold_metadata::records::request::BatchWrite;
 use leasehold_scenario::{Action, Operation, Parameter, Process};
 
-use crate::check::availability::{AvailabilityCheck, replicas_of};
+use crate::check::availability::replicas_of;
+use crate::check::fault_model::FaultModel;
 use crate::check::messages::MessageLog;
 use crate::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
@@ -52,25 +53,20 @@ impl QuietCheck {
         self.moves.clear();
     }
 
-    /// Records the stop of a node. Call it before `availability` has seen the event.
-    pub(crate) fn on_node_down(
-        &mut self,
-        cluster: &Cluster,
-        name: &str,
-        availability: &AvailabilityCheck,
-    ) {
+    /// Records the stop of a node. Call it before `fault_model` has seen the event.
+    pub(crate) fn on_node_down(&mut self, cluster: &Cluster, name: &str, fault_model: &FaultModel) {
         if let Some(node) = cluster.node(name) {
             *self.stops.entry(node.index).or_default() += 1;
         }
         let drivers = cluster.drivers();
         let was_working = |index: usize| {
-            availability
+            fault_model
                 .faults
                 .nodes
                 .get(index)
                 .is_some_and(|node| !node.is_paused)
         };
-        let is_seen = availability
+        let is_seen = fault_model
             .quiet_since()
             .is_some_and(|since| since <= cluster.now())
             && drivers.iter().all(|driver| !driver.mailbox.is_paused());
@@ -92,11 +88,11 @@ impl QuietCheck {
         &self,
         cluster: &Cluster,
         driver: usize,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
         counts: &CheckCounts,
     ) -> CheckResult {
         counts.count(Invariant::Quiet);
-        match availability.quiet_since() {
+        match fault_model.quiet_since() {
             Some(since) if since < cluster.now() => not_quiet(
                 since,
                 None,
@@ -112,14 +108,14 @@ impl QuietCheck {
         cluster: &Cluster,
         write: &BatchWrite,
         sent_at: Micros,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
         counts: &CheckCounts,
     ) -> CheckResult {
         let old = write.delta_log.batch();
         let timings = &cluster.first_scenario().timings;
         if !old.shares_rows_with(&write.batch)
             || write.batch.common_expiration() <= old.common_expiration()
-            || availability
+            || fault_model
                 .quiet_since()
                 .is_none_or(|since| sent_at <= since)
         {
@@ -154,7 +150,7 @@ impl QuietCheck {
         &mut self,
         cluster: &Cluster,
         update: &LeaseUpdate,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
         log: &MessageLog,
         counts: &CheckCounts,
     ) -> CheckResult {
@@ -164,8 +160,8 @@ impl QuietCheck {
             return Ok(());
         }
         // A move is planned before its successor prepares.
-        let planning = availability.budgets.grant;
-        let since = availability
+        let planning = fault_model.budgets.grant;
+        let since = fault_model
             .quiet_since()
             .map(|since| since.max(self.changed_at) + planning);
         let quiet_since = since.filter(|since| now >= *since);
@@ -182,7 +178,7 @@ impl QuietCheck {
             .collect();
         let up = ids.iter().copied().map(share);
         let are_even = up.clone().max() <= up.min().map(|lowest| lowest + 1);
-        let lease_interval = availability.timings.lease_interval_ms * MICROS_PER_MILLI;
+        let lease_interval = fault_model.timings.lease_interval_ms * MICROS_PER_MILLI;
         let is_settled = quiet_since.is_some_and(|since| now - since > lease_interval);
         for change in update.changes.iter() {
             let (Some(old), Some(new)) = (&change.old, &change.new) else {
@@ -244,19 +240,19 @@ impl QuietCheck {
     pub(crate) fn check_moves(
         &mut self,
         cluster: &Cluster,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
         counts: &CheckCounts,
     ) -> CheckResult {
         let now = cluster.now();
         let states = cluster.member_states();
-        let budgets = &availability.budgets;
+        let budgets = &fault_model.budgets;
         if now < self.moves_checked_at + budgets.grant {
             return Ok(());
         }
         self.moves_checked_at = now;
-        self.has_unknown_stops |= availability.faults.has_old_release;
+        self.has_unknown_stops |= fault_model.faults.has_old_release;
         // A node of an older release never gets ready, which only a time-out shows.
-        let wave = if availability.faults.has_old_release {
+        let wave = if fault_model.faults.has_old_release {
             budgets.slow_recovery
         } else {
             budgets.recovery
@@ -266,14 +262,14 @@ impl QuietCheck {
             * (1 + cluster
                 .group_count()
                 .div_ceil(cluster.scenario().limits.wave_moves as u64));
-        let Some(quiet_since) = availability.quiet_since() else {
+        let Some(quiet_since) = fault_model.quiet_since() else {
             return Ok(());
         };
         let since = quiet_since.max(self.changed_at);
         if now < since.saturating_add(budget) {
             return Ok(());
         }
-        let can_take = |index: &usize| availability.can_take_leases(cluster, *index);
+        let can_take = |index: &usize| fault_model.can_take_leases(cluster, *index);
         let stopping = cluster.nodes().iter().filter(|node| {
             node.id().is_some()
                 && (node.is_service_down(now)
@@ -309,9 +305,9 @@ impl QuietCheck {
             }
         }
         let scenario = cluster.scenario();
-        let distrust =
-            (DISTRUST.max(2 * availability.timings.lease_interval_ms * MICROS_PER_MILLI) / 2)
-                << self.stops.values().max().map_or(0, |stops| *stops.min(&16));
+        let distrust = (DISTRUST.max(2 * fault_model.timings.lease_interval_ms * MICROS_PER_MILLI)
+            / 2)
+            << self.stops.values().max().map_or(0, |stops| *stops.min(&16));
         let can_be_even = scenario.balance.by == BalancePolicy::Count
             && scenario.cluster.replicas as usize >= cluster.catalog().nodes().len()
             && scenario.initial_state.is_none()

@@ -12,8 +12,9 @@ use leasehold_metadata::catalog::members::MemberState;
 use leasehold_scenario::{Operation, Parameter};
 
 use crate::check::Invariant;
-use crate::check::availability::{AvailabilityCheck, replicas_of};
+use crate::check::availability::replicas_of;
 use crate::check::downtime::{DowntimeCheck, may_hold_leases};
+use crate::check::fault_model::FaultModel;
 use crate::check::faults::{DriverFaults, Faults};
 use crate::check::violation::{CheckCounts, CheckResult, check_failed, format_true_time};
 use crate::cluster::Cluster;
@@ -58,7 +59,7 @@ impl ReplicaCheck {
         cluster: &Cluster,
         driver: usize,
         new: &Arc<Catalog>,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
     ) -> CheckResult {
         let old = self.stored.replace(new.clone());
         // After a restore, the driver's own record is another one than the last that was stored.
@@ -68,7 +69,7 @@ impl ReplicaCheck {
             .filter(|_| self.has_lost_writes)
             .map(|driver| driver.catalog());
         let old = own.or(old.as_ref()).unwrap_or(cluster.catalog());
-        self.downtimes.update(cluster, availability);
+        self.downtimes.update(cluster, fault_model);
         self.downtimes.on_record(cluster, old, new)?;
         let Some(stored) = cluster.watched_batch().filter(|_| !self.has_lost_writes) else {
             return Ok(());
@@ -154,21 +155,21 @@ impl ReplicaCheck {
     pub(crate) fn check(
         &mut self,
         cluster: &Cluster,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
         counts: &CheckCounts,
     ) -> CheckResult {
         let now = cluster.now();
-        let faults = &availability.faults;
-        let budgets = &availability.budgets;
-        if now < self.checked_at + availability.timings.tick_ms * MICROS_PER_MILLI {
+        let faults = &fault_model.faults;
+        let budgets = &fault_model.budgets;
+        if now < self.checked_at + fault_model.timings.tick_ms * MICROS_PER_MILLI {
             return Ok(());
         }
         self.checked_at = now;
         self.check_spread(cluster)?;
-        let is_impaired = availability.quiet_since().is_none()
+        let is_impaired = fault_model.quiet_since().is_none()
             || faults.is_store_down
             || !budgets.can_renew
-            || faults.driver(availability.active) != DriverFaults::default();
+            || faults.driver(fault_model.active) != DriverFaults::default();
         if is_impaired || self.faults != *faults {
             self.unchanged_since = now;
             self.faults = faults.clone();
@@ -179,7 +180,7 @@ impl ReplicaCheck {
             faults
                 .nodes
                 .get(node.index)
-                .is_some_and(|faults| faults.works_with(availability.active))
+                .is_some_and(|faults| faults.works_with(fault_model.active))
                 && states.of(&node.name) != MemberState::Removing
         };
         let Some(quiet_for) = now
@@ -209,7 +210,7 @@ impl ReplicaCheck {
                 .is_some_and(|at| at > self.connected_since + budgets.slow_recovery);
             let what = match cluster.catalog().nodes().binary_search(&node.name).is_ok() {
                 // A node that has missed the end of a generation replaces its connection with the time-out of that generation.
-                false if works(node) && availability.were_reports_reliable(now) => {
+                false if works(node) && fault_model.were_reports_reliable(now) => {
                     "runs, and has no replicas"
                 }
                 true if node.id().is_none() && is_overdue => {

@@ -3,7 +3,7 @@
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_scenario::Process;
 
-use crate::check::availability::AvailabilityCheck;
+use crate::check::fault_model::FaultModel;
 use crate::check::faults::Health;
 use crate::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
@@ -39,7 +39,7 @@ impl ServedCountCheck {
     pub(crate) fn check(
         &mut self,
         cluster: &Cluster,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
         counts: &CheckCounts,
     ) -> CheckResult {
         let now = cluster.now();
@@ -50,12 +50,12 @@ impl ServedCountCheck {
         if std::mem::replace(&mut self.served, served) != served {
             self.changed_at = now;
         }
-        let budgets = &availability.budgets;
-        let process = &cluster.drivers()[availability.active];
+        let budgets = &fault_model.budgets;
+        let process = &cluster.drivers()[fault_model.active];
         let Some(driver) = process
             .running
             .as_ref()
-            .filter(|_| availability.faults.driver(availability.active).health == Health::Working)
+            .filter(|_| fault_model.faults.driver(fault_model.active).health == Health::Working)
         else {
             return Ok(());
         };
@@ -67,7 +67,7 @@ impl ServedCountCheck {
             .filter_map(|node| node.leaving_since)
             .max();
         self.changed_at = self.changed_at.max(announced_at.unwrap_or(0));
-        let is_exact = availability.undisturbed_since().is_some_and(|since| {
+        let is_exact = fault_model.undisturbed_since().is_some_and(|since| {
             now > since.max(self.changed_at).max(self.restarted_at) + budgets.detection
         });
         if !is_exact && now <= self.changed_at + budgets.last_expiry {
@@ -93,10 +93,7 @@ impl ServedCountCheck {
                 "{served} partitions have been served since {}",
                 format_true_time(self.changed_at)
             ),
-            format!(
-                "{} reports {reported}",
-                Process::Driver(availability.active)
-            ),
+            format!("{} reports {reported}", Process::Driver(fault_model.active)),
         )
     }
 }

@@ -9,8 +9,8 @@ use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
 use leasehold_scenario::{Action, Operation, Process, Tolerances};
 
-use crate::check::availability::AvailabilityCheck;
 use crate::check::budgets::election_budget;
+use crate::check::fault_model::FaultModel;
 use crate::check::faults::DriverFaults;
 use crate::check::violation::{
     CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
@@ -49,12 +49,12 @@ enum Limit {
 }
 
 impl SingleFaultCheck {
-    /// Call it before `availability` has seen the event.
+    /// Call it before `fault_model` has seen the event.
     pub(crate) fn on_cluster_event(
         &mut self,
         cluster: &Cluster,
         event: &ClusterEvent,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
         counts: &CheckCounts,
     ) -> CheckResult {
         let now = cluster.now();
@@ -62,7 +62,7 @@ impl SingleFaultCheck {
             ClusterEvent::OperationExecuted(operation)
                 if operation.action != Action::TimedRequests =>
             {
-                self.on_operation(cluster, operation, availability);
+                self.on_operation(cluster, operation, fault_model);
                 if self.fault.is_some() {
                     counts.count(Invariant::ServedInTime);
                 }
@@ -78,7 +78,7 @@ impl SingleFaultCheck {
             _ => {}
         }
         match self.fault.as_mut().filter(|fault| now <= fault.until) {
-            Some(fault) => fault.check(cluster, event, availability.active),
+            Some(fault) => fault.check(cluster, event, fault_model.active),
             None => Ok(()),
         }
     }
@@ -94,19 +94,14 @@ impl SingleFaultCheck {
         self.changed_at = now;
     }
 
-    fn on_operation(
-        &mut self,
-        cluster: &Cluster,
-        operation: &Operation,
-        availability: &AvailabilityCheck,
-    ) {
+    fn on_operation(&mut self, cluster: &Cluster, operation: &Operation, fault_model: &FaultModel) {
         let now = cluster.now();
         // It has the settings of the cluster record.
         let scenario = cluster.scenario();
         let lease = scenario.timings.lease_interval_ms * MICROS_PER_MILLI;
         let is_alone = match &self.fault {
             Some(previous) => now > previous.until && !self.is_crash(),
-            None => self.is_healthy(cluster, availability),
+            None => self.is_healthy(cluster, fault_model),
         };
         let has_crash = matches!(
             operation.action,
@@ -124,7 +119,7 @@ impl SingleFaultCheck {
             )
         } else if let Some(budget) = election_budget(scenario).filter(|_| is_alone && has_crash) {
             (
-                now + availability.budgets.slow_recovery,
+                now + fault_model.budgets.slow_recovery,
                 Limit::Election {
                     leader: None,
                     over_at: now + budget,
@@ -142,20 +137,20 @@ impl SingleFaultCheck {
     }
 
     /// Whether all processes work with the same timings, and earlier faults have no effect any more.
-    fn is_healthy(&self, cluster: &Cluster, availability: &AvailabilityCheck) -> bool {
+    fn is_healthy(&self, cluster: &Cluster, fault_model: &FaultModel) -> bool {
         let now = cluster.now();
-        let faults = &availability.faults;
+        let faults = &fault_model.faults;
         let mut nodes = faults.nodes.iter().zip(cluster.nodes());
-        now >= self.changed_at + 2 * availability.timings.lease_interval_ms * MICROS_PER_MILLI
-            && availability.quiet_since().is_some_and(|since| since < now)
-            && availability.timings == cluster.scenario().timings
+        now >= self.changed_at + 2 * fault_model.timings.lease_interval_ms * MICROS_PER_MILLI
+            && fault_model.quiet_since().is_some_and(|since| since < now)
+            && fault_model.timings == cluster.scenario().timings
             && faults.store_delay + faults.link_delay == 0
             && faults
                 .drivers
                 .iter()
                 .all(|driver| *driver == DriverFaults::default())
             && nodes.all(|(faults, node)| {
-                faults.works_with(availability.active) || !cluster.is_member(node.index)
+                faults.works_with(fault_model.active) || !cluster.is_member(node.index)
             })
             && !cluster.has_armed_faults()
             && !cluster.scenario().has_any(&[

@@ -9,7 +9,7 @@ use leasehold_metadata::records::request::BatchWrite;
 use leasehold_metadata::records::{HEARTBEAT_KEY, REACH_KEY, is_batch_key};
 use leasehold_metastorage::store::{Bytes, WatchEvent};
 
-use crate::check::availability::AvailabilityCheck;
+use crate::check::fault_model::FaultModel;
 use crate::check::violation::{CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
 
@@ -40,18 +40,18 @@ impl WriteVolumeCheck {
         &mut self,
         cluster: &Cluster,
         write: &BatchWrite,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
     ) -> CheckResult {
         if self.last_time.replace(write.time) == Some(write.time) {
             return Ok(());
         }
-        let timings = &availability.timings;
+        let timings = &fault_model.timings;
         let expiration = write.delta_log.batch().common_expiration().physical();
         let left_ms = expiration.saturating_sub(write.time.physical());
         let is_early = write.changed.is_empty()
             && write.waits.is_none()
             && left_ms > timings.lease_interval_ms / 2 + timings.tick_ms;
-        if is_early && is_quiet(cluster, availability) {
+        if is_early && is_quiet(cluster, fault_model) {
             self.early_batches += 1;
         } else {
             self.early_batches = 0;
@@ -72,7 +72,7 @@ impl WriteVolumeCheck {
         &mut self,
         cluster: &Cluster,
         event: &WatchEvent,
-        availability: &AvailabilityCheck,
+        fault_model: &FaultModel,
     ) -> CheckResult {
         for entry in event
             .changes
@@ -84,7 +84,7 @@ impl WriteVolumeCheck {
                 continue;
             }
             let repeats = match self.values.get(&entry.key) {
-                Some(last) if last.value == entry.value && is_quiet(cluster, availability) => {
+                Some(last) if last.value == entry.value && is_quiet(cluster, fault_model) => {
                     last.repeats + 1
                 }
                 _ => 0,
@@ -105,8 +105,8 @@ impl WriteVolumeCheck {
     }
 }
 
-fn is_quiet(cluster: &Cluster, availability: &AvailabilityCheck) -> bool {
-    availability
+fn is_quiet(cluster: &Cluster, fault_model: &FaultModel) -> bool {
+    fault_model
         .quiet_since()
         .is_some_and(|since| since < cluster.now())
 }

@@ -1,21 +1,23 @@
-//! [`AvailabilityCheck`]: a partition may be unserved only while the injected faults leave no working driver, store and replica
-//! for it, plus the budget of those faults.
+//! [`FaultModel`]: follows the injected faults, and computes which outages they explain.
 //!
-//! The check has three steps:
+//! The model has two steps:
 //!
 //! 1. It turns each start and end of an injected fault into a [`FaultEvent`]. What a process does or believes is no event.
 //! 2. The table in `fault_table.rs` gives that event a budget, and says whether it may **interrupt** a served partition or
 //!    only **delay** one that is waiting for a lease anyway. This opens an allowance, of one node or of the whole cluster.
-//! 3. [`check_outage`](AvailabilityCheck::check_outage) compares each time without a server with the allowances.
+//!
+//! The checks compare what the cluster does with the allowances.
 
-use std::collections::BTreeSet;
+mod connections;
+mod delays;
+mod disturbance;
+mod generation_wait;
+mod scale;
+
 use std::mem;
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_driver::store_call::StoreCall;
-use leasehold_format::model::group_map::GroupMap;
-use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
 use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::timings::Timings;
@@ -24,33 +26,25 @@ use leasehold_metadata::records::request::StoreRequest;
 use leasehold_metadata::records::{EPOCH_KEY, LEASE_PREFIX, SIZE_PREFIX, is_batch_key};
 use leasehold_metastorage::store::{Bytes, Metastorage, Range, StoreError};
 use leasehold_scenario::{Action, Operation, Process};
-use serde::Serialize;
 
-use crate::check::allowances::{Allowance, Allowances, prolong_if_open};
+use crate::check::allowances::{Allowance, Allowances};
 use crate::check::budgets::Budgets;
+use crate::check::fault_model::connections::BrokenConnections;
+use crate::check::fault_model::delays::RecentDelays;
+use crate::check::fault_model::disturbance::Disturbance;
+use crate::check::fault_model::generation_wait::GenerationWait;
+use crate::check::fault_model::scale::{Scale, recorded_percent};
 use crate::check::fault_table::{Effect, FaultEvent};
 use crate::check::faults::Health::{Blocked, Down, Unreliable, Working};
 use crate::check::faults::{DriverFaults, Faults, NodeFaults};
-use crate::check::violation::{
-    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
-};
+use crate::check::violation::CheckResult;
 use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::network::FaultKind;
-use crate::cluster::serving::{LastServer, ServingStart};
 
-/// Time of all partitions between the first fault and the end of all faults, milliseconds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
-pub struct PartitionTime {
-    /// The whole time.
-    pub total_ms: u64,
-    /// The part in which an interruption would have been a violation.
-    pub demanded_ms: u64,
-}
-
-/// Checks the invariant `served-in-time`.
+/// The faults that are in effect, and the effects of earlier faults that outlast them.
 #[derive(Debug, Default)]
-pub(crate) struct AvailabilityCheck {
+pub(crate) struct FaultModel {
     /// The faults that are in effect.
     pub faults: Faults,
     /// The budgets for the present timings and delays.
@@ -59,149 +53,28 @@ pub(crate) struct AvailabilityCheck {
     pub timings: Timings,
     /// Index of the driver that has last written to the store. The others count as standbys.
     pub active: usize,
-    pub partition_time: PartitionTime,
+    /// Whether any fault was injected.
+    pub has_faults: bool,
+    pub allowances: Allowances,
     /// Whether the driver `active` runs and has the active role.
     is_active_working: bool,
-    allowances: Allowances,
-    history: FaultHistory,
-    /// The groups whose holder has lost its replica, and when their lease ends at the latest. The replica may return too late.
-    unassigned: GroupMap<Micros>,
-    /// The start of each lease whose holder had no replica at the last search. Such a lease can be renewed until its wave begins.
-    misplaced: GroupMap<HybridTimestamp>,
-    /// While a partial fault lasts, the outages of a group at successive renewals count as one.
-    repeated: GroupMap<RepeatedOutage>,
-    pending: PendingWork,
-}
-
-/// The effects of earlier faults that outlast those faults.
-#[derive(Debug, Default)]
-struct FaultHistory {
-    /// Whether any fault was injected.
-    has_faults: bool,
-    have_replicas_moved: bool,
-    has_timed_requests: bool,
+    /// Whether the current event may have started or ended a fault.
+    may_faults_have_changed: bool,
     /// `None` until an operation changes the timings.
     scale: Option<Scale>,
     delays: RecentDelays,
-    /// The highest rate at which a wall clock has run fast. A node can't distinguish that from many short freezes.
-    drift_ppm: u64,
     /// Number of acknowledgements that the store has yet to drop. When it falls, one was dropped.
     acks_to_drop: u32,
-    /// Until this time, a takeover may be due to a connection that the fault of a link has broken.
-    reconnected_at: Micros,
-    /// The paused nodes that may have a broken connection. Its time-out starts only when the node continues.
-    paused_while_cut_off: BTreeSet<usize>,
-    /// Until this time, a fault may have kept the active driver from using the store, or another driver was active.
-    driver_disturbed_until: Micros,
-    /// Until this time, a fault may have kept the reports of a running node from the active driver, or made their times wrong.
-    reports_disturbed_until: Micros,
+    connections: BrokenConnections,
+    /// A fault may have kept the active driver from using the store, or another driver was active.
+    driver_disturbance: Disturbance,
+    /// A fault may have kept the reports of a running node from the active driver, or made their times wrong.
+    report_disturbance: Disturbance,
     /// `None` until the cluster is brought back in a new generation.
     generation_wait: Option<GenerationWait>,
 }
 
-/// The part of the wait for an earlier generation that exceeds the usual wait for lost leases.
-#[derive(Clone, Copy, Debug)]
-struct GenerationWait {
-    total: Micros,
-    /// The time that is left. It decreases while a driver is active.
-    left: Micros,
-    /// The time that was left when the active driver could last store its progress. The next driver continues from there.
-    stored_left: Micros,
-    /// Since when the same driver has been able to store its progress.
-    storable_since: Micros,
-}
-
-/// The timings that `scale-timings` has set, as a percentage of those at the start.
-#[derive(Clone, Copy, Debug)]
-struct Scale {
-    percent: u32,
-    changed_at: Micros,
-    /// The highest percentage under which leases or waits may still last.
-    highest: u32,
-}
-
-/// The longest delays that faults have recently added. Delayed requests can still be on their way after the fault.
-#[derive(Clone, Copy, Debug, Default)]
-struct RecentDelays {
-    store: Micros,
-    link: Micros,
-    /// The budgets include these delays until this time.
-    until: Micros,
-}
-
-/// What the check must do after the current event.
-#[derive(Debug, Default)]
-struct PendingWork {
-    /// Whether the event may have started or ended a fault.
-    may_faults_have_changed: bool,
-    /// Whether the event may have changed the replicas of a group.
-    may_replicas_have_moved: bool,
-    /// Whether it is the periodic event, at which all unserved groups are checked.
-    is_sample_due: bool,
-    /// The outages that the event has ended.
-    ended: Vec<GroupOutage>,
-}
-
-/// A time in which no node serves a group. It lasts until now.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct GroupOutage {
-    pub group: GroupId,
-    pub since: Micros,
-    /// `None` if the group has never been served.
-    pub last_server: Option<LastServer>,
-}
-
-impl GroupOutage {
-    /// The outage that ends now, because a node starts to serve.
-    pub(crate) fn ended_by(start: &ServingStart, now: Micros) -> Self {
-        Self {
-            group: start.group,
-            since: now - start.unserved_for,
-            last_server: start.last_server,
-        }
-    }
-
-    /// The outages that last.
-    pub(crate) fn lasting(cluster: &Cluster) -> impl Iterator<Item = Self> {
-        cluster.serving().unserved().map(|(group, unserved)| Self {
-            group,
-            since: unserved.since,
-            last_server: unserved.last_server,
-        })
-    }
-
-    /// Whether the group has lost its server other than as planned.
-    pub(crate) fn is_interruption(self) -> bool {
-        self.last_server.is_some_and(|server| !server.is_planned)
-    }
-
-    /// The index of the last server.
-    fn server(self) -> Option<usize> {
-        self.last_server.map(|server| server.node.into())
-    }
-}
-
-/// What the faults so far allow for an outage.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum OutageBudget {
-    /// No fault explains its start.
-    Unexplained,
-    /// It must end by this time.
-    Until(Micros),
-    /// Its deadline has passed, but the faults leave no working driver, store and replica.
-    Suspended,
-}
-
-/// Successive outages of one group that count as one.
-#[derive(Clone, Copy, Debug, Default)]
-struct RepeatedOutage {
-    /// The start of the first outage.
-    from: Micros,
-    /// The end of the last outage so far.
-    to: Micros,
-}
-
-impl AvailabilityCheck {
+impl FaultModel {
     pub(crate) fn new(cluster: &Cluster) -> Self {
         let scenario = cluster.first_scenario();
         let budgets = Budgets::of(scenario);
@@ -230,9 +103,9 @@ impl AvailabilityCheck {
             return None;
         }
         Some(
-            self.history
-                .driver_disturbed_until
-                .max(self.history.reports_disturbed_until),
+            self.driver_disturbance
+                .end()
+                .max(self.report_disturbance.end()),
         )
     }
 
@@ -245,18 +118,18 @@ impl AvailabilityCheck {
     /// Whether the reports of all running nodes have reached the active driver since the last renewal before a time.
     pub(crate) fn were_reports_reliable(&self, at: Micros) -> bool {
         !self.are_reports_disturbed()
-            && self.history.reports_disturbed_until + self.budgets.last_expiry < at
+            && self.report_disturbance.end() + self.budgets.last_expiry < at
     }
 
     /// Since when the same driver has been active, and has reached the store. `None` while that is not so.
     pub(crate) fn driver_undisturbed_since(&self) -> Option<Micros> {
-        (!self.is_driver_disturbed()).then_some(self.history.driver_disturbed_until)
+        (!self.is_driver_disturbed()).then_some(self.driver_disturbance.end())
     }
 
     /// Since when the active driver must have stored the progress of its wait for an earlier generation.
     pub(crate) fn generation_wait_since(&self) -> Option<Micros> {
         // Requests without a reply are repeated after half a lease interval at the latest.
-        Some(self.history.generation_wait?.storable_since + self.lease_interval() / 2)
+        Some(self.generation_wait?.storable_since() + self.lease_interval() / 2)
     }
 
     /// The time in which a change of the cluster record must be stored: a driver reads and writes it, after an earlier change.
@@ -266,7 +139,7 @@ impl AvailabilityCheck {
 
     /// Whether the current event may have started or ended a fault.
     pub(crate) fn may_faults_have_changed(&self) -> bool {
-        self.pending.may_faults_have_changed
+        self.may_faults_have_changed
     }
 
     /// Whether the node with this index works with the active driver, and is a member that is not draining.
@@ -300,43 +173,32 @@ impl AvailabilityCheck {
         if self.is_driver_disturbed() {
             // Requests without a reply are repeated after half a lease interval at the latest.
             let until = now + self.lease_interval() / 2 + self.budgets.request;
-            self.disturb_driver(until);
+            self.driver_disturbance.extend(until);
         }
         if self.are_reports_disturbed() {
-            self.disturb_reports(now + self.budgets.reconnect);
+            self.report_disturbance.extend(now + self.budgets.reconnect);
         }
-    }
-
-    fn disturb_driver(&mut self, until: Micros) {
-        self.history.driver_disturbed_until = self.history.driver_disturbed_until.max(until);
-    }
-
-    fn disturb_reports(&mut self, until: Micros) {
-        self.history.reports_disturbed_until = self.history.reports_disturbed_until.max(until);
     }
 
     /// Lets the wait for an earlier generation delay all partitions. Call it at the periodic event.
-    fn allow_generation_wait(&mut self, cluster: &Cluster) {
+    pub(crate) fn allow_generation_wait(&mut self, cluster: &Cluster) {
         let can_store = !self.is_driver_disturbed();
-        let Some(wait) = &mut self.history.generation_wait else {
+        let Some(wait) = &mut self.generation_wait else {
             return;
         };
         if can_store {
-            wait.stored_left = wait.left;
+            wait.store_progress();
         } else {
-            wait.storable_since = cluster.now();
+            wait.on_store_unreachable(cluster.now());
         }
         if self.is_active_working {
-            wait.left = wait
-                .left
-                .saturating_sub(cluster.scenario().timings.safe_time_ms * MICROS_PER_MILLI);
+            wait.advance(cluster.scenario().timings.safe_time_ms * MICROS_PER_MILLI);
         }
-        if wait.left == 0 {
-            return;
+        if !wait.is_over() {
+            self.allowances
+                .cluster
+                .extend(cluster.now() + self.budgets.recovery, Effect::Delays);
         }
-        self.allowances
-            .cluster
-            .extend(cluster.now() + self.budgets.recovery, Effect::Delays);
     }
 
     /// Handles the start of a new generation, which has the first timings. Only its wait and the nodes that are still cut
@@ -347,58 +209,45 @@ impl AvailabilityCheck {
         self.allowances
             .cluster
             .extend(now + self.budgets.last_expiry, Effect::Interrupts);
-        if self.faults.has_partial_faults() || now < self.history.reconnected_at {
+        if self.faults.has_partial_faults() || self.connections.may_be_broken(now) {
             self.allowances
                 .cluster
                 .extend(now + self.budgets.reconnect, Effect::Delays);
-            self.disturb_reports(now + self.budgets.reconnect);
+            self.report_disturbance.extend(now + self.budgets.reconnect);
         }
-        if let Some(scale) = &mut self.history.scale {
-            *scale = Scale {
-                percent: 100,
-                changed_at: now,
-                highest: 100,
-            };
+        if let Some(scale) = &mut self.scale {
+            *scale = Scale::new(now, 100);
         }
         self.update_budgets(cluster);
         // The earlier maximum skew is not known, and can be a quarter of the lease interval.
         let total = (longest + longest / 4).saturating_sub(self.lease_interval());
-        self.history.generation_wait = Some(GenerationWait {
-            total,
-            left: total,
-            stored_left: total,
-            storable_since: now,
-        });
+        self.generation_wait = Some(GenerationWait::new(now, total));
     }
 
     // Step 1: from the events of the simulation to fault events.
 
     pub(crate) fn before_event(&mut self, cluster: &Cluster, event: &Event) {
         // An equal fault may have ended since the last comparison. The new one would then look like no change.
-        if self.history.has_faults && matches!(event, Event::Operation(_)) {
+        if self.has_faults && matches!(event, Event::Operation(_)) {
             self.update_faults(cluster);
         }
-        self.pending.is_sample_due = matches!(event, Event::SafeTime);
         // The command that changes the timings can fail, arrive late, or be lost with the store.
-        if self.pending.is_sample_due
-            && let Some(scale) = self.history.scale
-            && scale.percent != recorded_percent(cluster)
+        if matches!(event, Event::SafeTime)
+            && let Some(scale) = self.scale
+            && scale.percent() != recorded_percent(cluster)
         {
             self.on_scale(cluster, recorded_percent(cluster));
         }
-        self.pending.may_faults_have_changed |= match event {
+        self.may_faults_have_changed |= match event {
             // Some faults end without an event, and a clock can drift beyond the skew.
             Event::SafeTime => {
-                self.history.has_faults
+                self.has_faults
                     || self.faults.has_old_release
-                    || self
-                        .history
-                        .scale
-                        .is_some_and(|scale| scale.percent < scale.highest)
+                    || self.scale.is_some_and(Scale::is_shrinking)
                     || !self.budgets.can_renew
                     || self.faults.has_partial_faults()
             }
-            Event::Request(_) => self.history.acks_to_drop > 0,
+            Event::Request(_) => self.acks_to_drop > 0,
             Event::Operation(_)
             | Event::FaultExpired
             | Event::NodeLeaves { .. }
@@ -433,7 +282,7 @@ impl AvailabilityCheck {
         self.is_active_working = cluster.drivers()[driver].is_active();
         // Broken connections can make a takeover necessary although the links work again.
         let is_cut_off = |index: usize, _: &NodeFaults| {
-            now < self.history.reconnected_at && now < self.allowances.of_node(index).delays_until
+            self.connections.may_be_broken(now) && now < self.allowances.of_node(index).delays_until
         };
         if self.faults.driver(driver).health != Working
             || self.may_need_other_driver(cluster, is_cut_off)
@@ -444,30 +293,25 @@ impl AvailabilityCheck {
 
     pub(crate) fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         let now = cluster.now();
-        self.history.have_replicas_moved |= matches!(event, ClusterEvent::ReplicasMoved);
-        let have_replicas_moved = self.history.have_replicas_moved;
         match event {
             ClusterEvent::OperationExecuted(operation) => self.on_operation(cluster, operation),
             ClusterEvent::NewGeneration => self.on_new_generation(cluster),
             ClusterEvent::Driver(driver, DriverEvent::Active { .. }) if *driver == self.active => {
                 self.record_disturbances(now);
                 self.is_active_working = true;
-                if let Some(wait) = &mut self.history.generation_wait {
-                    wait.left = wait.stored_left;
-                    wait.storable_since = now;
+                if let Some(wait) = &mut self.generation_wait {
+                    wait.on_driver_active(now);
                 }
             }
             ClusterEvent::Driver(driver, DriverEvent::SteppedDown) if *driver == self.active => {
                 self.is_active_working = false;
             }
             ClusterEvent::NodeUp(_) | ClusterEvent::NodeDown(_) | ClusterEvent::DriverUp(_) => {
-                self.pending.may_faults_have_changed = true;
-                // A pending replica holds a lease only while no stable one is up.
-                self.pending.may_replicas_have_moved |= have_replicas_moved;
+                self.may_faults_have_changed = true;
             }
             ClusterEvent::DriverDown(driver) => {
                 self.is_active_working &= *driver != self.active;
-                self.pending.may_faults_have_changed = true;
+                self.may_faults_have_changed = true;
                 // A driver that has started again within the same event does not appear as down in `Faults`.
                 let is_running = cluster.driver_roles().nth(*driver).flatten().is_some();
                 if is_running && *driver == self.active {
@@ -477,25 +321,14 @@ impl AvailabilityCheck {
                 }
             }
             ClusterEvent::MemberState(..) | ClusterEvent::ReplicasMoved | ClusterEvent::Healed => {
-                self.pending.may_replicas_have_moved = true;
-                self.pending.may_faults_have_changed = true;
+                self.may_faults_have_changed = true;
                 self.allow_new_choice(now);
             }
-            // If the store loses the command, the tables come back, but their leases have been denied.
-            ClusterEvent::TablesDropped(_) => self.pending.may_replicas_have_moved = true,
             // The next holder has to wait until the requests of this node have ended.
             ClusterEvent::LongRequests(node, _, end) => {
                 if let Some(allowance) = self.allowances.nodes.get_mut(*node) {
                     allowance.extend(*end + self.budgets.grant, Effect::Delays);
                 }
-            }
-            ClusterEvent::ServingStarted(starts) => {
-                // A holder can lose its replica while its lease is on the way.
-                self.pending.may_replicas_have_moved |=
-                    now < self.allowances.cluster.delays_until && have_replicas_moved;
-                self.pending
-                    .ended
-                    .extend(starts.iter().map(|start| GroupOutage::ended_by(start, now)));
             }
             _ => {}
         }
@@ -505,24 +338,20 @@ impl AvailabilityCheck {
     fn on_operation(&mut self, cluster: &Cluster, operation: &Operation) {
         let now = cluster.now();
         let scenario = cluster.first_scenario();
-        self.history.has_faults |= operation.action.is_fault();
+        self.has_faults |= operation.action.is_fault();
         match operation.action {
             Action::RestoreStore | Action::RecreateCluster => {
                 self.allow(now, None, FaultEvent::WritesLost);
             }
             Action::ScaleTimings => self.on_scale(cluster, operation.percent()),
             Action::ConcurrentWrite => self.allow_repeated_write(now),
-            Action::TimedRequests => self.history.has_timed_requests = true,
             // A renewal has to wait for the write of the denial.
             Action::Resign if scenario.rules().writes_only_at_ticks => {
                 self.allow_repeated_write(now);
             }
-            Action::DriftClock => {
-                let ppm = operation.ppm().max(0).unsigned_abs();
-                self.history.drift_ppm = self.history.drift_ppm.max(ppm);
-            }
             Action::StepClock => {
-                self.disturb_reports(now + self.budgets.clock_step);
+                self.report_disturbance
+                    .extend(now + self.budgets.clock_step);
                 let names = scenario.all_process_names();
                 let target = names.select_or_all(operation.target.as_deref());
                 for (index, allowance) in self.allowances.nodes.iter_mut().enumerate() {
@@ -560,19 +389,20 @@ impl AvailabilityCheck {
     /// Handles a change of the timings. It explains no outage, and only prolongs what faults explain.
     fn on_scale(&mut self, cluster: &Cluster, percent: u32) {
         let now = cluster.now();
-        let highest = self.history.scale.map_or(0, |scale| scale.highest);
-        self.history.scale = Some(Scale {
-            percent,
-            changed_at: now,
-            highest: highest.max(percent),
-        });
+        match &mut self.scale {
+            Some(scale) => scale.set(now, percent),
+            None => self.scale = Some(Scale::new(now, percent)),
+        }
         self.update_budgets(cluster);
         self.allowances.prolong(now, &self.budgets);
-        prolong_if_open(
-            &mut self.history.reconnected_at,
-            now,
-            self.budgets.reconnect,
-        );
+        self.connections.prolong(now, self.budgets.reconnect);
+    }
+
+    /// Follows the faults that the current event has started or ended.
+    pub(crate) fn after_step(&mut self, cluster: &Cluster) {
+        if mem::take(&mut self.may_faults_have_changed) {
+            self.update_faults(cluster);
+        }
     }
 
     /// Opens the allowances of the faults that have started or ended, and extends those of the faults that last.
@@ -586,10 +416,10 @@ impl AvailabilityCheck {
             .resize(self.faults.nodes.len(), Allowance::default());
 
         let acks_to_drop = cluster.store_process().faults.dropped_acks;
-        if acks_to_drop < self.history.acks_to_drop {
+        if acks_to_drop < self.acks_to_drop {
             self.allow_repeated_write(now);
         }
-        self.history.acks_to_drop = acks_to_drop;
+        self.acks_to_drop = acks_to_drop;
 
         if old != self.faults {
             let was_quiet = now >= self.allowances.recovering_until
@@ -651,13 +481,14 @@ impl AvailabilityCheck {
         let was_any_up = old.nodes.iter().any(|node| node.works_with(self.active));
         for (index, new) in self.faults.nodes.clone().iter().enumerate() {
             let old = old.nodes.get(index).unwrap_or(&not_added);
-            let must_reconnect = !new.is_paused && self.history.paused_while_cut_off.remove(&index);
+            let must_reconnect = !new.is_paused && self.connections.take_paused(index);
             if old == new {
                 continue;
             }
             let event = node_event(old, new, self.active, must_reconnect, was_any_up);
             if event == FaultEvent::NodeClockChanged {
-                self.disturb_reports(now + self.budgets.clock_step);
+                self.report_disturbance
+                    .extend(now + self.budgets.clock_step);
                 self.allowances.nodes[index]
                     .extend(now + self.budgets.clock_step, Effect::Interrupts);
             }
@@ -665,13 +496,13 @@ impl AvailabilityCheck {
 
             let have_links_changed = old.links != new.links;
             if have_links_changed || must_reconnect {
-                self.history.reconnected_at = now + self.budgets.reconnect;
+                self.connections.reconnect_by(now + self.budgets.reconnect);
             }
             if must_reconnect {
-                self.disturb_reports(now + self.budgets.reconnect);
+                self.report_disturbance.extend(now + self.budgets.reconnect);
             }
             if have_links_changed && new.is_paused {
-                self.history.paused_while_cut_off.insert(index);
+                self.connections.add_paused(index);
             }
             if have_links_changed
                 || self.faults.has_partial_faults()
@@ -691,12 +522,10 @@ impl AvailabilityCheck {
     /// Opens the allowance for a fault of a node, or of the cluster if `node` is `None`.
     fn allow(&mut self, now: Micros, node: Option<usize>, event: FaultEvent) {
         if matches!(event, FaultEvent::WritesLost | FaultEvent::BookkeepingLost) {
-            self.disturb_driver(now + self.budgets.recovery);
+            self.driver_disturbance.extend(now + self.budgets.recovery);
             // The store may have lost the progress of the wait.
-            if let Some(wait) = &mut self.history.generation_wait {
-                wait.left = wait.total;
-                wait.stored_left = wait.total;
-                wait.storable_since = now;
+            if let Some(wait) = &mut self.generation_wait {
+                wait.restart(now);
             }
         }
         let tolerance = event.tolerance(&self.budgets);
@@ -753,15 +582,15 @@ impl AvailabilityCheck {
     fn update_budgets(&mut self, cluster: &Cluster) {
         let now = cluster.now();
         let first = cluster.first_scenario();
-        // Leases and waits of longer timings have ended after a recovery without faults.
         if let Some(quiet_since) = self.quiet_since()
-            && let Some(scale) = &mut self.history.scale
-            && now.saturating_sub(quiet_since.max(scale.changed_at)) > self.budgets.recovery
+            && let Some(scale) = &mut self.scale
         {
-            scale.highest = scale.percent;
+            scale.settle(now, quiet_since, self.budgets.recovery);
         }
-        let longer_scale = self.history.scale.filter(|scale| scale.highest > 100);
-        let longer = longer_scale.map(|scale| first.scaled(scale.highest));
+        let longer = self
+            .scale
+            .and_then(Scale::longer_percent)
+            .map(|percent| first.scaled(percent));
         self.timings = longer.as_ref().unwrap_or(first).timings;
 
         let budgets_with = |store_delay, link_delay| {
@@ -774,20 +603,10 @@ impl AvailabilityCheck {
         };
         let faults = &self.faults;
         let current = budgets_with(faults.store_delay, faults.link_delay);
-        let delays = &mut self.history.delays;
-        if now > delays.until {
-            delays.store = 0;
-            delays.link = 0;
-        }
-        if faults.store_delay + faults.link_delay > 0 {
-            delays.store = delays.store.max(faults.store_delay);
-            delays.link = delays.link.max(faults.link_delay);
-            delays.until = now + 2 * current.request;
-        }
-        self.budgets = if now > delays.until {
-            current
-        } else {
-            budgets_with(delays.store, delays.link)
+        self.delays.update(now, faults, current.request);
+        self.budgets = match self.delays.at(now) {
+            Some(delays) => budgets_with(delays.store, delays.link),
+            None => current,
         };
         // A release without handovers has to offer each next lease.
         if faults.has_old_release {
@@ -797,7 +616,7 @@ impl AvailabilityCheck {
         }
     }
 
-    fn lease_interval(&self) -> Micros {
+    pub(crate) fn lease_interval(&self) -> Micros {
         self.timings.lease_interval_ms * MICROS_PER_MILLI
     }
 
@@ -813,212 +632,6 @@ impl AvailabilityCheck {
         self.faults.drivers.len() > 1
             && nodes().any(|(index, node)| is_cut_off(index, node))
             && missing.count() >= cluster.scenario().cluster.replicas as usize
-    }
-
-    // Step 3: outages against the allowances.
-
-    /// Checks the outages that the event has ended. At the periodic event, also checks those that still last.
-    pub(crate) fn after_step(&mut self, cluster: &Cluster, counts: &CheckCounts) -> CheckResult {
-        if mem::take(&mut self.pending.may_faults_have_changed) {
-            self.update_faults(cluster);
-        }
-        if mem::take(&mut self.pending.may_replicas_have_moved) {
-            self.find_unassigned(cluster);
-        }
-        if !self.pending.ended.is_empty() {
-            let ended = mem::take(&mut self.pending.ended);
-            self.check_outages(cluster, ended.into_iter())?;
-        }
-        if !mem::take(&mut self.pending.is_sample_due) {
-            return Ok(());
-        }
-        self.allow_generation_wait(cluster);
-        let demanded = self.demanded_groups(cluster);
-        if demanded > 0 {
-            counts.count(Invariant::ServedInTime);
-        }
-        if self.history.has_faults && cluster.healed_at().is_none() {
-            let interval_ms = cluster.first_scenario().timings.safe_time_ms;
-            self.partition_time.total_ms += cluster.group_count() * interval_ms;
-            self.partition_time.demanded_ms += demanded * interval_ms;
-        }
-        self.check_outages(cluster, GroupOutage::lasting(cluster))
-    }
-
-    /// Records the groups whose server has no replica of them any more, or has had none until now.
-    fn find_unassigned(&mut self, cluster: &Cluster) {
-        let now = cluster.now();
-        let were_misplaced = mem::take(&mut self.misplaced);
-        for node in cluster.nodes() {
-            let Some((replica, time)) = node.replica(now) else {
-                continue;
-            };
-            for row in replica.served_rows(time) {
-                let is_misplaced = !cluster.catalog().contains(row.group())
-                    || !replicas_of(cluster, row.group()).contains(&node.index);
-                if is_misplaced {
-                    self.misplaced.insert(row.group(), row.start());
-                }
-                if is_misplaced || were_misplaced.get(&row.group()) == Some(&row.start()) {
-                    self.unassigned
-                        .insert(row.group(), now + self.budgets.last_expiry);
-                }
-            }
-        }
-    }
-
-    /// Number of groups that are served, and that no fault may interrupt now.
-    fn demanded_groups(&self, cluster: &Cluster) -> u64 {
-        let now = cluster.now();
-        if now <= self.allowances.cluster.interrupts_until {
-            return 0;
-        }
-        let mut excused = cluster.unserved_count();
-        for (allowance, node) in self.allowances.nodes.iter().zip(cluster.nodes()) {
-            if now <= allowance.interrupts_until
-                && !node.is_paused()
-                && let Some((replica, time)) = node.replica(now)
-            {
-                excused += replica.served_rows(time).count();
-            }
-        }
-        cluster.group_count().saturating_sub(excused as u64)
-    }
-
-    fn check_outages(
-        &mut self,
-        cluster: &Cluster,
-        outages: impl Iterator<Item = GroupOutage>,
-    ) -> CheckResult {
-        let has_partial_faults = self.faults.has_partial_faults();
-        for outage in outages {
-            self.check_outage(cluster, outage, has_partial_faults)?;
-        }
-        Ok(())
-    }
-
-    /// An outage is a violation if nothing explains its start, or if it lasts beyond its deadline although a driver, the store
-    /// and a replica work.
-    fn check_outage(
-        &mut self,
-        cluster: &Cluster,
-        outage: GroupOutage,
-        has_partial_faults: bool,
-    ) -> CheckResult {
-        let GroupOutage { group, since, .. } = outage;
-        let now = cluster.now();
-        let first = if outage.is_interruption() && has_partial_faults {
-            self.merge_repeated(group, since, now)
-        } else {
-            since
-        };
-        // Finding the replicas is slow, and most outages are within their budget without the faults of those.
-        if self.is_explained(outage) && now <= self.deadline(outage, first, has_partial_faults, &[])
-        {
-            return Ok(());
-        }
-        let why = match self.budget(cluster, outage) {
-            OutageBudget::Unexplained => {
-                "no injected fault explains an interruption at that time".to_owned()
-            }
-            OutageBudget::Until(deadline) if now > deadline => format!(
-                "a driver, the store and a replica were working, and the time allowed for recovery ended at {}",
-                format_true_time(deadline)
-            ),
-            _ => return Ok(()),
-        };
-        let from = format_true_time(first);
-        let to = format_true_time(now);
-        let what = if first < since {
-            format!("{group} was interrupted at each renewal from {from} to {to}")
-        } else {
-            format!("no node has served {group} from {from} to {to}")
-        };
-        check_failed(Invariant::ServedInTime, Some(group), what, why)
-    }
-
-    /// The budget of an outage that lasts, or has just ended.
-    pub(crate) fn budget(&self, cluster: &Cluster, outage: GroupOutage) -> OutageBudget {
-        let replicas = replicas_of(cluster, outage.group);
-        if !self.is_explained(outage)
-            && outage.server().is_some_and(|node| replicas.contains(&node))
-        {
-            return OutageBudget::Unexplained;
-        }
-        let has_partial_faults = self.faults.has_partial_faults();
-        let repeated = self.repeated.get(&outage.group).filter(|repeated| {
-            outage.is_interruption() && has_partial_faults && repeated.to >= outage.since
-        });
-        let first = repeated.map_or(outage.since, |repeated| repeated.from);
-        let deadline = self.deadline(outage, first, has_partial_faults, &replicas);
-        if cluster.now() <= deadline || self.can_serve(cluster, &replicas) {
-            OutageBudget::Until(deadline)
-        } else {
-            OutageBudget::Suspended
-        }
-    }
-
-    fn is_explained(&self, outage: GroupOutage) -> bool {
-        let of_server = outage
-            .server()
-            .map_or(0, |node| self.allowances.of_node(node).interrupts_until);
-        !outage.is_interruption()
-            || self.unassigned.get(&outage.group) >= Some(&outage.since)
-            || outage.since <= of_server.max(self.allowances.cluster.interrupts_until)
-    }
-
-    /// The end of the budget of an outage that counts from `first`. The fault of any of `replicas` may delay the next lease.
-    fn deadline(
-        &self,
-        outage: GroupOutage,
-        first: Micros,
-        has_partial_faults: bool,
-        replicas: &[usize],
-    ) -> Micros {
-        let own = first + self.own_budget(outage, has_partial_faults);
-        let nodes = replicas.iter().copied().chain(outage.server());
-        nodes
-            .map(|node| self.allowances.of_node(node).delays_until)
-            .fold(own.max(self.allowances.cluster.delays_until), Micros::max)
-    }
-
-    /// Joins an outage with the previous one of its group, if less than half a lease interval lies between them. Returns the
-    /// start of the first one.
-    fn merge_repeated(&mut self, group: GroupId, since: Micros, now: Micros) -> Micros {
-        let max_gap = self.lease_interval() / 2;
-        let repeated = self.repeated.get_or_default(group);
-        if since >= repeated.to + max_gap {
-            repeated.from = since;
-        }
-        repeated.to = now;
-        repeated.from
-    }
-
-    /// For how long an outage may last without any allowance.
-    fn own_budget(&self, outage: GroupOutage, has_partial_faults: bool) -> Micros {
-        if has_partial_faults || !self.budgets.is_latency_steady {
-            self.budgets.slow_recovery
-        } else if outage.last_server.is_none() {
-            self.budgets.grant
-        } else {
-            // A node whose wall clock runs fast stops serving a little earlier.
-            let mut drifting = 2 * self.budgets.clock_step;
-            // The deadline of a timed request does not follow a cluster time that runs fast.
-            if self.history.has_timed_requests {
-                drifting += self.lease_interval();
-            }
-            let drift = drifting * self.history.drift_ppm / 1_000_000;
-            self.budgets.handover + drift
-        }
-    }
-
-    /// Whether the faults leave a working driver, store and replica for a group with these replicas.
-    fn can_serve(&self, cluster: &Cluster, replicas: &[usize]) -> bool {
-        // Ignite's driver offers leases to any node in the topology, also to one that it does not reach.
-        let avoids_faulty_nodes = cluster.scenario().rules().tracks_node_health;
-        (avoids_faulty_nodes || !self.faults.has_partial_faults())
-            && !self.faults.driver(self.active).is_watch_late
-            && self.faults.can_serve(replicas)
     }
 }
 
@@ -1073,28 +686,24 @@ fn has_late_heartbeats(cluster: &Cluster, driver: usize) -> bool {
         .any(|kind| matches!(kind, FaultKind::Duplicate(_)))
 }
 
-/// Indexes of the nodes that may hold the lease of a group.
-pub(super) fn replicas_of(cluster: &Cluster, group: GroupId) -> Vec<usize> {
-    let replicas = cluster.catalog().assignment(group).stable;
-    let voters = replicas.iter().filter(|replica| replica.is_voter);
-    voters
-        .filter_map(|replica| Some(cluster.node(&replica.name)?.index))
-        .collect()
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// The longest lease interval in the record of any driver, as a percentage of the interval at the start.
-fn recorded_percent(cluster: &Cluster) -> u32 {
-    let drivers = cluster
-        .drivers()
-        .iter()
-        .filter_map(|process| process.running.as_ref());
-    let intervals = drivers.map(|driver| driver.catalog().settings().timings.lease_interval_ms);
-    // Until a driver of a new generation is active, the scenario still has the timings of the earlier one.
-    let scenario = if cluster.is_catalog_outdated() {
-        cluster.first_scenario()
-    } else {
-        cluster.scenario()
-    };
-    let longest = intervals.fold(scenario.timings.lease_interval_ms, u64::max);
-    (100 * longest).div_ceil(cluster.first_scenario().timings.lease_interval_ms) as u32
+    #[test]
+    fn only_the_link_to_the_active_driver_counts_as_active() {
+        let old = NodeFaults::default();
+        let cut = NodeFaults {
+            links: vec![(1, Down)],
+            ..NodeFaults::default()
+        };
+        assert_eq!(
+            node_event(&old, &cut, 0, false, true),
+            FaultEvent::StandbyLinkChanged
+        );
+        assert_eq!(
+            node_event(&old, &cut, 1, false, true),
+            FaultEvent::ActiveLinkChanged
+        );
+    }
 }
