@@ -138,6 +138,25 @@ pub use leasehold_sim::{
 ///
 /// An [`Importer`](import::Importer) reads a dump of the cluster's metastorage, or single batches. It stores each batch with
 /// its revision and its time, finds the outages in them, and describes the cluster, so that simulations can continue from it.
+///
+/// # Examples
+///
+/// ```
+/// use leasehold::import::Importer;
+/// use leasehold::{SledStore, decode};
+///
+/// # use leasehold::{HybridTimestamp, Incarnation, Lease, NodeId};
+/// # let holder = Incarnation { name: "node1".into(), id: NodeId::from_halves(1, 2) };
+/// # let start = HybridTimestamp::new(1_700_000_000_000, 0)?;
+/// # let lease = Lease::new("table/1/0".parse()?, &holder, start, start.plus_millis(5_000));
+/// # let bytes = leasehold::encode(leasehold::Format::Compact, &leasehold::LeaseBatch::from_leases([&lease])?)?;
+/// let store = SledStore::create_temporary()?;
+/// let warn = |warning: &str| eprintln!("{warning}");
+/// let mut importer = Importer::new(&store, &warn)?;
+/// importer.add_single_batch("leases.bin".to_owned(), &bytes, decode(&bytes)?)?;
+/// assert_eq!(importer.finish()?.batches, 1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[cfg(feature = "import")]
 pub mod import {
     pub use leasehold_ignite::{

@@ -36,6 +36,17 @@ const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_ROUTE_BYTES: usize = 4096;
 
 /// What an [`EmbeddedNode`] needs to join a cluster.
+///
+/// # Examples
+///
+/// ```
+/// # use leasehold_embed as leasehold;
+/// use leasehold::NodeOptions;
+///
+/// let mut options = NodeOptions::new("a", ["http://10.0.0.1:7117", "http://10.0.0.2:7117"]);
+/// options.availability_zone = Some("east".to_owned());
+/// assert_eq!(options.drivers.len(), 2);
+/// ```
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct NodeOptions {
@@ -120,6 +131,19 @@ impl Default for SidecarOptions {
 /// }
 /// node.leave().await?;
 /// # Ok(()) }
+/// ```
+///
+/// Invalid options fail at once, without a driver:
+///
+/// ```
+/// # use leasehold_embed as leasehold;
+/// use leasehold::{EmbeddedNode, NodeError, NodeOptions};
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() {
+/// let unnamed = NodeOptions::new("", ["http://127.0.0.1:7117"]);
+/// assert!(matches!(EmbeddedNode::join(unnamed).await, Err(NodeError::InvalidOptions(_))));
+/// # }
 /// ```
 ///
 /// The example `counter` of the package `leasehold` is a whole service.

@@ -15,6 +15,18 @@ use crate::store::{
 };
 
 /// A store in memory. Clones share their content.
+///
+/// # Examples
+///
+/// ```
+/// # mod leasehold { pub use leasehold_metastorage::{memory::MemoryStore, store::Metastorage}; }
+/// use leasehold::{MemoryStore, Metastorage};
+///
+/// let store = MemoryStore::new();
+/// assert_eq!(store.revision()?, 0);
+/// assert!(store.get(b"lease/batch", None)?.is_none());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStore {
     shared: Arc<Monitor<State>>,

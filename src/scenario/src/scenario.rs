@@ -61,6 +61,18 @@ pub fn key_named(name: &str) -> Option<&'static Key> {
 
 settings! {
     /// A scenario.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use leasehold_scenario as leasehold;
+    /// use leasehold::Scenario;
+    ///
+    /// let scenario = Scenario::parse("[cluster]\nnodes = 5")?;
+    /// assert_eq!(scenario.cluster.nodes, 5);
+    /// assert_eq!(Scenario::parse(&scenario.to_toml()?)?, scenario);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     #[derive(Clone, PartialEq, Debug)]
     pub struct Scenario in "" {
         /// Purpose of the scenario, in one line.

@@ -175,6 +175,26 @@ impl RunMetrics {
 }
 
 /// An observer that measures a run.
+///
+/// # Examples
+///
+/// ```
+/// # mod leasehold {
+/// #     pub use {leasehold_metastorage::memory::MemoryStore, leasehold_scenario::Scenario};
+/// #     pub use leasehold_sim::{Simulation, measure::MetricsCollector};
+/// # }
+/// use std::{sync::Arc, time::Duration};
+/// use leasehold::{MemoryStore, MetricsCollector, Scenario, Simulation};
+///
+/// let scenario = Scenario::parse("[cluster]\ntables = 2\npartitions = 3")?;
+/// let mut simulation = Simulation::new(scenario, Arc::new(MemoryStore::new()))?;
+/// let mut collector = MetricsCollector::default();
+/// simulation.run_for(Duration::from_secs(15), &mut collector)?;
+/// let metrics = collector.finish(simulation.cluster());
+/// assert!(metrics.batches > 0);
+/// assert_eq!(metrics.unserved_at_end, 0);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Default)]
 pub struct MetricsCollector {
     metrics: RunMetrics,
@@ -504,6 +524,19 @@ impl LoadWindow {
 const SIGNIFICANT_DIGITS: u8 = 3;
 
 /// A histogram of values, each stored with a precision of 0.1%.
+///
+/// # Examples
+///
+/// ```
+/// # use leasehold_sim::measure as leasehold;
+/// use leasehold::Distribution;
+///
+/// let mut times = Distribution::default();
+/// for time in [10, 20, 90] {
+///     times.record(time);
+/// }
+/// assert_eq!(times.percentile(50.0), Some(20));
+/// ```
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Distribution {
     /// `None` if there are no values. This saves memory, as most runs leave some metrics empty.

@@ -42,6 +42,23 @@ pub const START_TIME_US: Micros = 1_774_000_000_000_000;
 /// The store executes a request at the instant at which it arrives. Replies and watch events leave
 /// the store after it has synced. Nothing sleeps or reads a clock, so a seed gives the same trace
 /// on every machine.
+///
+/// # Examples
+///
+/// ```
+/// # mod leasehold {
+/// #     pub use {leasehold_metastorage::memory::MemoryStore, leasehold_scenario::Scenario};
+/// #     pub use leasehold_sim::Simulation;
+/// # }
+/// use std::{sync::Arc, time::Duration};
+/// use leasehold::{MemoryStore, Scenario, Simulation};
+///
+/// let scenario = Scenario::parse("[cluster]\ntables = 2\npartitions = 3")?;
+/// let mut simulation = Simulation::new(scenario, Arc::new(MemoryStore::new()))?;
+/// simulation.run_for(Duration::from_secs(15), &mut ())?;
+/// assert_eq!(simulation.cluster().unserved_count(), 0);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub struct Simulation {
     cluster: Cluster,
     store: Arc<dyn CrashableStore>,

@@ -18,6 +18,21 @@ pub(crate) fn is_ambiguous_in_v1(names: usize, ids: usize) -> bool {
 }
 
 /// A byte format of a batch.
+///
+/// # Examples
+///
+/// ```
+/// use leasehold_format::{Format, LeaseBatch, decode, encode};
+///
+/// # use leasehold_format::{HybridTimestamp, Incarnation, Lease, NodeId};
+/// # let holder = Incarnation { name: "node1".into(), id: NodeId::from_halves(1, 2) };
+/// # let start = HybridTimestamp::new(1_700_000_000_000, 0)?;
+/// # let lease = Lease::new("table/1/0".parse()?, &holder, start, start.plus_millis(5_000));
+/// let format: Format = "columnar".parse()?;
+/// let bytes = encode(format, &LeaseBatch::from_leases([&lease])?)?;
+/// assert_eq!(decode(&bytes)?.format, Format::Columnar);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[non_exhaustive]
 pub enum Format {

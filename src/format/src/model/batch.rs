@@ -20,6 +20,24 @@ use crate::model::rows::{HolderCounts, Rows};
 /// Rows take 32 bytes and refer to nodes by index into a dictionary. The common expiration is
 /// stored once, so renewing a million leases is one assignment. Cloning a batch shares its rows,
 /// and a changed batch shares those that are not near a change.
+///
+/// # Examples
+///
+/// ```
+/// use leasehold_format::{HybridTimestamp, Incarnation, Lease, LeaseBatch, NodeId};
+///
+/// let holder = Incarnation { name: "node1".into(), id: NodeId::from_halves(1, 2) };
+/// let start = HybridTimestamp::new(1_700_000_000_000, 0)?;
+/// let lease = Lease::new("table/1/0".parse()?, &holder, start, start.plus_millis(5_000));
+/// let mut batch = LeaseBatch::from_leases([&lease])?;
+///
+/// // One call renews all leases that share the common expiration.
+/// let renewed = start.plus_millis(7_500);
+/// batch.set_common_expiration(renewed);
+/// let row = batch.get(lease.group).ok_or("no lease")?;
+/// assert_eq!(batch.lease(row).expiration, renewed);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct LeaseBatch {
     common: HybridTimestamp,

@@ -16,6 +16,19 @@ const LOGICAL_BITS: u32 = 16;
 ///
 /// Packed as in Ignite 3: `physical << 16 | logical`. It is never 0, so `Option<HybridTimestamp>`
 /// takes 8 bytes too.
+///
+/// # Examples
+///
+/// ```
+/// use leasehold_format::HybridTimestamp;
+///
+/// let expiration = HybridTimestamp::new(1_700_000_000_000, 0)?;
+/// let now = expiration.plus_millis(300);
+/// assert!(expiration < now);
+/// // If clocks can differ by 500 ms, the expiration has not yet passed on all of them.
+/// assert!(!expiration.before(now, 500));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(try_from = "Parts", into = "Parts")]

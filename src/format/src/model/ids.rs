@@ -17,6 +17,16 @@ pub type NodeName = Arc<str>;
 pub type AvailabilityZone = Arc<str>;
 
 /// The id of an incarnation. A node draws a new one at each start.
+///
+/// # Examples
+///
+/// ```
+/// use leasehold_format::NodeId;
+///
+/// let id: NodeId = "00000000-0000-0001-0000-000000000002".parse()?;
+/// assert_eq!(id, NodeId::from_halves(1, 2));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(transparent)]
@@ -55,6 +65,16 @@ impl FromStr for NodeId {
 }
 
 /// One run of a node, from a start to the next.
+///
+/// # Examples
+///
+/// ```
+/// use leasehold_format::{Incarnation, NodeId};
+///
+/// let first = Incarnation { name: "node1".into(), id: NodeId::from_halves(0, 1) };
+/// let restarted = Incarnation { name: "node1".into(), id: NodeId::from_halves(0, 2) };
+/// assert_ne!(first, restarted);
+/// ```
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Incarnation {
@@ -98,6 +118,17 @@ impl fmt::Display for GroupKind {
 /// bits) and a partition number (0 to 2^31 − 2). Ignite calls the replicas of a partition a replication group.
 ///
 /// The id is packed into 64 bits, so that the packed numbers are ordered by kind, object id and partition.
+///
+/// # Examples
+///
+/// ```
+/// use leasehold_format::GroupId;
+///
+/// let group: GroupId = "table/7/3".parse()?;
+/// assert_eq!(group.object(), 7);
+/// assert_eq!(group.with_partition(4).to_string(), "table/7/4");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(try_from = "GroupJson", into = "GroupJson")]

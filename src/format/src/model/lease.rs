@@ -12,6 +12,19 @@ use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 ///
 /// This is the self-contained form for JSON and tests. Batches store leases as [rows](crate::model::row::Row).
 /// `leasehold decode` prints this form and `leasehold encode` reads it.
+///
+/// # Examples
+///
+/// ```
+/// use leasehold_format::{HybridTimestamp, Incarnation, Lease, NodeId};
+///
+/// let holder = Incarnation { name: "node1".into(), id: NodeId::from_halves(1, 2) };
+/// let start = HybridTimestamp::new(1_700_000_000_000, 0)?;
+/// let lease = Lease::new("table/1/0".parse()?, &holder, start, start.plus_millis(5_000));
+/// assert_eq!(lease.holder(), holder);
+/// assert!(lease.accepted && lease.prolongable);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]

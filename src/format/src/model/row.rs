@@ -6,6 +6,23 @@ use crate::model::ids::GroupId;
 use crate::model::lease::{Lease, LeaseId, LeaseState};
 
 /// One lease of a [`LeaseBatch`](crate::LeaseBatch).
+///
+/// # Examples
+///
+/// ```
+/// use leasehold_format::LeaseBatch;
+///
+/// # use leasehold_format::{HybridTimestamp, Incarnation, Lease, NodeId};
+/// # let holder = Incarnation { name: "node1".into(), id: NodeId::from_halves(1, 2) };
+/// # let start = HybridTimestamp::new(1_700_000_000_000, 0)?;
+/// # let lease = Lease::new("table/1/0".parse()?, &holder, start, start.plus_millis(5_000));
+/// let batch = LeaseBatch::from_leases([&lease])?;
+/// let row = batch.get(lease.group).ok_or("no lease")?;
+/// assert_eq!(row.start(), lease.start);
+/// // The holder is in the dictionary of the batch.
+/// assert_eq!(batch.holder_id(row), lease.holder_id);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Row {
     group: GroupId,

@@ -13,6 +13,19 @@ const MAX_SKEW_MS: u64 = (MAX_LEASE_INTERVAL_MS - 2_000) / 4;
 
 settings! {
     /// Timings of the lease protocol, in milliseconds.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use leasehold_metadata::catalog::timings as leasehold;
+    /// use leasehold::Timings;
+    ///
+    /// // Leases of 2 s, for clocks that differ by at most 100 ms.
+    /// let timings = Timings::default().with_lease_interval(2_000, 100);
+    /// timings.validate()?;
+    /// assert_eq!(timings.renewal_interval_ms(), 1_000);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Timings in "timings" {
         /// Lifetime of a lease, renewed at half this interval. To renew the leases every second, use 2s together with

@@ -122,6 +122,25 @@ impl Omission {
 }
 
 /// The checker of one run. It keeps the first violation.
+///
+/// # Examples
+///
+/// ```
+/// # mod leasehold {
+/// #     pub use {leasehold_metastorage::memory::MemoryStore, leasehold_scenario::Scenario};
+/// #     pub use leasehold_sim::{Simulation, check::Checker};
+/// # }
+/// use std::{sync::Arc, time::Duration};
+/// use leasehold::{Checker, MemoryStore, Scenario, Simulation};
+///
+/// let scenario = Scenario::parse("[cluster]\ntables = 2\npartitions = 3")?;
+/// let mut simulation = Simulation::new(scenario, Arc::new(MemoryStore::new()))?;
+/// let mut checker = Checker::new(simulation.cluster());
+/// simulation.run_for(Duration::from_secs(15), &mut checker)?;
+/// checker.audit(simulation.cluster(), simulation.store());
+/// assert_eq!(checker.violation(), None);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Default)]
 pub struct Checker {
     rules: Rules,

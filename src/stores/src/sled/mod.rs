@@ -53,6 +53,18 @@ pub use crate::sled::space::{disk_size, free_space};
 ///
 /// sled panics on some kinds of damage. The store returns such a panic as an error, but the panic hook of the process still
 /// sees it: see [`is_catching_panic`].
+///
+/// # Examples
+///
+/// ```
+/// # mod leasehold { pub use {leasehold_metastorage::store::Metastorage, leasehold_stores::sled::SledStore}; }
+/// use leasehold::{Metastorage, SledStore};
+///
+/// let store = SledStore::create_temporary()?;
+/// assert_eq!(store.revision()?, 0);
+/// assert!(store.get(b"lease/batch", None)?.is_none());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub struct SledStore {
     database: Arc<Database>,
     /// `None` only while the store is dropped.

@@ -54,6 +54,23 @@ pub(crate) fn for_each_part(
 ///
 /// Only what is read is checked. An error elsewhere, or later in the same block of 4,096 keys, stays
 /// undetected; [`decode`](crate::codec::decode) finds it.
+///
+/// # Examples
+///
+/// ```
+/// use leasehold_format::codec::LeaseBatchView;
+/// use leasehold_format::{Format, LeaseBatch, encode};
+///
+/// # use leasehold_format::{HybridTimestamp, Incarnation, Lease, NodeId};
+/// # let holder = Incarnation { name: "node1".into(), id: NodeId::from_halves(1, 2) };
+/// # let start = HybridTimestamp::new(1_700_000_000_000, 0)?;
+/// # let lease = Lease::new("table/1/0".parse()?, &holder, start, start.plus_millis(5_000));
+/// let bytes = encode(Format::Columnar, &LeaseBatch::from_leases([&lease])?)?;
+/// let view = LeaseBatchView::open(&bytes)?;
+/// let row = view.row(lease.group)?.ok_or("no lease")?;
+/// assert_eq!(view.to_lease(&row), lease);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct LeaseBatchView<'a> {
     common: HybridTimestamp,
