@@ -33,6 +33,10 @@ const MAX_COMMANDS_PER_TURN: usize = 1_024;
 /// Shortest real time between two runs of the periodic tasks.
 const TASK_INTERVAL: Duration = Duration::from_millis(50);
 
+/// With `--speed max`: cluster time between two attempts to store the open outages. These writes affect the simulation, so
+/// they must not depend on real time.
+const OUTAGE_INTERVAL: Micros = 10_000_000;
+
 /// With `--speed max`: real time until a refused store call is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -66,6 +70,8 @@ pub struct EventLoop {
     /// Cluster time from which the latest revision is visible. No later revision may be visible before it.
     last_visible_at: Micros,
     tasks_run_at: Option<Instant>,
+    /// With `--speed max`: the cluster time at which the open outages are stored next.
+    outages_due_at: Micros,
 }
 
 impl EventLoop {
@@ -108,6 +114,7 @@ impl EventLoop {
             refused_call: None,
             replies: BTreeMap::new(),
             tasks_run_at: None,
+            outages_due_at: start,
         })
     }
 
@@ -135,8 +142,7 @@ impl EventLoop {
     pub fn run(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {
         let result = self.run_loop(commands);
         self.view.refresh(&mut *self.machine, 0);
-        self.store
-            .write_outages(self.view.outages.take_unstored(true));
+        self.store_open_outages(true);
         self.store.end_threads();
         if result.is_ok()
             && let Err(error) = self.machine.store_progress(&*self.progress_store, true)
@@ -278,6 +284,11 @@ impl EventLoop {
         // The next store call may be a renewal away.
         if self.store.is_watch_behind() {
             self.read_watch(self.machine.now())?;
+        }
+        if self.speed == Speed::Max && self.machine.now() >= self.outages_due_at {
+            self.outages_due_at = self.machine.now() + OUTAGE_INTERVAL;
+            self.view.update_status(&mut *self.machine);
+            self.store_open_outages(false);
         }
         self.run_periodic_tasks(late);
         Ok(())
@@ -430,8 +441,16 @@ impl EventLoop {
         }
         self.tasks_run_at = Some(now());
         self.view.refresh(&mut *self.machine, late);
-        self.store
-            .write_outages(self.view.outages.take_unstored(false));
+        if self.speed != Speed::Max {
+            self.store_open_outages(false);
+        }
+    }
+
+    /// Stores the open outages of a simulated cluster, including one that no driver reports. The status must be up to date.
+    fn store_open_outages(&mut self, is_ending: bool) {
+        let outages = &mut self.view.outages;
+        outages.check_expired_leases(&self.machine.cluster_settings());
+        self.store.write_outages(outages.take_unstored(is_ending));
     }
 
     /// The time at which a batch counts as stored, if the cluster sees it from `visible_at` on. Above real time the

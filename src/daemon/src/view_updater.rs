@@ -589,8 +589,6 @@ impl ViewUpdater {
     pub(crate) fn refresh(&mut self, cluster: &mut dyn StateMachine, late: Micros) {
         self.update_status(cluster);
         self.view.update_timeline();
-        self.outages
-            .check_expired_leases(&cluster.cluster_settings());
         self.log_status(cluster);
         self.log_grant_progress();
         if self.synced_at.elapsed() >= SYNC_INTERVAL {
@@ -638,7 +636,7 @@ impl ViewUpdater {
         result
     }
 
-    fn update_status(&mut self, cluster: &mut dyn StateMachine) {
+    pub(crate) fn update_status(&mut self, cluster: &mut dyn StateMachine) {
         let view = Arc::clone(&self.view);
         let leases = view.leases();
         view.update_status(|status| self.write_status(status, cluster, leases.as_deref()));
