@@ -67,6 +67,22 @@
 //! # }
 //! ```
 //!
+//! [`plan`] forecasts what a failure costs, at its best and at its worst moment:
+//!
+//! ```
+//! use std::time::Duration;
+//! use leasehold::Scenario;
+//! use leasehold::plan::{failures::Failure, trial::Trial};
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let trial = Trial::new(&Scenario::parse("tables = 1")?, None, Duration::ZERO);
+//! let crash = Failure::Nodes { nodes: trial.busiest_node() }.cost(&trial)?;
+//! assert_eq!(crash.outage.worst.lost, 0);
+//! assert!(crash.outage.worst.unserved_us < 7_000_000);
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! This package has two short programs that show more. Run them with `cargo run --example NAME`:
 //!
 //! * `counter`: a sharded counter with fenced writes, on an `EmbeddedNode`

@@ -472,3 +472,34 @@ fn files_in_the_architecture_document_exist() {
         );
     }
 }
+
+#[test]
+fn shipped_binary_has_no_package_with_less_optimisation() {
+    let manifest: toml::Table = include_str!("../Cargo.toml").parse().unwrap();
+    let release = &manifest["profile"]["release"];
+    let dist = &manifest["profile"]["dist"];
+    for name in release["package"].as_table().unwrap().keys() {
+        let level = dist["package"]
+            .get(name)
+            .map(|package| &package["opt-level"]);
+        assert_eq!(
+            level,
+            Some(&dist["opt-level"]),
+            "add {name} to [profile.dist.package]"
+        );
+    }
+}
+
+/// `.ci/run` builds only integration tests with the feature `etcd`, so a unit test there would never run.
+#[test]
+fn store_in_etcd_has_no_unit_tests() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/stores/src/etcd");
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        let text = fs::read_to_string(&path).unwrap();
+        assert!(
+            !text.contains("#[test]"),
+            "move the tests of {path:?} to src/stores/tests/"
+        );
+    }
+}

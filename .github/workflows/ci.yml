@@ -38,6 +38,7 @@ jobs:
         run: |
           rustup toolchain install "$RUST_VERSION" --profile minimal --component clippy,rustfmt --no-self-update
           rustup default "$RUST_VERSION"
+      - uses: Swatinem/rust-cache@v2
       - run: .ci/run
 
   macos:
@@ -50,6 +51,7 @@ jobs:
           persist-credentials: false
       - name: Install Rust
         run: rustup default "$RUST_VERSION"
+      - uses: Swatinem/rust-cache@v2
       - run: cargo test --locked --no-fail-fast
 
   # .ci/run makes these checks too, but it reports them last.
@@ -67,6 +69,10 @@ jobs:
           persist-credentials: false
       - name: Install protoc
         run: sudo apt-get update && sudo apt-get install -y protobuf-compiler libprotobuf-dev
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ strategy.job-index }}
+          workspaces: . -> target/check-targets
       - run: .ci/check-targets ${{ matrix.checks }}
 
   packages:
@@ -79,12 +85,25 @@ jobs:
           persist-credentials: false
       - name: Install Rust
         run: rustup default "$RUST_VERSION"
+      - uses: Swatinem/rust-cache@v2
       - run: .ci/check-packages
+
+  dependencies:
+    name: Licences, bans, sources and advisories
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: EmbarkStudios/cargo-deny-action@v2
+        with:
+          rust-version: ${{ env.RUST_VERSION }}
 
   binaries:
     name: Binary on ${{ matrix.system }}
     if: github.ref_type == 'tag'
-    needs: [linux, macos, targets, packages]
+    needs: [linux, macos, targets, packages, dependencies]
     runs-on: ${{ matrix.system }}
     timeout-minutes: 30
     strategy:

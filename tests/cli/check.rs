@@ -125,6 +125,7 @@ fn report_of_a_single_fault_recommends_to_repeat_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn results_do_not_depend_on_the_number_of_jobs() {
     let folder = folder();
     let one = json(
@@ -158,6 +159,7 @@ fn results_do_not_depend_on_the_number_of_jobs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sled_and_memory_stores_have_the_same_trace() {
     let folder = folder();
     let hash = |store| {

@@ -148,6 +148,7 @@ fn interrupt(folder: &Path, flags: &str, seconds: u64, signal: &str) {
 
 #[test]
 #[cfg_attr(not(unix), ignore = "needs Unix")]
+#[cfg_attr(unix, ignore = "slow")]
 fn interrupted_month_has_the_tables_nodes_and_operations_of_a_whole_one() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();

@@ -46,6 +46,7 @@ fn statuses(folder: &Path, arguments: &str) -> [Status; 2] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_commands_agree_about_a_cluster_with_unusual_settings() {
     const TIMINGS: &str = "--lease-interval 17300ms --max-skew 730ms";
     const STORE: &str = "--format compact-v2 --layout full";

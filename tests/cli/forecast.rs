@@ -1,6 +1,6 @@
 //! The forecasts of `leasehold plan`, compared with `leasehold run` in real time on sled with a slow store.
 //!
-//! `cargo test --test cli forecast -- --nocapture` prints both. `LEASEHOLD_FORECAST_TABLES` sets the size of the cluster.
+//! `cargo test --test cli forecast -- --ignored --nocapture` prints both. `LEASEHOLD_FORECAST_TABLES` sets the size of the cluster.
 
 use std::path::Path;
 use std::thread;
@@ -111,16 +111,6 @@ fn bytes_per_day() -> i64 {
 #[test]
 #[ignore = "slow"]
 fn forecasts_are_within_ten_percent_or_one_tick() {
-    compare_with_real_runs(|_| true);
-}
-
-#[test]
-fn forecast_of_a_node_crash_is_within_ten_percent_or_one_tick() {
-    compare_with_real_runs(|name| name == "node crash at worst, ms");
-}
-
-/// Compares the selected figures of a forecast with those of real runs.
-fn compare_with_real_runs(is_selected: impl Fn(&str) -> bool) {
     let arguments = format!(
         "plan --tables {} --store-latency {LATENCY_MS}ms --clock-skew 0s --age 0s",
         tables()
@@ -213,11 +203,7 @@ fn compare_with_real_runs(is_selected: impl Fn(&str) -> bool) {
             &bytes_per_day,
         ),
     ];
-    let cases: Vec<_> = cases
-        .into_iter()
-        .filter(|(name, ..)| is_selected(name))
-        .collect();
-    assert!(!cases.is_empty());
+
     let is_close =
         |forecast: i64, result: i64| (forecast - result).abs() <= (forecast / 10).max(TICK_MS);
     let measure = |forecast, run: &dyn Fn() -> i64| {

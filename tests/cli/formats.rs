@@ -434,6 +434,7 @@ fn compare_reads_json_lines_and_csv() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn compare_shows_octets_against_json() {
     let compared = compare(&["--sketches"], b"");
     let (cases, _) = compared["sketches"].as_array().unwrap().as_chunks();

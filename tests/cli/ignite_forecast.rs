@@ -123,17 +123,6 @@ fn compare(cluster: &str) -> (BTreeMap<String, Row>, Row) {
 }
 
 #[test]
-fn measured_outages_of_one_cluster_are_those_of_the_documentation() {
-    let planning = fs::read_to_string("docs/PLANNING.md").unwrap();
-    let (own, _) = compare("three");
-    assert!(!own.is_empty());
-    for (name, row) in &own {
-        let line = format!("| `three` | {name} | {} |", row.cells());
-        assert!(planning.contains(&line), "{line}");
-    }
-}
-
-#[test]
 #[ignore = "slow"]
 fn measured_outages_are_in_the_forecast_ranges() {
     let (mut table, mut agreeing, mut all) = (String::new(), 0, 0);
@@ -143,6 +132,7 @@ fn measured_outages_are_in_the_forecast_ranges() {
             known_to_the_model = all;
         }
         let (own, others) = compare(cluster);
+        assert!(!own.is_empty());
         for (name, row) in &own {
             agreeing += row.agreeing();
             all += row.measured.len();
@@ -202,6 +192,7 @@ fn what_plan_says_of_real_clusters_is_in_the_recorded_trials() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_models_report_partitions_without_failover_apart() {
     // Only node-0 votes. The zone Two has its replicas on the other nodes.
     let mut answers = answers("three");

@@ -223,6 +223,7 @@ fn missing_last_revisions_are_a_warning() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn imported_lease_interval_is_the_default_of_the_flag() {
     let folder = with_dump(&[renewal(1, 1000, 5000), renewal(2, 3000, 7000)].concat());
     json_of(folder.path(), "import dump --data mine");

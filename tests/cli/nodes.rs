@@ -248,6 +248,7 @@ fn partitions_of_a_silent_node_are_not_served_although_it_counts_as_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn availability_zones_of_the_nodes_are_listed_and_planned_for() {
     use crate::queries::{run, text};
 

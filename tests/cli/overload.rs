@@ -63,6 +63,7 @@ fn raise_file_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn driver_stays_healthy_with_many_slow_clients() {
     raise_file_limit();
     let cluster = "--tables 12 --partitions 1000 --nodes 5 --replicas 5";

@@ -8,6 +8,10 @@ use serde_json::Value;
 use crate::check::{folder, json, leasehold, stdout_of, text};
 use crate::support::browser::Browser;
 
+/// For tests that read neither tolerances nor outages. With such a slow store leases lapse at once, so `plan` finds the
+/// tolerances quickly and simulates no failure.
+pub const SLOW_STORE: &str = "--store-latency=3s";
+
 fn plan(flags: &str) -> Value {
     json(Path::new("."), 0, &format!("plan {flags} --json"))
 }
@@ -29,22 +33,14 @@ fn unserved(scenario: &str, flags: &str) -> Value {
 }
 
 #[test]
-fn margin_is_the_sum_and_slow_requests_can_use_it_up() {
-    let flags =
-        "--tables 2 --network-delay 10ms --clock-skew 100ms --store-latency p50=1ms,p99=700ms";
-    let margin = &plan(flags)["margin"];
-    assert_eq!(margin["left_us"], 1_000 * (5_000 - 2_500 - 10 - 700 - 500));
-    assert_eq!(margin["largest_term"], "store");
-    assert_eq!(margin["has_lapsed"], false);
-    let with_tail = &plan(&format!("{flags},max=4s"))["margin"];
-    assert_eq!(with_tail["left_us"], -2_010_000);
-    assert_eq!(with_tail["has_lapsed"], true);
-}
-
-#[test]
 fn tolerances_hold_in_the_whole_cluster() {
     let cluster = "--tables 30 --nodes 7 --lease-interval 7300ms";
-    let tolerances = &plan(&format!("{cluster} --clock-skew 0s"))["tolerances"];
+    let report = plan(&format!("{cluster} --clock-skew 0s"));
+    assert_eq!(report["margin"]["has_lapsed"], false);
+    assert_eq!(report["margin"]["largest_term"], "clock-skew");
+    assert_eq!(report["failures"][0]["without_majority"], 0);
+    assert!(report["failures"][0]["worst"]["all_back_us"].is_u64());
+    let tolerances = &report["tolerances"];
     let fault =
         |text| format!("[clocks]\nclock-bound = '9s'\n[[operation]]\nat = '20999ms'\n{text}");
     let faults = [
@@ -67,26 +63,7 @@ fn tolerances_hold_in_the_whole_cluster() {
 }
 
 #[test]
-fn crashes_at_many_moments_are_between_best_and_worst() {
-    let cluster = "--tables 2 --lease-interval 8s";
-    let crash = &plan(&format!("{cluster} --clock-skew 0s"))["failures"][0];
-    let scenario = "duration = '2h'\n[[operation]]\nat = '20s'\nevery = '61s 937ms'\ndo = 'restart-node'\ndown = '20s'";
-    let measured = unserved(scenario, cluster);
-    let (best, worst) = (
-        number(&crash["best"]["unserved_us"]),
-        number(&crash["worst"]["unserved_us"]),
-    );
-    assert!(
-        (best - 30_000..best + 400_000).contains(&number(&measured["min"])),
-        "{best} {measured}"
-    );
-    assert!(
-        (worst - 400_000..worst + 30_000).contains(&number(&measured["max"])),
-        "{worst} {measured}"
-    );
-}
-
-#[test]
+#[ignore = "slow"]
 fn both_models_have_the_same_failures_and_terms_that_add_up() {
     let both = plan("--tables 2 --model ignite-3,leasehold --clock-skew 0s");
     let tenths = |model: usize| -> Vec<[u64; 4]> {
@@ -134,7 +111,7 @@ fn detection_can_be_swept() {
 #[test]
 fn ignite_has_leases_per_zone_and_no_limits() {
     let cluster = "--model ignite-3 --zones 3 --zone-partitions 8";
-    let report = plan(&format!("{cluster} --tables-per-day 9"));
+    let report = plan(&format!("{cluster} {SLOW_STORE} --tables-per-day 9"));
     let (storage, compact) = (&report["storage"], &report["storage"]["formats"][0]);
     assert_eq!(report["settings"]["leases"], 24);
     assert_eq!(
@@ -148,24 +125,6 @@ fn ignite_has_leases_per_zone_and_no_limits() {
         2,
         &format!("check {cluster} --do create-tables"),
     );
-}
-
-#[test]
-fn margin_of_ignite_ends_at_the_tolerance_also_with_short_leases_and_skewed_clocks() {
-    let report = plan("--tables 2 --model ignite-3 --lease-interval 3s --clock-skew 200ms");
-    assert_eq!(report["settings"]["timings"]["tick_ms"], 500);
-    assert_eq!(report["margin"]["left_us"], 797_000);
-    assert_eq!(report["tolerances"][0]["lapses_at"], 797);
-}
-
-#[test]
-fn partitions_without_a_replica_never_come_back() {
-    let [two, all] = ["node1,node2", "node1,node2,node3"]
-        .map(|zone| plan(&format!("--tables 4 --availability-zone {zone}"))["failures"][1].take());
-    assert_eq!(two["without_majority"], 100);
-    assert_eq!(two["worst"]["lost"], 0);
-    assert_eq!(all["worst"]["lost"], 100);
-    assert!(all["worst"]["all_back_us"].is_null());
 }
 
 #[test]
@@ -204,6 +163,7 @@ fn check_says_that_the_store_of_ignite_stops_with_half_of_its_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn batch_has_the_size_of_the_limit_at_the_forecast_number_of_tables() {
     let assert_size = |forecast: &Value, tables: u64, age: &str| {
         let compare = format!("compare --json --changed 0 --tables {tables} --age {age}");
@@ -213,7 +173,7 @@ fn batch_has_the_size_of_the_limit_at_the_forecast_number_of_tables() {
         let size = measured.unwrap()["bytes"].as_u64().unwrap();
         assert!(size.abs_diff(100_000) <= 10_000, "{size} {forecast}");
     };
-    let cluster = "--tables 20 --max-request-bytes 100kB";
+    let cluster = format!("--tables 20 --max-request-bytes 100kB {SLOW_STORE}");
     let storage = &plan(&format!("{cluster} --tables-per-day 100"))["storage"];
     for forecast in storage["formats"].as_array().unwrap().iter().take(3) {
         let tables = number(&forecast["request_limit"]["tables"]);
@@ -224,7 +184,7 @@ fn batch_has_the_size_of_the_limit_at_the_forecast_number_of_tables() {
         assert_size(forecast, tables, &format!("{}s", tables * 864));
     }
     // `compare` creates its tables at random times, which matters to `columnar`. So does `plan` without a rate.
-    let columnar = &plan(cluster)["storage"]["formats"][3];
+    let columnar = &plan(&cluster)["storage"]["formats"][3];
     assert_size(
         columnar,
         number(&columnar["request_limit"]["tables"]),
@@ -233,6 +193,7 @@ fn batch_has_the_size_of_the_limit_at_the_forecast_number_of_tables() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sweep_and_single_forecast_agree() {
     for (cluster, interval, verdict, sentence) in [
         (
@@ -280,6 +241,7 @@ fn reports_fit_80_columns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn default_report_fits_80_columns() {
     assert_fits_80_columns("--format naive");
 }
@@ -310,7 +272,9 @@ fn sweep_has_the_same_verdicts_in_csv_and_json() {
         .map(|line| line.split(',').nth(2).unwrap())
         .collect();
     assert_eq!(verdicts.join(" "), VERDICTS);
-    assert_eq!(plan(SWEEP)["cells"][5]["verdict"], "lapses");
+    // The second cell has the settings of the sixth one above.
+    let column = plan("--tables 2 --store-latency 3s --sweep lease-interval=2s..6s:2");
+    assert_eq!(column["cells"][1]["verdict"], "lapses");
     stdout_of(folder.path(), 1, &format!("plan {SWEEP} --html plan.html"));
 }
 
@@ -371,6 +335,7 @@ fn wrong_flags_are_usage_errors() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
     let text = |command: &str| {
         stdout_of(

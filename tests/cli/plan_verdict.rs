@@ -63,6 +63,7 @@ fn late_renewals_and_both_limits_exceeded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_margin_an_endless_outage_and_growth() {
     assert_verdict(
         "--store-latency 2100ms --replicas 1 --replace-after never --tables-per-day 1000",
@@ -76,6 +77,7 @@ fn no_margin_an_endless_outage_and_growth() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn more_partitions_than_a_real_driver_accepts() {
     assert_verdict(
         "--partitions 63000 --lease-interval 500ms --max-skew 20ms --store-latency 300ms",
@@ -84,6 +86,7 @@ fn more_partitions_than_a_real_driver_accepts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_model_has_its_verdict() {
     assert_verdict(
         "--model ignite-3,leasehold",
@@ -99,6 +102,7 @@ fn each_model_has_its_verdict() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn warnings_about_ignite() {
     assert_verdict(
         "--model ignite-3 --nodes 8 --drivers 1 --store-latency 1700ms",
@@ -163,6 +167,7 @@ fn lost_availability_zone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sweep_counts_its_cases_and_names_a_lease_interval() {
     assert_verdict(
         "--sweep lease-interval=2s..18s:3,store-latency=750ms..3s:3",

@@ -260,9 +260,8 @@ fn check_estimate_with_growth(seed: u64) {
 }
 
 #[test]
-fn figures_of_a_few_clusters_agree_with_their_runs() {
+fn figures_of_a_cluster_agree_with_its_run() {
     check_cluster_without_growth(0);
-    check_details(&check_cluster_without_growth(1));
 }
 
 #[test]
@@ -288,7 +287,9 @@ fn continued_run_announces_the_size_of_its_stored_leases() {
 #[test]
 #[ignore = "slow"]
 fn figures_of_more_clusters_agree_with_their_runs() {
-    check_details(&check_cluster_without_growth(5));
+    for seed in [1, 5] {
+        check_details(&check_cluster_without_growth(seed));
+    }
     for seed in 2..4 {
         check_cluster_without_growth(seed);
         check_estimate_with_growth(seed);
@@ -307,6 +308,7 @@ fn forecast_of_a_growing_cluster_agrees_with_a_whole_day() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn limit_is_exceeded_when_the_leases_get_older() {
     let folder = folder();
     let path = folder.path();

@@ -292,6 +292,7 @@ fn swarm_draws_no_given_setting() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn swarm_draws_settings_that_fit_the_given_ones() {
     for flags in [
         "--lease-interval 2m --max-skew 20s --seeds 20..21",

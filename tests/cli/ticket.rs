@@ -7,6 +7,7 @@ use leasehold_test_util::{RunningProcess, eventually, send_signal};
 use serde_json::{Value, json};
 
 use crate::check::{folder, json, leasehold, stdout_of, text};
+use crate::plan::SLOW_STORE;
 use crate::support::processes::start_run;
 use crate::support::program;
 
@@ -386,6 +387,7 @@ fn running_cluster_is_compared_and_has_samples_and_metrics() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn batch_that_ignite_misreads_is_reported() {
     const WARNING: &str = "MISREAD BY IGNITE: ";
     let (here, file) = (Path::new("."), "tests/data/faults/misread.toml");
@@ -396,7 +398,10 @@ fn batch_that_ignite_misreads_is_reported() {
             "2 batches, the first after 32.5 s",
         ),
         (format!("run {file} {run}"), "2 batches"),
-        (format!("plan {file}"), "this can happen if a restarted"),
+        (
+            format!("plan {file} {SLOW_STORE}"),
+            "this can happen if a restarted",
+        ),
     ] {
         let report = stdout_of(here, 0, &command);
         assert!(report.contains(&format!("{WARNING}{expected}")), "{report}");
@@ -411,7 +416,7 @@ fn batch_that_ignite_misreads_is_reported() {
 fn forecast_restarts_lead_to_a_misread_batch_and_fewer_do_not() {
     let here = Path::new(".");
     let cluster = "--model ignite-3 --tables 4 --nodes 6 --drivers 1";
-    let plan = json(here, 0, &format!("plan {cluster} --json"));
+    let plan = json(here, 0, &format!("plan {cluster} {SLOW_STORE} --json"));
     assert_eq!(plan["restarts_until_misread"], 3);
     for (restarts, is_misread) in [(2, false), (3, true)] {
         let faults = (0..restarts)

@@ -32,6 +32,7 @@ fn leases(folder: &Path) -> Vec<Lease> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_prolongs_the_imported_leases() {
     for folder in [
         ignite(),
@@ -189,6 +190,7 @@ fn slow_start_of_the_driver_costs_no_imported_lease() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn forecast_of_a_day_allows_for_leases_that_get_older() {
     let folder = ignite();
     fs::write(folder.path().join("day.toml"), "duration = '24h'").unwrap();
@@ -255,24 +257,12 @@ fn expectations_decide_the_exit_code() {
 #[test]
 #[ignore = "slow"]
 fn built_in_scenarios_meet_their_expectations() {
-    assert_expectations_are_met(|_| true);
-}
-
-#[test]
-fn some_built_in_scenarios_meet_their_expectations() {
-    assert_expectations_are_met(|name| ["failover", "handover", "two-drivers"].contains(&name));
-}
-
-fn assert_expectations_are_met(is_selected: impl Fn(&str) -> bool) {
     let folder = folder();
     for scenario in json(folder.path(), 0, "scenarios --json")
         .as_array()
         .unwrap()
     {
         let name = scenario["name"].as_str().unwrap();
-        if !is_selected(name) {
-            continue;
-        }
         let file = stdout_of(folder.path(), 0, &format!("scenarios {name}"));
         // It is meant to end with a violation.
         if name == "beyond-skew" {

@@ -10,14 +10,18 @@
 mod sketch_samples;
 mod table;
 
+use std::sync::Mutex;
+
 use leasehold_format::model::random::SplitMix64;
 use peak_alloc::PeakAlloc;
 
 use crate::table::{Decoder, decoders};
 
-/// Measures the whole process, so this binary has a single test.
+/// Measures the whole process, so each test must hold [`ONLY_TEST`].
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
+
+static ONLY_TEST: Mutex<()> = Mutex::new(());
 
 /// Maximum memory for an input of a few kilobytes, bytes.
 const MAX_MEMORY: usize = 16 << 20;
@@ -28,15 +32,25 @@ const SPECIAL_BYTES: [u8; 8] = [0x00, 0x01, 0x02, 0x20, 0x7F, 0x80, 0x81, 0xFF];
 const RANDOM_CHANGES: usize = 10_000;
 
 #[test]
-fn every_decoder_withstands_malformed_input() {
+fn every_decoder_withstands_truncated_and_randomly_changed_input() {
+    let _only_test = ONLY_TEST.lock();
     for decoder in decoders() {
         println!("{}", decoder.name);
         samples_are_canonical(&decoder);
         prefixes_are_refused(&decoder);
-        changed_bytes_are_refused_or_valid(&decoder);
         random_changes_are_refused_or_valid(&decoder);
-        false_lengths_allocate_little(&decoder);
         random_bytes_are_refused(&decoder);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn every_decoder_withstands_changes_at_every_byte() {
+    let _only_test = ONLY_TEST.lock();
+    for decoder in decoders() {
+        println!("{}", decoder.name);
+        changed_bytes_are_refused_or_valid(&decoder);
+        false_lengths_allocate_little(&decoder);
     }
 }
 

@@ -90,6 +90,7 @@ fn node_has_metrics_and_lists_its_leases_in_pages() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_that_never_read_do_not_delay_a_node() {
     let driver = Instance::start(&["--nodes", "1", "--lease-interval", "5s"]);
     let _clients = connect(&driver.url, 520, &repeated_request("/openapi.json"));

@@ -59,6 +59,7 @@ fn write_history(path: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_work_on_a_long_history_is_done_in_slices() {
     let folder = tempfile::tempdir().unwrap();
     let path = &folder.path().join("store");

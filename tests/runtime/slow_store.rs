@@ -11,6 +11,7 @@ use leasehold_daemon::store_client::OpenStore;
 use leasehold_metastorage::faulty::FaultyStore;
 use leasehold_test_util::wait_until;
 
+use crate::event_loop::run;
 use crate::support::live::Live;
 use crate::support::stall::repeat_if_stalled;
 
@@ -38,11 +39,13 @@ fn assert_renewed_with_latency(kind: &StoreKind) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_memory_store_costs_no_lease() {
     repeat_if_stalled(|| assert_renewed_with_latency(&StoreKind::Memory));
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_disk_costs_no_lease() {
     repeat_if_stalled(|| {
         let folder = tempfile::tempdir().unwrap();
@@ -64,6 +67,19 @@ fn simulation_that_is_behind_its_speed_counts_no_lease_as_expired() {
 }
 
 #[test]
+fn run_at_full_speed_makes_the_same_writes_on_a_slower_machine() {
+    let stall = "[[operation]]\nat = '10s'\ndo = 'stall-store'\nfor = '20s'";
+    let [fast, slow] = ["latency=1ms", "latency=30ms"].map(|latency| {
+        let store = open(&StoreKind::Memory, Speed::Max).unwrap();
+        let store = store.with_faults(latency.parse().unwrap(), 1);
+        let status = run(&store, &format!("{SCENARIO}\n{stall}"), Speed::Max, 45);
+        assert_eq!(status.outages, 1);
+        (status.revision, status.longest_outage_ms)
+    });
+    assert_eq!(fast, slow);
+}
+
+#[test]
 fn operation_that_slows_the_store_also_delays_the_nodes() {
     let store = open(&StoreKind::Memory, Speed::Times(1.0)).unwrap();
     let slow = "[[operation]]\nat = '2s'\ndo = 'slow-store'\ndelay = '3s'\nfor = '3s'";
@@ -72,6 +88,7 @@ fn operation_that_slows_the_store_also_delays_the_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_that_never_serves_is_degraded() {
     let store = open(&StoreKind::Memory, Speed::Times(1.0)).unwrap();
     let live = Live::impaired(store, SCENARIO, |store| {
@@ -98,6 +115,7 @@ fn with_variable_latency(store: OpenStore) -> OpenStore {
 }
 
 #[test]
+#[ignore = "slow"]
 fn expired_leases_are_served_again_after_each_slow_write() {
     let store = open(&StoreKind::Memory, Speed::Times(1.0)).unwrap();
     let live = Live::impaired(store, SCENARIO, with_variable_latency);

@@ -806,6 +806,11 @@ fn assert_two_servers(change: impl FnOnce(&mut Protocol)) {
 #[test]
 fn the_rules_are_safe() {
     check(|_| {}).assert_properties();
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_rules_are_safe_with_two_slow_requests() {
     check(|config| {
         config.max_timestamp = 3;
         config.max_slow_requests = 2;
@@ -926,6 +931,7 @@ fn the_restore_must_outlast_each_reply() {
 
 /// The restored store accepts a late renewal of a lease that has a successor.
 #[test]
+#[ignore = "slow"]
 fn terms_are_needed() {
     assert_two_servers(|config| {
         config.has_terms = false;

@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may panic")]
 
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
@@ -132,6 +133,35 @@ fn scenario_of(bug: Bug) -> &'static str {
     }
 }
 
+/// The seeds of the default `check`. For a bug that few seeds find, they start at the one that found it last time. If that
+/// number is outdated, the search only takes longer, and the printed table has the new one.
+fn seeds_for(bug: Bug) -> impl Iterator<Item = u64> {
+    let first = match bug {
+        Bug::NoEpochCondition => 75,
+        Bug::SnapshotIgnoresDelta => 157,
+        Bug::ReplyMatchedByGroup => 308,
+        Bug::RenewOnlyWhenDue => 242,
+        Bug::HeartbeatIgnored => 158,
+        Bug::HeartbeatWhenStuck => 185,
+        Bug::DamagedPacketAccepted => 202,
+        Bug::FlappingNodeIgnored => 204,
+        Bug::DeltaWithoutPredecessor => 81,
+        Bug::DeletedKeysHalt => 124,
+        Bug::StalledHolderKept => 88,
+        Bug::SlowDriverKept => 337,
+        Bug::StopWithoutStart => 62,
+        Bug::FailedWriteNotRepeated => 127,
+        Bug::WallClockIgnored => 74,
+        Bug::ZombieEndsSuccessor => 146,
+        Bug::EarlierGenerationIgnored => 53,
+        Bug::ShortGapBeginsTerm => 43,
+        Bug::OnlyLastChangesSent => 83,
+        Bug::DowntimeNotContinued => 60,
+        _ => 0,
+    };
+    (0..DEFAULT_SEEDS).map(move |offset| (first + offset) % DEFAULT_SEEDS)
+}
+
 fn parse(text: &str) -> Scenario {
     let scenario = Scenario::parse_unvalidated(text).expect("a scenario");
     scenario.validate().expect("a valid scenario");
@@ -189,27 +219,23 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
     Some(runs)
 }
 
-/// Returns the number of seeds until a bug violates an invariant with a schedule that can be made short, and that schedule.
+/// Returns a seed at which a bug violates an invariant with a schedule that can be made short, and that schedule.
 fn find_and_shrink(bug: Bug) -> Option<(u64, ShrinkResult)> {
     let swarm = parse(scenario_of(bug));
     enable_bug(Some(bug));
     let stop = AtomicBool::new(false);
-    let shrunk = (0..DEFAULT_SEEDS).find_map(|seed| {
+    let shrunk = seeds_for(bug).find_map(|seed| {
         let (scenario, result) = run_seed(&swarm, seed);
         result.violation?;
         let short = MAX_RUNS.into_iter().find_map(|runs| {
             shrink(&scenario, MemoryStore::new_crashable, runs, &stop)
                 .filter(|shrunk| shrunk.scenario.operations.len() <= MAX_OPERATIONS)
         })?;
-        Some((seed + 1, short))
+        Some((seed, short))
     });
     enable_bug(None);
-    if let Some((seeds, _)) = &shrunk {
-        assert_eq!(
-            run_seed(&swarm, seeds - 1).1.violation,
-            None,
-            "without {bug:?}"
-        );
+    if let Some((seed, _)) = &shrunk {
+        assert_eq!(run_seed(&swarm, *seed).1.violation, None, "without {bug:?}");
     }
     shrunk
 }
@@ -237,10 +263,10 @@ fn each_injected_bug_is_found_and_its_schedule_is_short() {
     });
     results.sort_by_key(|(bug, ..)| Bug::ALL.iter().position(|other| other == bug));
     let mut failures = Vec::new();
-    println!("seeds  operations  30 nodes  invariant             bug");
+    println!(" seed  operations  30 nodes  invariant             bug");
     for (bug, result, runs) in &results {
         let description = bug.description();
-        let Some((seeds, shrunk)) = result else {
+        let Some((seed, shrunk)) = result else {
             println!(
                 "    -           -         -  {:<20}  {description}",
                 "not found"
@@ -257,7 +283,7 @@ fn each_injected_bug_is_found_and_its_schedule_is_short() {
             failures.push(format!("{bug:?} is not found with {MANY_NODES} nodes"));
         }
         println!(
-            "{seeds:>5}  {operations:>10}  {:>8}  {:<20}  {description}",
+            "{seed:>5}  {operations:>10}  {:>8}  {:<20}  {description}",
             runs.unwrap_or(0),
             invariant.name()
         );
@@ -346,15 +372,15 @@ fn bugs_in_safety_are_also_found_with_the_rules_of_ignite() {
 #[test]
 #[ignore = "slow"]
 fn no_violation_without_an_injected_bug() {
-    assert_no_violation(50);
+    assert_no_violation(3..50);
 }
 
 #[test]
 fn no_violation_without_an_injected_bug_in_a_few_seeds() {
-    assert_no_violation(3);
+    assert_no_violation(0..3);
 }
 
-fn assert_no_violation(seeds: u64) {
+fn assert_no_violation(seeds: Range<u64>) {
     for text in [
         SHORTER_LEASES,
         RESTARTS,
@@ -366,7 +392,7 @@ fn assert_no_violation(seeds: u64) {
         FLAPPING_NODE,
     ] {
         let swarm = parse(text);
-        for seed in 0..seeds {
+        for seed in seeds.clone() {
             let (_, result) = run_seed(&swarm, seed);
             assert_eq!(result.violation, None, "seed {seed} of {text}");
         }

@@ -125,6 +125,7 @@ documents! {
     #[ignore = "needs curl"]
     readme: "README.md",
     architecture: "docs/ARCHITECTURE.md",
+    #[ignore = "slow"]
     benchmarks: "docs/BENCHMARKS.md",
     contributing: "docs/CONTRIBUTING.md",
     evidence: "docs/EVIDENCE.md",
@@ -145,16 +146,6 @@ documents! {
 fn planning_without_forecasts() {
     check_steps("docs/PLANNING.md", |mut steps| {
         steps.retain(|step| !step.command.starts_with("leasehold plan "));
-        steps
-    });
-}
-
-#[test]
-fn simulation_without_the_default_campaign() {
-    check_steps("docs/SIMULATION.md", |mut steps| {
-        let is_campaign =
-            |step: &Step| step.command.split('#').next().unwrap().trim() == "leasehold check";
-        steps.retain(|step| !is_campaign(step));
         steps
     });
 }

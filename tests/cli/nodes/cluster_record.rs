@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use leasehold_daemon::view::NodeState;
 use leasehold_test_util::eventually;
 
+use crate::plan::SLOW_STORE;
 use crate::queries::{run, text};
 use crate::support::processes::{Instance, Node};
 
 #[test]
+#[ignore = "slow"]
 fn forecast_names_the_partitions_that_three_dead_nodes_leave_unserved() {
     // With one partition in each table, the tables of the forecast identify the partitions.
     let driver = Instance::start(&[
@@ -46,7 +48,7 @@ fn forecast_names_the_partitions_that_three_dead_nodes_leave_unserved() {
         .map(|object| object["object_id"].as_i64().unwrap())
         .collect();
     assert!(!expected.is_empty());
-    let plan = run(&["plan", "--all", "--url", &driver.url]);
+    let plan = run(&["plan", "--all", SLOW_STORE, "--url", &driver.url]);
     assert!(
         plan.status.success() && String::from_utf8_lossy(&plan.stdout).contains("nodes 6 "),
         "{plan:?}"

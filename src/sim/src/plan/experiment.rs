@@ -154,11 +154,13 @@ impl Experiment {
         let first = sample_at(0)?;
         let mut best = first;
         let mut worst = first;
+        // Each round includes moments of the round before it.
+        let mut sampled = BTreeSet::from([first.moment]);
         let mut from = 0;
         let mut step = interval / STEPS_PER_ROUND;
         loop {
             for moment in (0..=STEPS_PER_ROUND).map(|index| (from + index * step) % interval) {
-                if moment != first.moment {
+                if sampled.insert(moment) {
                     let sample = sample_at(moment)?;
                     best = best.min(sample);
                     worst = worst.max(sample);

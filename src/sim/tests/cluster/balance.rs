@@ -62,6 +62,7 @@ fn run_hot_spot(configure: impl FnOnce(&mut Scenario)) -> (RunResult, LoadLog) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hot_spot_is_balanced_within_two_minutes() {
     let (result, log) = run_hot_spot(|_| {});
     let (before, after) = (log.imbalance(100, 111), log.imbalance(210, 300));
@@ -83,6 +84,7 @@ fn no_lease_moves_when_balancing_is_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn balancing_under_random_faults_violates_no_invariant() {
     let campaign = Scenario::parse(include_str!("../../../../sims/balance.toml")).unwrap();
     let mut moved = 0;

@@ -1,8 +1,9 @@
 //! Campaigns: many seeds of `sims/swarm.toml` with random faults.
-//! `LEASEHOLD_TEST_SEEDS=1000 cargo test --test cluster campaign` runs more seeds. To run many, use
+//! `LEASEHOLD_TEST_SEEDS=1000 cargo test --test cluster campaign -- --ignored` runs more seeds. To run many, use
 //! `leasehold check`.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
@@ -20,7 +21,16 @@ fn run_campaign(scenario: &Scenario, seeds: u64, jobs: usize) -> CampaignSummary
     run_seeds(scenario, 0..seeds, jobs)
 }
 
-fn run_seeds(scenario: &Scenario, seeds: std::ops::Range<u64>, jobs: usize) -> CampaignSummary {
+/// Runs the seeds at these offsets from the seed of the scenario.
+fn run_from_own_seed(scenario: &Scenario, offsets: &Range<u64>) -> CampaignSummary {
+    run_seeds(
+        scenario,
+        scenario.seed + offsets.start..scenario.seed + offsets.end,
+        1,
+    )
+}
+
+fn run_seeds(scenario: &Scenario, seeds: Range<u64>, jobs: usize) -> CampaignSummary {
     let campaign = Campaign {
         scenario,
         store_factory: MemoryStore::new_crashable,
@@ -84,6 +94,7 @@ const CLUSTERS: [&str; 3] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn clusters_of_other_sizes_and_timings_have_no_violation() {
     for cluster in CLUSTERS {
         let swarm = "[swarm]\nfrom = '10s'\nuntil = '110s'\nmax_per_kind = 5";
@@ -140,21 +151,21 @@ fn seeds_differ_in_timings_and_drivers() {
 
 #[test]
 #[ignore = "slow"]
-fn scenarios_with_tight_limits_meet_them() {
-    assert_tight_limits_are_met(5);
+fn scenarios_with_tight_limits_meet_them_with_the_next_seeds() {
+    assert_tight_limits_are_met(1..5);
 }
 
 #[test]
 fn scenarios_with_tight_limits_meet_them_with_their_own_seed() {
-    assert_tight_limits_are_met(1);
+    assert_tight_limits_are_met(0..1);
 }
 
-fn assert_tight_limits_are_met(seeds: u64) {
+fn assert_tight_limits_are_met(offsets: Range<u64>) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/checker");
     for file in std::fs::read_dir(folder).unwrap() {
         let scenario =
             Scenario::parse(&std::fs::read_to_string(file.unwrap().path()).unwrap()).unwrap();
-        let summary = run_seeds(&scenario, scenario.seed..scenario.seed + seeds, 1);
+        let summary = run_from_own_seed(&scenario, &offsets);
         assert_eq!(summary.failed, None, "{}", scenario.description);
         assert!(
             evaluate(&scenario.expectations, &summary)
@@ -166,16 +177,26 @@ fn assert_tight_limits_are_met(seeds: u64) {
     }
 }
 
-/// Each file is the shortened schedule of a seed that once violated an invariant. Any change of the messages shifts the delays
-/// that a seed draws, so each file also runs with the next few seeds.
 #[test]
 fn faults_that_seeds_have_found_stay_mended() {
+    assert_found_faults_stay_mended(0..1);
+}
+
+/// Any change of the messages shifts the delays that a seed draws, so the seed of a file may no longer reach its fault.
+#[test]
+#[ignore = "slow"]
+fn faults_that_seeds_have_found_stay_mended_with_the_next_seeds() {
+    assert_found_faults_stay_mended(1..5);
+}
+
+/// Each file is the shortened schedule of a seed that once violated an invariant.
+fn assert_found_faults_stay_mended(offsets: Range<u64>) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/found");
     let mut failed = Vec::new();
     for file in std::fs::read_dir(folder).unwrap() {
         let path = file.unwrap().path();
         let scenario = Scenario::parse(&std::fs::read_to_string(&path).unwrap()).unwrap();
-        let summary = run_seeds(&scenario, scenario.seed..scenario.seed + 5, 1);
+        let summary = run_from_own_seed(&scenario, &offsets);
         if summary.failed.is_some() {
             failed.push(path);
         }

@@ -232,11 +232,13 @@ fn compare_all(model: Model) -> (u32, u32) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn forecasts_agree_with_the_real_driver() {
     assert_eq!(compare_all(Model::Ignite3), (46, 48));
 }
 
 #[test]
+#[ignore = "slow"]
 fn bytes_stored_and_sent_agree_with_the_real_driver() {
     let mut cases = cases();
     cases.retain(|case| case["ignite"]["sent_bytes_per_batch"].is_object());
@@ -277,6 +279,7 @@ fn bytes_stored_and_sent_agree_with_the_real_driver() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn same_settings_with_our_rules_do_not_agree() {
     assert!(compare_all(Model::Leasehold).0 < 34);
 }

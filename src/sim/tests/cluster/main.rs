@@ -30,6 +30,7 @@ mod faults {
 }
 mod ignite;
 mod outages;
+mod plan;
 mod recorded_run;
 mod renewals;
 mod scenarios;

@@ -52,6 +52,7 @@ fn score_of(scenario: &Scenario, seeds: u64) -> OutageScore {
 }
 
 #[test]
+#[ignore = "slow"]
 fn single_faults_are_listed_with_a_cause_that_fits() {
     let scenario = Scenario::parse(include_str!("../../../../sims/one-fault.toml")).unwrap();
     let score = score_of(&scenario, 1_000);

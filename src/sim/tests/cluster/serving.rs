@@ -56,6 +56,7 @@ impl Observer for Comparison {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reported_groups_are_those_that_no_replica_serves() {
     let swarm = std::fs::read_to_string("../../sims/swarm.toml").unwrap();
     let mut comparison = Comparison::default();

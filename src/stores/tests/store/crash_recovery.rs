@@ -93,6 +93,7 @@ fn child_writer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn killed_process_loses_no_acknowledged_revision() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");

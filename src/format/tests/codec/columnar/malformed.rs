@@ -144,6 +144,7 @@ fn redundant_bytes(bytes: &[u8]) -> (Vec<usize>, usize) {
 /// Another value of a byte is an error or another batch. Exceptions are bins that are wider than their keys
 /// need, other codes for the same bin, and unused assignments and bins.
 #[test]
+#[ignore = "slow"]
 fn encoding_has_few_redundant_bytes() {
     let data = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/columnar/");
     let found = ["small", "odd", "churn", "failover", "ignite"].map(|name| {

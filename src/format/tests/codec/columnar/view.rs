@@ -82,6 +82,7 @@ proptest! {
     })]
 
     #[test]
+    #[ignore = "slow"]
     fn view_equals_any_batch(batch in any_batch()) {
         check_present_groups(&batch, 1 + batch.len() / 200);
         check_nearby_groups(&batch);

@@ -62,6 +62,7 @@ fn planned_moves_take_milliseconds_and_are_no_outages() {
 
 /// With slow links a Done crosses the batch with the next leases. While most leases end, theirs is the common expiration.
 #[test]
+#[ignore = "slow"]
 fn planned_moves_make_no_node_look_stalled() {
     let mut scenario = Scenario::parse(
         "duration = '5m'

@@ -125,6 +125,7 @@ fn child_that_deletes_and_defragments() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kills_during_deletion_and_defragmentation_lose_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
