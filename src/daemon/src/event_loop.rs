@@ -33,9 +33,8 @@ const MAX_COMMANDS_PER_TURN: usize = 1_024;
 /// Shortest real time between two runs of the periodic tasks.
 const TASK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// With `--speed max`: cluster time between two attempts to store the open outages. These writes affect the simulation, so
-/// they must not depend on real time.
-const OUTAGE_INTERVAL: Micros = 10_000_000;
+/// With `--speed max`: cluster time between two searches for an outage that no driver reports.
+const OUTAGE_SEARCH_INTERVAL: Micros = 10_000_000;
 
 /// With `--speed max`: real time until a refused store call is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -70,8 +69,8 @@ pub struct EventLoop {
     /// Cluster time from which the latest revision is visible. No later revision may be visible before it.
     last_visible_at: Micros,
     tasks_run_at: Option<Instant>,
-    /// With `--speed max`: the cluster time at which the open outages are stored next.
-    outages_due_at: Micros,
+    /// With `--speed max`: the cluster time of the next search for an outage that no driver reports.
+    next_outage_search: Micros,
 }
 
 impl EventLoop {
@@ -114,7 +113,7 @@ impl EventLoop {
             refused_call: None,
             replies: BTreeMap::new(),
             tasks_run_at: None,
-            outages_due_at: start,
+            next_outage_search: start,
         })
     }
 
@@ -285,10 +284,8 @@ impl EventLoop {
         if self.store.is_watch_behind() {
             self.read_watch(self.machine.now())?;
         }
-        if self.speed == Speed::Max && self.machine.now() >= self.outages_due_at {
-            self.outages_due_at = self.machine.now() + OUTAGE_INTERVAL;
-            self.view.update_status(&mut *self.machine);
-            self.store_open_outages(false);
+        if self.speed == Speed::Max {
+            self.store_outages_at_full_speed();
         }
         self.run_periodic_tasks(late);
         Ok(())
@@ -442,6 +439,19 @@ impl EventLoop {
         self.tasks_run_at = Some(now());
         self.view.refresh(&mut *self.machine, late);
         if self.speed != Speed::Max {
+            self.store_open_outages(false);
+        }
+    }
+
+    /// Stores the open outages if that is due in cluster time. These writes affect the simulation, so at full speed they must
+    /// not depend on real time.
+    fn store_outages_at_full_speed(&mut self) {
+        let now = self.machine.now();
+        if now >= self.next_outage_search
+            || self.view.outages.is_write_due(self.machine.time_ms(now))
+        {
+            self.next_outage_search = now + OUTAGE_SEARCH_INTERVAL;
+            self.view.update_status(&mut *self.machine);
             self.store_open_outages(false);
         }
     }

@@ -109,6 +109,14 @@ impl OutageLog {
         }
     }
 
+    /// Whether an open outage has changed or become longer since it was stored. `time_ms` is the cluster time.
+    pub(crate) fn is_write_due(&self, time_ms: u64) -> bool {
+        self.open.values().any(|record| {
+            let step = record.outage.duration_ms(time_ms) / STORE_AGAIN_DIVISOR;
+            self.has_changed || time_ms >= self.progress.time_ms + step.max(MIN_STORE_AGAIN_MS)
+        })
+    }
+
     /// The open outages of a simulated cluster, if one has changed or become longer, or if the process ends. The process
     /// stores them itself, with the cluster time, because its drivers may be unable to. The next run would otherwise
     /// continue at an earlier time, and make an outage shorter than it was shown.
@@ -120,13 +128,10 @@ impl OutageLog {
             return Vec::new();
         }
         let time_ms = self.view.status().time;
-        let is_longer = self.open.values().any(|record| {
-            let step = record.outage.duration_ms(time_ms) / STORE_AGAIN_DIVISOR;
-            time_ms >= self.progress.time_ms + step.max(MIN_STORE_AGAIN_MS)
-        });
-        if !(std::mem::take(&mut self.has_changed) || is_longer || is_ending) {
+        if !is_ending && !self.is_write_due(time_ms) {
             return Vec::new();
         }
+        self.has_changed = false;
         self.progress.time_ms = time_ms;
         let progress = self.progress;
         self.open

@@ -293,7 +293,6 @@ fn each_injected_bug_is_found_and_its_schedule_is_short() {
 
 #[test]
 fn a_bug_in_each_safety_rule_is_found() {
-    let swarm = parse(DEFAULT_SWARM);
     for bug in [
         Bug::ServeExpired,
         Bug::ClockLowerBound,
@@ -301,8 +300,10 @@ fn a_bug_in_each_safety_rule_is_found() {
         Bug::CasWithoutRevision,
         Bug::UnknownOutcomeAsCommitted,
         Bug::NoWaitAfterRestore,
+        Bug::EarlierWaitsIgnored,
         Bug::StaleLeaseServed,
     ] {
+        let swarm = parse(scenario_of(bug));
         enable_bug(Some(bug));
         let seed = (0..DEFAULT_SEEDS).find(|seed| run_seed(&swarm, *seed).1.violation.is_some());
         enable_bug(None);
