@@ -460,6 +460,8 @@ impl Database {
 
     fn delete(&self, writer: &mut Writer, obsolete: ObsoleteRows) -> Result<(), StoreError> {
         if !obsolete.large_values.is_empty() {
+            // Wait for the reads that began before the compaction, because they may still need these values.
+            drop(self.overlay.write().map_err(|_| poisoned_error())?);
             // sled must have the compacted revision before it loses a value that was readable.
             let is_deferred =
                 |rows: &Rows<'_>| Ok(rows.0.overlay.inserted().contains_key(rows::COMPACTED_ROW));
@@ -689,6 +691,10 @@ impl Database {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+    use std::thread;
+    use std::time::Duration;
+
     use leasehold_metastorage::store::Metastorage;
 
     use super::*;
@@ -702,6 +708,29 @@ mod tests {
     fn assert_panics(call: impl FnOnce() -> Result<(), StoreError>) {
         let panic = catch_unwind(AssertUnwindSafe(call)).unwrap_err();
         assert_eq!(panic.downcast_ref(), Some(&"a bug of the store"));
+    }
+
+    #[test]
+    fn deletion_of_a_large_value_waits_for_a_read_that_began_before_the_compaction() {
+        let store = SledStore::create_temporary().unwrap();
+        for byte in 1..=3 {
+            store
+                .invoke(Transaction::put(b"large".as_slice(), vec![byte; 200_000]))
+                .unwrap();
+        }
+        let database = &store.database;
+        let (sender, deleted) = mpsc::channel();
+        let entry = thread::scope(|scope| {
+            database.read(|rows, _| {
+                // A compaction ends with these two steps.
+                database.position.lock()?.compacted = 2;
+                scope.spawn(|| sender.send(database.delete_slice()));
+                assert!(deleted.recv_timeout(Duration::from_millis(200)).is_err());
+                mvcc::get(rows, b"large", 1)
+            })
+        });
+        assert!(*entry.unwrap().unwrap().value == [1; 200_000]);
+        assert_eq!(deleted.recv(), Ok(Ok(false)));
     }
 
     #[test]
