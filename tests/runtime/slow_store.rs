@@ -79,6 +79,21 @@ fn run_at_full_speed_makes_the_same_writes_on_a_slower_machine() {
     assert_eq!(fast, slow);
 }
 
+/// After 30 minutes, the active driver is cut off and replaced. The store then refuses the outage that it has recorded.
+#[test]
+fn run_at_full_speed_does_not_wait_for_the_write_of_a_replaced_driver() {
+    let store = open(&StoreKind::Memory, Speed::Max).unwrap();
+    let live = Live::start_with(
+        store,
+        include_str!("../../sims/day.toml"),
+        Speed::Max,
+        |store| store,
+    );
+    live.until("31 minutes have passed", |view| {
+        view.status().elapsed_ms > 31 * 60_000
+    });
+}
+
 #[test]
 fn operation_that_slows_the_store_also_delays_the_nodes() {
     let store = open(&StoreKind::Memory, Speed::Times(1.0)).unwrap();

@@ -137,7 +137,8 @@ pub struct CompletedCall {
     pub reply: StoreReply,
     /// The batch, if the request was to write one.
     pub write: Option<WriteStats>,
-    /// Whether the request only reads the record, creates tables or removes old history. Its result says nothing about whether the store accepts writes.
+    /// Whether renewals continue without the request. Its result says nothing about whether the store accepts writes. For
+    /// example, the outages of a replaced driver are refused for good.
     pub is_optional: bool,
     /// How long the store took.
     pub store_time: Duration,
@@ -485,6 +486,7 @@ fn is_optional(request: &StoreRequest) -> bool {
         request,
         StoreRequest::Compact(_)
             | StoreRequest::CheckOutages(_)
+            | StoreRequest::WriteOutage { .. }
             | StoreRequest::PruneOutages(_)
             | StoreRequest::FindExpired(_)
             | StoreRequest::MergeSizes { .. }
