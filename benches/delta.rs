@@ -27,9 +27,8 @@ const TABLES: [u32; 3] = [40, 1000, 40_000];
 /// Grants `count` random leases again. Returns the new batch and their groups.
 fn granted(batch: &LeaseBatch, count: usize) -> (LeaseBatch, Vec<GroupId>) {
     let mut random = SplitMix64::new(count as u64);
-    let common = batch.common_expiration().plus_millis(2500);
-    let now = common.physical() - 5000;
-    let timestamp = |physical| HybridTimestamp::new(physical, 0).unwrap();
+    let common = batch.common_expiration().plus(Duration::from_millis(2500));
+    let now = common.time() - Duration::from_secs(5);
     let mut changes = BTreeMap::new();
     while changes.len() < count {
         let row = batch
@@ -38,12 +37,13 @@ fn granted(batch: &LeaseBatch, count: usize) -> (LeaseBatch, Vec<GroupId>) {
             .unwrap();
         let nodes = batch.dictionary().nodes().len() as u64;
         let (id, name) = batch.dictionary().node(random.below(nodes) as u32);
-        let start = now + random.below(50);
+        let start = HybridTimestamp::from_time(now + Duration::from_millis(random.below(50)));
         let name = name.clone();
-        let (holder, expiration) = (Incarnation { name, id }, timestamp(start + 120_000));
+        let holder = Incarnation { name, id };
+        let expiration = start.plus(Duration::from_secs(120));
         let lease = Lease {
             accepted: false,
-            ..Lease::new(row.group(), &holder, timestamp(start), expiration)
+            ..Lease::new(row.group(), &holder, start, expiration)
         };
         changes.insert(row.group(), Some(lease));
     }
@@ -62,7 +62,7 @@ fn delta(criterion: &mut Criterion) {
         let delta_log = DeltaLog::new(7, Workload::Steady.with_tables(tables));
         let leases = delta_log.batch().len();
         let mut next = delta_log.batch().clone();
-        next.set_common_expiration(next.common_expiration().plus_millis(2500));
+        next.set_common_expiration(next.common_expiration().plus(Duration::from_millis(2500)));
         let (_, frame) = delta_log.make_delta(next.clone(), &[]).unwrap();
         group.bench_function(BenchmarkId::new("advance", leases), |bencher| {
             bencher.iter(|| black_box(&delta_log).make_delta(next.clone(), &[]).unwrap());

@@ -29,6 +29,7 @@ use etcd_client::{Client, Compare, CompareOp, EventType, PutOptions, Txn, TxnOp}
 use leasehold::{EmbeddedNode, LeaseEvent, NodeOptions};
 use leasehold_embed::clock::uptime;
 use leasehold_format::model::random::SplitMix64;
+use leasehold_format::model::time::{DurationExt, LocalTime};
 use serde_json::json;
 use support::{Options, median, number};
 
@@ -157,7 +158,7 @@ fn trial(arguments: impl Fn(usize) -> String, end: End, delay: Duration) -> f64 
     let mut reports = Reports {
         lines,
         counts: [0; 3],
-        until: 0,
+        until: LocalTime::ZERO,
     };
     reports.wait_for(|counts| {
         counts.iter().sum::<usize>() == PARTITIONS
@@ -187,29 +188,30 @@ fn trial(arguments: impl Fn(usize) -> String, end: End, delay: Duration) -> f64 
         served_at >= stopped_at,
         "`{command}` and its successors have served at the same time"
     );
-    (served_at - stopped_at) as f64 / 1e3
+    (served_at - stopped_at).micros() as f64 / 1e3
 }
 
 struct Reports {
     lines: Receiver<(usize, String)>,
     counts: [usize; 3],
-    until: u64,
+    until: LocalTime,
 }
 
 impl Reports {
     /// Returns the time from which the condition holds.
-    fn wait_for(&mut self, condition: impl Fn(&[usize; 3]) -> bool) -> u64 {
-        let mut latest = 0;
+    fn wait_for(&mut self, condition: impl Fn(&[usize; 3]) -> bool) -> LocalTime {
+        let parse_time = |text: &str| LocalTime::from_micros(text.parse().unwrap());
+        let mut latest = LocalTime::ZERO;
         loop {
             let (number, line) = self
                 .lines
                 .recv_timeout(TIMEOUT)
                 .expect("the processes report");
             match line.split(' ').collect::<Vec<_>>()[..] {
-                ["until", _, time] => self.until = time.parse().unwrap(),
+                ["until", _, time] => self.until = parse_time(time),
                 [_, count, time] => {
                     self.counts[number] = count.parse().unwrap();
-                    latest = latest.max(time.parse().unwrap());
+                    latest = latest.max(parse_time(time));
                 }
                 _ => panic!("unexpected line: {line}"),
             }
@@ -297,12 +299,12 @@ async fn leasehold_node(number: &str, driver: &str) {
                     .and_then(|lease| node.begin_request(lease.group))
                 {
                     let left = request.deadline().saturating_duration_since(Instant::now());
-                    println!("until 0 {}", uptime() + left.as_micros() as u64);
+                    println!("until 0 {}", (uptime() + left).micros());
                 }
                 continue;
             }
         }
-        println!("serves {count} {}", uptime());
+        println!("serves {count} {}", uptime().micros());
     }
 }
 
@@ -326,10 +328,10 @@ async fn etcd_owner(number: usize, server: &str, prefix: &str) {
     for keys in own.chunks(KEYS_PER_TRANSACTION) {
         take_keys(&client, keys, number, lease.id()).await;
     }
-    println!("serves {} {}", own.len(), uptime());
+    println!("serves {} {}", own.len(), uptime().micros());
     if number == 0 {
         stop_requested().await;
-        println!("until 0 {}", uptime());
+        println!("until 0 {}", uptime().micros());
         client.lease_revoke(lease.id()).await.unwrap();
         return;
     }
@@ -341,7 +343,7 @@ async fn etcd_owner(number: usize, server: &str, prefix: &str) {
             .any(|event| event.event_type() == EventType::Delete)
         {
             take_keys(&client, &half, number, lease.id()).await;
-            println!("serves {} {}", own.len() + half.len(), uptime());
+            println!("serves {} {}", own.len() + half.len(), uptime().micros());
         }
     }
 }

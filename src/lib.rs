@@ -36,12 +36,13 @@
 //! [`decode`] reads a batch in any format, such as the value that Apache Ignite 3 stores. [`encode`] writes one:
 //!
 //! ```
+//! use std::time::Duration;
 //! use leasehold::{Format, HybridTimestamp, Incarnation, Lease, LeaseBatch, NodeId, decode, encode};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let holder = Incarnation { name: "node1".into(), id: NodeId::from_halves(1, 2) };
 //! let start = HybridTimestamp::new(1_700_000_000_000, 0)?;
-//! let lease = Lease::new("table/1/0".parse()?, &holder, start, start.plus_millis(5_000));
+//! let lease = Lease::new("table/1/0".parse()?, &holder, start, start.plus(Duration::from_secs(5)));
 //!
 //! let bytes = encode(Format::CompactV2, &LeaseBatch::from_leases([&lease])?)?;
 //! let decoded = decode(&bytes)?;
@@ -78,7 +79,7 @@
 //! let trial = Trial::new(&Scenario::parse("tables = 1")?, None, Duration::ZERO);
 //! let crash = Failure::Nodes { nodes: trial.busiest_node() }.cost(&trial)?;
 //! assert_eq!(crash.outage.worst.lost, 0);
-//! assert!(crash.outage.worst.unserved_us < 7_000_000);
+//! assert!(crash.outage.worst.unserved < Duration::from_secs(7));
 //! # Ok(())
 //! # }
 //! ```
@@ -110,6 +111,7 @@ pub use leasehold_format::model::ids::{
 pub use leasehold_format::model::lease::{Lease, LeaseId, LeaseState};
 pub use leasehold_format::model::row::Row;
 pub use leasehold_format::model::rows::Rows;
+pub use leasehold_format::model::time::{ClusterTime, SignedDuration};
 
 // A node in a program of one's own.
 #[cfg(feature = "node")]
@@ -161,10 +163,11 @@ pub use leasehold_sim::{
 /// use leasehold::import::Importer;
 /// use leasehold::{SledStore, decode};
 ///
+/// # use std::time::Duration;
 /// # use leasehold::{HybridTimestamp, Incarnation, Lease, NodeId};
 /// # let holder = Incarnation { name: "node1".into(), id: NodeId::from_halves(1, 2) };
 /// # let start = HybridTimestamp::new(1_700_000_000_000, 0)?;
-/// # let lease = Lease::new("table/1/0".parse()?, &holder, start, start.plus_millis(5_000));
+/// # let lease = Lease::new("table/1/0".parse()?, &holder, start, start.plus(Duration::from_secs(5)));
 /// # let bytes = leasehold::encode(leasehold::Format::Compact, &leasehold::LeaseBatch::from_leases([&lease])?)?;
 /// let store = SledStore::create_temporary()?;
 /// let warn = |warning: &str| eprintln!("{warning}");

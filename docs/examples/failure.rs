@@ -40,7 +40,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     }
 
     let outages = collector.finish(simulation.cluster()).unserved;
-    let seconds = |micros: Option<u64>| micros.unwrap_or_default() as f64 / 1e6;
+    let seconds = |time: Option<Duration>| time.unwrap_or_default().as_secs_f64();
     println!(
         "{} partitions were not served, for {:.1} to {:.1} s",
         outages.count(),

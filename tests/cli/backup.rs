@@ -9,6 +9,7 @@ use std::time::Duration;
 use leasehold_daemon::recovery::store_path;
 use leasehold_format::codec::{Format, encode};
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::{BATCH_KEY, sizes};
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Transaction};
 use leasehold_stores::sled::{REPAIR_ADVICE, SledOptions, SledStore};
@@ -135,7 +136,7 @@ fn running_cluster_is_backed_up_and_restored() {
 
     // Packing changes no size record, so those of a copy are the first rows of the original.
     let original = open(&path.join("data"));
-    let rows = sizes::read(&original, 0, None, None).unwrap();
+    let rows = sizes::read(&original, ClusterTime::ZERO, None, None).unwrap();
     let mut last = 0;
     for name in ["1", "2", "3"] {
         let data = format!("data-{name}");
@@ -145,7 +146,7 @@ fn running_cluster_is_backed_up_and_restored() {
         let revision = copy.revision().unwrap();
         assert!(revision > last, "the revision increases");
         last = revision;
-        let copied = sizes::read(&copy, 0, None, None).unwrap();
+        let copied = sizes::read(&copy, ClusterTime::ZERO, None, None).unwrap();
         let before = rows.partition_point(|row| row.revision <= revision);
         assert!(copied == rows[..before], "{name}: {before} rows");
         drop(copy);

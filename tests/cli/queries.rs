@@ -8,6 +8,7 @@ use std::process::{Command, Output, Stdio};
 use leasehold_daemon::recovery::{Instance, store_path};
 use leasehold_daemon::view::{LeaseInfo, LiveEvent, View};
 use leasehold_format::model::lease::Lease;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::{BATCH_KEY, sizes};
 use leasehold_test_util::{free_port, send_signal, wait_until};
 use serde_json::Value;
@@ -519,7 +520,7 @@ fn contains(row: &[u8], part: &[u8]) -> bool {
 fn verify_reports_flipped_bits() {
     let data = stored_cluster();
     let data = data.path();
-    let rows = sizes::read(&cluster::open(data), 0, None, None).unwrap();
+    let rows = sizes::read(&cluster::open(data), ClusterTime::ZERO, None, None).unwrap();
     let mut later = rows.iter().skip_while(|row| row.is_delta());
     let snapshot = later.next().unwrap();
     let early = snapshot.revision.to_be_bytes();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use leasehold_daemon::recovery::{Instance, store_path};
 use leasehold_daemon::view::Status;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::{BATCH_KEY, SizeRecord, decode_batch, sizes};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_stores::backup;
@@ -51,7 +52,7 @@ fn wait_for_batches(instance: &Instance) {
 
 fn rows(data: &Path) -> Vec<SizeRecord> {
     let store = SledStore::open_existing(store_path(data)).unwrap();
-    sizes::read(&store, 0, None, None).unwrap()
+    sizes::read(&store, ClusterTime::ZERO, None, None).unwrap()
 }
 
 #[test]
@@ -80,8 +81,12 @@ fn restarted_cluster_continues_with_its_leases() {
         before,
         "sizes of the earlier run stay"
     );
-    let gap = after[before.len()].time - before.last().unwrap().time;
-    assert!(gap < 5_000, "cluster time goes on: {gap} ms");
+    let stopped_at = before.last().unwrap().time;
+    let gap = after[before.len()].time.checked_duration_since(stopped_at);
+    assert!(
+        gap.is_some_and(|gap| gap < Duration::from_secs(5)),
+        "cluster time goes on: {gap:?}"
+    );
     let store = SledStore::open_existing(store_path(&data)).unwrap();
     let entry = store.get(BATCH_KEY, None).unwrap().unwrap();
     for (old, new) in leases

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use leasehold_daemon::recovery::store_path;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::records::cluster::{RECORD_KEY, read_catalog};
 use leasehold_metadata::records::sizes;
@@ -58,7 +59,7 @@ fn history_start(folder: &Path) -> (u64, u64) {
     let store = store(folder);
     (
         store.compacted_revision().unwrap(),
-        sizes::read(&store, 0, None, None).unwrap()[0].revision,
+        sizes::read(&store, ClusterTime::ZERO, None, None).unwrap()[0].revision,
     )
 }
 

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use leasehold::{Format, Lease, LeaseBatch, encode};
+use leasehold_format::model::time::MILLISECOND;
 use tempfile::TempDir;
 
 use crate::check::{folder, json, leasehold, stdout_of, text};
@@ -142,7 +143,7 @@ fn leases_in_every_state_can_be_continued() {
         lease.prolongable = bits & 2 == 0;
         lease.proposed_candidate = (bits & 4 != 0).then(|| "node-3".into());
         if bits & 8 != 0 {
-            lease.expiration = lease.start.plus_millis(1);
+            lease.expiration = lease.start.plus(MILLISECOND);
         }
     }
     let folder =

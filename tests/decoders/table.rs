@@ -425,7 +425,7 @@ fn size_records() -> [SizeRecord; 3] {
 fn size_pack() -> Vec<u8> {
     let [full, _, delta] = size_records();
     let rows = [(1, &full), (2, &delta), (3, &delta)].map(|(revision, row)| PackedRow {
-        time: HybridTimestamp::new(row.time + 2_500 * revision, 0).unwrap(),
+        time: HybridTimestamp::new(row.time.millis() + 2_500 * revision, 0).unwrap(),
         revision,
         value: row.encode().into(),
     });

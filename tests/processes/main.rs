@@ -101,7 +101,7 @@ fn partitions_have_at_most_one_server_and_are_served_after_each_fault() {
             .iter()
             .filter(|outage| !earlier.contains(outage))
         {
-            let seconds = outage.duration_ms(outage.from_ms) as f64 / 1e3;
+            let seconds = outage.duration(outage.from).as_secs_f64();
             println!("{:11}recorded: {}, {seconds:.1} s", "", outage.cause);
             causes.insert(outage.cause);
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_daemon::clock::Speed;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::verify::verify;
@@ -70,7 +71,7 @@ fn all_work_on_a_long_history_is_done_in_slices() {
         assert_eq!((status.accepted, status.expired), (10, 0));
     });
     assert_bounded("verify", path, |store| {
-        let report = verify(&**store, 0).unwrap();
+        let report = verify(&**store, Duration::ZERO).unwrap();
         assert_eq!(report.damage, []);
         assert!(report.batches > MAX_ROWS as u64, "{report:?}");
     });
@@ -86,8 +87,11 @@ fn all_work_on_a_long_history_is_done_in_slices() {
 
     assert_bounded("merging of size records", path, |store| {
         let epoch = store.get(EPOCH_KEY, None).unwrap().unwrap().mod_revision;
-        while !sizes::read(&**store, 0, None, Some(1)).unwrap().is_empty() {
-            let before = u64::MAX;
+        while !sizes::read(&**store, ClusterTime::ZERO, None, Some(1))
+            .unwrap()
+            .is_empty()
+        {
+            let before = ClusterTime::MAX;
             execute(
                 store,
                 StoreRequest::MergeSizes {

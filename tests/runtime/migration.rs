@@ -10,6 +10,7 @@ use leasehold_daemon::store_client::OpenStore;
 use leasehold_daemon::view::{Status, View};
 use leasehold_format::codec::Format;
 use leasehold_format::model::lease::Lease;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::config::Origin;
 use leasehold_metadata::records::verify::verify;
@@ -74,7 +75,7 @@ fn memory() -> OpenStore {
 
 /// The formats of the batches that were written after a revision.
 fn written_formats(store: &OpenStore, after: u64) -> Vec<String> {
-    let rows = sizes::read(&*store.store, 0, None, None).unwrap();
+    let rows = sizes::read(&*store.store, ClusterTime::ZERO, None, None).unwrap();
     rows.into_iter()
         .filter(|row| row.revision > after)
         .map(|row| row.format)
@@ -126,7 +127,7 @@ fn store_migrates_between_all_formats_and_layouts() {
                     );
                 }
             }
-            let report = verify(&*store.store, 500).unwrap();
+            let report = verify(&*store.store, Duration::from_millis(500)).unwrap();
             assert_eq!(report.damage, [], "{from:?} to {to:?}");
         }
     }

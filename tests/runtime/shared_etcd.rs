@@ -69,7 +69,7 @@ fn leases_are_stored_while_another_client_writes() {
 
     // Another client of the same prefix reads all batches.
     let reader = etcd.open("ours");
-    let report = verify(&reader, 0).unwrap();
+    let report = verify(&reader, Duration::ZERO).unwrap();
     assert_eq!((report.damaged, report.unchecked), (0, 0), "{report:?}");
     assert!(report.batches > 20, "{report:?}");
     let state = records::read(&reader, None).unwrap().unwrap();
@@ -113,7 +113,7 @@ fn daemon_continues_when_etcd_is_available_again() {
         assert_eq!((status.accepted, status.error), (10, None));
     });
     eventually("etcd is ready", || store.revision());
-    let report = verify(&*store, 0).unwrap();
+    let report = verify(&*store, Duration::ZERO).unwrap();
     assert_eq!((report.damaged, report.unchecked), (0, 0), "{report:?}");
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::commands;
 use leasehold_format::codec::{self, Format};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records;
 use leasehold_metadata::records::sizes::{self, BucketWidth, SizeReport};
 use leasehold_metastorage::memory::MemoryStore;
@@ -58,7 +59,7 @@ impl WatchedBytes {
 }
 
 fn report(store: &dyn Metastorage, by: Duration) -> SizeReport {
-    SizeReport::read(store, 0, None, BucketWidth::Millis(by.as_millis() as u64)).unwrap()
+    SizeReport::read(store, ClusterTime::ZERO, None, BucketWidth::Fixed(by)).unwrap()
 }
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -109,7 +110,7 @@ fn assert_stored_catches_up_in_real_time(store: Arc<dyn Metastorage>) {
     event_loop.start_store_threads(&queue).unwrap();
     let thread = std::thread::spawn(move || event_loop.run(&commands));
     eventually("the rows up to a renewal have all bytes", || {
-        let rows = sizes::read(&*store, 0, None, None).unwrap();
+        let rows = sizes::read(&*store, ClusterTime::ZERO, None, None).unwrap();
         let last = rows
             .last()
             .filter(|row| row.cause == "renewal")
@@ -154,7 +155,7 @@ fn assert_each_estimate_is_near(operations: &str, cluster: &str) {
     let store = Arc::new(MemoryStore::new());
     let scenario = format!("operation = [{operations}]\nretain = '1h'\n{cluster}");
     run(&open_store(store.clone()), &scenario, Speed::Max, 300);
-    for row in sizes::read(&*store, 0, None, None).unwrap() {
+    for row in sizes::read(&*store, ClusterTime::ZERO, None, None).unwrap() {
         let state = records::read(&*store, Some(row.revision)).unwrap().unwrap();
         let whole = state.batch().clone().normalized();
         for (format, figures) in Format::COMPARED.into_iter().zip(row.formats.to_array()) {
@@ -194,7 +195,7 @@ fn times_are_sampled_again_when_a_cluster_has_grown() {
     let scenario = "tables = 1\noperation = [{ at = '1s', every = '2s', do = 'create-tables' }]";
     run(&open_store(store.clone()), scenario, Speed::Max, 300);
     let mut sampled = 0;
-    for row in sizes::read(&*store, 0, None, None).unwrap() {
+    for row in sizes::read(&*store, ClusterTime::ZERO, None, None).unwrap() {
         if row.formats.has_times() {
             sampled = row.leases;
         }
@@ -209,7 +210,7 @@ fn estimates_are_near_the_sizes_of_the_encoded_batches() {
         [cluster]
         tables = 20";
     let status = run(&open_store(store.clone()), scenario, Speed::Max, 540);
-    let rows = sizes::read(&*store, 0, None, None).unwrap();
+    let rows = sizes::read(&*store, ClusterTime::ZERO, None, None).unwrap();
     let summary = report(&*store, HOUR).summary;
     assert_eq!(status.total_stored_bytes, summary.stored_bytes);
     for (format, figures) in Format::COMPARED.into_iter().zip(summary.formats.to_array()) {
@@ -226,6 +227,6 @@ fn estimates_are_near_the_sizes_of_the_encoded_batches() {
     // All partitions are served soon after the first leases. The next renewal, 2.5 s later, must not count as that time.
     let time_of = |cause| rows.iter().find(|row| row.cause == cause).unwrap().time;
     let granted_for = time_of("publish") - time_of("grant");
-    let served_after = status.first_all_served.unwrap().elapsed_ms;
-    assert!((granted_for..granted_for + 1_100).contains(&served_after));
+    let served_after = Duration::from_millis(status.first_all_served.unwrap().elapsed_ms);
+    assert!((granted_for..granted_for + Duration::from_millis(1_100)).contains(&served_after));
 }

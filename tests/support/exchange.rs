@@ -1,13 +1,16 @@
 //! Sample traffic between a driver and two nodes.
 
+use std::time::Duration;
+
 use leasehold_daemon::view::View;
 use leasehold_exchange::compression::{Compression, Locality};
 use leasehold_exchange::packet::{PacketKind, SUPPORTED_VERSIONS, VersionRange};
 use leasehold_exchange::stats::{Direction, Label, PacketStats, Peer, PeerState, TrafficCounts};
 use leasehold_format::model::ids::NodeId;
+use leasehold_format::model::time::ClusterTime;
 
 /// `node7`, connected from another machine, and `node8`, disconnected, on this machine.
-pub fn peers(now: u64) -> Vec<Peer> {
+pub fn peers(now: ClusterTime) -> Vec<Peer> {
     let connected = Peer {
         service_address: None,
         availability_zone: None,
@@ -18,7 +21,7 @@ pub fn peers(now: u64) -> Vec<Peer> {
         locality: Locality::Remote,
         version: Some(1),
         supported_versions: SUPPORTED_VERSIONS,
-        state: PeerState::Connected(now - 90_000),
+        state: PeerState::Connected(now - Duration::from_secs(90)),
         queued_bytes: 5_120,
         sent_revision: 164,
         connections: 3,
@@ -112,5 +115,5 @@ pub fn counts(rounds: u64) -> TrafficCounts {
 
 /// Sets the sample peers and traffic in a view.
 pub fn show(view: &View, rounds: u64) {
-    view.set_exchange(peers(view.status().time), counts(rounds));
+    view.set_exchange(peers(view.status().cluster_time()), counts(rounds));
 }

@@ -1,6 +1,7 @@
 //! Sample load of three nodes. The last report of the third one is outdated.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_daemon::view::{NodeLoad, NodeState, NodeStatus, View};
 use leasehold_format::model::ids::{Incarnation, NodeId};
@@ -27,7 +28,7 @@ const REQUESTS: [(&str, &[Requests]); 3] = [
 
 /// Sets the sample load in a view. One key has two thirds of the total cost.
 pub fn show(view: &View) {
-    let time = view.status().time;
+    let time = view.status().cluster_time();
     let mut nodes = Vec::new();
     for (index, (name, requests)) in REQUESTS.into_iter().enumerate() {
         let id = NodeId::from_halves(index as u64, 1);
@@ -44,7 +45,7 @@ pub fn show(view: &View) {
             }
         }
         let is_outdated = name == "node3";
-        let received_at = time - if is_outdated { 90_000 } else { 4_000 };
+        let received_at = time - Duration::from_secs(if is_outdated { 90 } else { 4 });
         view.set_load(NodeLoad {
             snapshot: Arc::new(meter.close_window(window_at(received_at) - 1)),
             received_at,
@@ -79,7 +80,7 @@ pub fn report_later(view: &View, windows: u64, costs: &[u64]) {
     for cost in costs {
         meter.record("table/7/0".parse().unwrap(), *cost, || "key");
     }
-    let received_at = view.status().time - 4_000;
+    let received_at = view.status().cluster_time() - Duration::from_secs(4);
     view.set_load(NodeLoad {
         snapshot: Arc::new(meter.close_window(window_at(received_at) - 1 + windows)),
         received_at,

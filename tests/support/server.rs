@@ -44,7 +44,7 @@ pub fn serve_simulation(seconds: u64) -> TestServer {
     let status = Status {
         version: "0.1.0".to_owned(),
         command: "run".to_owned(),
-        time: simulation.cluster().now() / 1000,
+        time: simulation.cluster().now().millis(),
         ..Status::default()
     };
     let view = View::new(Arc::new(store), status);

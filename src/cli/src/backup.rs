@@ -13,6 +13,7 @@ use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::recovery::store_path;
 use leasehold_embed::random_seed;
 use leasehold_format::model::identity::ClusterId;
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::copy::{check_not_nested, copy_cluster};
@@ -349,10 +350,10 @@ impl Restore {
             output::warn(error);
             None
         });
-        let longest_lease_ms = self.generation.longest_lease;
+        let longest_lease = self.generation.longest_lease;
         let plan = |catalog| {
             let confirm = |id| self.confirm(id);
-            RestorePlan::new(catalog, longest_lease_ms, &SystemEnvironment, confirm)
+            RestorePlan::new(catalog, longest_lease, &SystemEnvironment, confirm)
         };
         let plan = backed_up.map(plan).transpose()?;
         let (flag, place) = match (etcd.zip(self.etcd.address()), &plan) {
@@ -377,16 +378,16 @@ impl Restore {
         };
         let catalog = plan.as_ref().map(RestorePlan::catalog);
         let real_identity = plan.as_ref().and_then(RestorePlan::real_identity);
-        let wait_ms = catalog.and_then(Catalog::earlier_generation_wait_ms);
-        if let Some(wait_ms) = wait_ms {
-            print_message(&self.generation.describe_wait(wait_ms));
+        let wait = catalog.and_then(Catalog::earlier_generation_wait);
+        if let Some(wait) = wait {
+            print_message(&self.generation.describe_wait(wait));
         }
         if self.json {
             let mut document = contents.json(flag, &place);
             if let Some(identity) = real_identity {
                 document["cluster_id"] = json!(identity.id);
                 document["generation"] = json!(identity.generation);
-                document["wait_ms"] = json!(wait_ms);
+                document["wait_ms"] = json!(wait.map(Duration::millis));
             }
             return output::print_json(&document);
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use leasehold_format::model::time::{DurationExt, MILLISECOND};
 use leasehold_scenario::{PreviousScenario, SimulationStart, Source};
 use serde_json::{Value, json};
 
@@ -31,8 +32,8 @@ impl Position {
     /// Where in its scenario the run starts.
     pub(crate) fn at_start(plan: &SimulationStart) -> Self {
         Self {
-            reached: Duration::from_micros(plan.progress.position),
-            pause: Duration::from_micros(plan.progress.pause),
+            reached: plan.progress.position,
+            pause: plan.progress.pause,
             duration: plan.scenario.duration,
         }
     }
@@ -51,15 +52,15 @@ impl Position {
     pub(crate) fn has_ended(self) -> bool {
         // The status rounds the time of a run down to whole milliseconds.
         let left = self.duration.map(|end| end.saturating_sub(self.reached));
-        left.is_some_and(|left| left < Duration::from_millis(1))
+        left.is_some_and(|left| left < MILLISECOND)
     }
 
     /// The field `scenario` of `run --json`. Null if there is no scenario with an end.
     pub(crate) fn to_json(self) -> Value {
         self.duration.map_or(Value::Null, |duration| {
             json!({
-                "position_ms": self.reached.as_millis() as u64,
-                "duration_ms": duration.as_millis() as u64,
+                "position_ms": self.reached.millis(),
+                "duration_ms": duration.millis(),
                 "has_ended": self.has_ended(),
             })
         })
@@ -142,7 +143,7 @@ pub(crate) fn describe_start(plan: &SimulationStart) -> Vec<String> {
 
 fn describe_position(plan: &SimulationStart) -> Option<String> {
     let name = &continued_source(plan)?.name;
-    let position = position_text(Duration::from_micros(plan.progress.position));
+    let position = position_text(plan.progress.position);
     let place = match plan.scenario.duration {
         Some(duration) if plan.progress.has_ended(&plan.scenario) => {
             format!("{position} (it ended at {})", short_duration(duration))

@@ -1,11 +1,12 @@
 //! What `restore` and `init --cluster-id` share: they begin a new generation of a cluster.
 
 use std::io::{self, IsTerminal, Write};
+use std::time::Duration;
 
 use clap::Args;
 use leasehold_format::model::identity::ClusterId;
-use leasehold_metadata::catalog::duration::{millis_text, parse_millis};
-use leasehold_metadata::start::{Confirmation, LEASE_INTERVALS_MS, LongestLeaseTooShort};
+use leasehold_metadata::catalog::duration::{duration_text, parse_millis};
+use leasehold_metadata::start::{Confirmation, LEASE_INTERVALS, LongestLeaseTooShort};
 
 use crate::output::{CommandError, Context};
 
@@ -16,20 +17,20 @@ pub(crate) struct GenerationArgs {
     /// backup counts. The drivers grant no new leases until leases of this length have expired. If the value is too
     /// low, two nodes can serve the same partition [default: 2m, the longest possible]
     #[arg(long, value_name = "DURATION", value_parser = parse_lease_interval)]
-    pub longest_lease: Option<u64>,
+    pub longest_lease: Option<Duration>,
 }
 
 impl GenerationArgs {
     /// The lines that say how long the first driver waits, and on what that rests.
-    pub(crate) fn describe_wait(&self, wait_ms: u64) -> String {
+    pub(crate) fn describe_wait(&self, wait: Duration) -> String {
         let wait = format!(
             "New leases wait for {} after the start of a driver",
-            millis_text(wait_ms / 1_000 * 1_000)
+            duration_text(Duration::from_secs(wait.as_secs()))
         );
         match self.longest_lease {
-            Some(millis) => format!(
+            Some(interval) => format!(
                 "{wait}.\nThat is safe if the lost cluster had no --lease-interval above {}.",
-                millis_text(millis)
+                duration_text(interval)
             ),
             None => format!(
                 "{wait}, until the longest\npossible leases have expired. --longest-lease shortens the wait."
@@ -44,13 +45,12 @@ impl From<LongestLeaseTooShort> for CommandError {
     }
 }
 
-/// Returns milliseconds.
-fn parse_lease_interval(text: &str) -> Result<u64, String> {
-    let millis = parse_millis(text).map_err(|error| error.to_string())?;
-    if LEASE_INTERVALS_MS.contains(&millis) {
-        return Ok(millis);
+fn parse_lease_interval(text: &str) -> Result<Duration, String> {
+    let interval = parse_millis(text).map_err(|error| error.to_string())?;
+    if LEASE_INTERVALS.contains(&interval) {
+        return Ok(interval);
     }
-    let [min, max] = [*LEASE_INTERVALS_MS.start(), *LEASE_INTERVALS_MS.end()].map(millis_text);
+    let [min, max] = [*LEASE_INTERVALS.start(), *LEASE_INTERVALS.end()].map(duration_text);
     Err(format!("expected a lease interval from {min} to {max}"))
 }
 

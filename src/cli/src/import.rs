@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::Args;
 use leasehold_format::model::ids::GroupKind;
+use leasehold_format::model::time::DurationExt;
 use leasehold_ignite::{
     self as ignite, ImportError, Importer, MAX_BATCH_BYTES, NOT_FLUSHED, ObjectSummary, Summary,
 };
@@ -201,7 +201,7 @@ fn describe(summary: &Summary, data: &str) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: String| text += &format!("{name:16}{value}\n");
     if !summary.has_assumed_holders {
-        let span = Duration::from_millis(summary.last_time.saturating_sub(summary.first_time));
+        let span = summary.last_time - summary.first_time;
         let batches = counted(summary.batches, "batch");
         let size = bytes(summary.batch_bytes as f64);
         line(
@@ -233,20 +233,20 @@ fn describe(summary: &Summary, data: &str) -> String {
             format!("assumed for {}", counted(unknown, "partition")),
         );
     }
-    let estimate = match summary.configured.lease_interval_ms {
+    let estimate = match summary.configured.lease_interval {
         Some(_) => "",
         None => ", estimated from the renewals",
     };
-    for (name, ms, note) in [
-        ("lease interval", summary.lease_interval_ms, estimate),
-        ("max. skew", summary.configured.max_skew_ms, ""),
+    for (name, time, note) in [
+        ("lease interval", summary.lease_interval, estimate),
+        ("max. skew", summary.configured.max_skew, ""),
         (
             "detection",
-            summary.detection_ms,
+            summary.detection,
             ", the median that follows from this node's timers",
         ),
     ] {
-        let value = ms.map(|ms| format!("{} s{note}", ms as f64 / 1e3));
+        let value = time.map(|time| format!("{} s{note}", time.millis() as f64 / 1e3));
         line(
             name,
             value.unwrap_or_else(|| "unknown: --ignite reads it".to_owned()),
@@ -311,6 +311,9 @@ fn list_objects(objects: &[ObjectSummary]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use leasehold_format::model::time::ClusterTime;
     use leasehold_ignite::DumpCounts;
 
     use super::*;
@@ -322,7 +325,7 @@ mod tests {
             let summary = Summary {
                 batches: 12_345_678,
                 batch_bytes: 123_456_789_012,
-                last_time: 45_678_901_234,
+                last_time: ClusterTime::from_millis(45_678_901_234),
                 format: "compact-v1-tables-only".to_owned(),
                 leases: 10_000_000,
                 tables: 100_000,
@@ -339,7 +342,7 @@ mod tests {
                     100
                 ],
                 outages: Some(1_000_000),
-                detection_ms: Some(123_456),
+                detection: Some(Duration::from_millis(123_456)),
                 dump,
                 ..Summary::default()
             };

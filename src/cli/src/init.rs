@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::DaemonError;
@@ -72,7 +73,7 @@ impl Init {
             settings: given.settings.config_values(),
             cluster_id: self.cluster_id,
             old_drivers_stopped: true,
-            longest_lease_ms: self.generation.longest_lease,
+            longest_lease: self.generation.longest_lease,
             change_cluster: self.change_cluster,
         };
         if !self.change_cluster {
@@ -100,8 +101,9 @@ impl Init {
                 "LEASEHOLD_CLUSTER_ID has another id than this cluster: change it for drivers and nodes",
             );
         }
-        if let Some(wait_ms) = cluster.wait_ms.filter(|_| self.cluster_id.is_some()) {
-            output::print_message(&self.generation.describe_wait(wait_ms));
+        let wait = cluster.wait_ms.map(Duration::from_millis);
+        if let Some(wait) = wait.filter(|_| self.cluster_id.is_some()) {
+            output::print_message(&self.generation.describe_wait(wait));
         }
         if self.json {
             return output::print_json(&serde_json::json!(cluster));

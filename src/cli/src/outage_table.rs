@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::outages::{Outage, OutageCause};
 
 use crate::output::{Table, count, short_duration};
@@ -9,38 +10,39 @@ use crate::output::{Table, count, short_duration};
 /// Width of the column of nodes that fits 80 columns.
 const MAX_NODES_WIDTH: usize = 12;
 
-/// A duration in milliseconds: `45 ms`, `6.1 s`, `2m 7s`.
-pub(crate) fn duration(millis: u64) -> String {
+/// Formats a duration: `45 ms`, `6.1 s`, `2m 7s`.
+pub(crate) fn duration(time: Duration) -> String {
+    let millis = time.millis();
     match millis {
         0..100 => format!("{millis} ms"),
         100..60_000 => format!("{:.1} s", millis as f64 / 1e3),
-        _ => short_duration(Duration::from_secs(millis / 1_000)),
+        _ => short_duration(Duration::from_secs(time.as_secs())),
     }
 }
 
 /// The duration of an outage until `now`, with `>` if it has not ended, and `≥` if it may have been longer.
-pub(crate) fn marked_duration(outage: &Outage, now: u64) -> String {
-    let mark = match (outage.to_ms, outage.at_least) {
+pub(crate) fn marked_duration(outage: &Outage, now: ClusterTime) -> String {
+    let mark = match (outage.to, outage.at_least) {
         (None, _) => ">",
         (_, true) => "≥",
         _ => "",
     };
-    format!("{mark}{}", duration(outage.duration_ms(now)))
+    format!("{mark}{}", duration(outage.duration(now)))
 }
 
 /// One line for each outage, and the meaning of its marks. `begin` is the title of the column of the begin, and how to
 /// write a time. An outage that has not ended counts until `now`.
 pub(crate) fn outage_table(
     outages: &[Outage],
-    begin: (&str, &dyn Fn(u64) -> String),
-    now: u64,
+    begin: (&str, &dyn Fn(ClusterTime) -> String),
+    now: ClusterTime,
 ) -> String {
     let table = Table::of(outages)
         .right("#", |outage| outage.number.to_string())
-        .left(begin.0, |outage| begin.1(outage.from_ms))
+        .left(begin.0, |outage| begin.1(outage.from))
         .right("duration", |outage| marked_duration(outage, now))
         .right("partitions", |outage| {
-            count(outage.to_ms.map_or(outage.unserved, |_| outage.partitions))
+            count(outage.to.map_or(outage.unserved, |_| outage.partitions))
         })
         .left("cause", |outage| outage.cause.to_string())
         .left("nodes", |outage| match outage.nodes.join(",") {
@@ -54,12 +56,12 @@ pub(crate) fn outage_table(
             _ => format!("{} nodes", outage.nodes.len()),
         });
     let mut text = table.text();
-    if outages.iter().any(|outage| outage.to_ms.is_none()) {
+    if outages.iter().any(|outage| outage.to.is_none()) {
         text.push_str("> marks an outage that has not ended. Its row counts the partitions that are\nstill not served.\n");
     }
     if outages
         .iter()
-        .any(|outage| outage.at_least && outage.to_ms.is_some())
+        .any(|outage| outage.at_least && outage.to.is_some())
     {
         text.push_str("≥ marks an outage that may have been longer, for example because it is not\nknown when the \
          node failed.\n");
@@ -90,10 +92,10 @@ mod tests {
 
     #[test]
     fn table_fits_80_columns() {
-        let outage = |to_ms, nodes: &[&str]| Outage {
+        let outage = |to, nodes: &[&str]| Outage {
             number: 9_999,
-            from_ms: 1_774_000_000_000,
-            to_ms,
+            from: ClusterTime::from_millis(1_774_000_000_000),
+            to,
             partitions: 10_000_000,
             nodes: nodes.iter().map(|name| (*name).into()).collect(),
             cause: OutageCause::StoreLostWrites,
@@ -102,9 +104,16 @@ mod tests {
         };
         let outages = [
             outage(None, &["ignite-node-with-a-long-name-7"]),
-            outage(Some(1_774_003_599_000), &["node1"; 1_000]),
+            outage(
+                Some(ClusterTime::from_millis(1_774_003_599_000)),
+                &["node1"; 1_000],
+            ),
         ];
-        let text = outage_table(&outages, ("began (UTC)", &utc_seconds), 1_774_080_000_000);
+        let text = outage_table(
+            &outages,
+            ("began (UTC)", &utc_seconds),
+            ClusterTime::from_millis(1_774_080_000_000),
+        );
         assert_fits_80_columns(&text);
         assert!(
             text.contains("ignite…ame-7") && text.contains("≥59m 59s"),

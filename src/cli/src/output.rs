@@ -4,9 +4,11 @@ use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use clap::ValueEnum;
 use indicatif::ProgressBar;
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
 pub(crate) use leasehold_metadata::counted::{count, counted};
 pub(crate) use leasehold_text::numbers::{against_naive, bytes, decimal, factor};
@@ -384,8 +386,9 @@ fn wrap(items: impl Iterator<Item = String>, separator: &str) -> String {
     text
 }
 
-/// Formats microseconds as µs, ms or s.
-pub(crate) fn precise_duration(micros: u64) -> String {
+/// Formats a duration as µs, ms or s.
+pub(crate) fn precise_duration(time: Duration) -> String {
+    let micros = time.micros();
     match micros {
         0..1_000 => format!("{micros} µs"),
         1_000..1_000_000 => format!("{} ms", decimal(micros as f64 / 1e3, 1)),

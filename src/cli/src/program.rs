@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use leasehold_embed::clock::wall_clock;
-use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::time::WallTime;
 use leasehold_stores::sled::is_catching_panic;
 
 use crate::args::files::NamedFiles;
@@ -113,12 +113,12 @@ impl Command {
 
 /// Checks that timestamps can represent the machine's time. With a time before 1970, sled would also panic.
 fn check_wall_clock() -> Result<(), CommandError> {
-    /// Milliseconds since the Unix epoch. Timestamps end in the year 6429.
-    const END_OF_YEAR_6000_MS: u64 = 127_206_115_200_000;
+    /// Timestamps end in the year 6429.
+    const END_OF_YEAR_6000: WallTime = WallTime::from_millis(127_206_115_200_000);
 
-    let time = match wall_clock() / MICROS_PER_MILLI {
-        0 => "before 1970",
-        END_OF_YEAR_6000_MS.. => "after the year 6000",
+    let time = match wall_clock().floor_millis() {
+        WallTime::ZERO => "before 1970",
+        now if now >= END_OF_YEAR_6000 => "after the year 6000",
         _ => return Ok(()),
     };
     Err(CommandError::Failed(format!(

@@ -14,6 +14,7 @@ use leasehold_exchange::config::DEFAULT_PACKET_ROWS;
 use leasehold_exchange::message::MAX_ROWS_PER_PACKET;
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
 use leasehold_format::model::ids::ObjectId;
+use leasehold_format::model::time::DurationExt;
 use leasehold_replay::{Event, HolderPage, Options, Peer, ReplayError, Routes, Transfer};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
@@ -264,7 +265,7 @@ fn to_json(transfer: &Transfer) -> Value {
         "chunks": sent.packets,
         "raw_bytes": sent.raw_bytes,
         "wire_bytes": sent.wire_bytes,
-        "duration_ms": transfer.elapsed().as_millis() as u64,
+        "duration_ms": transfer.elapsed().millis(),
         "nodes": nodes.collect::<Vec<_>>(),
     })
 }

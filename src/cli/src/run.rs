@@ -235,13 +235,9 @@ fn set_default_format(given: &mut Given) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn renewal_interval(scenario: &Scenario) -> Duration {
-    Duration::from_millis(scenario.timings.renewal_interval_ms())
-}
-
 fn describe_renewals(scenario: &Scenario) -> String {
     let format = scenario.store.format;
-    let interval = short_duration(renewal_interval(scenario));
+    let interval = short_duration(scenario.timings.renewal_interval());
     match scenario.store.layout {
         Layout::Full => format!("one {format} batch every {interval}"),
         Layout::Delta => format!("{format} with a delta every {interval}"),
@@ -294,7 +290,7 @@ fn present_scenario(recovered: &Recovered<SimulatedCluster>) -> Scenario {
         scenario.initial_state = Some(Arc::new(InitialState {
             catalog: machine.catalog().clone(),
             leases: stored.batch().clone(),
-            time: HybridTimestamp::MIN.plus_millis(machine.time_ms(machine.now())),
+            time: HybridTimestamp::from_time(machine.cluster_time(machine.now())),
         }));
     }
     scenario

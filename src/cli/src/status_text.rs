@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::view::{FormatMeasurement, FormatSample, Status};
+use leasehold_format::model::time::{DurationExt, MILLISECOND};
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::records::sizes::SizeSummary;
 use serde_json::{Value, json};
@@ -139,7 +140,7 @@ fn progress_line(status: &Status, run_for: Duration, position: Position) -> Stri
     let end = position.after(run_for).reached;
     let total = end.max(position.duration.unwrap_or_default());
     let reached = position.after(elapsed).reached;
-    let done = reached.div_duration_f64(total.max(Duration::from_millis(1)));
+    let done = reached.div_duration_f64(total.max(MILLISECOND));
     let filled = "█".repeat((done * BAR_WIDTH as f64) as usize);
     let percent = (100.0 * done) as u32;
     let mut line = format!(
@@ -202,7 +203,7 @@ pub(crate) fn summary_json(status: &Status, stored: &SizeSummary, position: Posi
         "served": status.served,
         "outages": status.outages + status.open_outages,
         "open_outages": status.open_outages,
-        "longest_outage_ms": longest_outage_ms(status),
+        "longest_outage_ms": longest_outage(status).millis(),
         "misread_batches": status.misread_batches,
         "format_sample": status.format_sample,
         "commit_times": status.commit_times,
@@ -246,17 +247,17 @@ fn describe_real_time(status: &Status) -> String {
     )
 }
 
-/// The longest outage, which may still be going on, milliseconds.
-fn longest_outage_ms(status: &Status) -> u64 {
+/// The longest outage, which may still be going on.
+fn longest_outage(status: &Status) -> Duration {
     let present = status.outage.filter(|outage| outage.to.is_none());
     let longest = present.map_or(0, |outage| outage.longest_ms);
-    status.longest_outage_ms.max(longest)
+    Duration::from_millis(status.longest_outage_ms.max(longest))
 }
 
 /// Number of outages and the longest time without a server, or that there was no outage.
 fn describe_outages(status: &Status) -> String {
     let present = status.outage.filter(|outage| outage.to.is_none());
-    let longest = longest_outage_ms(status);
+    let longest_ms = longest_outage(status).millis();
     match (status.outages + status.open_outages, status.outage) {
         // A planned move, or an outage that is not certain yet.
         (0, Some(period)) => format!(
@@ -277,7 +278,10 @@ fn describe_outages(status: &Status) -> String {
                 1 => "There was 1 outage, which".to_owned(),
                 _ => format!("There were {} outages. The longest", count(outages)),
             },
-            decimal(longest as f64 / 1e3, if longest < 100 { 3 } else { 1 }),
+            decimal(
+                longest_ms as f64 / 1e3,
+                if longest_ms < 100 { 3 } else { 1 }
+            ),
             if present.is_some() { " so far" } else { "" },
         ),
     }

@@ -8,6 +8,7 @@ use clap::Args;
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::recovery::{self, StoreKind};
 use leasehold_embed::clock::monotonic as now;
+use leasehold_format::model::time::{DurationExt, as_micros};
 use leasehold_format::model::workload::RENEWAL_INTERVAL_MS;
 use leasehold_metadata::records::renewals::{QuietRenewals, RenewalError, make_batch};
 use leasehold_metastorage::store::{Metastorage, Op, Range, StoreError, Transaction};
@@ -270,12 +271,15 @@ struct Cost {
     keeps_up: bool,
 }
 
-/// Durations of renewals, microseconds.
+/// Durations of renewals.
 #[derive(Serialize)]
 struct WriteLatency {
-    p50: u64,
-    p99: u64,
-    max: u64,
+    #[serde(with = "as_micros")]
+    p50: Duration,
+    #[serde(with = "as_micros")]
+    p99: Duration,
+    #[serde(with = "as_micros")]
+    max: Duration,
 }
 
 impl Cost {
@@ -285,10 +289,10 @@ impl Cost {
         let percentile = |percent: usize| {
             let rank = (percent * times.len()).div_ceil(100);
             let time = times.get(rank.saturating_sub(1));
-            time.map_or(0, |time| time.as_micros() as u64)
+            time.copied().unwrap_or_default()
         };
         let renewals = times.len() as u64;
-        let total_ms = times.iter().sum::<Duration>().as_millis() as u64;
+        let total: Duration = times.iter().sum();
         Self {
             renewals,
             stored_bytes: bytes / renewals.max(1),
@@ -297,13 +301,13 @@ impl Cost {
                 p99: percentile(99),
                 max: percentile(100),
             },
-            keeps_up: total_ms < RENEWAL_INTERVAL_MS * renewals,
+            keeps_up: total < Duration::from_millis(RENEWAL_INTERVAL_MS).times(renewals),
         }
     }
 }
 
-fn millis(micros: u64) -> f64 {
-    micros as f64 / 1e3
+fn millis(time: Duration) -> f64 {
+    time.micros() as f64 / 1e3
 }
 
 fn to_json(rows: &[Row]) -> Value {

@@ -220,7 +220,7 @@ impl Parser {
         };
         let common = match most_frequent(self.leases.iter().map(|lease| lease.expiration)) {
             Some((common, _)) if common >= latest_start => common,
-            _ => latest_start.plus_millis(Timings::default().lease_interval_ms),
+            _ => latest_start.plus(Timings::default().lease_interval),
         };
         for mut lease in self.without_expiration.drain(..) {
             lease.expiration = common;
@@ -268,7 +268,7 @@ fn parse_timestamp(text: &str) -> Option<HybridTimestamp> {
     let millis = match text.parse::<f64>() {
         Ok(seconds @ ..MIN_UNIX_MILLIS) => (seconds * 1e3).round() as u64,
         Ok(millis) => millis as u64,
-        Err(_) => parse_date(text)?.as_millis() as u64,
+        Err(_) => parse_date(text)?.millis(),
     };
     HybridTimestamp::new(millis, 0).ok()
 }

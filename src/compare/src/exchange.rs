@@ -15,6 +15,7 @@ use leasehold_exchange::packet::{
 use leasehold_exchange::partition_writer::{Delivery, PartitionWriter, RowError};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::{Incarnation, ObjectId};
+use leasehold_format::model::time::LocalTime;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use rand_distr::{Zipf, ZipfError};
@@ -143,22 +144,23 @@ pub fn compare_requests(on_progress: OnProgress<'_>) -> Result<Vec<Entry>, Excha
     };
     let requests: Vec<_> = (0..REQUESTS).map(request).collect();
     let write = |encoding: PacketEncoding| {
-        let mut writer = PartitionWriter::new(DEFAULT_PACKET_ROWS as usize, 0);
+        let mut writer = PartitionWriter::new(DEFAULT_PACKET_ROWS as usize, Duration::ZERO);
+        let now = LocalTime::ZERO;
         let holders = (1..=TABLES).map(|table| {
             let nodes = (table as usize..)
                 .take(PARTITIONS)
                 .map(|index| Some(index % NODES));
             (ObjectId::table(table), nodes.collect())
         });
-        writer.set_routes(0, [encoding; NODES], holders);
+        writer.set_routes(now, [encoding; NODES], holders);
         for (table, key, cost) in &requests {
-            writer.push(0, *table, key, *cost)?;
+            writer.push(now, *table, key, *cost)?;
         }
         let mut chunks = Vec::new();
         while !writer.is_empty() {
-            for chunk in writer.poll_chunks(0, true) {
+            for chunk in writer.poll_chunks(now, true) {
                 writer.on_delivery(
-                    0,
+                    now,
                     chunk.node,
                     Delivery::Replied(ChunkReply::new(chunk.rows, Vec::new())),
                 );

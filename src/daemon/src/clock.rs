@@ -1,11 +1,11 @@
-//! The daemon's clocks: cluster time at a chosen speed, and steps of the wall clock.
+//! The daemon's clocks: the time of the event loop at a chosen speed, and steps of the wall clock.
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
 use leasehold_embed::clock::{uptime, wall_clock};
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::{DurationExt, LocalTime, SignedDuration};
 use thiserror::Error;
 
 /// How fast cluster time passes.
@@ -45,19 +45,25 @@ impl FromStr for Speed {
 #[error("`{0}` is not a speed: expected a factor from 0.01 to 100000, or max")]
 pub struct SpeedError(String);
 
-/// Maps real time to cluster time. It follows this machine's [`uptime`]: a step of the wall clock does not change
-/// cluster time, but the time in which the machine was suspended counts.
+/// The time at which the event loop of a real driver starts. Its clock starts with the value of the wall clock, but is never set.
+pub(crate) fn initial_loop_time() -> LocalTime {
+    LocalTime::from_micros(wall_clock().micros())
+}
+
+/// Maps real time to the time of the event loop. It follows this machine's [`uptime`]: a step of the wall clock does not
+/// change it, but the time in which the machine was suspended counts.
 #[derive(Debug)]
 pub(crate) struct ScaledClock {
-    started_at: u64,
-    /// Cluster time when the uptime was `started_at`.
-    start: Micros,
+    /// The uptime at the start. It has another origin than the times of this clock.
+    started_at: LocalTime,
+    /// The time of this clock when the uptime was `started_at`.
+    start: LocalTime,
     speed: Speed,
 }
 
 impl ScaledClock {
     /// A clock that shows `time` now.
-    pub(crate) fn new(time: Micros, speed: Speed) -> Self {
+    pub(crate) fn new(time: LocalTime, speed: Speed) -> Self {
         Self {
             started_at: uptime(),
             start: time,
@@ -65,42 +71,41 @@ impl ScaledClock {
         }
     }
 
-    /// Cluster time; `None` at [`Speed::Max`], where it does not depend on real time.
-    pub(crate) fn now(&self) -> Option<Micros> {
+    /// The present time; `None` at [`Speed::Max`], where it does not depend on real time.
+    pub(crate) fn now(&self) -> Option<LocalTime> {
         match self.speed {
             Speed::Max => None,
             Speed::Times(factor) => {
-                let elapsed = uptime().saturating_sub(self.started_at) as f64;
-                Some(self.start + (elapsed * factor) as Micros)
+                let elapsed = (uptime() - self.started_at).micros() as f64;
+                Some(self.start + Duration::from_micros((elapsed * factor) as u64))
             }
         }
     }
 
-    /// Real time until cluster time is `at`.
-    pub(crate) fn time_until(&self, at: Micros) -> Duration {
+    /// Real time until this clock shows `at`.
+    pub(crate) fn time_until(&self, at: LocalTime) -> Duration {
         match self.speed {
             Speed::Max => Duration::ZERO,
             Speed::Times(factor) => {
-                let due = at.saturating_sub(self.start) as f64 / factor;
-                let due = self.started_at.saturating_add(due as u64);
-                Duration::from_micros(due.saturating_sub(uptime()))
+                let due = (at - self.start).micros() as f64 / factor;
+                self.started_at + Duration::from_micros(due as u64) - uptime()
             }
         }
     }
 
-    /// Real time since cluster time was `at`; `None` before that, and at [`Speed::Max`].
-    pub(crate) fn time_since(&self, at: Micros) -> Option<Duration> {
+    /// Real time since this clock showed `at`; `None` before that, and at [`Speed::Max`].
+    pub(crate) fn time_since(&self, at: LocalTime) -> Option<Duration> {
         match self.speed {
             Speed::Max => None,
             Speed::Times(factor) => {
-                let late = self.now()?.checked_sub(at)?;
-                Some(Duration::from_micros(late).div_f64(factor))
+                let late = self.now()?.checked_duration_since(at)?;
+                Some(late.div_f64(factor))
             }
         }
     }
 
     /// Sets the clock to `time`.
-    pub(crate) fn resync(&mut self, time: Micros) {
+    pub(crate) fn resync(&mut self, time: LocalTime) {
         *self = Self::new(time, self.speed);
     }
 }
@@ -108,20 +113,20 @@ impl ScaledClock {
 /// Detects steps of the wall clock by comparison with this machine's uptime.
 #[derive(Debug)]
 pub(crate) struct ClockStepDetector {
-    /// The wall clock minus the uptime, microseconds.
-    offset: i64,
+    /// The wall clock minus the uptime.
+    offset: SignedDuration,
 }
 
 impl ClockStepDetector {
     /// Starts with the present offset.
     pub(crate) fn start() -> Self {
-        let offset = wall_clock() as i64 - uptime() as i64;
+        let offset = wall_clock().offset_from(uptime());
         Self { offset }
     }
 
-    /// The step of the wall clock since the last call in microseconds, if it is longer than `max_drift`. It is negative
+    /// The step of the wall clock since the last call, if it is longer than `max_drift`. It is negative
     /// if the clock was set back.
-    pub(crate) fn detect_step(&mut self, max_drift: Micros) -> Option<i64> {
+    pub(crate) fn detect_step(&mut self, max_drift: Duration) -> Option<SignedDuration> {
         let before = std::mem::replace(self, Self::start());
         let step = self.offset - before.offset;
         (step.unsigned_abs() > max_drift).then_some(step)
@@ -143,18 +148,15 @@ mod tests {
 
     #[test]
     fn steps_are_reported_once_and_drift_is_not() {
-        const SECOND: i64 = 1_000_000;
+        let max_drift = Duration::from_millis(500);
         let mut detector = ClockStepDetector::start();
-        for (step, is_reported) in [
-            (SECOND / 5, false),
-            (60 * SECOND, true),
-            (-60 * SECOND, true),
-        ] {
-            detector.offset -= step;
-            let detected = detector.detect_step(500_000);
-            assert_eq!(detected.is_some(), is_reported, "{step}: {detected:?}");
-            assert!(detected.is_none_or(|detected| detected.signum() == step.signum()));
-            assert_eq!(detector.detect_step(500_000), None);
+        for (step_ms, is_reported) in [(200, false), (60_000, true), (-60_000, true)] {
+            let step = SignedDuration::from_millis(step_ms);
+            detector.offset = detector.offset - step;
+            let detected = detector.detect_step(max_drift);
+            assert_eq!(detected.is_some(), is_reported, "{step:?}: {detected:?}");
+            assert!(detected.is_none_or(|detected| detected.is_negative() == step.is_negative()));
+            assert_eq!(detector.detect_step(max_drift), None);
         }
     }
 }

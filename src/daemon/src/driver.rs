@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_driver::clock::ClockState;
 use leasehold_driver::membership::Member;
@@ -17,7 +18,9 @@ use leasehold_exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
 use leasehold_exchange::stats::Peer;
 use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{
+    ClusterTime, DurationExt, LocalTime, MILLISECOND, SignedDuration, WallTime,
+};
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{AdminError, CommandId};
@@ -28,6 +31,7 @@ use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metadata::start::Started;
 use tracing::{field, warn};
 
+use crate::clock::initial_loop_time;
 use crate::commands::{AdminRequest, DriverCommand};
 use crate::event::{DaemonEvent, DaemonOutput};
 use crate::settings::ProcessSettings;
@@ -47,14 +51,14 @@ pub struct DriverRuntime {
     catalog: Arc<Catalog>,
     connections: BTreeMap<ConnectionId, Connection>,
     /// When each connection has something to send.
-    timers: BTreeSet<(Micros, ConnectionId)>,
-    started_at: Micros,
-    now: Micros,
-    next_tick_at: Micros,
+    timers: BTreeSet<(LocalTime, ConnectionId)>,
+    started_at: LocalTime,
+    now: LocalTime,
+    next_tick_at: LocalTime,
     /// Whether the driver waits for [`DriverInput::NextSlice`].
     is_slice_due: bool,
     /// The machine's clock minus the event loop's. It changes only while the nodes find the clock wrong.
-    clock_offset: i64,
+    clock_offset: SignedDuration,
     /// Whether the log has said that the cluster has a later generation.
     is_outdated: bool,
     /// Why a node was last refused. A node that tries again is not logged again.
@@ -66,25 +70,25 @@ pub struct DriverRuntime {
 struct Connection {
     socket: Socket,
     peer: IpAddr,
-    timer_at: Micros,
+    timer_at: LocalTime,
 }
 
 impl DriverRuntime {
     /// Starts a driver. At most `queue_bytes` wait to be sent to each node.
     pub fn start(driver: Driver, settings: ProcessSettings, queue_bytes: u64) -> Self {
-        let now = wall_clock();
+        let now = initial_loop_time();
         let mut process = Self {
             catalog: driver.catalog().clone(),
             driver,
             is_slice_due: false,
-            next_tick_at: now + settings.cluster.timings.tick_ms * MICROS_PER_MILLI,
+            next_tick_at: now + settings.cluster.timings.tick,
             settings: Arc::new(settings),
             queue_bytes,
             connections: BTreeMap::new(),
             timers: BTreeSet::new(),
             started_at: now,
             now,
-            clock_offset: 0,
+            clock_offset: SignedDuration::ZERO,
             is_outdated: false,
             logged_refusal: None,
             served: ServedGroups::default(),
@@ -120,7 +124,7 @@ impl DriverRuntime {
 
     fn clocks(&self) -> DriverClocks {
         DriverClocks {
-            physical: self.now.saturating_add_signed(self.clock_offset),
+            wall_clock: WallTime::from_offset(self.now, self.clock_offset),
             monotonic: self.now,
         }
     }
@@ -135,9 +139,10 @@ impl DriverRuntime {
         self.driver.step(self.clocks(), input, &mut outputs);
         for output in outputs {
             match output {
-                DriverOutput::Placement(Output::Store(id, request)) => self
-                    .outputs
-                    .push(DaemonOutput::Store(StoreCall::new(id, self.now, request))),
+                DriverOutput::Placement(Output::Store(id, request)) => {
+                    let call = StoreCall::new(id, self.cluster_time(self.now), request);
+                    self.outputs.push(DaemonOutput::Store(call));
+                }
                 DriverOutput::Placement(Output::Event(event)) => {
                     self.emit(DaemonEvent::Driver {
                         driver: DRIVER_INDEX,
@@ -172,9 +177,9 @@ impl DriverRuntime {
                     driver: DRIVER_INDEX,
                     state,
                 }),
-                DriverOutput::ClockMoved(added_ms) => self.emit(DaemonEvent::DriverClockMoved {
+                DriverOutput::ClockMoved(added) => self.emit(DaemonEvent::DriverClockMoved {
                     driver: DRIVER_INDEX,
-                    added_ms,
+                    added,
                 }),
             }
         }
@@ -196,7 +201,7 @@ impl DriverRuntime {
         self.timers.remove(&(connection.timer_at, id));
         connection.timer_at = next_at
             .unwrap_or(self.now + FULL_POLL_INTERVAL)
-            .max(self.now + MICROS_PER_MILLI);
+            .max(self.now + MILLISECOND);
         self.timers.insert((connection.timer_at, id));
     }
 
@@ -223,9 +228,9 @@ impl DriverRuntime {
         {
             warn!("{reason}");
         }
-        self.next_tick_at = self.now + self.driver.placement().timings().tick_ms * MICROS_PER_MILLI;
+        self.next_tick_at = self.now + self.driver.placement().tick_interval();
         if self.driver.must_read_wall_clock() {
-            self.clock_offset = wall_clock().wrapping_sub(self.now).cast_signed();
+            self.clock_offset = wall_clock().offset_from(self.now);
         }
         self.step(DriverInput::Placement(Input::Tick));
     }
@@ -240,13 +245,13 @@ impl DriverRuntime {
 
     /// Says that no partition is served because the driver waits for earlier leases, if that is so.
     fn wait_error(&self, status: &Status) -> Option<String> {
-        let wait_ms = self.driver.placement().lease_wait()?.remaining_ms;
+        let wait = self.driver.placement().lease_wait()?.remaining;
         if status.served > 0 {
             None
-        } else if self.catalog.record().earlier_lease_ms.is_some() {
+        } else if self.catalog.record().earlier_lease.is_some() {
             Some(format!(
                 "new leases wait for {} s more, until those of the previous generation have expired",
-                wait_ms.div_ceil(1_000)
+                wait.millis().div_ceil(1_000)
             ))
         } else if status.groups > 0 && status.unknown == 0 {
             Some(
@@ -300,22 +305,21 @@ impl StateMachine for DriverRuntime {
         &self.catalog
     }
 
-    fn started_at(&self) -> Micros {
+    fn started_at(&self) -> LocalTime {
         self.started_at
     }
 
-    fn now(&self) -> Micros {
+    fn now(&self) -> LocalTime {
         self.now
     }
 
-    fn time_ms(&self, at: Micros) -> u64 {
-        self.driver
-            .cluster_time(at.saturating_add_signed(self.clock_offset))
-            / MICROS_PER_MILLI
+    fn cluster_time(&self, at: LocalTime) -> ClusterTime {
+        let wall_clock = WallTime::from_offset(at, self.clock_offset);
+        self.driver.cluster_time(wall_clock).floor_millis()
     }
 
-    fn next_at(&self) -> Option<Micros> {
-        let timer = self.timers.first().map_or(Micros::MAX, |(at, _)| *at);
+    fn next_at(&self) -> Option<LocalTime> {
+        let timer = self.timers.first().map_or(LocalTime::MAX, |(at, _)| *at);
         Some(if self.outputs.is_empty() && !self.is_slice_due {
             timer.min(self.next_tick_at)
         } else {
@@ -323,11 +327,11 @@ impl StateMachine for DriverRuntime {
         })
     }
 
-    fn advance_to(&mut self, time: Micros) {
+    fn advance_to(&mut self, time: LocalTime) {
         self.now = self.now.max(time);
     }
 
-    fn step_until(&mut self, time: Micros) -> Vec<DaemonOutput> {
+    fn step_until(&mut self, time: LocalTime) -> Vec<DaemonOutput> {
         self.advance_to(time);
         if self.next_tick_at <= self.now {
             self.tick();
@@ -346,18 +350,23 @@ impl StateMachine for DriverRuntime {
         std::mem::take(&mut self.outputs)
     }
 
-    fn complete_store_call(&mut self, duration: Micros, call: CallId, reply: StoreReply) -> Micros {
+    fn complete_store_call(
+        &mut self,
+        duration: Duration,
+        call: CallId,
+        reply: StoreReply,
+    ) -> LocalTime {
         self.now += duration;
         self.step(DriverInput::Placement(Input::Reply(call.id, reply)));
         self.now
     }
 
-    fn on_watched(&mut self, at: Micros, event: &WatchedRevision) {
+    fn on_watched(&mut self, at: LocalTime, event: &WatchedRevision) {
         self.advance_to(at);
         Input::from_watch(event).for_each(|input| self.step(DriverInput::Placement(input)));
     }
 
-    fn on_command(&mut self, at: Micros, command: DriverCommand) {
+    fn on_command(&mut self, at: LocalTime, command: DriverCommand) {
         self.advance_to(at);
         match command {
             DriverCommand::Connected(id, socket, peer, allowed_names) => {
@@ -366,7 +375,7 @@ impl StateMachine for DriverRuntime {
                     Connection {
                         socket,
                         peer,
-                        timer_at: 0,
+                        timer_at: LocalTime::ZERO,
                     },
                 );
                 self.step(DriverInput::Connected(id, allowed_names));
@@ -397,7 +406,12 @@ impl StateMachine for DriverRuntime {
         }
     }
 
-    fn execute(&mut self, at: Micros, id: CommandId, request: AdminRequest) -> Vec<DaemonOutput> {
+    fn execute(
+        &mut self,
+        at: LocalTime,
+        id: CommandId,
+        request: AdminRequest,
+    ) -> Vec<DaemonOutput> {
         self.advance_to(at);
         let command = match request {
             AdminRequest::Command(command) => Ok(command),
@@ -423,7 +437,7 @@ impl StateMachine for DriverRuntime {
             || holder.is_some_and(|holder| holder.has_left(lease.holder_id))
     }
 
-    fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<Micros> {
+    fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<LocalTime> {
         let members = self.driver.members();
         let states = self.catalog.members();
         let names: BTreeSet<_> = states
@@ -438,14 +452,14 @@ impl StateMachine for DriverRuntime {
             })
             .collect();
         let placement = self.driver.placement();
-        let time_ms = self.time_ms(self.now);
-        let served = |member: &Member| member.served_count(time_ms, placement.longest_lease_ms());
+        let time = self.cluster_time(self.now);
+        let served = |member: &Member| member.served_count(time, placement.longest_lease());
         let held_by = |member: &Member| held.get(&member.id).copied().unwrap_or(0);
         // A holder that the active driver counts as up has confirmed its leases, or does not serve.
         let reporting = members.values().filter(|member| {
             member.status.is_some() && (placement.role().is_active() || served(member) > 0)
         });
-        status.served = self.driver.served_count(time_ms).min(status.groups);
+        status.served = self.driver.served_count(time).min(status.groups);
         let oldest_report = reporting
             .clone()
             .filter(|member| served(member) > 0)
@@ -464,9 +478,9 @@ impl StateMachine for DriverRuntime {
                 _ if member.map_or(status.unknown, held_by) > 0 => NodeState::Unknown,
                 _ => NodeState::Down,
             };
-            let ahead_ms = member
+            let ahead = member
                 .and_then(|member| member.status)
-                .map_or(0, |status| status.ahead_of_machine_ms);
+                .map_or(SignedDuration::ZERO, |status| status.ahead_of_machine);
             NodeStatus {
                 name: name.clone(),
                 id: member
@@ -477,9 +491,13 @@ impl StateMachine for DriverRuntime {
                 availability_zone: states.availability_zone(name).cloned(),
                 leases: member.map_or(0, served),
                 kept: KeptLeases::of(self.driver.placement().kept_by(name)),
-                trusted_in_ms: self.driver.placement().trusted_in_ms(name),
+                trusted_in_ms: self
+                    .driver
+                    .placement()
+                    .trusted_in(name)
+                    .map(Duration::millis),
                 starts: 0,
-                clock_ahead_ms: ahead_ms.saturating_neg() as f64,
+                clock_ahead_ms: (-ahead).millis() as f64,
             }
         };
         status.nodes = names.into_iter().map(node_status).collect();
@@ -489,16 +507,17 @@ impl StateMachine for DriverRuntime {
         status.lease_wait = placement.lease_wait().map(|wait| wait.to_string());
         status.error = match self.driver.clock_state() {
             _ if self.driver.topology().is_empty() => Some("no node is connected".to_owned()),
-            ClockState::Wrong(ahead_ms) => {
-                Some(format!("this driver's clock is off by {ahead_ms} ms"))
-            }
+            ClockState::Wrong(ahead) => Some(format!(
+                "this driver's clock is off by {} ms",
+                ahead.millis()
+            )),
             _ => self.wait_error(status),
         };
         if let Err(reason) = self.driver.endpoint().check_generation() {
             status.error = Some(reason.to_string());
         }
-        let reported_ms = oldest_report.map_or(status.time, |at| self.time_ms(at));
-        self.served.update(self.now, reported_ms, status);
+        let reported_at = oldest_report.map_or(status.cluster_time(), |at| self.cluster_time(at));
+        self.served.update(self.now, reported_at, status);
         self.served.missing_since
     }
 
@@ -516,35 +535,35 @@ impl StateMachine for DriverRuntime {
 struct ServedGroups {
     /// The highest number so far, without groups that were dropped.
     highest: u64,
-    /// The last time at which the nodes have reported that number, cluster time in milliseconds.
-    complete_at: Option<u64>,
+    /// The last time at which the nodes have reported that number.
+    complete_at: Option<ClusterTime>,
     /// The highest number of groups that were certainly not served since then.
     lost: u64,
     /// Since when some group is certainly not served, also one that is new.
-    missing_since: Option<Micros>,
+    missing_since: Option<LocalTime>,
 }
 
 impl ServedGroups {
-    /// Writes the present period into the status, or one that has just ended. `reported_ms` is the time of the oldest
+    /// Writes the present period into the status, or one that has just ended. `reported_at` is the time of the oldest
     /// report in `status.served`.
-    fn update(&mut self, now: Micros, reported_ms: u64, status: &mut Status) {
+    fn update(&mut self, now: LocalTime, reported_at: ClusterTime, status: &mut Status) {
         let possible = status.served + status.unknown;
         self.missing_since = (possible < status.groups).then(|| self.missing_since.unwrap_or(now));
         self.highest = self.highest.max(status.served).min(status.groups);
         self.lost = self.lost.max(self.highest.saturating_sub(possible));
-        let from = *self.complete_at.get_or_insert(reported_ms);
+        let from = *self.complete_at.get_or_insert(reported_at);
         let to = (status.served >= self.highest).then_some(status.time);
         if self.lost > 0 {
             status.outage = Some(UnservedPeriod {
-                from,
+                from: from.millis(),
                 to,
                 groups: self.lost,
-                longest_ms: status.time.saturating_sub(from),
+                longest_ms: (status.cluster_time() - from).millis(),
                 is_upper_bound: true,
             });
         }
         if to.is_some() {
-            self.complete_at = Some(reported_ms);
+            self.complete_at = Some(reported_at);
             self.lost = 0;
         }
     }

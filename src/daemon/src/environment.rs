@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_embed::{clock, random_seed};
-use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::time::WallTime;
 use leasehold_metadata::start::Environment;
 
 /// The [`Environment`] of a real process.
@@ -11,8 +11,8 @@ use leasehold_metadata::start::Environment;
 pub struct SystemEnvironment;
 
 impl Environment for SystemEnvironment {
-    fn wall_clock_ms(&self) -> u64 {
-        clock::wall_clock() / MICROS_PER_MILLI
+    fn wall_clock(&self) -> WallTime {
+        clock::wall_clock().floor_millis()
     }
 
     fn random(&self) -> u64 {

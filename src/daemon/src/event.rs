@@ -8,6 +8,7 @@ use leasehold_driver::messages::DriverEvent;
 use leasehold_driver::store_call::StoreCall;
 use leasehold_exchange::connection::CloseReason;
 use leasehold_format::model::ids::{Incarnation, NodeName};
+use leasehold_format::model::time::SignedDuration;
 use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{Answer, CommandId};
 use leasehold_sketch::statistics::KeySnapshot;
@@ -37,8 +38,11 @@ pub enum DaemonEvent {
     Driver { driver: usize, event: DriverEvent },
     /// The clock of a driver has become wrong, or right again.
     DriverClock { driver: usize, state: ClockState },
-    /// A driver adds this number of milliseconds to its machine's clock from now on.
-    DriverClockMoved { driver: usize, added_ms: i64 },
+    /// A driver adds this time to its machine's clock from now on.
+    DriverClockMoved {
+        driver: usize,
+        added: SignedDuration,
+    },
     /// A node has started or connected.
     NodeUp(Incarnation),
     /// A node has stopped, or its heartbeats are missing.

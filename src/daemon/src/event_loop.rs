@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_driver::store_call::StoreCall;
-use leasehold_embed::clock::{monotonic as now, wall_clock};
+use leasehold_embed::clock::monotonic as now;
 use leasehold_embed::random_seed;
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime, MICROSECOND};
 use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{Answer, CommandId};
 use leasehold_metadata::records::watch::WatchedRevision;
@@ -18,7 +18,7 @@ use leasehold_text::time::short_duration;
 use tracing::warn;
 
 use crate::DaemonError;
-use crate::clock::{ScaledClock, Speed};
+use crate::clock::{ScaledClock, Speed, initial_loop_time};
 use crate::commands::{AdminReply, AdminRequest, Command, CommandQueue};
 use crate::event::{DaemonEvent, DaemonOutput};
 use crate::sample_recorder::SampleRecorder;
@@ -34,13 +34,13 @@ const MAX_COMMANDS_PER_TURN: usize = 1_024;
 const TASK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// With `--speed max`: cluster time between two searches for an outage that no driver reports.
-const OUTAGE_SEARCH_INTERVAL: Micros = 10_000_000;
+const OUTAGE_SEARCH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// With `--speed max`: real time until a refused store call is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Real time by which an event must be late to count as a stall, milliseconds. Less with short leases.
-const STALL_THRESHOLD_MS: u64 = 1_000;
+/// Real time by which an event must be late to count as a stall. Less with short leases.
+const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// How long to wait for queued messages of other processes after a stall.
 const STALL_DRAIN_TIME: Duration = Duration::from_millis(50);
@@ -59,18 +59,18 @@ pub struct EventLoop {
     view: ViewUpdater,
     clock: ScaledClock,
     speed: Speed,
-    /// Cluster time at which the event loop ends.
-    end: Micros,
+    /// When the event loop ends.
+    end: LocalTime,
     run_for: Option<Duration>,
     /// A store call that was refused at full speed. Cluster time waits until it succeeds.
     refused_call: Option<StoreCall>,
     /// The clients that wait for answers.
     replies: BTreeMap<CommandId, AdminReply>,
-    /// Cluster time from which the latest revision is visible. No later revision may be visible before it.
-    last_visible_at: Micros,
+    /// The time from which the latest revision is visible. No later revision may be visible before it.
+    last_visible_at: LocalTime,
     tasks_run_at: Option<Instant>,
-    /// With `--speed max`: the cluster time of the next search for an outage that no driver reports.
-    next_outage_search: Micros,
+    /// With `--speed max`: the time of the next search for an outage that no driver reports.
+    next_outage_search: LocalTime,
 }
 
 impl EventLoop {
@@ -86,13 +86,11 @@ impl EventLoop {
             recovered.machine.now()
         } else {
             // The time since the driver was created must not be missing on its clock.
-            wall_clock().max(recovered.machine.now())
+            initial_loop_time().max(recovered.machine.now())
         };
         // Before the store is called, which may take seconds.
         let clock = ScaledClock::new(start, speed);
-        let end = run_for.map_or(Micros::MAX, |run_for| {
-            start.saturating_add(u64::try_from(run_for.as_micros()).unwrap_or(u64::MAX))
-        });
+        let end = run_for.map_or(LocalTime::MAX, |run_for| start + run_for);
         let leases = recovered.state.as_ref().zip(recovered.update.as_ref());
         Ok(Self {
             store: StoreClient::new(
@@ -105,7 +103,7 @@ impl EventLoop {
             progress_store: view.store().clone(),
             view: ViewUpdater::new(view, &mut recovered.machine, leases, speed)?,
             clock,
-            last_visible_at: 0,
+            last_visible_at: LocalTime::ZERO,
             machine: Box::new(recovered.machine),
             speed,
             end,
@@ -140,7 +138,7 @@ impl EventLoop {
     /// If the store fails for good, or if stored data can't be read.
     pub fn run(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {
         let result = self.run_loop(commands);
-        self.view.refresh(&mut *self.machine, 0);
+        self.view.refresh(&mut *self.machine, Duration::ZERO);
         self.store_open_outages(true);
         self.store.end_threads();
         if result.is_ok()
@@ -156,7 +154,7 @@ impl EventLoop {
     fn run_loop(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {
         if self.is_time_shared() {
             // The store calls of the start are no stall.
-            self.machine.advance_to(self.cluster_time());
+            self.machine.advance_to(self.loop_time());
         }
         loop {
             let due = self
@@ -186,7 +184,7 @@ impl EventLoop {
                 self.send_store_call(call)?;
             } else if has_command && !timeout.is_zero() {
                 // The command has arrived before the next event was due.
-                self.run_periodic_tasks(0);
+                self.run_periodic_tasks(Duration::ZERO);
             } else if due == self.end {
                 self.machine.advance_to(due);
                 return Ok(());
@@ -203,7 +201,7 @@ impl EventLoop {
 
     /// Measures how late the event is that was due at `due`. Returns true after a stall in which messages of other
     /// processes may have queued up.
-    fn catch_up_with_clock(&mut self, due: Micros) -> bool {
+    fn catch_up_with_clock(&mut self, due: LocalTime) -> bool {
         let is_time_shared = self.is_time_shared();
         let due = due.max(self.machine.now());
         let Some(lag) = self.clock.time_since(due) else {
@@ -211,16 +209,10 @@ impl EventLoop {
         };
         self.view.on_lag(lag);
         if is_time_shared {
-            self.machine.advance_to(self.cluster_time());
+            self.machine.advance_to(self.loop_time());
         }
-        if lag
-            < Duration::from_millis(
-                self.machine
-                    .cluster_settings()
-                    .timings
-                    .scaled(STALL_THRESHOLD_MS),
-            )
-        {
+        let timings = self.machine.cluster_settings().timings;
+        if lag < timings.scaled(STALL_THRESHOLD) {
             return false;
         }
         let stall = short_duration(lag);
@@ -264,21 +256,21 @@ impl EventLoop {
                 // The request may have stopped waiting.
                 let _ = shown.send(());
             }
-            Command::Driver(command) => self.machine.on_command(self.cluster_time(), command),
+            Command::Driver(command) => self.machine.on_command(self.loop_time(), command),
         }
         Ok(())
     }
 
     /// Processes the events that are due by now, the first of them at `due`.
-    fn process_due_events(&mut self, due: Micros) -> Result<(), DaemonError> {
+    fn process_due_events(&mut self, due: LocalTime) -> Result<(), DaemonError> {
         let due = due.max(self.machine.now());
         // At full speed all events are due.
         let (until, late) = match self.clock.now() {
-            Some(now) => (now.max(due), now.saturating_sub(due)),
-            None => (Micros::MAX, 0),
+            Some(now) => (now.max(due), now - due),
+            None => (LocalTime::MAX, Duration::ZERO),
         };
         // Events at `end` are not processed.
-        let outputs = self.machine.step_until(until.min(self.end - 1));
+        let outputs = self.machine.step_until(until.min(self.end - MICROSECOND));
         self.apply_outputs(outputs)?;
         // The next store call may be a renewal away.
         if self.store.is_watch_behind() {
@@ -314,7 +306,7 @@ impl EventLoop {
             return;
         };
         // The next request of the client must find the change, also after a crash.
-        self.view.refresh(&mut *self.machine, 0);
+        self.view.refresh(&mut *self.machine, Duration::ZERO);
         if self.view.sync_store() {
             let _ = reply.send(answer);
         }
@@ -335,7 +327,7 @@ impl EventLoop {
             } if self.store.has_pending_write() => return Ok(()),
             DaemonEvent::Catalog(CatalogChange::Settings(_)) => {
                 let timings = self.machine.cluster_settings().timings;
-                self.store.set_lease_interval(timings.lease_interval_ms);
+                self.store.set_lease_interval(timings.lease_interval);
             }
             _ => {}
         }
@@ -362,7 +354,7 @@ impl EventLoop {
         match event {
             StoreEvent::CallCompleted(completed) => self.on_call_completed(*completed),
             StoreEvent::Watched(event, decode_time) => {
-                let visible_at = self.cluster_time() + self.machine.injected_store_delay();
+                let visible_at = self.loop_time() + self.machine.injected_store_delay();
                 self.on_watched(visible_at, &event, decode_time);
                 Ok(())
             }
@@ -388,13 +380,13 @@ impl EventLoop {
         } = completed;
         let duration = match self.speed {
             // Cluster time has advanced during the call.
-            _ if self.store.has_threads() => self.cluster_time().saturating_sub(self.machine.now()),
-            Speed::Times(_) => store_time.as_micros() as Micros,
+            _ if self.store.has_threads() => self.loop_time() - self.machine.now(),
+            Speed::Times(_) => store_time.floor_micros(),
             Speed::Max => self.machine.draw_store_latency(),
         };
         let completed_at = self.machine.complete_store_call(duration, call, reply);
         if let Some(write) = write {
-            let time = self.stored_time_ms(completed_at);
+            let time = self.stored_time(completed_at);
             let stored = self.store.on_written_batch(write, time);
             self.view.on_stored(&*self.machine, stored);
         }
@@ -402,7 +394,7 @@ impl EventLoop {
     }
 
     /// Handles the new revisions of a watch that is read in place.
-    fn read_watch(&mut self, visible_at: Micros) -> Result<(), DaemonError> {
+    fn read_watch(&mut self, visible_at: LocalTime) -> Result<(), DaemonError> {
         while let Some((event, decode_time)) = self.store.next_watched()? {
             self.on_watched(visible_at, &event, decode_time);
         }
@@ -410,11 +402,16 @@ impl EventLoop {
     }
 
     /// Handles a revision from the watch, which the processes of the cluster see from `visible_at` on.
-    fn on_watched(&mut self, visible_at: Micros, event: &WatchedRevision, decode_time: Duration) {
+    fn on_watched(
+        &mut self,
+        visible_at: LocalTime,
+        event: &WatchedRevision,
+        decode_time: Duration,
+    ) {
         self.last_visible_at = self.last_visible_at.max(visible_at);
         self.machine.on_watched(self.last_visible_at, event);
         if let Some(update) = &event.update {
-            let time = self.stored_time_ms(self.last_visible_at);
+            let time = self.stored_time(self.last_visible_at);
             let stored = self.store.on_watched_batch(update, time);
             self.view.on_stored(&*self.machine, stored);
         }
@@ -424,12 +421,12 @@ impl EventLoop {
     fn execute(&mut self, request: AdminRequest, reply: AdminReply) -> Result<(), DaemonError> {
         let id = random_seed();
         self.replies.insert(id, reply);
-        let outputs = self.machine.execute(self.cluster_time(), id, request);
+        let outputs = self.machine.execute(self.loop_time(), id, request);
         self.apply_outputs(outputs)
     }
 
     /// Updates the view. `late` is the cluster time by which the latest event was late.
-    fn run_periodic_tasks(&mut self, late: Micros) {
+    fn run_periodic_tasks(&mut self, late: Duration) {
         if self
             .tasks_run_at
             .is_some_and(|at| at.elapsed() < TASK_INTERVAL)
@@ -448,7 +445,10 @@ impl EventLoop {
     fn store_outages_at_full_speed(&mut self) {
         let now = self.machine.now();
         if now >= self.next_outage_search
-            || self.view.outages.is_write_due(self.machine.time_ms(now))
+            || self
+                .view
+                .outages
+                .is_write_due(self.machine.cluster_time(now))
         {
             self.next_outage_search = now + OUTAGE_SEARCH_INTERVAL;
             self.view.update_status(&mut *self.machine);
@@ -465,16 +465,16 @@ impl EventLoop {
 
     /// The time at which a batch counts as stored, if the cluster sees it from `visible_at` on. Above real time the
     /// simulation can be behind the clock, which costs the simulated nodes no lease.
-    fn stored_time_ms(&self, visible_at: Micros) -> u64 {
+    fn stored_time(&self, visible_at: LocalTime) -> ClusterTime {
         if self.store.has_threads() {
-            self.machine.time_ms(self.cluster_time().max(visible_at))
+            self.machine.cluster_time(self.loop_time().max(visible_at))
         } else {
-            self.machine.time_ms(visible_at)
+            self.machine.cluster_time(visible_at)
         }
     }
 
-    /// Cluster time; at full speed that of the latest event.
-    fn cluster_time(&self) -> Micros {
+    /// The time of the event loop; at full speed that of the latest event.
+    fn loop_time(&self) -> LocalTime {
         self.clock.now().unwrap_or(self.machine.now())
     }
 }

@@ -2,23 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use leasehold_driver::messages::DriverEvent;
-use leasehold_format::model::hlc::MAX_PHYSICAL;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::outages::{OutageCause, OutageDetector, OutageProgress, OutageRecord};
 use leasehold_metadata::records::outages;
 use leasehold_metastorage::store::StoreError;
+use leasehold_text::time::rfc3339;
 use tracing::{info, warn};
 
 use crate::view::{DriverState, LiveEvent, View};
 
 /// An open outage of a simulated cluster is stored again when it has lasted longer by this fraction of its duration.
-const STORE_AGAIN_DIVISOR: u64 = 64;
+const STORE_AGAIN_DIVISOR: u32 = 64;
 
-/// The shortest time after which an open outage of a simulated cluster is stored again, milliseconds of cluster time.
-const MIN_STORE_AGAIN_MS: u64 = 1_000;
+/// The shortest cluster time after which an open outage of a simulated cluster is stored again.
+const MIN_STORE_AGAIN: Duration = Duration::from_secs(1);
 
 /// The outages in the view and in the log.
 pub(crate) struct OutageLog {
@@ -69,7 +70,7 @@ impl OutageLog {
             // The numbers of lost outages are used again.
             DriverEvent::StateLost(_) if self.open.is_empty() => self.progress.number = 0,
             DriverEvent::Outage(record)
-                if driver == self.active_driver || record.outage.to_ms.is_some() =>
+                if driver == self.active_driver || record.outage.to.is_some() =>
             {
                 self.show(record);
             }
@@ -101,7 +102,7 @@ impl OutageLog {
         let timings = settings.timings;
         let rules = settings.model.rules();
         if let Some(mut record) =
-            OutageDetector::preview(timings, rules, &leases.batch, status.time)
+            OutageDetector::preview(timings, rules, &leases.batch, status.cluster_time())
         {
             record.outage.number = self.progress.number.saturating_add(1);
             record.outage.cause = cause;
@@ -109,11 +110,11 @@ impl OutageLog {
         }
     }
 
-    /// Whether an open outage has changed or become longer since it was stored. `time_ms` is the cluster time.
-    pub(crate) fn is_write_due(&self, time_ms: u64) -> bool {
+    /// Whether an open outage has changed or become longer since it was stored.
+    pub(crate) fn is_write_due(&self, time: ClusterTime) -> bool {
         self.open.values().any(|record| {
-            let step = record.outage.duration_ms(time_ms) / STORE_AGAIN_DIVISOR;
-            self.has_changed || time_ms >= self.progress.time_ms + step.max(MIN_STORE_AGAIN_MS)
+            let step = (record.outage.duration(time) / STORE_AGAIN_DIVISOR).floor_millis();
+            self.has_changed || time >= self.progress.time + step.max(MIN_STORE_AGAIN)
         })
     }
 
@@ -127,12 +128,12 @@ impl OutageLog {
         if !self.is_simulated || self.open.is_empty() {
             return Vec::new();
         }
-        let time_ms = self.view.status().time;
-        if !is_ending && !self.is_write_due(time_ms) {
+        let time = self.view.status().cluster_time();
+        if !is_ending && !self.is_write_due(time) {
             return Vec::new();
         }
         self.has_changed = false;
-        self.progress.time_ms = time_ms;
+        self.progress.time = time;
         let progress = self.progress;
         self.open
             .values()
@@ -147,20 +148,20 @@ impl OutageLog {
         let partitions = outage.partitions;
         let is_new = number > self.progress.number;
         // The end is shown only when it is durable. If the store has failed, the next write ends the process.
-        if outage.to_ms.is_some() && self.view.sync_store().is_err() {
+        if outage.to.is_some() && self.view.sync_store().is_err() {
             return;
         }
         self.progress.number = self.progress.number.max(number);
         self.has_changed = true;
         if is_new {
-            let at = utc(outage.from_ms);
+            let at = rfc3339(outage.from);
             warn!(%at, cause, partitions, "outage {number} began");
         }
-        if let Some(to) = outage.to_ms {
-            let duration_ms = outage.duration_ms(to);
-            info!(at = %utc(to), cause, partitions, duration_ms, "outage {number} ended");
+        if let Some(to) = outage.to {
+            let duration_ms = outage.duration(to).millis();
+            info!(at = %rfc3339(to), cause, partitions, duration_ms, "outage {number} ended");
             self.open.remove(&number);
-            self.progress.end_ms = self.progress.end_ms.max(to);
+            self.progress.end = self.progress.end.max(to);
             self.view.update_status(|status| {
                 status.outages += 1;
                 status.longest_outage_ms = status.longest_outage_ms.max(duration_ms);
@@ -170,13 +171,8 @@ impl OutageLog {
         }
         self.view
             .set_open_outages(self.open.values().cloned().collect());
-        if is_new || outage.to_ms.is_some() {
+        if is_new || outage.to.is_some() {
             self.view.publish(LiveEvent::Outage(outage.clone()));
         }
     }
-}
-
-/// A cluster time in the format of RFC 3339.
-fn utc(time_ms: u64) -> humantime::Rfc3339Timestamp {
-    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time_ms.min(MAX_PHYSICAL)))
 }

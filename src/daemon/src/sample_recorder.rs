@@ -3,8 +3,10 @@
 //! The times are part of a size record, and not a write of their own. So they create no revision, and no driver notices them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_format::codec::Format;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::records::request::BatchWrite;
 use leasehold_metadata::records::sizes::{ComparedFormats, FormatFigures};
 use leasehold_metastorage::store::Revision;
@@ -19,12 +21,12 @@ const MAX_SPEED_FOR_THREAD: f64 = 25.0;
 /// The first round warms the caches. Each further round would slow a simulation by more than 1 %.
 const ROUNDS_IN_EVENT_LOOP: u32 = 2;
 
-/// The pause after the first sample of a cluster with a new size, milliseconds. It then doubles with each sample.
-const FIRST_PAUSE_MS: u64 = 5_000;
+/// The pause after the first sample of a cluster with a new size. It then doubles with each sample.
+const FIRST_PAUSE: Duration = Duration::from_secs(5);
 
 /// Times take space in a size record. With this many renewals between two samples, they add less than 4 % to what a cluster
 /// with deltas stores.
-const MIN_RENEWALS_PER_SAMPLE: u64 = 24;
+const MIN_RENEWALS_PER_SAMPLE: u32 = 24;
 
 /// Where the samples are taken.
 enum SampleSource {
@@ -35,14 +37,14 @@ enum SampleSource {
 }
 
 impl SampleSource {
-    /// Each interval of this length that has a batch gets a sample, milliseconds of cluster time.
-    fn interval_ms(&self) -> u64 {
+    /// Each interval of cluster time with this length that has a batch gets a sample.
+    fn interval(&self) -> Duration {
         match self {
             Self::Thread(view) => {
-                let renewal_ms = view.settings().cluster.timings.renewal_interval_ms();
-                (MIN_RENEWALS_PER_SAMPLE * renewal_ms).max(60_000)
+                let renewal = view.settings().cluster.timings.renewal_interval();
+                (MIN_RENEWALS_PER_SAMPLE * renewal).max(Duration::from_secs(60))
             }
-            Self::EventLoop => 3_600_000,
+            Self::EventLoop => Duration::from_secs(3_600),
         }
     }
 }
@@ -56,13 +58,13 @@ pub(crate) struct SampleRecorder {
 /// The latest sample that was added to a size record.
 #[derive(Clone, Copy)]
 struct RecordedSample {
-    /// Time of that record, milliseconds since the Unix epoch.
-    time: u64,
+    /// Time of that record.
+    time: ClusterTime,
     leases: u64,
     /// The revision of the sampled batch, if the sample is from the thread.
     revision: Option<Revision>,
-    /// The time until the next sample, milliseconds.
-    pause_ms: u64,
+    /// The time until the next sample.
+    pause: Duration,
 }
 
 impl SampleRecorder {
@@ -76,16 +78,17 @@ impl SampleRecorder {
 
     /// The times for the size record of a write, without sizes. Most records get none.
     pub(crate) fn times_for(&mut self, write: &BatchWrite) -> Option<ComparedFormats> {
-        let time = write.time.physical();
+        let time = write.time.time();
         let leases = write.batch.len() as u64;
-        let interval_ms = self.source.interval_ms();
-        let mut pause_ms = FIRST_PAUSE_MS;
+        let interval = self.source.interval();
+        let mut pause = FIRST_PAUSE;
         if let Some(last) = self.last.filter(|last| is_similar(last.leases, leases)) {
-            let is_new_interval = time / interval_ms != last.time / interval_ms;
-            if time < last.time + last.pause_ms && !is_new_interval {
+            let is_new_interval =
+                time.millis() / interval.millis() != last.time.millis() / interval.millis();
+            if time < last.time + last.pause && !is_new_interval {
                 return None;
             }
-            pause_ms = (2 * last.pause_ms).min(interval_ms);
+            pause = (2 * last.pause).min(interval);
         }
         let (measurements, revision) = match &self.source {
             SampleSource::Thread(view) => {
@@ -107,7 +110,7 @@ impl SampleRecorder {
             time,
             leases,
             revision,
-            pause_ms,
+            pause,
         });
         Some(measurements.map(times_of).into())
     }

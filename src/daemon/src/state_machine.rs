@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_driver::election::Role;
 use leasehold_driver::store_call::CallId;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::{ClusterTime, LocalTime, SignedDuration};
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::command::CommandId;
 use leasehold_metadata::catalog::settings::ClusterSettings;
@@ -32,7 +33,7 @@ pub trait StateMachine: Send {
     fn is_simulated(&self) -> bool;
 
     /// When all groups were served for the first time. Only a simulation knows the exact time.
-    fn first_all_served_at(&self) -> Option<Micros> {
+    fn first_all_served_at(&self) -> Option<LocalTime> {
         None
     }
 
@@ -42,47 +43,53 @@ pub trait StateMachine: Send {
     /// The settings for the server. Returns the same `Arc` until one of them changes.
     fn process_settings(&mut self) -> Arc<ProcessSettings>;
 
-    /// The [margin](leasehold_metadata::catalog::timings::Timings::margin_us) of a renewal that is stored this long before
-    /// the expiration, microseconds.
-    fn margin_us(&self, until_expiration_us: i64) -> i64 {
+    /// The [margin](leasehold_metadata::catalog::timings::Timings::margin) of a renewal that is stored this long before
+    /// the expiration.
+    fn margin(&self, until_expiration: SignedDuration) -> SignedDuration {
         self.cluster_settings()
             .timings
-            .margin_us(until_expiration_us, 0)
+            .margin(until_expiration, Duration::ZERO)
     }
 
     /// The tables and zones.
     fn catalog(&self) -> &Arc<Catalog>;
 
     /// Time of the start.
-    fn started_at(&self) -> Micros;
+    fn started_at(&self) -> LocalTime;
 
     /// Time of the last event.
-    fn now(&self) -> Micros;
+    fn now(&self) -> LocalTime;
 
-    /// Cluster time at a time of the event loop, milliseconds since the Unix epoch.
-    fn time_ms(&self, at: Micros) -> u64;
+    /// Cluster time at a time of the event loop, rounded down to a millisecond.
+    fn cluster_time(&self, at: LocalTime) -> ClusterTime;
 
     /// Time of the next event.
-    fn next_at(&self) -> Option<Micros>;
+    fn next_at(&self) -> Option<LocalTime>;
 
     /// Moves the time forward without processing events.
-    fn advance_to(&mut self, time: Micros);
+    fn advance_to(&mut self, time: LocalTime);
 
     /// Processes the next event, and maybe others that are due by a time.
-    fn step_until(&mut self, time: Micros) -> Vec<DaemonOutput>;
+    fn step_until(&mut self, time: LocalTime) -> Vec<DaemonOutput>;
 
     /// Takes the reply to a store call that has completed `duration` after the last event. Returns when watchers may see
     /// its change.
-    fn complete_store_call(&mut self, duration: Micros, call: CallId, reply: StoreReply) -> Micros;
+    fn complete_store_call(
+        &mut self,
+        duration: Duration,
+        call: CallId,
+        reply: StoreReply,
+    ) -> LocalTime;
 
     /// Takes a revision of the store's watch that is visible from a time on.
-    fn on_watched(&mut self, at: Micros, event: &WatchedRevision);
+    fn on_watched(&mut self, at: LocalTime, event: &WatchedRevision);
 
     /// Takes an input from outside the process.
-    fn on_command(&mut self, at: Micros, command: DriverCommand);
+    fn on_command(&mut self, at: LocalTime, command: DriverCommand);
 
     /// Starts a request. Returns the outputs that result at once. Its answer is among these or the later ones.
-    fn execute(&mut self, at: Micros, id: CommandId, request: AdminRequest) -> Vec<DaemonOutput>;
+    fn execute(&mut self, at: LocalTime, id: CommandId, request: AdminRequest)
+    -> Vec<DaemonOutput>;
 
     /// Stores how far a simulation has come in its scenario, if that has changed or the run `has_stopped`. The event loop calls
     /// this before it carries out outputs, so the progress is stored before the effects of an operation. May block.
@@ -98,13 +105,13 @@ pub trait StateMachine: Send {
     }
 
     /// The time that an injected fault adds to each store call.
-    fn injected_store_delay(&self) -> Micros {
-        0
+    fn injected_store_delay(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// Draws the cluster time that a store call takes at [`Speed::Max`](crate::clock::Speed::Max).
-    fn draw_store_latency(&mut self) -> Micros {
-        0
+    fn draw_store_latency(&mut self) -> Duration {
+        Duration::ZERO
     }
 
     /// Whether an accepted lease ends as planned.
@@ -112,7 +119,7 @@ pub trait StateMachine: Send {
 
     /// Writes the nodes, the drivers, and what is served into the status. `held` has the stored leases that are valid.
     /// Returns since when a group has been without a server, if one is.
-    fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<Micros>;
+    fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<LocalTime>;
 
     /// Shows the addresses and states of node processes, which the server needs to reach them. A simulation has none.
     fn write_peers(&self, _view: &View) {}

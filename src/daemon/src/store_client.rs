@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use leasehold_driver::store_call::{CallId, StoreCall};
 use leasehold_embed::clock::monotonic as now;
 use leasehold_format::model::diff::LeaseUpdate;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::outages::{OutageProgress, OutageRecord};
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::request::{BatchWrite, StoreReply, StoreRequest};
@@ -181,7 +182,7 @@ pub struct WriteStats {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplyTime {
     pub real: Instant,
-    pub cluster_ms: u64,
+    pub cluster: ClusterTime,
 }
 
 impl WriteStats {
@@ -198,8 +199,8 @@ pub(crate) struct ReceivedBatch {
     pub update: Arc<LeaseUpdate>,
     /// The previous batch.
     pub previous: Option<Arc<LeaseUpdate>>,
-    /// When the watch delivered it: cluster time in milliseconds.
-    pub time: u64,
+    /// When the watch delivered it.
+    pub time: ClusterTime,
 }
 
 /// A batch from the watch, with the size and timing of its write.
@@ -261,9 +262,9 @@ impl StoreClient {
         self.threads = None;
     }
 
-    /// Fits the time-outs of the store to another lease interval, milliseconds.
-    pub(crate) fn set_lease_interval(&self, interval_ms: u64) {
-        self.store.store.set_lease_interval(interval_ms);
+    /// Fits the time-outs of the store to another lease interval.
+    pub(crate) fn set_lease_interval(&self, interval: Duration) {
+        self.store.store.set_lease_interval(interval);
     }
 
     /// Whether calls run on threads, while cluster time advances.
@@ -360,13 +361,13 @@ impl StoreClient {
         }
     }
 
-    /// Handles the reply to a batch write at cluster time `time`, in milliseconds.
+    /// Handles the reply to a batch write at `time`.
     ///
     /// A batch is returned once, when both its reply and its event of the watch have arrived, in either order.
     pub(crate) fn on_written_batch(
         &mut self,
         mut write: WriteStats,
-        time: u64,
+        time: ClusterTime,
     ) -> Vec<StoredBatch> {
         let revision = write.row.revision;
         let mut stored = Vec::new();
@@ -374,7 +375,7 @@ impl StoreClient {
             self.has_renewed |= write.is_renewal;
             write.stored_at = Some(ReplyTime {
                 real: now(),
-                cluster_ms: time,
+                cluster: time,
             });
             match self.unmatched_batches.remove(&revision) {
                 Some(batch) => stored.push((write, batch)),
@@ -394,12 +395,12 @@ impl StoreClient {
         stored
     }
 
-    /// Handles a batch from the watch at cluster time `time`, in milliseconds. Returns the batch if its reply has
+    /// Handles a batch from the watch at `time`. Returns the batch if its reply has
     /// arrived already.
     pub(crate) fn on_watched_batch(
         &mut self,
         update: &Arc<LeaseUpdate>,
-        time: u64,
+        time: ClusterTime,
     ) -> Option<StoredBatch> {
         let batch = ReceivedBatch {
             update: update.clone(),

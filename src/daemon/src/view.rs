@@ -13,6 +13,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::ids::{AvailabilityZone, GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
+use leasehold_format::model::time::{ClusterTime, LocalTime, as_millis};
 use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::settings::StoreSettings;
 use leasehold_metadata::catalog::tables::Tables;
@@ -33,8 +34,8 @@ use crate::settings::ProcessSettings;
 pub(crate) const MAX_STALL: Duration = Duration::from_secs(3);
 
 /// The error of an event loop whose turn was due at this [`uptime`], if it stands still.
-pub(crate) fn stall_error(due_at: u64) -> Option<String> {
-    let late = Duration::from_micros(uptime().saturating_sub(due_at));
+pub(crate) fn stall_error(due_at: LocalTime) -> Option<String> {
+    let late = uptime() - due_at;
     (late > MAX_STALL).then(|| format!("the event loop has stood still for {} s", late.as_secs()))
 }
 
@@ -44,14 +45,14 @@ const MAX_QUEUED_EVENTS: usize = 65_536;
 /// Maximum number of renewals that are kept: one hour, at one renewal every 2.5 s.
 const MAX_RENEWALS: usize = 1_440;
 
-/// Period of the [`Timeline`], milliseconds of cluster time.
-const TIMELINE_MS: u64 = 3_600_000;
+/// Period of the [`Timeline`], in cluster time.
+const TIMELINE_PERIOD: Duration = Duration::from_secs(3_600);
 
 /// Maximum number of events in the timeline.
 const MAX_TIMELINE_EVENTS: usize = 1_000;
 
-/// Minimum time between two [`HolderCounts`], milliseconds of cluster time.
-const HOLDER_COUNTS_INTERVAL_MS: u64 = 1_000;
+/// Minimum time between two [`HolderCounts`], in cluster time.
+const HOLDER_COUNTS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of values in all [`HolderCounts`]. It limits their number only for more than 138 nodes.
 const MAX_HOLDER_VALUES: usize = 500_000;
@@ -60,7 +61,7 @@ const MAX_HOLDER_VALUES: usize = 500_000;
 /// them.
 pub struct View {
     status: RwLock<Status>,
-    /// The [`uptime`] by which the event loop must have taken its next turn.
+    /// The [`uptime`] by which the event loop must have taken its next turn, microseconds.
     turn_due_at: AtomicU64,
     update: RwLock<Option<Arc<LeaseUpdate>>>,
     change_revisions: RwLock<ChangeRevisions>,
@@ -136,7 +137,7 @@ impl View {
     pub fn new(store: Arc<dyn Metastorage>, status: Status) -> Self {
         Self {
             status: RwLock::new(status),
-            turn_due_at: AtomicU64::new(u64::MAX),
+            turn_due_at: AtomicU64::new(LocalTime::MAX.micros()),
             update: RwLock::default(),
             change_revisions: RwLock::default(),
             tables: RwLock::default(),
@@ -169,13 +170,14 @@ impl View {
 
     /// The error of the event loop, if it stands still.
     pub(crate) fn stall(&self) -> Option<String> {
-        stall_error(self.turn_due_at.load(Ordering::Relaxed))
+        let due_at = self.turn_due_at.load(Ordering::Relaxed);
+        stall_error(LocalTime::from_micros(due_at))
     }
 
     /// Sets the time within which the event loop takes its next turn. If it does not, the status has an error.
     pub(crate) fn expect_turn_within(&self, time: Duration) {
-        let due_at = uptime().saturating_add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
-        self.turn_due_at.store(due_at, Ordering::Relaxed);
+        let due_at = uptime() + time;
+        self.turn_due_at.store(due_at.micros(), Ordering::Relaxed);
     }
 
     /// Changes the status.
@@ -363,7 +365,7 @@ impl View {
     pub fn publish(&self, event: LiveEvent) {
         let event = Arc::new(event);
         if event.is_in_timeline() {
-            let time = self.status.read().time;
+            let time = self.status.read().cluster_time();
             self.timeline.write().add_event(time, Arc::clone(&event));
         }
         if !self.store.defers_sync() {
@@ -528,6 +530,11 @@ pub struct Status {
 }
 
 impl Status {
+    /// The time to which the status refers.
+    pub const fn cluster_time(&self) -> ClusterTime {
+        ClusterTime::from_millis(self.time)
+    }
+
     /// Sets the format and layout of new batches.
     pub fn set_store_settings(&mut self, store: &StoreSettings) {
         store.format.name().clone_into(&mut self.format);
@@ -729,7 +736,7 @@ impl NodeStatus {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Timeline {
     /// Cluster time at which each event was published, and the event. Oldest first.
-    events: VecDeque<(u64, Arc<LiveEvent>)>,
+    events: VecDeque<(ClusterTime, Arc<LiveEvent>)>,
     /// Oldest first. The first entry can be older than an hour: it holds until the second one.
     holders: VecDeque<HolderCounts>,
     /// The nodes that the entries of `holders` count.
@@ -740,7 +747,9 @@ pub(crate) struct Timeline {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct HolderCounts {
     /// Cluster time, milliseconds since the Unix epoch.
-    pub time: u64,
+    #[serde(with = "as_millis")]
+    #[schemars(with = "u64")]
+    pub time: ClusterTime,
     /// Partitions that should have a lease.
     pub groups: u64,
     /// Leases under which each node serves. 0 while the node is down or paused.
@@ -758,7 +767,7 @@ impl Timeline {
         self.holders.into()
     }
 
-    fn add_event(&mut self, time: u64, event: Arc<LiveEvent>) {
+    fn add_event(&mut self, time: ClusterTime, event: Arc<LiveEvent>) {
         // While the store refuses writes, each attempt fails for the same reason.
         let last = self.events.back().and_then(|(_, last)| last.write_error());
         if last.is_some() && last == event.write_error() {
@@ -771,7 +780,7 @@ impl Timeline {
     }
 
     fn update(&mut self, status: &Status) {
-        let start = status.time.saturating_sub(TIMELINE_MS);
+        let start = status.cluster_time() - TIMELINE_PERIOD;
         while self.events.front().is_some_and(|(time, _)| *time < start) {
             self.events.pop_front();
         }
@@ -799,7 +808,7 @@ impl Timeline {
             self.holders.pop_front();
         }
         let counts = HolderCounts {
-            time: status.time,
+            time: status.cluster_time(),
             groups: status.groups,
             leases: status
                 .nodes
@@ -809,7 +818,7 @@ impl Timeline {
         };
         let is_new = self.holders.back().is_none_or(|last| {
             let is_equal = last.groups == counts.groups && last.leases == counts.leases;
-            !is_equal && counts.time >= last.time + HOLDER_COUNTS_INTERVAL_MS
+            !is_equal && counts.time >= last.time + HOLDER_COUNTS_INTERVAL
         });
         if is_new {
             self.holders.push_back(counts);
@@ -981,8 +990,8 @@ pub type NodeLoads = BTreeMap<NodeName, NodeLoad>;
 pub struct NodeLoad {
     /// The load of one window, by group and key.
     pub snapshot: Arc<KeySnapshot>,
-    /// Cluster time at which it arrived, milliseconds.
-    pub received_at: u64,
+    /// When it arrived.
+    pub received_at: ClusterTime,
     /// Why there is no newer one, if there should be.
     pub error: Option<String>,
 }

@@ -15,7 +15,7 @@ use leasehold_format::model::diff::{
 use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::ids::{GroupKind, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime};
 use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
 use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
@@ -39,9 +39,8 @@ use crate::view::{
     Status, View,
 };
 
-/// Cluster time between two log lines about the status, microseconds. There is at most one in a second of real
-/// time.
-const STATUS_LOG_INTERVAL: Micros = 10_000_000;
+/// Cluster time between two log lines about the status. There is at most one in a second of real time.
+const STATUS_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Real time between two log lines about progress while leases are missing.
 const GRANT_LOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,14 +52,14 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// Requests for the traffic of the exchange share one result for this time, so that many of them don't slow the event loop.
 const MAX_EXCHANGE_AGE: Duration = Duration::from_millis(50);
 
-/// Cluster time by which events must be late to count as lag, microseconds.
-const LAG_THRESHOLD: Micros = 2_000_000;
+/// Cluster time by which events must be late to count as lag.
+const LAG_THRESHOLD: Duration = Duration::from_secs(2);
 
 /// Minimum time between two log lines about lag.
 const LAG_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Lease intervals after which a cluster that has not served any group yet counts as degraded.
-const MAX_START_INTERVALS: u64 = 3;
+const MAX_START_INTERVALS: u32 = 3;
 
 /// Keeps the view, the metrics and the log up to date. An update costs what has changed, not what is stored.
 pub(crate) struct ViewUpdater {
@@ -85,8 +84,8 @@ pub(crate) struct ViewUpdater {
     lag_logged_at: Option<Instant>,
     synced_at: Instant,
     exchange_shown_at: Option<Instant>,
-    /// Cluster time of the latest log line about the status.
-    status_logged_at: Micros,
+    /// The event loop's time of the latest log line about the status.
+    status_logged_at: LocalTime,
     /// Real time of that line; `None` before the first one.
     status_logged_at_real: Option<Instant>,
     /// The latest check of progress; `None` if no lease is missing.
@@ -169,7 +168,7 @@ impl ViewUpdater {
     pub(crate) fn on_load(&self, cluster: &dyn StateMachine, snapshot: Arc<KeySnapshot>) {
         self.view.set_load(NodeLoad {
             snapshot,
-            received_at: cluster.time_ms(cluster.now()),
+            received_at: cluster.cluster_time(cluster.now()),
             error: None,
         });
     }
@@ -200,7 +199,10 @@ impl ViewUpdater {
             .unanswered_since
             .filter(|_| !cluster.is_simulated())?
             .elapsed();
-        let limit = Duration::from_millis(cluster.cluster_settings().timings.due_within_ms())
+        let limit = cluster
+            .cluster_settings()
+            .timings
+            .due_within()
             .max(MAX_STALL);
         (silence > limit).then(|| format!("the store has not answered for {} s", silence.as_secs()))
     }
@@ -271,7 +273,7 @@ impl ViewUpdater {
             log_event(event);
         }
         let view = &self.view;
-        let time = cluster.time_ms(cluster.now());
+        let time = cluster.cluster_time(cluster.now());
         match event {
             DaemonEvent::Driver { driver, event } => self.on_driver_event(time, *driver, event),
             DaemonEvent::NodeUp(node) => {
@@ -282,13 +284,13 @@ impl ViewUpdater {
                     self.starts.insert(node.name.clone(), (node.id, starts));
                 }
                 view.publish(LiveEvent::NodeUp {
-                    time,
+                    time: time.millis(),
                     name: node.name.clone(),
                     id: node.id,
                 });
             }
             DaemonEvent::NodeDown(name) => view.publish(LiveEvent::NodeDown {
-                time,
+                time: time.millis(),
                 name: name.clone(),
             }),
             DaemonEvent::Catalog(
@@ -304,7 +306,7 @@ impl ViewUpdater {
     fn on_local_event(
         &mut self,
         cluster: &mut dyn StateMachine,
-        time: u64,
+        time: ClusterTime,
         event: &LocalClusterEvent,
     ) {
         match event {
@@ -312,7 +314,7 @@ impl ViewUpdater {
                 description,
                 is_fault,
             } => self.view.publish(LiveEvent::Operation {
-                time,
+                time: time.millis(),
                 operation: description.clone(),
                 fault: *is_fault,
             }),
@@ -334,13 +336,13 @@ impl ViewUpdater {
         }
     }
 
-    fn on_driver_event(&mut self, time: u64, driver: usize, event: &DriverEvent) {
+    fn on_driver_event(&mut self, time: ClusterTime, driver: usize, event: &DriverEvent) {
         self.outages.on_driver_event(driver, event);
         let metrics = self.view.metrics();
         let on_unconfirmed = |result, reason: &str| {
             metrics.writes.get_or_create(&[("result", result)]).inc();
             self.view.publish(LiveEvent::WriteUnconfirmed {
-                time,
+                time: time.millis(),
                 reason: reason.to_owned(),
             });
         };
@@ -365,7 +367,10 @@ impl ViewUpdater {
             }
             DriverEvent::Active { .. } => {
                 let driver = driver + 1;
-                self.view.publish(LiveEvent::DriverActive { time, driver });
+                self.view.publish(LiveEvent::DriverActive {
+                    time: time.millis(),
+                    driver,
+                });
             }
             _ => {}
         }
@@ -398,7 +403,7 @@ impl ViewUpdater {
             }
             self.view.update_status(|status| {
                 status.batches += 1;
-                status.decode_us = decode_time.as_micros() as u64;
+                status.decode_us = decode_time.micros();
             });
         }
         // After the leases: readers wait for the safe time.
@@ -535,8 +540,8 @@ impl ViewUpdater {
                 status.total_stored_bytes =
                     status.total_stored_bytes.saturating_add(row.stored_bytes);
                 status.total_naive_bytes = status.total_naive_bytes.saturating_add(row.naive_bytes);
-                status.encode_us = encode_time.as_micros() as u64;
-                status.store_us = store_time.as_micros() as u64;
+                status.encode_us = encode_time.micros();
+                status.store_us = store_time.micros();
                 if !row.is_delta() {
                     status.snapshots += 1;
                 }
@@ -562,22 +567,22 @@ impl ViewUpdater {
         }
         let old = &batch.previous.as_ref()?.batch;
         let new = &batch.update.batch;
-        let expiration = earliest_prolonged_expiration(old, new)?.physical();
-        let time = write.stored_at.map_or(batch.time, |at| at.cluster_ms);
-        let due = expiration.saturating_sub(cluster.cluster_settings().timings.due_within_ms());
-        let left_us = (expiration as i64 - time as i64) * 1_000;
+        let expiration = earliest_prolonged_expiration(old, new)?.time();
+        let time = write.stored_at.map_or(batch.time, |at| at.cluster);
+        let due = expiration - cluster.cluster_settings().timings.due_within();
+        let left = expiration.signed_duration_since(time);
         let renewal = Renewal {
             revision: write.row.revision,
-            time,
-            margin_ms: cluster.margin_us(left_us) / 1_000,
-            late_ms: time.saturating_sub(due),
-            encode_us: write.encode_time.as_micros() as u64,
-            store_us: write.store_time.as_micros() as u64,
+            time: time.millis(),
+            margin_ms: cluster.margin(left).millis(),
+            late_ms: (time - due).millis(),
+            encode_us: write.encode_time.micros(),
+            store_us: write.store_time.micros(),
         };
         let metrics = self.view.metrics();
         metrics.margin.observe(renewal.margin_ms as f64 / 1e3);
         metrics.lateness.observe(renewal.late_ms as f64 / 1e3);
-        if left_us <= 0 {
+        if expiration <= time {
             let expired = count_prolonged_after_expiry(old, new, time);
             metrics.expired.inc_by(expired as u64);
         }
@@ -586,7 +591,7 @@ impl ViewUpdater {
 
     /// Shows the present status, and logs it now and then. `late` is the cluster time by which the latest event was
     /// late.
-    pub(crate) fn refresh(&mut self, cluster: &mut dyn StateMachine, late: Micros) {
+    pub(crate) fn refresh(&mut self, cluster: &mut dyn StateMachine, late: Duration) {
         self.update_status(cluster);
         self.view.update_timeline();
         self.log_status(cluster);
@@ -597,16 +602,16 @@ impl ViewUpdater {
         let is_logged = |at: Instant| now().duration_since(at) < LAG_LOG_INTERVAL;
         if late > LAG_THRESHOLD && !self.lag_logged_at.is_some_and(is_logged) {
             self.lag_logged_at = Some(now());
-            let late_ms = late / MICROS_PER_MILLI;
+            let late_ms = late.millis();
             warn!(
                 late_ms,
                 "cluster time can't keep up with speed {}", self.speed
             );
         }
-        let max_skew = cluster.cluster_settings().timings.max_skew_ms * MICROS_PER_MILLI;
+        let max_skew = cluster.cluster_settings().timings.max_skew;
         if let Some(step) = self.clock_steps.detect_step(max_skew) {
             self.view.metrics().clock_steps.inc();
-            let step_ms = step / MICROS_PER_MILLI as i64;
+            let step_ms = step.millis();
             warn!(
                 step_ms,
                 "this machine's clock was set; cluster time does not follow it"
@@ -654,9 +659,9 @@ impl ViewUpdater {
         cluster: &mut dyn StateMachine,
         leases: Option<&LeaseUpdate>,
     ) {
-        status.time = cluster.time_ms(cluster.now());
-        status.elapsed_ms = (cluster.now() - cluster.started_at()) / MICROS_PER_MILLI;
-        status.real_us = self.started_at.elapsed().as_micros() as u64;
+        status.time = cluster.cluster_time(cluster.now()).millis();
+        status.elapsed_ms = (cluster.now() - cluster.started_at()).millis();
+        status.real_us = self.started_at.elapsed().micros();
         status.tables = cluster.catalog().tables().count(GroupKind::Table);
         status.groups = cluster.catalog().tables().group_count();
 
@@ -673,7 +678,7 @@ impl ViewUpdater {
         if let Some(update) = leases {
             status.revision = update.revision;
             status.leases = update.batch.len() as u64;
-            held = held_at(&update.batch, status.time);
+            held = held_at(&update.batch, status.cluster_time());
         }
         let held = held.as_ref().unwrap_or(&self.accepted);
         status.accepted = held.values().sum();
@@ -683,7 +688,7 @@ impl ViewUpdater {
             self.has_served_all = true;
             let served_at = cluster.first_all_served_at().unwrap_or(cluster.now());
             status.first_all_served = Some(FirstAllServed {
-                elapsed_ms: served_at.saturating_sub(cluster.started_at()) / MICROS_PER_MILLI,
+                elapsed_ms: (served_at - cluster.started_at()).millis(),
                 real_us: status.real_us,
             });
         }
@@ -703,7 +708,7 @@ impl ViewUpdater {
         &self,
         status: &Status,
         cluster: &dyn StateMachine,
-        unserved_since: Option<Micros>,
+        unserved_since: Option<LocalTime>,
     ) -> Option<String> {
         if status.groups > 0 && status.without_candidate == status.groups {
             let has_wrong_clock = status
@@ -717,7 +722,7 @@ impl ViewUpdater {
             });
         }
         let timings = &cluster.cluster_settings().timings;
-        let interval = timings.lease_interval_ms * MICROS_PER_MILLI;
+        let interval = timings.lease_interval;
         let is_overdue = unserved_since
             .is_some_and(|since| cluster.now() > since + MAX_START_INTERVALS * interval);
         let is_interrupted = status.outage.is_some_and(|outage| outage.to.is_none());
@@ -731,7 +736,7 @@ impl ViewUpdater {
         } else {
             return None;
         };
-        if status.store_us > timings.due_within_ms() * MICROS_PER_MILLI {
+        if Duration::from_micros(status.store_us) > timings.due_within() {
             let seconds = status.store_us as f64 / 1e6;
             return Some(format!("slow store: a write took {seconds:.1} s"));
         }
@@ -803,21 +808,21 @@ fn log_event(event: &DaemonEvent) {
         DaemonEvent::NodeDown(name) => info!(node = %name, "node down"),
         DaemonEvent::DriverClock {
             driver,
-            state: ClockState::Wrong(ahead_ms),
+            state: ClockState::Wrong(ahead),
         } => {
             warn!(
                 driver,
-                ahead_ms,
+                ahead_ms = ahead.millis(),
                 "this driver's clock differs from the nodes' by more than max-skew: it does not become active. Set the machine's clock"
             );
         }
         DaemonEvent::DriverClock { driver, .. } => {
             info!(driver, "this driver's clock is right again");
         }
-        DaemonEvent::DriverClockMoved { driver, added_ms } => {
+        DaemonEvent::DriverClockMoved { driver, added } => {
             warn!(
                 driver,
-                added_ms,
+                added_ms = added.millis(),
                 "cluster time differs from this machine's clock: the driver adds the difference"
             );
         }
@@ -867,8 +872,8 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
         DriverEvent::WriteUnknown(reason) => {
             warn!(driver, reason, "outcome of a batch write is unknown");
         }
-        DriverEvent::WrongClock { node, ahead_ms } => {
-            warn!(driver, %node, ahead_ms, "a node's clock is wrong: it gets no new lease");
+        DriverEvent::WrongClock { node, ahead } => {
+            warn!(driver, %node, ahead_ms = ahead.millis(), "a node's clock is wrong: it gets no new lease");
         }
         DriverEvent::ClockCorrected(node) => info!(driver, %node, "a node's clock is right again"),
         DriverEvent::Stalled(node) => {
@@ -896,13 +901,10 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
         ),
         DriverEvent::StateLost(evidence) => warn!(driver, "the store has lost writes: {evidence}"),
         DriverEvent::WaitingForLostLeases(wait) => info!(driver, "{wait}"),
-        DriverEvent::LatencyNearTakeover {
-            latency_ms,
-            takeover_ms,
-        } => warn!(
+        DriverEvent::LatencyNearTakeover { latency, takeover } => warn!(
             driver,
-            latency_ms,
-            takeover_ms,
+            latency_ms = latency.millis(),
+            takeover_ms = takeover.millis(),
             "a store call took half of the takeover time or more: drivers can replace each other without a fault"
         ),
         DriverEvent::StoreSlow(true) => {
@@ -943,20 +945,20 @@ fn count_write_of_other_driver(metrics: &Metrics, is_renewal: bool, update: &Lea
     metrics.granted.inc_by(granted as u64);
 }
 
-/// The accepted leases that have not expired at `time`, milliseconds since the Unix epoch; `None` if none has. Expired leases
+/// The accepted leases that have not expired at `time`; `None` if none has. Expired leases
 /// stay in the batch while nothing can be stored.
-fn held_at(batch: &LeaseBatch, time: u64) -> Option<LeasesByHolder> {
+fn held_at(batch: &LeaseBatch, time: ClusterTime) -> Option<LeasesByHolder> {
     batch
         .expirations()
-        .find(|expiration| expiration.physical() <= time)?;
+        .find(|expiration| expiration.time() <= time)?;
     let mut held = LeasesByHolder::new();
-    if batch.common_expiration().physical() > time {
+    if batch.common_expiration().time() > time {
         for (holder, counts) in batch.holders_on_common() {
             *held.entry(holder).or_default() += counts.on_common as u64;
         }
     }
     for (holder, expiration, count) in batch.own_expirations() {
-        if expiration.physical() > time {
+        if expiration.time() > time {
             *held.entry(holder).or_default() += count as u64;
         }
     }
@@ -965,6 +967,7 @@ fn held_at(batch: &LeaseBatch, time: u64) -> Option<LeasesByHolder> {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_format::model::time::MILLISECOND;
     use leasehold_format::model::workload::Workload;
     use leasehold_metadata::start::{InitRequest, initialize, start_driver};
     use leasehold_metastorage::memory::MemoryStore;
@@ -1016,20 +1019,20 @@ mod tests {
         updater.set_store_error(None);
         assert_eq!(view.status().store_error, None);
         assert!(view.status().error.is_some());
-        updater.refresh(&mut driver, 0);
+        updater.refresh(&mut driver, Duration::ZERO);
         assert_eq!(view.status().error.as_deref(), Some("no node is connected"));
     }
 
     #[test]
     fn expired_leases_are_not_held() {
         let mut batch = Workload::Steady.with_tables(2);
-        let end = batch.common_expiration().physical();
-        assert_eq!(held_at(&batch, end - 1), None);
+        let end = batch.common_expiration().time();
+        assert_eq!(held_at(&batch, end - MILLISECOND), None);
         assert_eq!(held_at(&batch, end), Some(LeasesByHolder::new()));
-        batch.set_common_expiration(batch.common_expiration().plus_millis(2500));
+        batch.set_common_expiration(batch.common_expiration().plus(Duration::from_millis(2500)));
         assert_eq!(held_at(&batch, end), None);
         let mut leases: Vec<_> = batch.leases().collect();
-        leases[0].expiration = leases[0].start.plus_millis(1);
+        leases[0].expiration = leases[0].start.plus(MILLISECOND);
         let batch = LeaseBatch::from_leases(&leases).unwrap();
         let held = held_at(&batch, end).unwrap();
         assert_eq!(held.values().sum::<u64>(), 49);

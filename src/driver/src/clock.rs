@@ -8,11 +8,14 @@
 //! after `leasehold run --speed max`. It is behind them if their clocks were set forwards under an active driver. In both
 //! cases a driver whose machine agrees with those of the nodes adds the difference.
 
-use leasehold_exchange::message::HeartbeatStatus;
-use leasehold_format::model::hlc::MAX_PHYSICAL;
+use std::time::Duration;
 
-/// Maximum difference between cluster time and a machine's clock, milliseconds.
-const MAX_ADDED_MS: i64 = (MAX_PHYSICAL / 2).cast_signed();
+use leasehold_exchange::message::HeartbeatStatus;
+use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
+use leasehold_format::model::time::{ClusterTime, SignedDuration};
+
+/// Maximum difference between cluster time and a machine's clock.
+const MAX_ADDED: SignedDuration = SignedDuration::from_millis((MAX_PHYSICAL / 2).cast_signed());
 
 /// The result of the comparison.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -22,114 +25,122 @@ pub enum ClockState {
     Unknown,
     /// It differs by at most the maximum skew.
     Right,
-    /// It is ahead by at least this number of milliseconds; behind if the number is negative.
-    Wrong(i64),
+    /// It is ahead by at least this much; behind if the difference is negative.
+    Wrong(SignedDuration),
 }
 
 /// A driver's clock: that of its machine, plus the time by which cluster time is ahead of it.
 #[derive(Debug, Default)]
 pub(crate) struct DriverClock {
-    /// Milliseconds; negative if cluster time is behind.
-    pub added_ms: i64,
+    /// Negative if cluster time is behind.
+    pub added: SignedDuration,
     pub state: ClockState,
-    /// The latest time that is known to have been stored, from the store or from a node's report, milliseconds since the Unix epoch.
-    pub stored_ms: u64,
+    /// The latest time that is known to have been stored, from the store or from a node's report.
+    stored: ClusterTime,
 }
 
 impl DriverClock {
-    /// Judges the clock, which shows `time_ms`. Changes `added_ms` if `may_change` and the machine's clock is right.
+    /// Records a time that is known to have been stored.
+    pub(crate) fn record_stored(&mut self, timestamp: Option<HybridTimestamp>) {
+        if let Some(timestamp) = timestamp {
+            self.stored = self.stored.max(timestamp.time());
+        }
+    }
+
+    /// Judges the clock, which shows `time`. Changes `added` if `may_change` and the machine's clock is right.
     pub(crate) fn update<'a>(
         &mut self,
         statuses: impl Iterator<Item = &'a HeartbeatStatus> + Clone,
-        time_ms: u64,
-        max_skew_ms: u64,
+        time: ClusterTime,
+        max_skew: Duration,
         may_change: bool,
     ) {
-        let added_ms = self.added_ms;
-        let of_machine =
-            |status: &HeartbeatStatus| status.ahead_of_machine_ms.saturating_sub(added_ms);
+        let added = self.added;
+        let of_machine = |status: &HeartbeatStatus| status.ahead_of_machine - added;
         let of_cluster =
-            |status: &HeartbeatStatus| status.ahead_of_cluster_ms.unwrap_or(of_machine(status));
-        let machine = judge(statuses.clone().map(of_machine).collect(), max_skew_ms);
-        self.state = match judge(statuses.map(of_cluster).collect(), max_skew_ms) {
-            ClockState::Right if self.stored_ms > time_ms + max_skew_ms => {
-                ClockState::Wrong(-(self.stored_ms - time_ms).cast_signed())
+            |status: &HeartbeatStatus| status.ahead_of_cluster.unwrap_or(of_machine(status));
+        let machine = judge(statuses.clone().map(of_machine).collect(), max_skew);
+        self.state = match judge(statuses.map(of_cluster).collect(), max_skew) {
+            ClockState::Right if self.stored > time + max_skew => {
+                ClockState::Wrong(time.signed_duration_since(self.stored))
             }
             state => state,
         };
-        if let (ClockState::Wrong(ahead_ms), ClockState::Right, true) =
+        if let (ClockState::Wrong(ahead), ClockState::Right, true) =
             (self.state, machine, may_change)
         {
-            self.added_ms = self
-                .added_ms
-                .saturating_sub(ahead_ms)
-                .clamp(-MAX_ADDED_MS, MAX_ADDED_MS);
+            self.added = (added - ahead).clamp(-MAX_ADDED, MAX_ADDED);
         }
     }
 }
 
 /// Wrong if more than half of the offsets are above the maximum skew. Then it has the smallest of these.
-fn judge(mut offsets: Vec<i64>, max_skew_ms: u64) -> ClockState {
+fn judge(mut offsets: Vec<SignedDuration>, max_skew: Duration) -> ClockState {
     offsets.sort_by_key(|offset| offset.unsigned_abs());
     match offsets.get(offsets.len().saturating_sub(1) / 2) {
         None => ClockState::Unknown,
-        Some(offset) if offset.unsigned_abs() > max_skew_ms => ClockState::Wrong(*offset),
+        Some(offset) if offset.unsigned_abs() > max_skew => ClockState::Wrong(*offset),
         Some(_) => ClockState::Right,
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use leasehold_format::model::time::DEFAULT_MAX_SKEW;
+
     use super::*;
 
     const YEAR_MS: i64 = 365 * 24 * 3_600_000;
-    const NOW_MS: u64 = 1_800_000_000_000;
+    const NOW: ClusterTime = ClusterTime::from_millis(1_800_000_000_000);
 
-    fn update(clock: &mut DriverClock, offsets: &[(i64, Option<i64>)]) -> (ClockState, i64) {
-        let status = |&(ahead_of_machine_ms, ahead_of_cluster_ms)| HeartbeatStatus {
-            ahead_of_machine_ms,
-            ahead_of_cluster_ms,
+    /// Returns the clock's state and the added time. All numbers are milliseconds.
+    fn update_ms(clock: &mut DriverClock, offsets: &[(i64, Option<i64>)]) -> (ClockState, i64) {
+        let status = |&(of_machine, of_cluster): &(i64, Option<i64>)| HeartbeatStatus {
+            ahead_of_machine: SignedDuration::from_millis(of_machine),
+            ahead_of_cluster: of_cluster.map(SignedDuration::from_millis),
             ..HeartbeatStatus::default()
         };
         let statuses: Vec<_> = offsets.iter().map(status).collect();
-        clock.update(
-            statuses.iter(),
-            NOW_MS.saturating_add_signed(clock.added_ms),
-            500,
-            true,
-        );
-        (clock.state, clock.added_ms)
+        clock.update(statuses.iter(), NOW + clock.added, DEFAULT_MAX_SKEW, true);
+        (clock.state, clock.added.millis())
+    }
+
+    fn wrong_by_ms(ahead: i64) -> ClockState {
+        ClockState::Wrong(SignedDuration::from_millis(ahead))
     }
 
     #[test]
     fn most_nodes_decide() {
         let clock = &mut DriverClock::default();
-        assert_eq!(update(clock, &[]), (ClockState::Unknown, 0));
+        assert_eq!(update_ms(clock, &[]), (ClockState::Unknown, 0));
         assert_eq!(
-            update(clock, &[(0, None), (YEAR_MS, None)]),
+            update_ms(clock, &[(0, None), (YEAR_MS, None)]),
             (ClockState::Right, 0)
         );
         assert_eq!(
-            update(clock, &[(0, None), (YEAR_MS, None), (YEAR_MS, None)]),
-            (ClockState::Wrong(YEAR_MS), 0)
+            update_ms(clock, &[(0, None), (YEAR_MS, None), (YEAR_MS, None)]),
+            (wrong_by_ms(YEAR_MS), 0)
         );
         assert_eq!(
-            update(clock, &[(-900, Some(-900))]),
-            (ClockState::Wrong(-900), 0)
+            update_ms(clock, &[(-900, Some(-900))]),
+            (wrong_by_ms(-900), 0)
         );
         // The machine of the node is wrong.
-        assert_eq!(update(clock, &[(YEAR_MS, Some(3))]), (ClockState::Right, 0));
+        assert_eq!(
+            update_ms(clock, &[(YEAR_MS, Some(3))]),
+            (ClockState::Right, 0)
+        );
     }
 
     #[test]
     fn driver_keeps_cluster_time_after_all_machines_were_set_forwards() {
         let clock = &mut DriverClock::default();
         assert_eq!(
-            update(clock, &[(0, Some(60_000))]),
-            (ClockState::Wrong(60_000), -60_000)
+            update_ms(clock, &[(0, Some(60_000))]),
+            (wrong_by_ms(60_000), -60_000)
         );
         assert_eq!(
-            update(clock, &[(-60_000, Some(0))]),
+            update_ms(clock, &[(-60_000, Some(0))]),
             (ClockState::Right, -60_000)
         );
     }
@@ -137,20 +148,20 @@ mod tests {
     #[test]
     fn driver_on_a_right_machine_catches_up_with_cluster_time() {
         let clock = &mut DriverClock {
-            stored_ms: NOW_MS + 60_000,
+            stored: NOW + Duration::from_secs(60),
             ..DriverClock::default()
         };
         assert_eq!(
-            update(clock, &[(0, None)]),
-            (ClockState::Wrong(-60_000), 60_000)
+            update_ms(clock, &[(0, None)]),
+            (wrong_by_ms(-60_000), 60_000)
         );
         assert_eq!(
-            update(clock, &[(60_000, None)]),
+            update_ms(clock, &[(60_000, None)]),
             (ClockState::Right, 60_000)
         );
         assert_eq!(
-            update(clock, &[(60_000, Some(-2_000))]),
-            (ClockState::Wrong(-2_000), 62_000)
+            update_ms(clock, &[(60_000, Some(-2_000))]),
+            (wrong_by_ms(-2_000), 62_000)
         );
     }
 }

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_exchange::config::{BatchingConfig, ConnectionConfig};
 use leasehold_exchange::connection::CloseReason;
@@ -18,7 +19,9 @@ use leasehold_exchange::message::{Heartbeat, NodeMessage, Offer};
 use leasehold_exchange::packet::VersionRange;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
 use leasehold_format::model::lease::StopProlongation;
-use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::time::{
+    ClusterTime, DurationExt, LocalTime, SignedDuration, WallTime,
+};
 use leasehold_format::model::topology::Topology;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::command::{
@@ -37,11 +40,11 @@ use crate::placement::{PlacementConfig, PlacementDriver};
 use crate::record_sync::{RecordSync, SyncOutput};
 use crate::replica_scan::ReplicaScan;
 
-/// Interval at which a driver reads the cluster record if other drivers may change it, milliseconds.
-const SHARED_POLL_MS: u64 = 500;
+/// Interval at which a driver reads the cluster record if other drivers may change it.
+const SHARED_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Interval at which a single driver reads the cluster record, milliseconds. It only has to find a loss of the record.
-const SINGLE_POLL_MS: u64 = 10_000;
+/// Interval at which a single driver reads the cluster record. It only has to find a loss of the record.
+const SINGLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The options of one driver process. All other settings are in the cluster record.
 #[derive(Clone, Debug)]
@@ -67,10 +70,10 @@ impl DriverConfig {
             host: self.host.clone(),
             versions: self.versions,
             batching: self.batching,
-            max_skew_ms: timings.max_skew_ms,
-            lease_interval_ms: timings.lease_interval_ms,
-            catch_up_ms: settings.failures.catch_up_ms,
-            heartbeat_ms: settings.connection_heartbeat_ms(),
+            max_skew: timings.max_skew,
+            lease_interval: timings.lease_interval,
+            catch_up: settings.failures.catch_up,
+            heartbeat: settings.connection_heartbeat(),
         }
     }
 
@@ -83,10 +86,10 @@ impl DriverConfig {
             balance: settings.balance,
             retention: catalog.retention(),
             limits: catalog.record().limits,
-            detection_ms: settings.failures.detection_ms,
+            detection: settings.failures.detection,
             nodes: catalog.members().count(),
             has_other_drivers: self.has_other_drivers,
-            earlier_lease_ms: catalog.record().earlier_lease_ms,
+            earlier_lease: catalog.record().earlier_lease,
         }
     }
 
@@ -94,7 +97,7 @@ impl DriverConfig {
     fn timings(&self, settings: &ClusterSettings) -> Timings {
         if settings.model.rules().store_elects_driver && !self.has_other_drivers {
             Timings {
-                takeover_ms: 0,
+                takeover: Duration::ZERO,
                 ..settings.timings
             }
         } else {
@@ -103,13 +106,20 @@ impl DriverConfig {
     }
 }
 
-/// The clocks of the driver's machine, in microseconds.
+/// The clocks of the driver's machine.
 #[derive(Clone, Copy, Debug)]
 pub struct DriverClocks {
-    /// Time since the Unix epoch. It may be set forwards and backwards.
-    pub physical: u64,
-    /// Time from any origin. It never goes back.
-    pub monotonic: u64,
+    /// The wall clock. It may be set forwards and backwards.
+    pub wall_clock: WallTime,
+    /// The monotonic clock. It never goes back.
+    pub monotonic: LocalTime,
+}
+
+impl DriverClocks {
+    /// The monotonic clock in whole milliseconds, which is the resolution of the settings and of all stored times.
+    fn coarse_now(self) -> LocalTime {
+        self.monotonic.floor_millis()
+    }
 }
 
 /// Input of a driver.
@@ -152,8 +162,8 @@ pub enum DriverOutput {
     Disconnected(NodeName, CloseReason),
     /// The driver's own clock has become wrong, or right again.
     Clock(ClockState),
-    /// From now on the driver adds this number of milliseconds to its machine's clock. It may be negative.
-    ClockMoved(i64),
+    /// From now on the driver adds this time to its machine's clock. It may be negative.
+    ClockMoved(SignedDuration),
     /// The driver has a new [`catalog`](Driver::catalog).
     Catalog,
     /// The answer to a command.
@@ -194,8 +204,8 @@ pub struct Driver {
 /// A recent setting of a driver's clock.
 #[derive(Clone, Copy, Debug)]
 struct ClockStep {
-    /// From this monotonic time on, all nodes report on the new clock.
-    measured_from: u64,
+    /// From this time on, all nodes report on the new clock.
+    measured_from: LocalTime,
     /// Whether the connections were closed at the step. Each later status is then about the new clock.
     has_closed_connections: bool,
 }
@@ -264,12 +274,12 @@ impl Driver {
         self.membership.members()
     }
 
-    /// Number of groups that are served according to the last reports of the nodes. `time_ms` is cluster time.
-    pub fn served_count(&self, time_ms: u64) -> u64 {
+    /// Number of groups that are served according to the last reports of the nodes.
+    pub fn served_count(&self, time: ClusterTime) -> u64 {
         let counts = self
             .members()
             .values()
-            .map(|member| member.served_count(time_ms, self.placement.longest_lease_ms()));
+            .map(|member| member.served_count(time, self.placement.longest_lease()));
         counts
             .fold(0, u64::saturating_add)
             .min(self.catalog.tables().group_count())
@@ -286,21 +296,21 @@ impl Driver {
     }
 
     /// Whether the owner must read the machine's clock again, because an operator may have corrected it. Otherwise
-    /// [`DriverClocks::physical`] follows the monotonic clock from the start of the process on.
+    /// [`DriverClocks::wall_clock`] follows the monotonic clock from the start of the process on.
     pub fn must_read_wall_clock(&self) -> bool {
         matches!(self.clock.state, ClockState::Wrong(_)) && !self.placement.role().is_active()
     }
 
-    /// Cluster time when the machine's clock shows `physical`, microseconds since the Unix epoch.
-    pub fn cluster_time(&self, physical: u64) -> u64 {
-        physical.saturating_add_signed(self.clock.added_ms * MICROS_PER_MILLI.cast_signed())
+    /// Cluster time when the machine's clock shows `wall_clock`.
+    pub fn cluster_time(&self, wall_clock: WallTime) -> ClusterTime {
+        wall_clock.to_cluster_time() + self.clock.added
     }
 
     /// The next bytes to send on a connection.
     #[inline]
     pub fn poll_transmit(&mut self, clocks: DriverClocks, id: ConnectionId) -> Option<Vec<u8>> {
         self.endpoint
-            .poll_transmit(clocks.monotonic, self.cluster_time(clocks.physical), id)
+            .poll_transmit(clocks.monotonic, self.cluster_time(clocks.wall_clock), id)
     }
 
     /// Whether the owner must close a connection, because it has timed out or for another reason.
@@ -318,9 +328,8 @@ impl Driver {
         out: &mut Vec<DriverOutput>,
     ) {
         self.advance(clocks);
-        let tick_ms = self.placement.timings().tick_ms;
+        let tick = self.placement.tick_interval();
         let now = clocks.monotonic;
-        let now_ms = clocks.monotonic / MICROS_PER_MILLI;
         match input {
             DriverInput::Placement(Input::Start) => {
                 self.review_members(clocks);
@@ -334,7 +343,7 @@ impl Driver {
             DriverInput::Placement(Input::Reply(id, reply)) if RecordSync::is_own(id) => {
                 let due_changes = |catalog: &Catalog| {
                     self.member_changes.apply_due(
-                        now_ms,
+                        clocks.coarse_now(),
                         catalog,
                         &self.topology,
                         &self.placement,
@@ -342,7 +351,7 @@ impl Driver {
                     )
                 };
                 self.record
-                    .on_reply(now_ms, id, reply, &self.topology, due_changes);
+                    .on_reply(clocks.coarse_now(), id, reply, &self.topology, due_changes);
             }
             DriverInput::Placement(Input::Topology(watchers)) => {
                 self.watchers = *watchers;
@@ -350,44 +359,43 @@ impl Driver {
             }
             DriverInput::Placement(Input::Tick) => {
                 // A heartbeat can be late by its interval.
-                let timeout_ms = self.settings().failures.detection_ms
-                    + self.settings().connection_heartbeat_ms();
-                self.membership.expire(now, timeout_ms * MICROS_PER_MILLI);
+                let timeout =
+                    self.settings().failures.detection + self.settings().connection_heartbeat();
+                self.membership.expire(now, timeout);
                 self.drop_former_members(now);
                 self.report_membership(clocks, out);
                 self.check_clock(clocks, out);
                 self.step_placement(clocks, Input::Tick, out);
                 self.member_changes.count_downtimes(
-                    now_ms,
+                    clocks.coarse_now(),
                     &self.catalog,
                     &self.topology,
                     &self.placement,
                 );
-                self.member_changes
-                    .track_generation_wait(now_ms, &self.catalog, &self.placement);
-                self.poll_record(now_ms);
+                self.member_changes.track_generation_wait(
+                    clocks.coarse_now(),
+                    &self.catalog,
+                    &self.placement,
+                );
+                self.poll_record(clocks.coarse_now());
             }
             DriverInput::Placement(input) => {
                 if let Input::Reply(_, StoreReply::Read(stored)) = &input {
                     if self.record.observe(stored.record.as_ref()) == Ok(true) {
-                        self.record.poll(now_ms, 0);
+                        self.record.poll(clocks.coarse_now(), Duration::ZERO);
                     }
                     self.follow_record(clocks, out);
                 }
                 if let Input::Reply(_, StoreReply::Read(stored) | StoreReply::Conflict(stored)) =
                     &input
                 {
-                    let time = stored.time.max(stored.epoch.time);
-                    self.clock.stored_ms = self
-                        .clock
-                        .stored_ms
-                        .max(time.map_or(0, |time| time.physical()));
+                    self.clock.record_stored(stored.time.max(stored.epoch.time));
                     self.check_clock(clocks, out);
                 }
                 self.step_placement(clocks, input, out);
             }
             DriverInput::Command(id, AdminCommand::Change(change)) => {
-                self.record.submit(now_ms, id, change);
+                self.record.submit(clocks.coarse_now(), id, change);
             }
             DriverInput::Command(id, AdminCommand::ReleaseLease(group, candidate)) => {
                 let stop = self.release_lease(clocks, group, candidate);
@@ -424,7 +432,7 @@ impl Driver {
         }
         self.follow_record(clocks, out);
         self.announce_timings(now);
-        if self.placement.timings().tick_ms != tick_ms {
+        if self.placement.tick_interval() != tick {
             out.push(DriverOutput::TickDue);
         }
         self.ready.sort_unstable();
@@ -434,30 +442,28 @@ impl Driver {
 
     fn review_members(&mut self, clocks: DriverClocks) {
         self.member_changes.update(
-            clocks.monotonic / MICROS_PER_MILLI,
+            clocks.coarse_now(),
             &self.catalog,
             &self.topology,
             &self.placement,
         );
     }
 
-    fn poll_record(&mut self, now_ms: u64) {
+    fn poll_record(&mut self, now: LocalTime) {
         let interval = match self.member_changes.apply_due(
-            now_ms,
+            now,
             &self.catalog,
             &self.topology,
             &self.placement,
             &self.endpoint,
         ) {
-            Some(_) => 0,
-            None if self.config.has_other_drivers => SHARED_POLL_MS,
-            None => SINGLE_POLL_MS,
+            Some(_) => Duration::ZERO,
+            None if self.config.has_other_drivers => SHARED_POLL_INTERVAL,
+            None => SINGLE_POLL_INTERVAL,
         };
         // A tick can be slightly less than its interval after the last request.
-        self.record.poll(
-            now_ms,
-            interval.saturating_sub(self.placement.timings().tick_ms / 2),
-        );
+        let tolerance = (self.placement.tick_interval() / 2).floor_millis();
+        self.record.poll(now, interval.saturating_sub(tolerance));
     }
 
     /// Passes on a new version of the record, and then the outputs of [`RecordSync`].
@@ -567,14 +573,14 @@ impl Driver {
                 "{group} could get no other holder now: {wait}. Try again after that"
             ));
         }
-        let time_ms = self.cluster_time(clocks.physical) / MICROS_PER_MILLI;
+        let time = self.cluster_time(clocks.wall_clock);
         let lease = self
             .placement
             .stored_leases()
             .and_then(|(.., batch)| Some(batch.lease(batch.get(group)?)));
         match lease.filter(|lease| {
             lease.accepted
-                && lease.expiration.physical() > time_ms
+                && lease.expiration.time() > time
                 && self.topology.is_alive(lease.holder_id)
         }) {
             Some(lease) => Ok(Input::StopProlongation(StopProlongation {
@@ -595,12 +601,15 @@ impl Driver {
     }
 
     /// Sends the nodes the timings in force, if these or the record have changed.
-    fn announce_timings(&mut self, now: u64) {
+    fn announce_timings(&mut self, now: LocalTime) {
         let timings = self.placement.timings();
-        if self.announced.replace(timings) != Some(timings)
-            && self
-                .endpoint
-                .reconfigure(now, self.config.connections(&self.catalog, timings))
+        if self.announced == Some(timings) {
+            return;
+        }
+        self.announced = Some(timings);
+        if self
+            .endpoint
+            .reconfigure(now, self.config.connections(&self.catalog, timings))
         {
             self.ready.extend(self.endpoint.connections());
         }
@@ -611,24 +620,21 @@ impl Driver {
         let Some(last) = self.clocks.replace(clocks) else {
             return;
         };
-        let elapsed = clocks.monotonic.saturating_sub(last.monotonic);
+        let elapsed = clocks.monotonic - last.monotonic;
         // Without a pause, a tick or the heartbeat of any node arrives within this time.
-        let longest_idle_ms = self
-            .placement
-            .timings()
-            .tick_ms
-            .min(self.settings().failures.detection_ms / 2);
-        let pause = elapsed.saturating_sub(longest_idle_ms * MICROS_PER_MILLI);
-        if pause > 0 {
-            self.membership.skip(pause);
+        let half_detection = (self.settings().failures.detection / 2).floor_millis();
+        let longest_idle = self.placement.tick_interval().min(half_detection);
+        if elapsed > longest_idle {
+            self.membership.skip(elapsed - longest_idle);
         }
-        if clocks.physical.abs_diff(last.physical + elapsed)
-            > self.placement.timings().max_skew_ms * MICROS_PER_MILLI
+        let expected = last.wall_clock + elapsed;
+        if clocks.wall_clock != expected
+            && clocks.wall_clock.abs_diff(expected) > self.placement.timings().max_skew
         {
             self.on_clock_set(clocks);
             // It made up for the error of the old time.
             if !self.placement.role().is_active() {
-                self.clock.added_ms = 0;
+                self.clock.added = SignedDuration::ZERO;
             }
         }
     }
@@ -637,8 +643,7 @@ impl Driver {
     /// new one takes as long as the leases may have left. So a driver that sends no leases yet closes its connections.
     fn on_clock_set(&mut self, clocks: DriverClocks) {
         // Nodes ignore replies that take longer than half the lease interval.
-        let delay_ms =
-            self.placement.timings().due_within_ms() + self.settings().connection_heartbeat_ms();
+        let delay = self.placement.timings().due_within() + self.settings().connection_heartbeat();
         let closes_connections = !self.placement.role().is_active();
         if closes_connections {
             self.endpoint.on_clock_set();
@@ -646,7 +651,7 @@ impl Driver {
         }
         self.membership.on_clock_set();
         self.clock_step = Some(ClockStep {
-            measured_from: clocks.monotonic + delay_ms * MICROS_PER_MILLI,
+            measured_from: clocks.monotonic + delay,
             has_closed_connections: closes_connections,
         });
         self.clock.state = ClockState::Unknown;
@@ -668,18 +673,18 @@ impl Driver {
         let statuses = members
             .filter(|member| is_measured && !member.is_status_outdated)
             .filter_map(|member| member.status.as_ref());
-        let time_ms = self.cluster_time(clocks.physical) / MICROS_PER_MILLI;
-        let added_ms = self.clock.added_ms;
+        let time = self.cluster_time(clocks.wall_clock).floor_millis();
+        let added = self.clock.added;
         let may_change = !self.placement.role().is_active();
         self.clock.update(
             statuses,
-            time_ms,
-            self.placement.timings().max_skew_ms,
+            time,
+            self.placement.timings().max_skew,
             may_change,
         );
-        if self.clock.added_ms != added_ms {
+        if self.clock.added != added {
             self.on_clock_set(clocks);
-            out.push(DriverOutput::ClockMoved(self.clock.added_ms));
+            out.push(DriverOutput::ClockMoved(self.clock.added));
         }
         let state = self.clock.state;
         if state != ClockState::Unknown && self.is_reported_wrong == (state == ClockState::Right) {
@@ -766,11 +771,7 @@ impl Driver {
             return;
         }
         // The store may have lost the batch that the node has.
-        let batch_time = status.leases.batch_time;
-        self.clock.stored_ms = self
-            .clock
-            .stored_ms
-            .max(batch_time.map_or(0, |time| time.physical()));
+        self.clock.record_stored(status.leases.batch_time);
         let is_leaving = self
             .membership
             .record_heartbeat(clocks.monotonic, node, status);
@@ -798,10 +799,10 @@ impl Driver {
     }
 
     /// Drops what the driver knows of removed and forgotten nodes. The active driver ends the process of a removed one.
-    fn drop_former_members(&mut self, now: u64) {
+    fn drop_former_members(&mut self, now: LocalTime) {
         // Another driver may have added a node again before it has connected.
         let read_at = if self.config.has_other_drivers {
-            self.record.read_at * MICROS_PER_MILLI
+            self.record.read_at
         } else {
             now
         };
@@ -837,7 +838,7 @@ impl Driver {
                 }
             }));
             self.update_topology(clocks, out);
-            self.poll_record(clocks.monotonic / MICROS_PER_MILLI);
+            self.poll_record(clocks.coarse_now());
         }
     }
 
@@ -862,8 +863,8 @@ impl Driver {
             return;
         }
         let readings = ClockReadings {
-            physical: self.cluster_time(clocks.physical) / MICROS_PER_MILLI,
-            monotonic: clocks.monotonic / MICROS_PER_MILLI,
+            physical: self.cluster_time(clocks.wall_clock).floor_millis(),
+            monotonic: clocks.coarse_now(),
         };
         let mut outputs = Vec::new();
         self.placement.step(readings, input, &mut outputs);
@@ -894,9 +895,9 @@ impl Driver {
                 out.push(DriverOutput::Placement(output));
             }
         }
-        let due_before = readings.physical + self.placement.timings().due_within_ms();
+        let due_before = readings.physical + self.placement.timings().due_within();
         let is_renewal_due = self.placement.stored_leases().is_some_and(|(.., leases)| {
-            !leases.is_empty() && leases.common_expiration().physical() < due_before
+            !leases.is_empty() && leases.common_expiration().time() < due_before
         });
         if is_activated && is_renewal_due && !self.trusts_store() {
             out.push(DriverOutput::TickDue);

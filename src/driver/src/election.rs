@@ -1,7 +1,7 @@
 //! `Election`: the role of a driver, and the state that it has in that role.
 //!
 //! ```text
-//! Unknown ─read─► Standby ─no heartbeat for takeover_ms─► takes the epoch ─► Reading ─► Active
+//! Unknown ─read─► Standby ─no heartbeat for `takeover`──► takes the epoch ─► Reading ─► Active
 //!                    ▲                                                          │         │
 //!                    └──────────────── another driver takes the epoch ◄─────────┴─────────┘
 //! ```
@@ -14,6 +14,7 @@
 //! A driver that has tried for two lease intervals to read or store the leases sends no more heartbeats.
 
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::time::LocalTime;
 use leasehold_metadata::records::request::{Epoch, StoreContents, StoreReply, StoreRequest};
 use leasehold_metastorage::store::Revision;
 
@@ -53,8 +54,8 @@ enum State {
     #[default]
     Unknown,
     Standby,
-    /// With the monotonic time from which the driver may read.
-    Reading(OwnEpoch, Tenure, u64),
+    /// With the time from which the driver may read.
+    Reading(OwnEpoch, Tenure, LocalTime),
     Active(Box<Leadership>),
     Halted,
 }
@@ -110,7 +111,7 @@ impl Election {
         }
     }
 
-    fn is_read_due(&self, now: u64) -> bool {
+    fn is_read_due(&self, now: LocalTime) -> bool {
         match self.state {
             State::Reading(.., read_at) => now >= read_at,
             _ => self.role() == Role::Unknown,
@@ -179,7 +180,7 @@ impl Election {
                 && !step.rules.sends_previous_batch
             {
                 step.store
-                    .retry(id, step.now, step.timings.tick_ms, step.outputs);
+                    .retry(id, step.now, step.timings.tick, step.outputs);
             }
             if let (Some(refused), StoreReply::Committed(epoch)) = (self.refused, reply)
                 && refused.id == id
@@ -249,7 +250,7 @@ impl Election {
     }
 
     /// Takes a committed epoch, if the driver is still a standby and has seen no later one. Returns whether to read the leases now.
-    fn acquire(&mut self, revision: Revision, time: HybridTimestamp, now: u64) -> bool {
+    fn acquire(&mut self, revision: Revision, time: HybridTimestamp, now: LocalTime) -> bool {
         if self.role() != Role::Standby || self.takeover.epoch > revision {
             return false;
         }
@@ -261,7 +262,7 @@ impl Election {
             batch_time: time,
             last_stored: None,
         };
-        let read_at = now + self.takeover.activation_delay_ms;
+        let read_at = now + self.takeover.activation_delay;
         self.state = State::Reading(own, Tenure::default(), read_at);
         self.is_read_due(now)
     }
@@ -279,12 +280,12 @@ impl Election {
                 let epoch = own.epoch.revision;
                 step.emit(DriverEvent::Active { epoch });
                 let confirmation = EpochConfirmation {
-                    sent_at: step.store.last_success_sent_at.unwrap_or(0),
+                    sent_at: step.store.last_success_sent_at.unwrap_or(LocalTime::ZERO),
                     answered_at: step.now,
                 };
                 let held_until = self
                     .last_known_expiration
-                    .map(|expiration| expiration.plus_millis(step.timings.max_skew_ms + 1));
+                    .map(|expiration| expiration.passed_on_all_clocks(step.timings.max_skew));
                 let lost = LostLeases::new(confirmation, held_until);
                 let leadership = Leadership::open(tenure, own, lost, stored, roster, step);
                 self.state = State::Active(Box::new(leadership));
@@ -358,6 +359,8 @@ impl Election {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
@@ -366,8 +369,9 @@ mod tests {
             state: State::Standby,
             ..Election::default()
         };
-        standby.takeover.activation_delay_ms = 1_500;
-        assert!(!standby.acquire(3, HybridTimestamp::MIN, 100));
-        assert!(!standby.is_read_due(1_599) && standby.is_read_due(1_600));
+        standby.takeover.activation_delay = Duration::from_millis(1_500);
+        let at_ms = LocalTime::from_millis;
+        assert!(!standby.acquire(3, HybridTimestamp::MIN, at_ms(100)));
+        assert!(!standby.is_read_due(at_ms(1_599)) && standby.is_read_due(at_ms(1_600)));
     }
 }

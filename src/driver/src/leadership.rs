@@ -1,7 +1,10 @@
 //! [`Leadership`]: all state that only the active driver has. Stepping down drops it.
 
+use std::time::Duration;
+
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::{NodeReport, StopProlongation};
+use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime};
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::outages::{GroupState, Groups, OutageDetector};
@@ -29,15 +32,13 @@ use crate::writer::BatchWriter;
 pub(crate) struct Tenure {
     pub last_tick: Option<Tick>,
     /// When the driver last sent a heartbeat, or a batch, which carries one.
-    heartbeat_sent_at: Option<u64>,
+    heartbeat_sent_at: Option<LocalTime>,
 }
 
 /// The clocks at a tick.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tick {
-    /// The monotonic clock, milliseconds.
-    pub now: u64,
-    /// The hybrid clock.
+    pub now: LocalTime,
     pub time: HybridTimestamp,
 }
 
@@ -50,8 +51,8 @@ impl Tenure {
         reached_nodes: Option<u32>,
         step: &mut Step<'_>,
     ) {
-        let is_stuck = |since| step.now >= since + step.timings.stuck_after_ms();
-        let is_due = |sent_at| step.now >= sent_at + step.heartbeat_interval_ms();
+        let is_stuck = |since| step.now >= since + step.timings.stuck_after();
+        let is_due = |sent_at| step.now >= sent_at + step.heartbeat_interval();
         if self.heartbeat_sent_at.is_none_or(is_due)
             && !step.store.undecided_since().is_some_and(is_stuck)
         {
@@ -77,10 +78,10 @@ pub(crate) struct Leadership {
     /// Number of assigned groups without a candidate at the last tick.
     pub without_candidate: usize,
     /// See [`RenewalPlan::delayed_until`].
-    delayed_until: Option<u64>,
+    delayed_until: Option<LocalTime>,
     wait_monitor: WaitMonitor,
-    /// The last tick at which the driver sent no heartbeat because it was [stuck](BatchWriter::is_stuck), on the monotonic clock.
-    withheld_heartbeat_at: Option<u64>,
+    /// The last tick at which the driver sent no heartbeat because it was [stuck](BatchWriter::is_stuck).
+    withheld_heartbeat_at: Option<LocalTime>,
     /// Whether no batch has been planned since the last tick. With a slow store, a write can be pending at every tick.
     are_grants_due: bool,
     /// See [`Renewals::since`].
@@ -109,11 +110,11 @@ impl Leadership {
         step: &mut Step<'_>,
     ) -> Self {
         let outages = std::mem::take(&mut stored.outages);
-        step.recorder.outages.activate(outages, step.time_ms());
+        step.recorder.outages.activate(outages, step.cluster_time());
         step.in_force.on_read(stored.waits, step.now);
         step.update_timings(true);
-        let unknown_ms = step.unknown_leases_ms();
-        let (ledger, time) = Ledger::open(own, lost, &stored, unknown_ms, &mut step.environment());
+        let unknown_for = step.unknown_leases_expire_in();
+        let (ledger, time) = Ledger::open(own, lost, &stored, unknown_for, &mut step.environment());
         let mut term = Self {
             tenure,
             leases: LeaseTable::new(ledger),
@@ -131,14 +132,12 @@ impl Leadership {
         };
         term.moves.by_load = Balancer::new(*step.balance);
         term.on_loaded(&stored, time, roster, step);
-        if step.unknown_leases.earlier_lease_ms.is_some() {
-            step.recorder
-                .outages
-                .record_earlier_generation(time.physical());
+        if step.unknown_leases.earlier_lease.is_some() {
+            step.recorder.outages.record_earlier_generation(time.time());
         }
         step.recorder
             .outages
-            .record_inherited_outage(&roster.assignments, time.physical());
+            .record_inherited_outage(&roster.assignments, time.time());
         term
     }
 
@@ -150,7 +149,7 @@ impl Leadership {
         let time = self.leases.ledger.load(
             stored,
             WaitReason::UnexpectedLeases,
-            0,
+            Duration::ZERO,
             &mut step.environment(),
         );
         self.on_loaded(stored, time, roster, step);
@@ -166,14 +165,14 @@ impl Leadership {
     ) {
         self.writer.load(stored, step.now);
         self.leases.recheck_all(roster);
-        let written_at = stored.batch_time.map(HybridTimestamp::physical);
+        let written_at = stored.batch_time.map(HybridTimestamp::time);
         step.recorder
             .outages
-            .load(self.leases.batch(), written_at, time.physical());
+            .load(self.leases.batch(), written_at, time.time());
         if stored.revision == 0 {
             step.recorder.outages.record_missing_batch();
         }
-        step.recorder.outages.record_term(time.physical());
+        step.recorder.outages.record_term(time.time());
         self.offers.load(self.leases.batch(), time, step);
     }
 
@@ -186,15 +185,15 @@ impl Leadership {
         self.leases.ledger.lost().wait.is_some()
     }
 
-    /// Why new leases wait, if they do. `now` is the monotonic clock, milliseconds.
-    pub(crate) fn lease_wait(&self, now: u64) -> Option<LeaseWait> {
+    /// Why new leases wait, if they do.
+    pub(crate) fn lease_wait(&self, now: LocalTime) -> Option<LeaseWait> {
         let (reason, ends_at) = match &self.leases.ledger.lost().wait {
             Some(wait) => (wait.reason, wait.ends_at),
             None => (WaitReason::Gap, self.delayed_until?),
         };
         Some(LeaseWait {
             reason,
-            remaining_ms: ends_at.saturating_sub(now),
+            remaining: ends_at - now,
         })
     }
 
@@ -207,7 +206,7 @@ impl Leadership {
         let term = self.leases.ledger.lost().term;
         let result = call(&mut self.leases.ledger, &mut step.environment());
         if self.leases.ledger.lost().term != term {
-            step.recorder.outages.record_term(step.time_ms());
+            step.recorder.outages.record_term(step.cluster_time());
         }
         result
     }
@@ -217,9 +216,9 @@ impl Leadership {
         &self,
         roster: &Roster,
         step: &mut Step<'_>,
-        call: impl FnOnce(&mut OutageDetector, u64, Groups<'_>),
+        call: impl FnOnce(&mut OutageDetector, ClusterTime, Groups<'_>),
     ) {
-        let time = step.time_ms();
+        let time = step.cluster_time();
         let assignments = &*roster.assignments;
         let state = &|group| match self.offers.negotiations.get(&group) {
             _ if !assignments.contains_key(&group) => GroupState::Dropped,
@@ -238,7 +237,7 @@ impl Leadership {
         self.check_store_latency(step);
         let time = self.with_ledger(step, Ledger::tick);
         let last_tick = self.tenure.last_tick.replace(Tick { now, time });
-        let delay = last_tick.map_or(0, |last| now.saturating_sub(last.now + timings.tick_ms));
+        let delay = last_tick.map_or(Duration::ZERO, |last| now - (last.now + timings.tick));
         self.offers.tick(time, delay, step);
         self.leases.ledger.forget_done();
         let is_slow = self.is_waiting() || self.is_store_slow || self.writer.has_failed();
@@ -258,7 +257,7 @@ impl Leadership {
         }
         for request in step
             .recorder
-            .expire_history(epoch, time.physical(), step.limits)
+            .expire_history(epoch, time.time(), step.limits)
         {
             step.send_once(request);
         }
@@ -266,10 +265,8 @@ impl Leadership {
 
     /// Judges the store by the replies to heartbeats and batches.
     fn check_store_latency(&mut self, step: &mut Step<'_>) {
-        let pause = step
-            .heartbeat_interval_ms()
-            .saturating_sub(step.timings.tick_ms);
-        let max_age = step.timings.due_within_ms() + pause;
+        let pause = step.heartbeat_interval().saturating_sub(step.timings.tick);
+        let max_age = step.timings.due_within() + pause;
         let is_slow = !step.store.has_recent_success(step.now, max_age)
             || self.wait_monitor.is_repeated(step.now, &step.timings);
         if !step.trusts_store() && self.is_store_slow != is_slow {
@@ -291,7 +288,7 @@ impl Leadership {
         }
         let reached = roster
             .health
-            .reached_nodes(step.timings.unreachable_after_ms(), &step.timings);
+            .reached_nodes(step.timings.unreachable_after(), &step.timings);
         if reached as usize >= step.processes.nodes {
             return None;
         }
@@ -327,7 +324,7 @@ impl Leadership {
             {
                 self.leases
                     .ledger
-                    .record_done(node.id, time.plus_millis(step.timings.max_skew_ms + 1));
+                    .record_done(node.id, time.passed_on_all_clocks(step.timings.max_skew));
             }
         });
         // Only a stored batch ends the state in which the driver sends no heartbeats.
@@ -395,7 +392,7 @@ impl Leadership {
         if self
             .tenure
             .last_tick
-            .is_some_and(|tick| step.now < tick.now + step.timings.tick_ms)
+            .is_some_and(|tick| step.now < tick.now + step.timings.tick)
         {
             self.renew(step.next_time(), roster, step);
         }
@@ -424,7 +421,7 @@ impl Leadership {
     // Replies of the store
 
     /// Records the success of a request that had the epoch as its condition.
-    pub(crate) fn confirm_epoch(&mut self, sent_at: u64, step: &mut Step<'_>) {
+    pub(crate) fn confirm_epoch(&mut self, sent_at: LocalTime, step: &mut Step<'_>) {
         self.moves.record_store_call(sent_at, step);
         // A gap in which the driver has withheld its heartbeats does not show that replies are lost.
         let previous = self.leases.ledger.lost().confirmation.sent_at;
@@ -441,7 +438,7 @@ impl Leadership {
 
     /// Notices a restore by the revision of a heartbeat. Otherwise a driver without leases to renew would notice it only at
     /// its next grant, and would begin the wait for lost leases that late.
-    pub(crate) fn on_heartbeat_stored(&mut self, revision: Revision, sent_at: u64) {
+    pub(crate) fn on_heartbeat_stored(&mut self, revision: Revision, sent_at: LocalTime) {
         if sent_at > self.writer.stored_at && revision <= self.leases.ledger.revision() {
             self.writer.is_loss_suspected = true;
         }
@@ -526,7 +523,7 @@ impl Leadership {
         self.leases.recheck_written(write, roster);
         let granted = self.offers.on_stored(&plan.changes, plan.negotiations);
         self.with_outages(roster, step, |outages, time, groups| {
-            outages.on_batch(self.leases.batch(), write.time.physical(), time, groups);
+            outages.on_batch(self.leases.batch(), write.time.time(), time, groups);
         });
         self.offers.offer(&granted, step.next_time(), step);
         step.emit(DriverEvent::BatchStored {
@@ -551,7 +548,7 @@ impl Leadership {
         {
             step.recorder
                 .outages
-                .record_stale(stop.group, stop.holder, step.time_ms());
+                .record_stale(stop.group, stop.holder, step.cluster_time());
         }
         self.moves.stops.insert(stop.group, stop);
         self.write_denials(roster, step);
@@ -580,7 +577,7 @@ impl Leadership {
             && self.leases.ledger.lost().held_until > known_until
             && let Some(node) = roster.up.name_of(report.node)
         {
-            let left_ms = until.physical() - report.sent.physical();
+            let left_ms = (until.time() - report.sent.time()).millis();
             let text = format!("{node} holds leases that are not stored, for {left_ms} ms more");
             step.emit(DriverEvent::StateLost(text));
         }
@@ -595,7 +592,7 @@ impl Leadership {
     pub(crate) fn renewals(&self, time: HybridTimestamp, timings: &Timings) -> Option<Renewals> {
         let expiration = self.leases.batch().common_expiration();
         let since = self.renewed_since;
-        let is_valid = expiration.after(time, timings.max_skew_ms);
+        let is_valid = expiration.after(time, timings.max_skew);
         (is_valid && self.leases.steady_count() > 0).then_some(Renewals { expiration, since })
     }
 }

@@ -11,14 +11,18 @@
 //!
 //! # Clocks
 //!
-//! | name | clock | purpose |
-//! |---|---|---|
-//! | `time` | hybrid logical clock, a [`HybridTimestamp`](leasehold_format::model::hlc::HybridTimestamp) | all that is stored or sent: starts and expirations of leases, heartbeats |
-//! | `now` | monotonic clock, milliseconds | time-outs and pauses of this process |
-//! | `physical` | the machine's clock, milliseconds since the Unix epoch. It can be wrong and step back | moves the hybrid clock forward, and shows which nodes have a wrong clock |
+//! | name | type | clock | purpose |
+//! |---|---|---|---|
+//! | `now` | `LocalTime` | the monotonic clock | time-outs and pauses of this process |
+//! | `wall_clock` | `WallTime` | the machine's clock, which can be wrong and can be set | the source of `physical`. Only [`Driver`] reads it |
+//! | `physical` | `ClusterTime` | the driver's reading of cluster time: the wall clock with a [correction](clock). It can step back | moves the hybrid clock forward, and shows which nodes have a wrong clock |
+//! | `time` | `HybridTimestamp`, or its `ClusterTime` | the hybrid logical clock, whose timestamps only grow | all that is stored or sent: starts and expirations of leases, heartbeats, outages |
 //!
-//! **Cluster time** is what correct clocks show. The `time` of a correct process differs from it by at
-//! most the maximum skew.
+//! **Cluster time** is the clock on which leases start and expire. The readings of two correct processes differ by at most
+//! the maximum skew. [`leasehold_format::model::time`] describes the types.
+//!
+//! Timestamps and settings have whole milliseconds, so [`Driver`] rounds `now` and `physical` down to a millisecond for the
+//! placement driver. Connections and the detection of failed nodes use the exact times.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_types)]

@@ -17,9 +17,11 @@ use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_exchange::endpoint::Endpoint;
 use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::time::{DurationExt, LocalTime};
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::Catalog;
@@ -28,77 +30,79 @@ use leasehold_metadata::catalog::members::MemberState::{
 };
 use leasehold_metadata::catalog::members::MemberStates;
 use leasehold_metadata::catalog::record::ClusterRecord;
-use leasehold_metadata::catalog::timings::earlier_lease_left_ms;
+use leasehold_metadata::catalog::timings::earlier_lease_left;
 
 use crate::placement::PlacementDriver;
 
-/// A driver that has reached no node replaces none for this time after the first one is back, milliseconds.
-const RECONNECT_MS: u64 = 10_000;
+/// A driver that has reached no node replaces none for this time after the first one is back.
+const RECONNECT_DURATION: Duration = Duration::from_secs(10);
 
-/// Shortest time that a node is down before that is stored, or stored again, milliseconds.
-const MIN_STORED_MS: u64 = 10_000;
+/// Shortest time that a node is down before that is stored, or stored again.
+const MIN_STORED: Duration = Duration::from_secs(10);
 
-/// The first step instead of [`MIN_STORED_MS`] for a node that a driver has never seen up. That driver may end again soon.
-const FIRST_STORED_MS: u64 = 2_000;
+/// The first step instead of [`MIN_STORED`] for a node that a driver has never seen up. That driver may end again soon.
+const FIRST_STORED: Duration = Duration::from_secs(2);
 
-/// The progress of the wait for an earlier generation is stored whenever its leases count as shorter by this time, milliseconds.
-const GENERATION_STEP_MS: u64 = 1_500;
+/// The progress of the wait for an earlier generation is stored whenever its leases count as shorter by this time.
+const GENERATION_STEP: Duration = Duration::from_millis(1_500);
 
-/// The active driver's wait for the leases of an earlier generation. Times are milliseconds.
+/// The active driver's wait for the leases of an earlier generation.
 #[derive(Clone, Copy, Debug)]
 struct GenerationWait {
     /// The generation that waits.
     generation: u64,
-    /// The monotonic clock at the first tick of the wait.
-    began_at: u64,
-    /// The [`ClusterRecord::earlier_lease_ms`] at the start of the wait.
-    lease_ms: u64,
+    /// The time of the first tick of the wait.
+    began_at: LocalTime,
+    /// The [`ClusterRecord::earlier_lease`] at the start of the wait.
+    lease_interval: Duration,
 }
 
-/// For how long a member has been down, as the active driver counts it. Times are milliseconds.
+/// For how long a member has been down, as the active driver counts it.
 #[derive(Clone, Copy, Debug, Default)]
 struct Downtime {
     is_down: bool,
     /// Whether this driver has seen the node up.
     was_up: bool,
     /// The part that earlier drivers have stored.
-    inherited: u64,
+    inherited: Duration,
     /// The part that this driver has counted.
-    counted: u64,
+    counted: Duration,
     /// Further time in which no node at all was up. It is dropped when a member returns: then the driver was cut off.
-    isolated: u64,
+    isolated: Duration,
 }
 
 impl Downtime {
-    fn total(self) -> u64 {
+    fn total(self) -> Duration {
         inject!(DowntimeNotContinued, return self.counted);
         self.inherited.saturating_add(self.counted)
     }
 
     /// Whether the record must get this time instead of `stored`. The steps grow, so a long `replace-after` takes few writes.
-    fn must_replace(self, stored: u64, replace_after: u64) -> bool {
+    fn must_replace(self, stored: Duration, replace_after: Duration) -> bool {
         let shortest = if self.was_up {
-            MIN_STORED_MS
+            MIN_STORED
         } else {
-            (self.counted / 2).clamp(FIRST_STORED_MS, MIN_STORED_MS)
+            (self.counted / 2).clamp(FIRST_STORED, MIN_STORED)
         };
-        let step = shortest.min(replace_after / 4).max(self.counted / 20);
+        let step = shortest
+            .min(replace_after / 4)
+            .max(self.counted / 20)
+            .floor_millis();
         self.total() < stored || (stored < replace_after && self.total() >= stored + step)
     }
 }
 
-/// Times are those of the monotonic clock, milliseconds.
 #[derive(Debug, Default)]
 pub(crate) struct MemberChanges {
     /// Each member, while the driver is active.
     downtimes: BTreeMap<NodeName, Downtime>,
-    counted_at: u64,
+    counted_at: LocalTime,
     /// Whether no node is up.
     is_isolated: bool,
     /// The nodes with replicas that have announced their end, or whose service is down.
     handing_over: Vec<NodeName>,
     /// Since when some node with replicas can serve.
-    can_replace_since: Option<u64>,
+    can_replace_since: Option<LocalTime>,
     /// The nodes that are replaced because of a stop. Finding them reads all groups.
     replaced_at_once: OnceCell<Vec<NodeName>>,
     /// The catalog that these fields and the placement driver have.
@@ -110,7 +114,7 @@ impl MemberChanges {
     /// Call it after each change of the record, the topology, or the health of a service.
     pub(crate) fn update(
         &mut self,
-        now: u64,
+        now: LocalTime,
         catalog: &Arc<Catalog>,
         topology: &Topology,
         placement: &PlacementDriver,
@@ -144,15 +148,13 @@ impl MemberChanges {
     /// Adds the time since the last call to the members that were down. Call it at each tick.
     pub(crate) fn count_downtimes(
         &mut self,
-        now: u64,
+        now: LocalTime,
         catalog: &Catalog,
         topology: &Topology,
         placement: &PlacementDriver,
     ) {
         // A paused driver receives no heartbeats.
-        let elapsed = now
-            .saturating_sub(self.counted_at)
-            .min(2 * placement.timings().tick_ms);
+        let elapsed = (now - self.counted_at).min(2 * placement.tick_interval());
         self.counted_at = now;
         let was_isolated = std::mem::replace(&mut self.is_isolated, topology.is_empty());
         if !placement.role().is_active() {
@@ -178,7 +180,7 @@ impl MemberChanges {
         }
         if has_any_returned {
             for downtime in self.downtimes.values_mut() {
-                downtime.isolated = 0;
+                downtime.isolated = Duration::ZERO;
             }
         }
     }
@@ -186,7 +188,7 @@ impl MemberChanges {
     /// Records since when the active driver waits for the leases of an earlier generation. Call it at each tick.
     pub(crate) fn track_generation_wait(
         &mut self,
-        now: u64,
+        now: LocalTime,
         catalog: &Catalog,
         placement: &PlacementDriver,
     ) {
@@ -194,12 +196,12 @@ impl MemberChanges {
         let generation = record.identity.generation;
         self.generation_wait
             .take_if(|wait| wait.generation != generation);
-        match record.earlier_lease_ms {
-            Some(lease_ms) if placement.role().is_active() => {
+        match record.earlier_lease {
+            Some(lease_interval) if placement.role().is_active() => {
                 self.generation_wait.get_or_insert(GenerationWait {
                     generation,
                     began_at: now,
-                    lease_ms,
+                    lease_interval,
                 });
             }
             _ => self.generation_wait = None,
@@ -217,7 +219,7 @@ impl MemberChanges {
         }
         let downtime = |name: &NodeName| {
             self.downtimes.get(name).copied().unwrap_or(Downtime {
-                inherited: members.down_ms(name),
+                inherited: members.downtime(name),
                 ..Downtime::default()
             })
         };
@@ -227,7 +229,7 @@ impl MemberChanges {
     /// The record after the changes that are due. `None` if there are none.
     pub(crate) fn apply_due(
         &self,
-        now: u64,
+        now: LocalTime,
         catalog: &Catalog,
         topology: &Topology,
         placement: &PlacementDriver,
@@ -254,7 +256,7 @@ impl MemberChanges {
                     .set_availability_zone(name, peer.availability_zone.clone());
             }
         }
-        let mut earlier_lease_ms = catalog.record().earlier_lease_ms;
+        let mut earlier_lease = catalog.record().earlier_lease;
         if is_active
             && self
                 .catalog
@@ -273,10 +275,10 @@ impl MemberChanges {
             {
                 members.to_mut().replace(name);
             }
-            if let Some(limit) = catalog.settings().failures.replace_after_ms {
+            if let Some(limit) = catalog.settings().failures.replace_after {
                 for (name, downtime) in &self.downtimes {
-                    if downtime.must_replace(old.down_ms(name), limit) {
-                        members.to_mut().set_down_ms(name, downtime.total());
+                    if downtime.must_replace(old.downtime(name), limit) {
+                        members.to_mut().set_downtime(name, downtime.total());
                     }
                 }
             }
@@ -292,43 +294,36 @@ impl MemberChanges {
                 }
             }
             if placement.knows_all_leases() {
-                earlier_lease_ms = None;
+                earlier_lease = None;
             } else if let Some(wait) = self.generation_wait
                 && wait.generation == catalog.record().identity.generation
             {
-                let left_ms =
-                    earlier_lease_left_ms(wait.lease_ms, now.saturating_sub(wait.began_at));
-                if Some(left_ms + GENERATION_STEP_MS) <= earlier_lease_ms {
-                    earlier_lease_ms = Some(left_ms);
+                let left = earlier_lease_left(wait.lease_interval, now - wait.began_at);
+                if Some(left + GENERATION_STEP) <= earlier_lease {
+                    earlier_lease = Some(left);
                 }
             }
         }
-        if matches!(members, Cow::Borrowed(_))
-            && earlier_lease_ms == catalog.record().earlier_lease_ms
-        {
+        if matches!(members, Cow::Borrowed(_)) && earlier_lease == catalog.record().earlier_lease {
             return None;
         }
         Some(ClusterRecord {
-            earlier_lease_ms,
+            earlier_lease,
             ..catalog.with_members(members.into_owned())
         })
     }
 
     /// The nodes that are down for `replace-after`, if others can take their replicas.
-    fn overdue(&self, now: u64, catalog: &Catalog) -> impl Iterator<Item = &NodeName> {
-        let limit = catalog
-            .settings()
-            .failures
-            .replace_after_ms
-            .filter(|limit| {
-                self.can_replace_since
-                    .is_some_and(|since| now >= since + RECONNECT_MS.min(*limit))
-            });
+    fn overdue(&self, now: LocalTime, catalog: &Catalog) -> impl Iterator<Item = &NodeName> {
+        let limit = catalog.settings().failures.replace_after.filter(|limit| {
+            self.can_replace_since
+                .is_some_and(|since| now >= since + RECONNECT_DURATION.min(*limit))
+        });
         inject!(DeadNodeKept, let limit = None);
         self.downtimes.iter().filter_map(move |(name, downtime)| {
-            let down_ms = downtime.total().saturating_add(downtime.isolated);
-            inject!(ReplacedTooEarly, let down_ms = 2 * down_ms);
-            (downtime.is_down && down_ms >= limit?).then_some(name)
+            let down = downtime.total().saturating_add(downtime.isolated);
+            inject!(ReplacedTooEarly, let down = 2 * down);
+            (downtime.is_down && down >= limit?).then_some(name)
         })
     }
 

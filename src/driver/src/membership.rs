@@ -4,9 +4,11 @@
 //! heartbeat for the detection time, when it announces its end, or when another process connects under its name.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_exchange::message::HeartbeatStatus;
 use leasehold_format::model::ids::{Incarnation, NodeId, NodeName};
+use leasehold_format::model::time::{ClusterTime, LocalTime};
 use leasehold_injected_bugs::inject;
 
 /// The latest incarnation of a node that has connected.
@@ -22,17 +24,17 @@ pub struct Member {
     predecessor: Option<NodeId>,
     /// Its last status; `None` if it has been silent for the detection time.
     pub status: Option<HeartbeatStatus>,
-    /// Monotonic time of its last heartbeat, microseconds.
-    pub heard_at: u64,
+    /// When its last heartbeat arrived.
+    pub heard_at: LocalTime,
     /// Whether `status` is from before the driver's clock was last set.
     pub(crate) is_status_outdated: bool,
 }
 
 impl Member {
-    /// Number of groups that it serves by its last report; 0 if the renewal in that report has expired. `time_ms` is cluster time.
+    /// Number of groups that it serves by its last report; 0 if the renewal in that report has expired.
     ///
-    /// The reported expiration can be that of offers, which is minutes ahead. So a batch counts for at most `lease_interval_ms`.
-    pub fn served_count(&self, time_ms: u64, lease_interval_ms: u64) -> u64 {
+    /// The reported expiration can be that of offers, which is minutes ahead. So a batch counts for at most `lease_interval`.
+    pub fn served_count(&self, time: ClusterTime, lease_interval: Duration) -> u64 {
         inject!(
             LeavingNodeNotCounted,
             if self.is_leaving {
@@ -43,10 +45,10 @@ impl Member {
             let leases = &status.leases;
             leases
                 .expiration
-                .is_some_and(|expiration| expiration.physical() > time_ms)
+                .is_some_and(|expiration| expiration.time() > time)
                 && leases
                     .batch_time
-                    .is_none_or(|time| time.physical() + lease_interval_ms > time_ms)
+                    .is_none_or(|batch| batch.time() + lease_interval > time)
         };
         self.status
             .filter(is_valid)
@@ -66,9 +68,9 @@ pub(crate) struct Membership {
     /// Nodes that have come up (true) or gone down since [`take_changes`](Self::take_changes).
     changes: Vec<(Incarnation, bool)>,
     /// The time-out in use.
-    timeout: u64,
+    timeout: Duration,
     /// When that time-out was last passed to [`expire`](Self::expire).
-    timeout_given_at: u64,
+    timeout_given_at: LocalTime,
 }
 
 impl Membership {
@@ -85,7 +87,7 @@ impl Membership {
     /// If the round trip is too long, the heartbeat has no time. Such a node can't serve, so it does not count as heard.
     pub(crate) fn record_heartbeat(
         &mut self,
-        now: u64,
+        now: LocalTime,
         node: &Incarnation,
         status: HeartbeatStatus,
     ) -> bool {
@@ -99,7 +101,7 @@ impl Membership {
         })
     }
 
-    pub(crate) fn record_leaving(&mut self, now: u64, node: &Incarnation) {
+    pub(crate) fn record_leaving(&mut self, now: LocalTime, node: &Incarnation) {
         self.update(now, node, |member| {
             member.is_leaving = true;
             member.is_up = false;
@@ -107,7 +109,12 @@ impl Membership {
     }
 
     /// Changes a member, which is added if it is new. Returns whether the node has announced its end.
-    fn update(&mut self, now: u64, node: &Incarnation, change: impl FnOnce(&mut Member)) -> bool {
+    fn update(
+        &mut self,
+        now: LocalTime,
+        node: &Incarnation,
+        change: impl FnOnce(&mut Member),
+    ) -> bool {
         let new = Member {
             id: node.id,
             is_up: false,
@@ -146,7 +153,7 @@ impl Membership {
     }
 
     /// Forgets a node that is no longer in the cluster. One that is up first counts as leaving, because it has not failed.
-    pub(crate) fn remove(&mut self, now: u64, name: &NodeName) {
+    pub(crate) fn remove(&mut self, now: LocalTime, name: &NodeName) {
         match self.members.get(name).filter(|member| member.is_up) {
             Some(&Member { id, .. }) => {
                 let name = name.clone();
@@ -160,12 +167,12 @@ impl Membership {
 
     /// Marks the nodes as down that have not been heard for `timeout`. A shorter time-out applies only after the previous
     /// one has passed, because nodes must first learn to send heartbeats more often.
-    pub(crate) fn expire(&mut self, now: u64, timeout: u64) {
+    pub(crate) fn expire(&mut self, now: LocalTime, timeout: Duration) {
         if timeout >= self.timeout || now >= self.timeout_given_at + self.timeout {
             self.timeout = timeout;
             self.timeout_given_at = now;
         }
-        let since = now.saturating_sub(self.timeout);
+        let since = now - self.timeout;
         for (name, member) in self
             .members
             .iter_mut()
@@ -204,7 +211,7 @@ impl Membership {
     }
 
     /// The driver was paused for this time and could not hear any node.
-    pub(crate) fn skip(&mut self, pause: u64) {
+    pub(crate) fn skip(&mut self, pause: Duration) {
         for member in self.members.values_mut() {
             member.heard_at += pause;
         }
@@ -214,6 +221,7 @@ impl Membership {
 #[cfg(test)]
 mod tests {
     use leasehold_format::model::hlc::HybridTimestamp;
+    use leasehold_format::model::time::MILLISECOND;
 
     use super::*;
 
@@ -233,12 +241,14 @@ mod tests {
             is_leaving: false,
             predecessor: None,
             status: Some(status),
-            heard_at: 0,
+            heard_at: LocalTime::ZERO,
             is_status_outdated: false,
         };
-        assert_eq!(member.served_count(expiration.physical() - 1, 9_000), 7);
-        assert_eq!(member.served_count(expiration.physical(), 9_000), 0);
+        let end = expiration.time();
+        let [short, long] = [1, 9].map(Duration::from_secs);
+        assert_eq!(member.served_count(end - MILLISECOND, long), 7);
+        assert_eq!(member.served_count(end, long), 0);
         // With a shorter lease interval, only offers can have this expiration.
-        assert_eq!(member.served_count(expiration.physical() - 1, 1_000), 0);
+        assert_eq!(member.served_count(end - MILLISECOND, short), 0);
     }
 }

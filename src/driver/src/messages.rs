@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::{
     LeaseGranted, LeaseGrantedResponse, LoadReport, NodeReport, Prepare, Ready, StopProlongation,
 };
+use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime, SignedDuration};
 use leasehold_format::model::topology::{Assignment, Topology};
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::catalog::timings::Waits;
@@ -18,13 +20,13 @@ use leasehold_metastorage::store::Revision;
 
 pub use crate::ledger::lost::WaitReason;
 
-/// The clocks of the driver's machine at one step.
+/// The clocks of a placement driver at one step. Both must be rounded down to a millisecond.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ClockReadings {
-    /// Physical clock, milliseconds since the Unix epoch. It may step forwards and backwards.
-    pub physical: u64,
-    /// Monotonic clock, milliseconds from any origin.
-    pub monotonic: u64,
+    /// The driver's reading of cluster time. It may step forwards and backwards.
+    pub physical: ClusterTime,
+    /// The monotonic clock.
+    pub monotonic: LocalTime,
 }
 
 /// Input of a driver. Large and rare ones are boxed, because queues move each input several times.
@@ -32,7 +34,7 @@ pub struct ClockReadings {
 pub enum Input {
     /// The driver's process has started. The driver reads the store.
     Start,
-    /// A tick, every `tick_ms`. The driver plans and writes the next batch.
+    /// A tick, every `tick`. The driver plans and writes the next batch.
     Tick,
     /// The nodes that are up have changed.
     Topology(Box<Topology>),
@@ -139,8 +141,8 @@ pub enum DriverEvent {
     WrongClock {
         /// The node.
         node: NodeName,
-        /// The difference, milliseconds. Negative if the node's clock is slow.
-        ahead_ms: i64,
+        /// The difference. Negative if the node's clock is slow.
+        ahead: SignedDuration,
     },
     /// A node's clock is correct again.
     ClockCorrected(NodeName),
@@ -167,10 +169,10 @@ pub enum DriverEvent {
     StoreSlow(bool),
     /// A store call has taken half of the takeover time or more.
     LatencyNearTakeover {
-        /// Its duration, milliseconds.
-        latency_ms: u64,
-        /// The takeover time, milliseconds.
-        takeover_ms: u64,
+        /// Its duration.
+        latency: Duration,
+        /// The takeover time.
+        takeover: Duration,
     },
     /// This standby replaces the active driver, because it reaches more nodes.
     ReachesMoreNodes {
@@ -188,13 +190,13 @@ pub enum DriverEvent {
 pub struct LeaseWait {
     /// Why the driver suspects that the store has lost leases.
     pub reason: WaitReason,
-    /// The longest time that the driver still waits unless it is disturbed again, milliseconds.
-    pub remaining_ms: u64,
+    /// The longest time that the driver still waits unless it is disturbed again.
+    pub remaining: Duration,
 }
 
 impl fmt::Display for LeaseWait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.remaining_ms as f64 / 1e3;
+        let seconds = self.remaining.millis() as f64 / 1e3;
         let reason = self.reason;
         write!(f, "new leases wait up to {seconds:.1} s, because {reason}")
     }

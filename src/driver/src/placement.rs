@@ -4,6 +4,7 @@
 //! last as long as the process.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
@@ -46,14 +47,14 @@ pub struct PlacementConfig {
     pub retention: RetentionConfig,
     /// How many leases are offered and moved at a time, and how many outages are kept.
     pub limits: FixedLimits,
-    /// Time until a silent node leaves the topology, milliseconds. The timelines of outages name it.
-    pub detection_ms: u64,
+    /// Time until a silent node leaves the topology. The timelines of outages name it.
+    pub detection: Duration,
     /// Number of nodes in the cluster record, whether they are up or not.
     pub nodes: usize,
     /// Whether other drivers may use the store.
     pub has_other_drivers: bool,
-    /// The longest lease interval of an earlier generation whose leases may still be valid, milliseconds.
-    pub earlier_lease_ms: Option<u64>,
+    /// The longest lease interval of an earlier generation whose leases may still be valid.
+    pub earlier_lease: Option<Duration>,
 }
 
 /// A placement driver. Any node can run one; the store accepts writes of at most one at a time.
@@ -85,7 +86,7 @@ impl PlacementDriver {
             format,
             is_new_cluster: false,
             clocks: ClockReadings::default(),
-            clock: HybridClock::new(config.timings.max_skew_ms),
+            clock: HybridClock::new(config.timings.max_skew),
             election: Election::default(),
             roster: Roster::default(),
             store: StoreLink::default(),
@@ -124,7 +125,7 @@ impl PlacementDriver {
 
     fn configure_recorder(&mut self) {
         self.recorder.outages.evidence.rules = self.config.rules;
-        self.recorder.outages.evidence.detection_ms = Some(self.config.detection_ms);
+        self.recorder.outages.evidence.detection = Some(self.config.detection);
         self.recorder.retention.config = self.config.retention;
     }
 
@@ -133,9 +134,14 @@ impl PlacementDriver {
         self.in_force.timings(self.role().is_active())
     }
 
-    /// The longest lease interval that a valid lease can have, milliseconds.
-    pub fn longest_lease_ms(&self) -> u64 {
-        longest(&self.in_force).lease_interval_ms
+    /// The time between two ticks. It is cheaper to get than all [`timings`](Self::timings).
+    pub fn tick_interval(&self) -> Duration {
+        self.in_force.tick_interval()
+    }
+
+    /// The longest lease interval that a valid lease can have.
+    pub fn longest_lease(&self) -> Duration {
+        self.in_force.waits().lease_interval
     }
 
     /// Sets whether the cluster has not run before. That ends when this driver becomes active.
@@ -211,15 +217,12 @@ impl PlacementDriver {
             .map_or(&[], |leadership| leadership.moves.by_share.kept_by(node))
     }
 
-    /// Time until leases move for even shares to a node that has returned, milliseconds. Only the active driver knows it.
-    pub fn trusted_in_ms(&self, node: &str) -> Option<u64> {
+    /// Time until leases move for even shares to a node that has returned. Only the active driver knows it.
+    pub fn trusted_in(&self, node: &str) -> Option<Duration> {
         let is_known = self.role().is_active() && self.roster.up.id_of(node).is_some();
-        let left_ms = self
-            .roster
-            .health
-            .trusted_at(node, &self.timings())
-            .saturating_sub(self.clocks.monotonic);
-        (is_known && self.has_even_shares() && left_ms > 0).then_some(left_ms)
+        let trusted_at = self.roster.health.trusted_at(node, &self.timings());
+        let left = trusted_at - self.clocks.monotonic;
+        (is_known && self.has_even_shares() && !left.is_zero()).then_some(left)
     }
 
     /// Whether the driver is active, and no longer waits for leases that the store may have lost.
@@ -258,12 +261,12 @@ impl PlacementDriver {
     /// Handles one input and appends the outputs to `out`.
     pub fn step(&mut self, clocks: ClockReadings, input: Input, out: &mut Vec<Output>) {
         self.clocks = clocks;
-        let tick_ms = self.timings().tick_ms;
+        let tick = self.tick_interval();
         let config = &self.config;
         let stores_waits = self.role().is_active() && config.rules.waits_for_lost_leases;
         self.in_force.advance(clocks.monotonic, stores_waits);
         let timings = self.timings();
-        self.clock.set_max_skew(timings.max_skew_ms);
+        self.clock.set_max_skew(timings.max_skew);
         self.recorder.outages.evidence.timings = longest(&self.in_force);
         let step = Step {
             now: clocks.monotonic,
@@ -282,7 +285,7 @@ impl PlacementDriver {
             },
             unknown_leases: UnknownLeases {
                 is_new_cluster: self.is_new_cluster,
-                earlier_lease_ms: config.earlier_lease_ms,
+                earlier_lease: config.earlier_lease,
             },
             store: &mut self.store,
             recorder: &mut self.recorder,
@@ -296,7 +299,7 @@ impl PlacementDriver {
         dispatcher.handle(input);
         dispatcher.store_outages();
         self.is_new_cluster &= !self.role().is_active();
-        if self.timings().tick_ms != tick_ms {
+        if self.tick_interval() != tick {
             self.roster.health.reset_ticks();
             self.recorder.ticked_at = None;
         }
@@ -310,7 +313,7 @@ impl PlacementDriver {
 /// The timings by which to judge leases that may be from before a change.
 fn longest(in_force: &TimingsInForce) -> Timings {
     Timings {
-        lease_interval_ms: in_force.waits().lease_interval_ms,
+        lease_interval: in_force.waits().lease_interval,
         ..in_force.timings(false)
     }
 }
@@ -415,9 +418,9 @@ impl Dispatcher<'_> {
         let step = &mut self.step;
         let is_active = self.election.role().is_active();
         let max_pause = if step.rules.sends_previous_batch {
-            step.timings.tick_ms
+            step.timings.tick
         } else {
-            step.timings.due_within_ms()
+            step.timings.due_within()
         };
         step.store.resend_due(step.now, max_pause, step.outputs);
         self.change_roster(Roster::expire_wrong_clocks);
@@ -431,7 +434,7 @@ impl Dispatcher<'_> {
         inject!(UpdateDropped, let reply = injected::keep_own_batch(id, reply, step));
         inject!(LateReplyDropped, injected::send_again(id, &reply, step));
         if step.recorder.has_sent(id, step.store) {
-            let time = step.time_ms();
+            let time = step.cluster_time();
             step.recorder
                 .on_reply(id, reply, time, step.limits, step.store, step.outputs);
         } else {
@@ -460,10 +463,9 @@ impl Dispatcher<'_> {
         let step = &mut self.step;
         if !step.clock.observe(step.physical, answer.sent) {
             // The node counts as one that has declined: the next tick grants the lease to another.
-            let ahead = answer.sent.physical().saturating_sub(step.physical);
-            let ahead_ms = i64::try_from(ahead).unwrap_or(i64::MAX);
+            let ahead = answer.sent.time().signed_duration_since(step.physical);
             return self
-                .change_roster(|roster, step| roster.on_wrong_clock(answer.node, ahead_ms, step));
+                .change_roster(|roster, step| roster.on_wrong_clock(answer.node, ahead, step));
         }
         if let Some(leadership) = self.election.leadership_mut()
             && leadership.offers.on_answer(answer, step)
@@ -502,7 +504,7 @@ impl Dispatcher<'_> {
             None => step
                 .recorder
                 .outages
-                .on_report(report, step.time_ms(), None),
+                .on_report(report, step.cluster_time(), None),
         }
     }
 
@@ -519,7 +521,7 @@ impl Dispatcher<'_> {
         };
         if step
             .recorder
-            .tick(step.now, step.time_ms(), step.timings.tick_ms, state)
+            .tick(step.now, step.cluster_time(), step.timings.tick, state)
             && let Some(leadership) = leadership
         {
             leadership.with_outages(self.roster, step, OutageDetector::update);
@@ -537,7 +539,7 @@ impl Dispatcher<'_> {
         if let Some(leadership) = self.election.leadership()
             && let Some(write) =
                 step.recorder
-                    .next_write(leadership.epoch(), step.time_ms(), step.store)
+                    .next_write(leadership.epoch(), step.cluster_time(), step.store)
         {
             step.send(write);
         }

@@ -10,8 +10,10 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_format::model::identity::ClusterId;
+use leasehold_format::model::time::LocalTime;
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::Catalog;
@@ -29,13 +31,12 @@ use crate::messages::{DriverEvent, RequestId};
 /// The ids of these requests begin here, above those of the requests for leases.
 const FIRST_REQUEST_ID: RequestId = 1 << 62;
 
-/// Time after which a request without a result is sent again, milliseconds.
-const RESEND_MS: u64 = 1_000;
+/// Time after which a request without a result is sent again.
+const RESEND_AFTER: Duration = Duration::from_secs(1);
 
-/// Time after which a command fails, milliseconds.
-const COMMAND_TIMEOUT_MS: u64 = 9_000;
+/// Time after which a command fails.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(9);
 
-/// Times are those of the monotonic clock, milliseconds.
 #[derive(Debug)]
 pub(crate) struct RecordSync {
     /// The newest record that this driver has seen in the store.
@@ -43,14 +44,14 @@ pub(crate) struct RecordSync {
     /// What the driver has to pass on.
     pub outputs: Vec<SyncOutput>,
     /// When the last request was sent whose result is in `catalog`.
-    pub read_at: u64,
+    pub read_at: LocalTime,
     /// The id of another cluster that was found in the store.
     pub other_cluster: Option<ClusterId>,
     commands: VecDeque<Queued>,
     /// The request that has no result yet.
     pending: Option<StoreRequest>,
     id: RequestId,
-    sent_at: u64,
+    sent_at: LocalTime,
     /// Whether the pending request was sent more than once. A refusal is then about one copy only.
     is_repeated: bool,
     /// Why the pending request has failed last.
@@ -61,7 +62,7 @@ pub(crate) struct RecordSync {
 struct Queued {
     id: CommandId,
     change: RecordChange,
-    deadline: u64,
+    deadline: LocalTime,
     /// The last request before it arrived, whose result may be outdated.
     arrived_after: RequestId,
     /// The number of the version as which it was last sent to the store.
@@ -80,12 +81,12 @@ impl RecordSync {
         Self {
             catalog,
             outputs: Vec::new(),
-            read_at: 0,
+            read_at: LocalTime::ZERO,
             other_cluster: None,
             commands: VecDeque::new(),
             pending: None,
             id: FIRST_REQUEST_ID,
-            sent_at: 0,
+            sent_at: LocalTime::ZERO,
             is_repeated: false,
             error: None,
         }
@@ -95,19 +96,19 @@ impl RecordSync {
         id >= FIRST_REQUEST_ID
     }
 
-    pub(crate) fn submit(&mut self, now: u64, id: CommandId, change: RecordChange) {
+    pub(crate) fn submit(&mut self, now: LocalTime, id: CommandId, change: RecordChange) {
         self.commands.push_back(Queued {
             id,
             change,
-            deadline: now + COMMAND_TIMEOUT_MS,
+            deadline: now + COMMAND_TIMEOUT,
             arrived_after: self.id,
             sent_version: None,
         });
-        self.poll(now, 0);
+        self.poll(now, Duration::ZERO);
     }
 
     /// Begins a round if the last request is `interval` ago. Also handles time-outs.
-    pub(crate) fn poll(&mut self, now: u64, interval: u64) {
+    pub(crate) fn poll(&mut self, now: LocalTime, interval: Duration) {
         while let Some(command) = self
             .commands
             .front()
@@ -125,7 +126,7 @@ impl RecordSync {
             None if now >= self.sent_at + interval || !self.commands.is_empty() => {
                 self.send(now, StoreRequest::ReadRecord);
             }
-            Some(request) if now >= self.sent_at + RESEND_MS => {
+            Some(request) if now >= self.sent_at + RESEND_AFTER => {
                 self.is_repeated = true;
                 self.sent_at = now;
                 self.outputs
@@ -135,7 +136,7 @@ impl RecordSync {
         }
     }
 
-    fn send(&mut self, now: u64, request: StoreRequest) {
+    fn send(&mut self, now: LocalTime, request: StoreRequest) {
         self.id += 1;
         self.is_repeated = false;
         self.sent_at = now;
@@ -187,7 +188,7 @@ impl RecordSync {
     /// Handles a reply, and continues the round. `due_changes` returns the next record, if it changes without a command.
     pub(crate) fn on_reply(
         &mut self,
-        now: u64,
+        now: LocalTime,
         id: RequestId,
         reply: StoreReply,
         topology: &Topology,
@@ -254,7 +255,7 @@ impl RecordSync {
     }
 
     /// Refuses the command that was sent, because it would make the cluster too large.
-    fn on_refused(&mut self, now: u64, reason: String) {
+    fn on_refused(&mut self, now: LocalTime, reason: String) {
         if !self.is_repeated
             && let Some(command) = self.commands.front_mut()
         {
@@ -331,7 +332,7 @@ mod tests {
         let catalog = Arc::new(Catalog::new(record));
         let mut sync = RecordSync::new(catalog.clone());
         sync.submit(
-            0,
+            LocalTime::ZERO,
             1,
             RecordChange::CreateTables {
                 tables: 1,
@@ -346,7 +347,13 @@ mod tests {
     fn reply_with(sync: &mut RecordSync, stored: &Catalog) {
         sync.outputs.clear();
         let reply = StoreReply::Record(Some(stored.encoded().clone()));
-        sync.on_reply(0, sync.id, reply, &Topology::default(), |_| None);
+        sync.on_reply(
+            LocalTime::ZERO,
+            sync.id,
+            reply,
+            &Topology::default(),
+            |_| None,
+        );
     }
 
     #[test]

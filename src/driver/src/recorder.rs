@@ -1,5 +1,8 @@
 //! [`Recorder`]: a driver's record of outages, and the expiry of its history. No lease depends on either.
 
+use std::time::Duration;
+
+use leasehold_format::model::time::{ClusterTime, LocalTime};
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::storage_policy::{Retention, RetentionConfig};
 use leasehold_metadata::catalog::timings::Timings;
@@ -10,18 +13,18 @@ use leasehold_metadata::records::request::{Epoch, StoreReply, StoreRequest};
 use crate::messages::{DriverEvent, Output, RequestId};
 use crate::store_link::StoreLink;
 
-/// `now` is the monotonic clock and `time` is cluster time, both in milliseconds.
+/// Finds and stores outages, and deletes expired history.
 #[derive(Debug)]
 pub(crate) struct Recorder {
     /// It collects evidence in any role.
     pub outages: OutageDetector,
     pub retention: Retention,
-    /// `now` of the last tick.
-    pub ticked_at: Option<u64>,
+    /// The time of the last tick.
+    pub ticked_at: Option<LocalTime>,
     /// The last check of the stored outages, unless a write has made its reply useless.
     check: Option<RequestId>,
-    /// `now` of the last check.
-    checked_at: u64,
+    /// The time of the last check.
+    checked_at: LocalTime,
 }
 
 impl Recorder {
@@ -31,7 +34,7 @@ impl Recorder {
             retention: Retention::new(retention),
             ticked_at: None,
             check: None,
-            checked_at: 0,
+            checked_at: LocalTime::ZERO,
         }
     }
 
@@ -39,14 +42,14 @@ impl Recorder {
     /// of that time are not handled yet, and may show that another driver has taken over.
     pub(crate) fn tick(
         &mut self,
-        now: u64,
-        time: u64,
-        tick_ms: u64,
-        (state, since): (DriverState, u64),
+        now: LocalTime,
+        time: ClusterTime,
+        tick: Duration,
+        (state, since): (DriverState, LocalTime),
     ) -> bool {
-        let to_time = |at: u64| time.saturating_sub(now.saturating_sub(at));
+        let to_time = |at: LocalTime| time - (now - at);
         let last_tick = self.ticked_at.replace(now).unwrap_or(now);
-        if now > last_tick + 2 * tick_ms {
+        if now > last_tick + 2 * tick {
             self.outages
                 .evidence
                 .record_state(DriverState::Paused, to_time(last_tick));
@@ -63,7 +66,7 @@ impl Recorder {
     pub(crate) fn next_write(
         &mut self,
         epoch: Epoch,
-        time: u64,
+        time: ClusterTime,
         store: &StoreLink,
     ) -> Option<StoreRequest> {
         if is_write_pending(store) {
@@ -76,9 +79,14 @@ impl Recorder {
 
     /// Asks the store once in each lease interval whether it still has the written outages. A restore that loses no batch
     /// shows in no other reply.
-    pub(crate) fn check_store(&mut self, now: u64, store: &mut StoreLink, out: &mut Vec<Output>) {
+    pub(crate) fn check_store(
+        &mut self,
+        now: LocalTime,
+        store: &mut StoreLink,
+        out: &mut Vec<Output>,
+    ) {
         if let Some(version) = self.outages.log.expected_version()
-            && now >= self.checked_at + self.outages.evidence.timings.lease_interval_ms
+            && now >= self.checked_at + self.outages.evidence.timings.lease_interval
             && !is_write_pending(store)
         {
             let id = store.next_id();
@@ -98,7 +106,7 @@ impl Recorder {
         &mut self,
         id: RequestId,
         reply: StoreReply,
-        time: u64,
+        time: ClusterTime,
         limits: &FixedLimits,
         store: &mut StoreLink,
         out: &mut Vec<Output>,
@@ -117,7 +125,7 @@ impl Recorder {
                 // A long outage can end when it is already among those to delete.
                 let is_pruning_due = outage.number.is_multiple_of(PRUNE_EVERY.min(kept as u64))
                     || write.progress.number.saturating_sub(outage.number) >= kept as u64;
-                if outage.to_ms.is_some() && is_pruning_due {
+                if outage.to.is_some() && is_pruning_due {
                     out.push(Output::Store(
                         store.next_id(),
                         StoreRequest::PruneOutages(kept),
@@ -142,7 +150,7 @@ impl Recorder {
     pub(crate) fn expire_history(
         &mut self,
         epoch: Epoch,
-        time: u64,
+        time: ClusterTime,
         limits: &FixedLimits,
     ) -> Vec<StoreRequest> {
         let Some(expired) = self.retention.take_expired(time) else {

@@ -12,6 +12,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
 use leasehold_format::model::lease::{GrantDecision, LeaseGranted};
 use leasehold_format::model::row::Row;
+use leasehold_format::model::time::LocalTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::timings::Timings;
@@ -73,8 +74,8 @@ pub(crate) struct RenewalPlan {
     pub is_full: bool,
     /// Whether a lease is not granted or published yet, because the store may have lost leases.
     pub is_held_back: bool,
-    /// Until when a short gap in the store's replies delays a new lease at most, on the monotonic clock, milliseconds.
-    pub delayed_until: Option<u64>,
+    /// Until when a short gap in the store's replies delays a new lease at most.
+    pub delayed_until: Option<LocalTime>,
 }
 
 impl<'a> RenewalPlanner<'a> {
@@ -215,12 +216,12 @@ impl<'a> RenewalPlanner<'a> {
 
     /// Whether at most half of the lease interval is left.
     fn is_due(&self, expiration: HybridTimestamp) -> bool {
-        expiration.physical() <= self.time.physical() + self.timings.due_within_ms()
+        expiration.time() <= self.time.time() + self.timings.due_within()
     }
 
     /// Expiration of the leases that are prolonged or published now.
     fn renewed_expiration(&self) -> HybridTimestamp {
-        self.last_tick.plus_millis(self.timings.lease_interval_ms)
+        self.last_tick.plus(self.timings.lease_interval)
     }
 
     fn may_be_prolonged(&self, row: &Row) -> bool {

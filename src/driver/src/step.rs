@@ -1,11 +1,14 @@
 //! [`Step`]: what the parts of a placement driver share while they handle one input.
 
+use std::time::Duration;
+
 use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
+use leasehold_format::model::time::{ClusterTime, LocalTime};
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::settings::BalanceConfig;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
-use leasehold_metadata::catalog::timings::{Timings, earlier_generation_wait_ms};
+use leasehold_metadata::catalog::timings::{Timings, earlier_generation_wait};
 use leasehold_metadata::records::request::StoreRequest;
 
 use crate::ledger::lost::Environment;
@@ -28,15 +31,15 @@ pub(crate) struct ClusterProcesses {
 pub(crate) struct UnknownLeases {
     /// Whether there can be none, because the cluster has not run before.
     pub is_new_cluster: bool,
-    /// See [`ClusterRecord::earlier_lease_ms`](leasehold_metadata::catalog::record::ClusterRecord::earlier_lease_ms).
-    pub earlier_lease_ms: Option<u64>,
+    /// See [`ClusterRecord::earlier_lease`](leasehold_metadata::catalog::record::ClusterRecord::earlier_lease).
+    pub earlier_lease: Option<Duration>,
 }
 
 /// The [clocks](crate#clocks), the settings and the outputs of one step.
 #[derive(Debug)]
 pub(crate) struct Step<'a> {
-    pub now: u64,
-    pub physical: u64,
+    pub now: LocalTime,
+    pub physical: ClusterTime,
     pub clock: &'a mut HybridClock,
     /// What `in_force` has for the driver's role.
     pub timings: Timings,
@@ -65,8 +68,9 @@ impl Step<'_> {
         self.clock.peek(self.physical)
     }
 
-    pub(crate) fn time_ms(&self) -> u64 {
-        self.time().physical()
+    /// The hybrid clock without its logical part. It can be ahead of `physical`.
+    pub(crate) fn cluster_time(&self) -> ClusterTime {
+        self.time().time()
     }
 
     pub(crate) fn environment(&mut self) -> Environment<'_> {
@@ -77,19 +81,19 @@ impl Step<'_> {
             physical: self.physical,
             clock: self.clock,
             timings: &self.timings,
-            wait_ms: self.in_force.waits().expiry_ms(),
+            wait_length: self.in_force.waits().expiry(),
         }
     }
 
-    /// The time after which all leases have expired that a driver does not find when it reads the store now, milliseconds.
-    pub(crate) fn unknown_leases_ms(&self) -> u64 {
+    /// The time after which all leases have expired that a driver does not find when it reads the store now.
+    pub(crate) fn unknown_leases_expire_in(&self) -> Duration {
         let waits = self.in_force.waits();
-        match self.unknown_leases.earlier_lease_ms {
-            Some(lease_ms) => waits
-                .expiry_ms()
-                .max(earlier_generation_wait_ms(lease_ms, waits.max_skew_ms)),
-            None if self.unknown_leases.is_new_cluster => 0,
-            None => waits.expiry_ms(),
+        match self.unknown_leases.earlier_lease {
+            Some(lease_interval) => waits
+                .expiry()
+                .max(earlier_generation_wait(lease_interval, waits.max_skew)),
+            None if self.unknown_leases.is_new_cluster => Duration::ZERO,
+            None => waits.expiry(),
         }
     }
 
@@ -109,10 +113,10 @@ impl Step<'_> {
         self.processes.has_other_drivers && !self.trusts_store()
     }
 
-    pub(crate) fn heartbeat_interval_ms(&self) -> u64 {
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
         // A driver that trusts the store sends all heartbeats, even if it has no standby.
         let sends_all = self.processes.has_other_drivers || self.trusts_store();
-        self.timings.heartbeat_interval_ms(sends_all)
+        self.timings.heartbeat_interval(sends_all)
     }
 
     pub(crate) fn emit(&mut self, event: DriverEvent) {
@@ -120,20 +124,20 @@ impl Step<'_> {
             self.recorder
                 .outages
                 .evidence
-                .record_lost_writes(self.time_ms());
+                .record_lost_writes(self.cluster_time());
         }
         self.outputs.push(Output::Event(event));
     }
 
     /// Sends a request to the store, and repeats it until the reply arrives.
     pub(crate) fn send(&mut self, request: StoreRequest) {
-        let timer = ResendTimer::next_tick(self.now, self.timings.tick_ms);
+        let timer = ResendTimer::next_tick(self.now, self.timings.tick);
         self.store.send(request, timer, self.outputs);
     }
 
     /// Sends a heartbeat or a probe. Its reply counts for a lease interval.
     pub(crate) fn send_periodic(&mut self, request: StoreRequest) {
-        let timer = ResendTimer::new(self.now, self.timings.lease_interval_ms);
+        let timer = ResendTimer::new(self.now, self.timings.lease_interval);
         self.store.send(request, timer, self.outputs);
     }
 

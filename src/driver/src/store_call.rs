@@ -1,6 +1,6 @@
 //! [`StoreCall`]: a request of a driver on its way to the store and back.
 
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::request::StoreRequest;
 use leasehold_metastorage::store::Revision;
 
@@ -16,7 +16,7 @@ pub struct StoreCall {
     /// The id that the driver has given the request. A repeated request keeps it.
     pub id: RequestId,
     /// Time of the first attempt.
-    pub sent_at: Micros,
+    pub sent_at: ClusterTime,
     /// The request.
     pub request: StoreRequest,
     /// An injected fault: if set, a read returns corrupted data, drawn with this seed. For a write, the event that watchers
@@ -28,7 +28,7 @@ pub struct StoreCall {
 
 impl StoreCall {
     /// A request of the only driver of a process.
-    pub fn new(id: RequestId, sent_at: Micros, request: StoreRequest) -> Self {
+    pub fn new(id: RequestId, sent_at: ClusterTime, request: StoreRequest) -> Self {
         Self {
             driver: 0,
             generation: 0,

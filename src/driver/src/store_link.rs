@@ -7,7 +7,9 @@
 //! The back-off is for a store that may still be working on the request. It does not apply to one that has failed.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use leasehold_format::model::time::{DurationExt, LocalTime};
 use leasehold_metadata::records::MAX_READ_ATTEMPTS;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 
@@ -19,7 +21,7 @@ pub(crate) struct StoreLink {
     last_id: RequestId,
     pending: BTreeMap<RequestId, PendingRequest>,
     /// When the newest request that has succeeded was first sent.
-    pub last_success_sent_at: Option<u64>,
+    pub last_success_sent_at: Option<LocalTime>,
     /// Whether the last reply was a refusal.
     pub is_refused: bool,
     /// Number of successive replies with unreadable contents.
@@ -31,7 +33,7 @@ pub(crate) struct StoreLink {
 pub(crate) struct Finished {
     pub request: StoreRequest,
     /// When it was first sent, if it has succeeded.
-    pub success_sent_at: Option<u64>,
+    pub success_sent_at: Option<LocalTime>,
 }
 
 #[derive(Debug)]
@@ -39,7 +41,7 @@ struct PendingRequest {
     request: StoreRequest,
     timer: ResendTimer,
     /// A failure before this time is repeated only at the next tick.
-    retry_at: u64,
+    retry_at: LocalTime,
 }
 
 impl PendingRequest {
@@ -73,7 +75,7 @@ impl StoreLink {
             PendingRequest {
                 request,
                 timer,
-                retry_at: 0,
+                retry_at: LocalTime::ZERO,
             },
         );
     }
@@ -83,13 +85,16 @@ impl StoreLink {
     }
 
     /// Since when a request is pending whose reply decides about the driver's role.
-    pub(crate) fn undecided_since(&self) -> Option<u64> {
+    pub(crate) fn undecided_since(&self) -> Option<LocalTime> {
         use StoreRequest::{DeleteRemains, Read, TakeEpoch};
         self.oldest_sent_at(|request| matches!(request, Read | TakeEpoch { .. } | DeleteRemains(_)))
     }
 
     /// When the oldest pending request was first sent for which `filter` is true.
-    pub(crate) fn oldest_sent_at(&self, filter: impl Fn(&StoreRequest) -> bool) -> Option<u64> {
+    pub(crate) fn oldest_sent_at(
+        &self,
+        filter: impl Fn(&StoreRequest) -> bool,
+    ) -> Option<LocalTime> {
         let mut pending = self.pending.values();
         Some(
             pending
@@ -145,7 +150,13 @@ impl StoreLink {
     }
 
     /// Repeats a pending request that has failed: at once, or at the next tick if that was done less than a tick ago.
-    pub(crate) fn retry(&mut self, id: RequestId, now: u64, tick_ms: u64, out: &mut Vec<Output>) {
+    pub(crate) fn retry(
+        &mut self,
+        id: RequestId,
+        now: LocalTime,
+        tick: Duration,
+        out: &mut Vec<Output>,
+    ) {
         let Some(pending) = self
             .pending
             .get_mut(&id)
@@ -154,21 +165,21 @@ impl StoreLink {
             return;
         };
         if now >= pending.retry_at {
-            pending.retry_at = now + tick_ms;
+            pending.retry_at = now + tick;
             out.push(Output::Store(id, pending.request.clone()));
         } else {
             pending.timer.due_at = now;
         }
     }
 
-    /// Whether a request has succeeded that was sent less than `max_age` milliseconds ago.
-    pub(crate) fn has_recent_success(&self, now: u64, max_age: u64) -> bool {
+    /// Whether a request has succeeded that was sent less than `max_age` ago.
+    pub(crate) fn has_recent_success(&self, now: LocalTime, max_age: Duration) -> bool {
         self.last_success_sent_at
             .is_some_and(|sent_at| now < sent_at + max_age)
     }
 
-    /// Whether a recent probe has no reply, although a later request has succeeded or `max_age` milliseconds have passed.
-    pub(crate) fn has_overdue_probe(&self, now: u64, max_age: u64) -> bool {
+    /// Whether a recent probe has no reply, although a later request has succeeded or `max_age` has passed.
+    pub(crate) fn has_overdue_probe(&self, now: LocalTime, max_age: Duration) -> bool {
         let oldest = self.oldest_sent_at(|request| matches!(request, StoreRequest::Probe));
         oldest.is_some_and(|sent_at| oldest < self.last_success_sent_at || now >= sent_at + max_age)
     }
@@ -183,9 +194,14 @@ impl StoreLink {
         self.pending.clear();
     }
 
-    /// Repeats all requests whose timer is due, with pauses of at most `max_pause` milliseconds.
+    /// Repeats all requests whose timer is due, with pauses of at most `max_pause`.
     /// Heartbeats and probes are dropped instead.
-    pub(crate) fn resend_due(&mut self, now: u64, max_pause: u64, out: &mut Vec<Output>) {
+    pub(crate) fn resend_due(
+        &mut self,
+        now: LocalTime,
+        max_pause: Duration,
+        out: &mut Vec<Output>,
+    ) {
         self.pending.retain(|id, pending| {
             let is_due = pending.timer.restart_if_due(now, max_pause);
             if is_due && !pending.is_periodic() {
@@ -197,17 +213,17 @@ impl StoreLink {
 }
 
 /// Back-off timer of an unanswered message. Each pause is twice as long as the one before, so that
-/// a slow receiver is not flooded. Times are monotonic milliseconds.
+/// a slow receiver is not flooded.
 #[derive(Debug)]
 pub(crate) struct ResendTimer {
-    started_at: u64,
-    pause: u64,
-    due_at: u64,
+    started_at: LocalTime,
+    pause: Duration,
+    due_at: LocalTime,
 }
 
 impl ResendTimer {
     /// Due after `pause`.
-    pub(crate) fn new(now: u64, pause: u64) -> Self {
+    pub(crate) fn new(now: LocalTime, pause: Duration) -> Self {
         Self {
             started_at: now,
             pause,
@@ -216,16 +232,16 @@ impl ResendTimer {
     }
 
     /// Due at the first tick that is at least half a tick interval away.
-    pub(crate) fn next_tick(now: u64, tick_ms: u64) -> Self {
+    pub(crate) fn next_tick(now: LocalTime, tick: Duration) -> Self {
         Self {
             started_at: now,
-            pause: tick_ms,
-            due_at: now + tick_ms / 2,
+            pause: tick,
+            due_at: now + (tick / 2).floor_millis(),
         }
     }
 
     /// Returns whether the timer is due, and restarts it then with up to twice the pause.
-    pub(crate) fn restart_if_due(&mut self, now: u64, max_pause: u64) -> bool {
+    pub(crate) fn restart_if_due(&mut self, now: LocalTime, max_pause: Duration) -> bool {
         let is_due = now >= self.due_at;
         if is_due {
             self.pause = (2 * self.pause).min(max_pause);
@@ -239,15 +255,22 @@ impl ResendTimer {
 mod tests {
     use super::*;
 
+    const FIRST_PAUSE: Duration = Duration::from_millis(500);
+    const MAX_PAUSE: Duration = Duration::from_millis(2_500);
+
     #[test]
     fn resend_pauses_double_up_to_the_maximum() {
         let mut requests = StoreLink::default();
         let mut out = Vec::new();
-        requests.send(StoreRequest::Read, ResendTimer::new(0, 500), &mut out);
+        requests.send(
+            StoreRequest::Read,
+            ResendTimer::new(LocalTime::ZERO, FIRST_PAUSE),
+            &mut out,
+        );
         let mut sent_at = vec![0];
         out.clear();
         for now in (500..=10_000).step_by(500) {
-            requests.resend_due(now, 2_500, &mut out);
+            requests.resend_due(LocalTime::from_millis(now), MAX_PAUSE, &mut out);
             sent_at.extend(out.drain(..).map(|_| now));
         }
         assert_eq!(sent_at, [0, 500, 1_500, 3_500, 6_000, 8_500]);
@@ -257,11 +280,15 @@ mod tests {
     fn finished_request_is_not_sent_again() {
         let mut requests = StoreLink::default();
         let mut out = Vec::new();
-        requests.send(StoreRequest::Read, ResendTimer::new(0, 500), &mut out);
+        requests.send(
+            StoreRequest::Read,
+            ResendTimer::new(LocalTime::ZERO, FIRST_PAUSE),
+            &mut out,
+        );
         assert!(matches!(requests.finish(1), Some(StoreRequest::Read)));
         assert!(requests.finish(1).is_none());
         out.clear();
-        requests.resend_due(1_000, 2_500, &mut out);
+        requests.resend_due(LocalTime::from_millis(1_000), MAX_PAUSE, &mut out);
         assert!(out.is_empty());
     }
 }

@@ -2,6 +2,7 @@
 //! costing leases.
 
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::time::LocalTime;
 use leasehold_metadata::catalog::timings::Timings;
 
 use crate::ledger::lost::LostLeases;
@@ -11,27 +12,32 @@ use crate::step::Step;
 /// Number of gaps in the store's replies that may follow each other.
 const MAX_GAPS: u32 = 2;
 
-/// The recent gaps in the store's replies, and the last reported wait. Times are the monotonic clock's, milliseconds.
+/// The recent gaps in the store's replies, and the last reported wait.
 #[derive(Debug, Default)]
 pub(crate) struct WaitMonitor {
     /// Number of gaps since the last two lease intervals without any.
     gaps: u32,
-    first_gap_ended_at: u64,
-    last_gap_ended_at: u64,
+    first_gap_ended_at: LocalTime,
+    last_gap_ended_at: LocalTime,
     /// When the last gap ended at which the driver had no valid leases.
-    harmful_gap_ended_at: Option<u64>,
+    harmful_gap_ended_at: Option<LocalTime>,
     /// The latest end of the wait that was last reported.
-    reported_until: u64,
+    reported_until: LocalTime,
 }
 
 impl WaitMonitor {
     /// Records the end of a gap in the store's replies.
-    pub(crate) fn record_gap(&mut self, now: u64, have_leases_expired: bool, timings: &Timings) {
-        if self.gaps == 0 || now >= self.last_gap_ended_at + 2 * timings.lease_interval_ms {
+    pub(crate) fn record_gap(
+        &mut self,
+        now: LocalTime,
+        have_leases_expired: bool,
+        timings: &Timings,
+    ) {
+        if self.gaps == 0 || now >= self.last_gap_ended_at + 2 * timings.lease_interval {
             self.gaps = 0;
             self.first_gap_ended_at = now;
         }
-        if now >= self.last_gap_ended_at + timings.takeover_ms {
+        if now >= self.last_gap_ended_at + timings.takeover {
             self.gaps = self.gaps.saturating_add(1);
             self.last_gap_ended_at = now;
         }
@@ -41,11 +47,10 @@ impl WaitMonitor {
     }
 
     /// Whether replies are lost so often that this driver can't keep its leases valid.
-    pub(crate) fn is_repeated(&self, now: u64, timings: &Timings) -> bool {
-        let is_recent = |ended_at| now < ended_at + timings.lease_interval_ms;
+    pub(crate) fn is_repeated(&self, now: LocalTime, timings: &Timings) -> bool {
+        let is_recent = |ended_at| now < ended_at + timings.lease_interval;
         // The end of a single outage can look like several gaps too, but within a short time.
-        let is_lasting =
-            self.last_gap_ended_at >= self.first_gap_ended_at + timings.lease_interval_ms;
+        let is_lasting = self.last_gap_ended_at >= self.first_gap_ended_at + timings.lease_interval;
         self.gaps > MAX_GAPS && is_lasting && self.harmful_gap_ended_at.is_some_and(is_recent)
     }
 
@@ -62,13 +67,13 @@ impl WaitMonitor {
             .wait
             .as_ref()
             .is_none_or(|wait| wait.unknown_until.is_some())
-            || HybridTimestamp::from_checked(lost.term).before(time, step.timings.takeover_ms);
+            || HybridTimestamp::from_checked(lost.term).before(time, step.timings.takeover);
         // While the store does not answer, the end of the wait is not known.
-        let is_confirmed = step.now < lost.confirmation.answered_at + step.timings.takeover_ms
+        let is_confirmed = step.now < lost.confirmation.answered_at + step.timings.takeover
             || !step.has_other_drivers();
-        if is_long && is_confirmed && step.now >= self.reported_until && wait.remaining_ms > 0 {
-            self.reported_until = step.now + wait.remaining_ms;
-            step.recorder.outages.record_wait(time.physical());
+        if is_long && is_confirmed && step.now >= self.reported_until && !wait.remaining.is_zero() {
+            self.reported_until = step.now + wait.remaining;
+            step.recorder.outages.record_wait(time.time());
             step.emit(DriverEvent::WaitingForLostLeases(wait));
         }
     }

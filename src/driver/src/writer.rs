@@ -10,11 +10,14 @@
 //!
 //! A delta that only renews has about 30 bytes, so it always fits.
 
+use std::time::Duration;
+
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::{Format, naive_row_size, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::time::{DurationExt, LocalTime};
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::catalog::timings::{Timings, Waits};
@@ -23,10 +26,10 @@ use leasehold_metadata::records::request::{BatchWrite, RecordKind, StoreContents
 use crate::ledger::next_batch::{NextBatch, WriteDetails};
 use crate::renewal::RenewalPlan;
 
-/// Time after which a writer tries the form of the settings again, milliseconds.
-const FALLBACK_MS: u64 = 30_000;
+/// Time after which a writer tries the form of the settings again.
+const FALLBACK_DURATION: Duration = Duration::from_secs(30);
 
-/// The batch writes of a driver. At most one is pending. Times in milliseconds are on the monotonic clock.
+/// The batch writes of a driver. At most one is pending.
 #[derive(Debug, Default)]
 pub(crate) struct BatchWriter {
     /// Whether the next batch must be a snapshot.
@@ -38,7 +41,7 @@ pub(crate) struct BatchWriter {
     /// Whether a batch must be written, in order to find out if the store still has the last one.
     pub is_loss_suspected: bool,
     /// When the last batch was acknowledged or read.
-    pub stored_at: u64,
+    pub stored_at: LocalTime,
     /// Format of the stored snapshot, or the one in whose place it was chosen. `None` if there is no snapshot.
     snapshot_format: Option<Format>,
     /// Number of leases changed by the deltas since the last snapshot.
@@ -50,7 +53,7 @@ pub(crate) struct BatchWriter {
     /// Number of successive failed writes. Those within half a lease interval of the first count as one.
     failures: u32,
     /// No batch is written before this time.
-    retry_at: u64,
+    retry_at: LocalTime,
     /// The first write since the last stored batch.
     first_unstored: Option<SentWrite>,
     fallback: Option<Fallback>,
@@ -59,8 +62,7 @@ pub(crate) struct BatchWriter {
 /// How batches are written after one was too large.
 #[derive(Clone, Copy, Debug)]
 struct Fallback {
-    /// The monotonic clock, milliseconds.
-    until: u64,
+    until: LocalTime,
     is_columnar: bool,
     has_only_deltas: bool,
     max_changes: Option<u32>,
@@ -69,14 +71,13 @@ struct Fallback {
 /// A write that was sent to the store.
 #[derive(Clone, Copy, Debug)]
 struct SentWrite {
-    /// The monotonic clock, milliseconds.
-    sent_at: u64,
+    sent_at: LocalTime,
     batch_time: HybridTimestamp,
 }
 
 impl BatchWriter {
     /// Continues from leases that were read from the store.
-    pub(crate) fn load(&mut self, stored: &StoreContents, now: u64) {
+    pub(crate) fn load(&mut self, stored: &StoreContents, now: LocalTime) {
         self.is_loss_suspected = false;
         self.stored_at = now;
         self.snapshot_format = stored.snapshot_format;
@@ -90,7 +91,7 @@ impl BatchWriter {
     }
 
     /// Whether no write is pending or has just failed.
-    pub(crate) fn may_write(&self, now: u64) -> bool {
+    pub(crate) fn may_write(&self, now: LocalTime) -> bool {
         !self.is_pending() && now >= self.retry_at
     }
 
@@ -111,7 +112,7 @@ impl BatchWriter {
     }
 
     /// Time of the first write since the last stored batch.
-    pub(crate) fn unstored_since(&self) -> Option<u64> {
+    pub(crate) fn unstored_since(&self) -> Option<LocalTime> {
         self.first_unstored.map(|write| write.sent_at)
     }
 
@@ -122,10 +123,10 @@ impl BatchWriter {
 
     /// Whether no batch could be stored for two lease intervals. Then the driver sends no more
     /// heartbeats, so that another driver takes over, which may reach the store.
-    pub(crate) fn is_stuck(&self, now: u64, timings: &Timings) -> bool {
+    pub(crate) fn is_stuck(&self, now: LocalTime, timings: &Timings) -> bool {
         inject!(HeartbeatWhenStuck, return false);
         self.unstored_since()
-            .is_some_and(|since| now >= since + timings.stuck_after_ms())
+            .is_some_and(|since| now >= since + timings.stuck_after())
     }
 
     /// Chooses the encoding of a plan's batch, and returns its write, which is pending from now on. The write also
@@ -136,7 +137,7 @@ impl BatchWriter {
         waits: Option<Waits>,
         plan: RenewalPlan,
         storage: StorageFormat,
-        now: u64,
+        now: LocalTime,
     ) -> Box<BatchWrite> {
         let storage = match self.fallback {
             Some(fallback) if fallback.is_columnar => StorageFormat::default(),
@@ -203,7 +204,7 @@ impl BatchWriter {
         self.pending.take()
     }
 
-    pub(crate) fn on_stored(&mut self, write: &BatchWrite, stored: &DeltaLog, now: u64) {
+    pub(crate) fn on_stored(&mut self, write: &BatchWrite, stored: &DeltaLog, now: LocalTime) {
         // The leases were just renewed, so there is time for attempts that fail.
         if self
             .fallback
@@ -232,9 +233,9 @@ impl BatchWriter {
 
     /// Chooses a smaller form for the next batches. If there is one, the next attempt is due at once. Call it after
     /// [`on_failed`](Self::on_failed).
-    pub(crate) fn on_too_large(&mut self, write: &BatchWrite, now: u64) {
+    pub(crate) fn on_too_large(&mut self, write: &BatchWrite, now: LocalTime) {
         let fallback = self.fallback.get_or_insert(Fallback {
-            until: now + FALLBACK_MS,
+            until: now + FALLBACK_DURATION,
             is_columnar: false,
             has_only_deltas: false,
             max_changes: None,
@@ -261,14 +262,14 @@ impl BatchWriter {
 
     /// Delays the next write by half a tick. When it is too late for a renewal, the delay doubles with each failure, up
     /// to an eighth of the lease interval.
-    pub(crate) fn on_failed(&mut self, plan: &RenewalPlan, now: u64, timings: &Timings) {
+    pub(crate) fn on_failed(&mut self, plan: &RenewalPlan, now: LocalTime, timings: &Timings) {
         self.snapshot_requested |= plan.cause.snapshot;
         let is_urgent = self
             .unstored_since()
-            .is_some_and(|since| now < since + timings.due_within_ms());
+            .is_some_and(|since| now < since + timings.due_within());
         self.failures = if is_urgent { 1 } else { self.failures + 1 };
-        let pause = (timings.tick_ms / 2) << (self.failures - 1).min(4);
-        self.retry_at = now + pause.min(timings.lease_interval_ms / 8);
+        let pause = (timings.tick / 2).floor_millis() * (1 << (self.failures - 1).min(4));
+        self.retry_at = now + pause.min(timings.lease_interval / 8).floor_millis();
     }
 }
 

@@ -1,14 +1,21 @@
 //! The clocks of this machine.
 
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::{LocalTime, WallTime};
 
-/// The wall clock, microseconds since the Unix epoch.
+/// The wall clock.
 #[allow(clippy::disallowed_methods, reason = "real processes run in real time")]
-pub fn wall_clock() -> Micros {
+pub fn wall_clock() -> WallTime {
     let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    time.map(|time| time.as_micros() as Micros).unwrap_or(0)
+    WallTime::ZERO + time.unwrap_or_default()
+}
+
+/// The wall clock, rounded down to a second. The times in a certificate are whole seconds, and it is still valid during the
+/// last one.
+pub fn certificate_clock() -> WallTime {
+    let since_epoch = wall_clock() - WallTime::ZERO;
+    WallTime::ZERO + Duration::from_secs(since_epoch.as_secs())
 }
 
 /// The monotonic clock, for time-outs and durations.
@@ -17,10 +24,10 @@ pub fn monotonic() -> Instant {
     Instant::now()
 }
 
-/// Microseconds since this machine started, including the time in which it was suspended: leases expire during
+/// The time since this machine started, including the time in which it was suspended: leases expire during
 /// that time.
 #[cfg(unix)]
-pub fn uptime() -> u64 {
+pub fn uptime() -> LocalTime {
     use rustix::time::{ClockId, clock_gettime};
 
     #[cfg(target_os = "linux")]
@@ -29,13 +36,13 @@ pub fn uptime() -> u64 {
     #[cfg(not(target_os = "linux"))]
     let clock = ClockId::Monotonic;
     let time = clock_gettime(clock);
-    time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000
+    LocalTime::ZERO + Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// Microseconds since the first call, which returns 1. On Windows they include the time in which the machine was
+/// The time since the first call, which returns 1 µs. On Windows it includes the time in which the machine was
 /// suspended, because `Instant` reads the performance counter.
 #[cfg(not(unix))]
-pub fn uptime() -> u64 {
+pub fn uptime() -> LocalTime {
     static FIRST_CALL: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
-    1 + FIRST_CALL.get_or_init(monotonic).elapsed().as_micros() as u64
+    LocalTime::from_micros(1) + FIRST_CALL.get_or_init(monotonic).elapsed()
 }

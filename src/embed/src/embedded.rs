@@ -12,6 +12,7 @@ use leasehold_exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
 use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::LeaseId;
+use leasehold_format::model::time::{LocalTime, WallTime};
 use leasehold_node::NodeConfig;
 use leasehold_node::service::{Readiness, ServiceConfig};
 use serde::{Deserialize, Serialize};
@@ -289,7 +290,7 @@ impl EmbeddedNode {
                 start: lease.start,
             },
             expires_at,
-            expires_on_wall_clock: wall_clock.saturating_add(expires_at.saturating_sub(begun_at)),
+            expires_on_wall_clock: wall_clock + (expires_at - begun_at),
         })
     }
 
@@ -378,10 +379,9 @@ pub struct RequestGuard {
     handle: NodeHandle,
     node: NodeId,
     lease: LeaseId,
-    /// As [`uptime`].
-    expires_at: u64,
-    /// As [`wall_clock`], which also advances while a virtual machine is frozen.
-    expires_on_wall_clock: u64,
+    expires_at: LocalTime,
+    /// The wall clock also advances while a virtual machine is frozen.
+    expires_on_wall_clock: WallTime,
 }
 
 impl RequestGuard {
@@ -399,14 +399,17 @@ impl RequestGuard {
     /// When the lease expires, unless it is prolonged. The request should be complete or cancelled by then.
     pub fn deadline(&self) -> Instant {
         let now = monotonic();
-        let until = |end: u64, time: u64| end.wrapping_sub(time).cast_signed();
-        let left =
-            until(self.expires_at, uptime()).min(until(self.expires_on_wall_clock, wall_clock()));
-        let distance = Duration::from_micros(left.unsigned_abs());
+        let left = self.expires_at.signed_duration_since(uptime());
+        let left = left.min(
+            self.expires_on_wall_clock
+                .signed_duration_since(wall_clock()),
+        );
+        let distance = left.unsigned_abs();
         // A deadline that has passed must also be before an instant that the caller has read just before this call.
-        match left {
-            0.. => now + distance,
-            _ => now.checked_sub(distance).unwrap_or(now),
+        if left.is_negative() {
+            now.checked_sub(distance).unwrap_or(now)
+        } else {
+            now + distance
         }
     }
 }

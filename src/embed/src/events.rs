@@ -5,6 +5,7 @@ use std::task::{Context, Poll};
 
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::LeaseId;
+use leasehold_format::model::time::LocalTime;
 use leasehold_node::Node;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_stream::Stream;
@@ -80,7 +81,7 @@ impl LeaseEventSender {
     }
 
     /// Sends the events since the last call. `has_changes` is whether the node has applied more than renewals.
-    pub(crate) fn update(&mut self, node: &mut Node, now: u64, has_changes: bool) {
+    pub(crate) fn update(&mut self, node: &mut Node, now: LocalTime, has_changes: bool) {
         let was_leaving = std::mem::replace(&mut self.is_leaving, node.is_leaving());
         let is_same =
             node.served_count(now) == self.served.len() as u64 && was_leaving == self.is_leaving;
@@ -134,6 +135,8 @@ impl LeaseEventSender {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use leasehold_format::model::hlc::HybridTimestamp;
 
     use super::*;
@@ -142,7 +145,7 @@ mod tests {
     fn the_end_of_a_lease_comes_before_the_next_lease_of_its_group() {
         let lease = |partition, start| LeaseId {
             group: format!("table/1/{partition}").parse().unwrap(),
-            start: HybridTimestamp::MIN.plus_millis(start),
+            start: HybridTimestamp::MIN.plus(Duration::from_millis(start)),
         };
         let (a, b, next_b) = (lease(0, 1), lease(1, 1), lease(1, 2));
         let (mut sender, mut events) = LeaseEventSender::new();

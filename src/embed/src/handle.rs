@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use leasehold_exchange::packet::Version;
 use leasehold_format::model::ids::{NodeId, NodeName};
+use leasehold_format::model::time::LocalTime;
 use leasehold_node::Node;
 use leasehold_sketch::statistics::KeySnapshot;
 use tokio::sync::{Notify, watch};
@@ -53,7 +54,7 @@ pub struct NodeSummary {
     /// Totals since the process started.
     pub totals: Totals,
     /// When the summary was made, as [`uptime`].
-    pub updated_at: u64,
+    pub updated_at: LocalTime,
 }
 
 /// Totals since the process started.
@@ -134,7 +135,7 @@ impl NodeHandle {
     }
 
     /// Runs a function with the node and its local time. The node handles no packet meanwhile.
-    pub fn call<T>(&self, function: impl FnOnce(&mut Node, u64) -> T) -> T {
+    pub fn call<T>(&self, function: impl FnOnce(&mut Node, LocalTime) -> T) -> T {
         drop(self.0.priority.lock());
         let mut node = self.lock_node();
         let result = function(&mut node, uptime());

@@ -8,6 +8,7 @@ use leasehold_exchange::connection::CloseReason;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::ids::{Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::GrantDecision;
+use leasehold_format::model::time::LocalTime;
 use leasehold_node::{Node, NodeConfig, NodeEnd, NodeOutput};
 use rand::TryRng;
 use rand::rngs::SysRng;
@@ -24,14 +25,14 @@ use crate::handle::{NodeHandle, NodeSummary, Totals};
 use crate::http_client::{HttpClient, HttpError, ServerUrl};
 use crate::sockets::{CLOSE_TIMEOUT, CONNECT_PATH, PROTOCOL, Socket, SocketEvent};
 
-/// Maximum time between two turns of the loop, microseconds.
-const POLL_INTERVAL: u64 = 100_000;
+/// Maximum time between two turns of the loop.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Minimum time between two log lines about the number of served groups, microseconds.
-const LOG_INTERVAL: u64 = 1_000_000;
+/// Minimum time between two log lines about the number of served groups.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time after which a connection without the driver's time is reported, microseconds.
-const TIME_TIMEOUT: u64 = 5_000_000;
+/// Time after which a connection without the driver's time is reported.
+const TIME_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a node can't start, has ended, or has no answer.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -73,7 +74,7 @@ pub(crate) struct NodeRuntime {
     /// The number of served groups that was logged last.
     logged_serving: u64,
     /// When that number was logged.
-    logged_at: u64,
+    logged_at: LocalTime,
     alternation: Alternation,
 }
 
@@ -117,7 +118,7 @@ struct Link {
     peer: Option<SocketAddr>,
     socket: Option<Socket>,
     /// While the driver has accepted the node: when the node last had its time, or when it was accepted.
-    had_time_at: Option<u64>,
+    had_time_at: Option<LocalTime>,
     /// Whether the driver has refused the last attempt.
     is_refused: bool,
     /// Errors since the node last had the driver's time. Each is logged once.
@@ -168,7 +169,7 @@ impl NodeRuntime {
             events,
             totals: Totals::default(),
             logged_serving: 0,
-            logged_at: 0,
+            logged_at: LocalTime::ZERO,
         };
         (runtime, handle)
     }
@@ -289,11 +290,11 @@ impl NodeRuntime {
         }
         self.handle.summaries().send_replace(summary);
         let next_at = node.next_tick_at().map_or(next_at, |at| at.min(next_at));
-        Ok(Duration::from_micros(next_at.saturating_sub(uptime())))
+        Ok(next_at - uptime())
     }
 
     /// Sends the pending packets for a driver, or closes its connection. Returns when there may be more.
-    fn transmit(&mut self, node: &mut Node, driver: usize) -> Result<Option<u64>, NodeError> {
+    fn transmit(&mut self, node: &mut Node, driver: usize) -> Result<Option<LocalTime>, NodeError> {
         let Some(socket) = &mut self.links[driver].socket else {
             return Ok(None);
         };
@@ -430,7 +431,7 @@ impl NodeRuntime {
     }
 
     /// Logs a new connection, and one on which the node does not get the driver's time.
-    fn log_link(&mut self, node: &mut Node, now: u64, driver: usize) {
+    fn log_link(&mut self, node: &mut Node, now: LocalTime, driver: usize) {
         let (link, Some(version)) = (&mut self.links[driver], node.version(driver)) else {
             return;
         };
@@ -493,7 +494,7 @@ fn summary(node: &mut Node, links: &[Link], totals: Totals) -> NodeSummary {
 
 /// A random number from the system, different in each process.
 pub fn random_seed() -> u64 {
-    SysRng.try_next_u64().unwrap_or_else(|_| uptime())
+    SysRng.try_next_u64().unwrap_or_else(|_| uptime().micros())
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Settings of connections: protocol versions, time limits and batching.
 
+use std::time::Duration;
+
 use leasehold_format::model::identity::ClusterIdentity;
 use thiserror::Error;
 
@@ -16,8 +18,8 @@ const DEFAULT_PACKET_BYTES: u64 = 1 << 20;
 /// Estimated size of an offer or a reply in a packet, bytes.
 const ROW_BYTES: u64 = 64;
 
-/// Maximum of `flush_ms`.
-const MAX_FLUSH_MS: u64 = 500;
+/// Maximum of `flush`.
+const MAX_FLUSH: Duration = Duration::from_millis(500);
 
 /// Minimum of `queue_bytes`.
 pub const MIN_QUEUE_BYTES: u64 = 4096;
@@ -33,18 +35,18 @@ pub struct ConnectionConfig {
     pub versions: VersionRange,
     /// Batching and compression.
     pub batching: BatchingConfig,
-    /// Maximum difference between two clocks of the cluster, milliseconds.
-    pub max_skew_ms: u64,
-    /// Duration of a lease, milliseconds.
-    pub lease_interval_ms: u64,
-    /// Maximum time that a replica takes to catch up before it accepts a lease, milliseconds.
-    pub catch_up_ms: u64,
-    /// Interval between heartbeats of each side, milliseconds.
-    pub heartbeat_ms: u64,
+    /// Maximum difference between two clocks of the cluster.
+    pub max_skew: Duration,
+    /// Duration of a lease.
+    pub lease_interval: Duration,
+    /// Maximum time that a replica takes to catch up before it accepts a lease.
+    pub catch_up: Duration,
+    /// Interval between heartbeats of each side.
+    pub heartbeat: Duration,
 }
 
 /// Settings for batching, compression and queueing. A batch of rows is sent as soon as it reaches
-/// `min_rows`, `min_bytes` or `flush_ms`.
+/// `min_rows`, `min_bytes` or `flush`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchingConfig {
     /// Compression of packets to other machines.
@@ -53,8 +55,8 @@ pub struct BatchingConfig {
     pub min_rows: i64,
     /// Size at which a batch is sent, bytes; −1: 1 MiB.
     pub min_bytes: i64,
-    /// Age at which a batch is sent, milliseconds; at most 500.
-    pub flush_ms: u64,
+    /// Age at which a batch is sent; at most 500 ms.
+    pub flush: Duration,
     /// Maximum number of bytes in flight to a receiver; at least [`MIN_QUEUE_BYTES`]. The owner of the
     /// connections applies it.
     pub queue_bytes: u64,
@@ -68,7 +70,7 @@ impl Default for BatchingConfig {
             compression: CompressionLevel::default(),
             min_rows: -1,
             min_bytes: -1,
-            flush_ms: 5,
+            flush: Duration::from_millis(5),
             queue_bytes: 4 << 20,
             max_rows: MAX_ROWS_PER_PACKET,
         }
@@ -93,8 +95,8 @@ impl BatchingConfig {
                 return Err(BatchingError::NegativeMinimum { name, value });
             }
         }
-        if self.flush_ms > MAX_FLUSH_MS {
-            return Err(BatchingError::FlushTooLate(self.flush_ms));
+        if self.flush > MAX_FLUSH {
+            return Err(BatchingError::FlushTooLate(self.flush));
         }
         if self.queue_bytes < MIN_QUEUE_BYTES {
             return Err(BatchingError::QueueTooSmall(self.queue_bytes));
@@ -114,9 +116,9 @@ pub enum BatchingError {
         /// Its value.
         value: i64,
     },
-    /// The time until a packet is sent is too long, milliseconds.
-    #[error("flush = {0}ms: expected at most {MAX_FLUSH_MS}ms, because it delays leases")]
-    FlushTooLate(u64),
+    /// The time until a packet is sent is too long.
+    #[error("flush = {}ms: expected at most {}ms, because it delays leases", .0.as_millis(), MAX_FLUSH.as_millis())]
+    FlushTooLate(Duration),
     /// The send queue has too few bytes.
     #[error("queue = {0}: expected at least {MIN_QUEUE_BYTES} bytes")]
     QueueTooSmall(u64),

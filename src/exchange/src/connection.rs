@@ -1,7 +1,9 @@
 //! What both sides of a connection share: packets, heartbeats, time-outs and batching.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
+use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime, MILLISECOND};
 use thiserror::Error;
 
 use crate::compression::{Compression, CompressionLevel, Locality};
@@ -16,15 +18,15 @@ use crate::stats::{Direction, PacketStats};
 const INITIAL_BODY_CAPACITY: usize = 128;
 
 /// A connection is closed after this number of heartbeat intervals without data.
-const IDLE_TIMEOUT_HEARTBEATS: u64 = 20;
+const IDLE_TIMEOUT_HEARTBEATS: u32 = 20;
 
-/// Maximum interval between heartbeats, milliseconds.
-const MAX_HEARTBEAT_INTERVAL: u64 = 60_000;
+/// Maximum interval between heartbeats.
+const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Maximum size of a body before a version is negotiated, bytes.
 const MAX_HANDSHAKE_SIZE: usize = 256 * 1024;
 
-/// One side of a connection. Times are microseconds of a clock that never goes back.
+/// One side of a connection.
 ///
 /// ```text
 /// open ──close──► draining ──last packet taken──► closed
@@ -45,13 +47,15 @@ pub(crate) struct Connection {
     pub version: Option<Version>,
     pub locality: Locality,
     pub compression_level: CompressionLevel,
-    heartbeat_interval: u64,
-    next_heartbeat_at: u64,
-    pub last_received_at: u64,
+    heartbeat_interval: Duration,
+    /// The time after which a peer that sends or reads nothing is disconnected.
+    timeout: Duration,
+    next_heartbeat_at: LocalTime,
+    pub last_received_at: LocalTime,
     /// The latest timestamp that the peer has confirmed to have read.
-    peer_read: u64,
+    peer_read: ClusterTime,
     /// When that confirmation was received.
-    peer_read_at: u64,
+    peer_read_at: LocalTime,
     /// A list, because it is short and is searched for each packet.
     pub traffic: Vec<((Direction, PacketKind, Compression), PacketStats)>,
 }
@@ -59,10 +63,10 @@ pub(crate) struct Connection {
 impl Connection {
     /// The state of a connection that has just been opened.
     pub(crate) fn new(
-        now: u64,
+        now: LocalTime,
         versions: VersionRange,
         batching: &BatchingConfig,
-        heartbeat_ms: u64,
+        heartbeat: Duration,
     ) -> Self {
         // Packets of the handshake have version 0.
         let mut packet_reader = PacketReader::new(VersionRange { min: 0, ..versions });
@@ -76,10 +80,11 @@ impl Connection {
             version: None,
             locality: Locality::Remote,
             compression_level: batching.compression,
-            heartbeat_interval: heartbeat_ms * 1_000,
+            heartbeat_interval: heartbeat,
+            timeout: IDLE_TIMEOUT_HEARTBEATS * heartbeat,
             next_heartbeat_at: now,
             last_received_at: now,
-            peer_read: 0,
+            peer_read: ClusterTime::ZERO,
             peer_read_at: now,
             traffic: Vec::new(),
         }
@@ -92,8 +97,9 @@ impl Connection {
     }
 
     /// The time-outs count from `now`, because they may become shorter.
-    pub(crate) fn set_heartbeat_interval(&mut self, now: u64, milliseconds: u64) {
-        self.heartbeat_interval = milliseconds.clamp(1, MAX_HEARTBEAT_INTERVAL) * 1_000;
+    pub(crate) fn set_heartbeat_interval(&mut self, now: LocalTime, interval: Duration) {
+        self.heartbeat_interval = interval.clamp(MILLISECOND, MAX_HEARTBEAT_INTERVAL);
+        self.timeout = IDLE_TIMEOUT_HEARTBEATS * self.heartbeat_interval;
         self.last_received_at = now;
         self.peer_read_at = now;
         self.next_heartbeat_at = self.next_heartbeat_at.min(now);
@@ -196,7 +202,7 @@ impl Connection {
     /// the rest of the stream cannot be trusted.
     pub(crate) fn receive(
         &mut self,
-        now: u64,
+        now: LocalTime,
         bytes: &[u8],
         handle: impl FnMut(&mut Self, &Body<'_>) -> Result<(), PacketError>,
     ) {
@@ -245,7 +251,7 @@ impl Connection {
     }
 
     /// Records that the peer has read everything that was sent until `time`.
-    pub(crate) fn record_peer_read(&mut self, now: u64, time: u64) {
+    pub(crate) fn record_peer_read(&mut self, now: LocalTime, time: ClusterTime) {
         if time > self.peer_read {
             self.peer_read = time;
             self.peer_read_at = now;
@@ -254,45 +260,45 @@ impl Connection {
 
     /// Closes the connection if the peer sends data but has not read any for too long.
     #[inline]
-    pub(crate) fn check_read_timeout(&mut self, now: u64) {
-        let elapsed = now.saturating_sub(self.peer_read_at);
-        if self.version.is_some() && elapsed >= IDLE_TIMEOUT_HEARTBEATS * self.heartbeat_interval {
-            self.cancel(CloseReason::ReadTimeout(elapsed / 1_000));
+    pub(crate) fn check_read_timeout(&mut self, now: LocalTime) {
+        if self.version.is_some() && now >= self.peer_read_at + self.timeout {
+            let elapsed = now - self.peer_read_at;
+            self.cancel(CloseReason::ReadTimeout(elapsed.floor_millis()));
         }
     }
 
     /// Closes the connection if nothing was received for too long.
     #[inline]
-    pub(crate) fn check_idle_timeout(&mut self, now: u64) {
+    pub(crate) fn check_idle_timeout(&mut self, now: LocalTime) {
         if now >= self.idle_timeout_at() {
             let elapsed = now - self.last_received_at;
-            self.cancel(CloseReason::IdleTimeout(elapsed / 1_000));
+            self.cancel(CloseReason::IdleTimeout(elapsed.floor_millis()));
         }
     }
 
-    fn idle_timeout_at(&self) -> u64 {
-        self.last_received_at + IDLE_TIMEOUT_HEARTBEATS * self.heartbeat_interval
+    fn idle_timeout_at(&self) -> LocalTime {
+        self.last_received_at + self.timeout
     }
 
     /// Makes the next heartbeat due.
-    pub(crate) fn request_heartbeat(&mut self, now: u64) {
+    pub(crate) fn request_heartbeat(&mut self, now: LocalTime) {
         self.next_heartbeat_at = now;
     }
 
     #[inline]
-    pub(crate) fn heartbeat_due(&self, now: u64) -> bool {
+    pub(crate) fn heartbeat_due(&self, now: LocalTime) -> bool {
         now >= self.next_heartbeat_at && self.is_open()
     }
 
     /// Sends a heartbeat. The next one is due after `intervals` heartbeat intervals.
-    pub(crate) fn send_heartbeat(&mut self, now: u64, heartbeat: Heartbeat, intervals: u64) {
+    pub(crate) fn send_heartbeat(&mut self, now: LocalTime, heartbeat: Heartbeat, intervals: u32) {
         self.next_heartbeat_at = now + intervals * self.heartbeat_interval;
         self.send(PacketKind::Heartbeat, |out| heartbeat.write(out));
     }
 
     /// When the next heartbeat or the idle time-out is due. Heartbeats begin after the handshake.
     #[inline]
-    pub(crate) fn next_at(&self) -> u64 {
+    pub(crate) fn next_at(&self) -> LocalTime {
         if self.version.is_some() {
             self.next_heartbeat_at.min(self.idle_timeout_at())
         } else {
@@ -316,12 +322,12 @@ pub enum CloseReason {
     /// The transport connection was lost.
     #[error("connection lost")]
     Lost,
-    /// Nothing was received for this number of milliseconds.
-    #[error("no data received for {0} ms")]
-    IdleTimeout(u64),
-    /// The peer has not read anything for this number of milliseconds.
-    #[error("the peer has not read any data for {0} ms")]
-    ReadTimeout(u64),
+    /// Nothing was received for this time.
+    #[error("no data received for {} ms", .0.as_millis())]
+    IdleTimeout(Duration),
+    /// The peer has not read anything for this time.
+    #[error("the peer has not read any data for {} ms", .0.as_millis())]
+    ReadTimeout(Duration),
     /// A packet could not be read or queued.
     #[error("{0}")]
     ProtocolError(String),
@@ -333,30 +339,29 @@ pub enum CloseReason {
     ClockSet,
 }
 
-/// Collects rows for one receiver until they fill a packet or the oldest has waited for `flush_ms`.
+/// Collects rows for one receiver until they fill a packet or the oldest has waited for `flush`.
 #[derive(Debug)]
 pub(crate) struct Batcher<T> {
     rows: Vec<T>,
-    /// When the oldest row was added, microseconds.
-    since: u64,
+    /// When the oldest row was added.
+    since: LocalTime,
     rows_per_packet: u64,
     max_rows: usize,
-    /// Microseconds.
-    max_delay: u64,
+    max_delay: Duration,
 }
 
 impl<T> Batcher<T> {
     pub(crate) fn new(config: &BatchingConfig) -> Self {
         Self {
             rows: Vec::new(),
-            since: 0,
+            since: LocalTime::ZERO,
             rows_per_packet: config.rows_per_packet(),
             max_rows: config.max_rows,
-            max_delay: config.flush_ms * 1_000,
+            max_delay: config.flush,
         }
     }
 
-    pub(crate) fn push(&mut self, now: u64, row: T) {
+    pub(crate) fn push(&mut self, now: LocalTime, row: T) {
         if self.rows.is_empty() {
             self.since = now;
         }
@@ -364,7 +369,7 @@ impl<T> Batcher<T> {
     }
 
     /// When the rows must be sent; `None` if there are none.
-    pub(crate) fn due_at(&self) -> Option<u64> {
+    pub(crate) fn due_at(&self) -> Option<LocalTime> {
         match self.rows.len() as u64 {
             0 => None,
             rows if rows >= self.rows_per_packet => Some(self.since),
@@ -373,7 +378,7 @@ impl<T> Batcher<T> {
     }
 
     /// Removes the rows of the next packet if they are due.
-    pub(crate) fn take_due(&mut self, now: u64) -> Option<Vec<T>> {
+    pub(crate) fn take_due(&mut self, now: LocalTime) -> Option<Vec<T>> {
         if self.due_at()? > now {
             return None;
         }
@@ -388,7 +393,12 @@ mod tests {
 
     fn connection() -> Connection {
         let versions = VersionRange { min: 0, max: 1 };
-        let mut connection = Connection::new(0, versions, &BatchingConfig::default(), 1_000);
+        let mut connection = Connection::new(
+            LocalTime::ZERO,
+            versions,
+            &BatchingConfig::default(),
+            Duration::from_secs(1),
+        );
         connection.send(PacketKind::Leaving, |_| {});
         connection
     }

@@ -13,6 +13,7 @@ use leasehold_format::model::diff::{differing_rows, to_changes};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::Prepare;
+use leasehold_format::model::time::{ClusterTime, LocalTime};
 use leasehold_injected_bugs::inject;
 
 use crate::compression::Locality;
@@ -31,7 +32,7 @@ pub(crate) struct DriverConnection {
     /// The node, once it has sent a valid `Hello`.
     pub peer: Option<Hello>,
     /// When the connection was opened.
-    pub opened_at: u64,
+    pub opened_at: LocalTime,
     /// The generation of the driver's cluster that the node follows.
     pub generation: u64,
     /// The names that the node's token and certificate allow, if these limit them.
@@ -44,8 +45,8 @@ pub(crate) struct DriverConnection {
     max_rows: usize,
     /// The latest Prepare, while it is not sent. It has all leases that the node is not ready for.
     prepare: Option<Prepare>,
-    /// `requested_at` of a heartbeat that needs a reply, or 0.
-    pending_time_request: u64,
+    /// `requested_at` of a heartbeat that needs a reply.
+    pending_time_request: Option<LocalTime>,
 }
 
 /// An update of the leases that is being sent in several messages.
@@ -60,11 +61,11 @@ struct UnsentUpdate {
 }
 
 impl DriverConnection {
-    pub(crate) fn new(now: u64, config: &ConnectionConfig) -> Self {
+    pub(crate) fn new(now: LocalTime, config: &ConnectionConfig) -> Self {
         let versions = config.versions;
         let batching = &config.batching;
         Self {
-            inner: Connection::new(now, versions, batching, config.heartbeat_ms),
+            inner: Connection::new(now, versions, batching, config.heartbeat),
             peer: None,
             opened_at: now,
             generation: 0,
@@ -74,14 +75,14 @@ impl DriverConnection {
             offers: Batcher::new(batching),
             max_rows: batching.max_rows,
             prepare: None,
-            pending_time_request: 0,
+            pending_time_request: None,
         }
     }
 
     /// Processes received bytes, and appends the node's messages to `messages`.
     pub(crate) fn receive(
         &mut self,
-        now: u64,
+        now: LocalTime,
         bytes: &[u8],
         config: &ConnectionConfig,
         messages: &mut Vec<NodeMessage>,
@@ -129,8 +130,8 @@ impl DriverConnection {
     }
 
     /// Sends the node changed settings.
-    pub(crate) fn reconfigure(&mut self, now: u64, config: &ConnectionConfig) {
-        self.inner.set_heartbeat_interval(now, config.heartbeat_ms);
+    pub(crate) fn reconfigure(&mut self, now: LocalTime, config: &ConnectionConfig) {
+        self.inner.set_heartbeat_interval(now, config.heartbeat);
         if let Some(version) = self.inner.version {
             send_welcome(&mut self.inner, version, config);
         }
@@ -148,8 +149,8 @@ impl DriverConnection {
             .is_some_and(|hello| hello.node.id == node)
     }
 
-    /// Describes the node for reports, once it is known. `now` is cluster time, microseconds.
-    pub(crate) fn to_peer(&self, now: u64) -> Option<Peer> {
+    /// Describes the node for reports, once it is known.
+    pub(crate) fn to_peer(&self, now: LocalTime) -> Option<Peer> {
         let hello = self.peer.as_ref()?;
         Some(Peer {
             name: hello.node.name.clone(),
@@ -161,7 +162,7 @@ impl DriverConnection {
             locality: self.inner.locality,
             version: self.inner.version,
             supported_versions: hello.versions,
-            state: PeerState::Connected(now / 1_000),
+            state: PeerState::Connected(ClusterTime::from_millis(now.millis())),
             queued_bytes: 0,
             sent_revision: 0,
             connections: 0,
@@ -169,7 +170,7 @@ impl DriverConnection {
     }
 
     /// Queues an offer for the next batch.
-    pub(crate) fn offer(&mut self, now: u64, offer: Offer) {
+    pub(crate) fn offer(&mut self, now: LocalTime, offer: Offer) {
         self.offers.push(now, offer);
     }
 
@@ -178,9 +179,13 @@ impl DriverConnection {
         self.prepare = Some(prepare).filter(|_| self.inner.version >= Some(HANDOVER_VERSION));
     }
 
-    /// If the send queue is empty, fills it with everything that is due. `time` is cluster time, and `latest` has
-    /// the leases to publish.
-    pub(crate) fn fill_queue(&mut self, now: u64, time: u64, latest: Option<&PublishedLeases>) {
+    /// If the send queue is empty, fills it with everything that is due. `latest` has the leases to publish.
+    pub(crate) fn fill_queue(
+        &mut self,
+        now: LocalTime,
+        time: ClusterTime,
+        latest: Option<&PublishedLeases>,
+    ) {
         self.inner.check_idle_timeout(now);
         if self.inner.queued_bytes() > 0 || !self.inner.is_open() {
             return;
@@ -188,10 +193,10 @@ impl DriverConnection {
         let (Some(hello), Some(version)) = (&self.peer, self.inner.version) else {
             return;
         };
-        let requested_at = std::mem::take(&mut self.pending_time_request);
-        if requested_at > 0 || self.inner.heartbeat_due(now) {
+        let requested_at = self.pending_time_request.take();
+        if requested_at.is_some() || self.inner.heartbeat_due(now) {
             // After a reply, the node's next request comes before a heartbeat of the driver is due.
-            let intervals = if requested_at > 0 { 2 } else { 1 };
+            let intervals = if requested_at.is_some() { 2 } else { 1 };
             let heartbeat = Heartbeat {
                 requested_at,
                 time,
@@ -249,7 +254,7 @@ impl DriverConnection {
 
     /// When [`fill_queue`](Self::fill_queue) must be called again if nothing else happens.
     #[inline]
-    pub(crate) fn next_at(&self) -> u64 {
+    pub(crate) fn next_at(&self) -> LocalTime {
         let next_at = self.inner.next_at();
         self.offers
             .due_at()
@@ -399,10 +404,10 @@ fn send_welcome(connection: &mut Connection, version: Version, config: &Connecti
     let welcome = Welcome {
         version,
         local: connection.locality == Locality::Local,
-        max_skew_ms: config.max_skew_ms,
-        catch_up_ms: config.catch_up_ms,
-        heartbeat_ms: config.heartbeat_ms,
-        lease_interval_ms: config.lease_interval_ms,
+        max_skew: config.max_skew,
+        catch_up: config.catch_up,
+        heartbeat: config.heartbeat,
+        lease_interval: config.lease_interval,
         compression: config.batching.compression,
         cluster: config.cluster,
     };

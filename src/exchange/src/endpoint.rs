@@ -1,10 +1,12 @@
 //! All connections of a driver's process to nodes.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::model::identity::{ClusterIdentity, IdentityMismatch};
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::Prepare;
+use leasehold_format::model::time::{ClusterTime, LocalTime, SignedDuration};
 use leasehold_injected_bugs::inject;
 use thiserror::Error;
 
@@ -14,15 +16,15 @@ use crate::driver_connection::{DriverConnection, PublishedLeases, StoredLeases};
 use crate::message::{Dismissal, Hello, NodeMessage, Offer};
 use crate::stats::{Label, Peer, PeerState, TrafficCounts};
 
-/// Time after which a sender whose connection is full checks its time-outs, microseconds.
-pub const FULL_POLL_INTERVAL: u64 = 250_000;
+/// Time after which a sender whose connection is full checks its time-outs.
+pub const FULL_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Number of processes that are remembered for each name.
 const MAX_PROCESSES: usize = 4;
-/// Time in which a running node opens a lost connection again, microseconds.
-const RECONNECT_TIME: u64 = 1_000_000;
-/// For this time after a node of a later generation has tried to connect, all nodes are refused. Microseconds.
-const LATER_GENERATION_TIME: u64 = 10_000_000;
+/// Time in which a running node opens a lost connection again.
+const RECONNECT_TIME: Duration = Duration::from_secs(1);
+/// For this time after a node of a later generation has tried to connect, all nodes are refused.
+const LATER_GENERATION_TIME: Duration = Duration::from_secs(10);
 /// The traffic of nodes without a handshake, and of forgotten ones, counts under this name.
 const UNKNOWN_PEER: &str = "unknown";
 
@@ -56,17 +58,18 @@ struct LaterGeneration {
     /// A node that follows it.
     node: NodeName,
     /// When that node has last connected.
-    connected_at: u64,
+    connected_at: LocalTime,
 }
 
-/// A process that has connected. Times are on the driver's monotonic clock, microseconds.
+/// A process that has connected.
 #[derive(Clone, Copy, Debug)]
 struct ConnectedProcess {
     id: NodeId,
     /// The opening of its first connection, minus the age in its `Hello`. A `Hello` that arrives late does not make it younger.
-    started_at: i64,
+    /// It counts from the origin of the driver's local clock, and is negative if the process is older than that.
+    started_at: SignedDuration,
     /// When its last connection was lost, plus the time in which it connects again if it runs.
-    reconnects_by: u64,
+    reconnects_by: LocalTime,
 }
 
 impl Endpoint {
@@ -90,13 +93,13 @@ impl Endpoint {
     }
 
     /// Changes the settings, and sends changed times to the connected nodes. Returns whether there are any such times.
-    pub fn reconfigure(&mut self, now: u64, config: ConnectionConfig) -> bool {
+    pub fn reconfigure(&mut self, now: LocalTime, config: ConnectionConfig) -> bool {
         let times = |settings: &ConnectionConfig| {
             [
-                settings.max_skew_ms,
-                settings.lease_interval_ms,
-                settings.catch_up_ms,
-                settings.heartbeat_ms,
+                settings.max_skew,
+                settings.lease_interval,
+                settings.catch_up,
+                settings.heartbeat,
             ]
         };
         let is_changed =
@@ -128,7 +131,7 @@ impl Endpoint {
     }
 
     /// Adds a connection that a node has opened.
-    pub fn add_connection(&mut self, now: u64, id: ConnectionId) {
+    pub fn add_connection(&mut self, now: LocalTime, id: ConnectionId) {
         let connection = DriverConnection::new(now, &self.config);
         self.connections.insert(id, connection);
     }
@@ -181,7 +184,7 @@ impl Endpoint {
         &mut self,
         name: &NodeName,
         member: Option<NodeId>,
-        connected_by: u64,
+        connected_by: LocalTime,
     ) -> Option<ConnectionId> {
         let node = self.peers.get(name)?.id;
         let (id, connection) = self
@@ -247,7 +250,7 @@ impl Endpoint {
     /// handshake, its earlier connections are closed.
     pub fn receive(
         &mut self,
-        now: u64,
+        now: LocalTime,
         id: ConnectionId,
         bytes: &[u8],
         messages: &mut Vec<NodeMessage>,
@@ -258,11 +261,11 @@ impl Endpoint {
         let was_known = connection.peer.is_some();
         connection.receive(now, bytes, &self.config, messages);
         if !was_known && let Some(peer) = connection.to_peer(now) {
-            let age = connection.peer.as_ref().map_or(0, |hello| hello.age);
-            let started_at = connection
-                .opened_at
-                .cast_signed()
-                .saturating_sub_unsigned(age);
+            let age = connection
+                .peer
+                .as_ref()
+                .map_or(Duration::ZERO, |hello| hello.age);
+            let started_at = connection.opened_at.signed_duration_since(LocalTime::ZERO) - age;
             self.later_generation
                 .take_if(|later| now >= later.connected_at + LATER_GENERATION_TIME);
             if connection.generation > self.config.cluster.generation {
@@ -285,7 +288,13 @@ impl Endpoint {
 
     /// Of the processes with one name, keeps the one that has started last. Only the active driver ends the others, because drivers can
     /// disagree about two that have started at the same time.
-    fn register(&mut self, now: u64, id: ConnectionId, mut peer: Peer, started_at: i64) {
+    fn register(
+        &mut self,
+        now: LocalTime,
+        id: ConnectionId,
+        mut peer: Peer,
+        started_at: SignedDuration,
+    ) {
         let message = format!("another process is `{}` now", peer.name);
         let dismissal = self.active.then_some(Dismissal::Superseded);
         let processes = self.processes.entry(peer.name.clone()).or_default();
@@ -294,7 +303,7 @@ impl Endpoint {
             processes.push(ConnectedProcess {
                 id: peer.id,
                 started_at,
-                reconnects_by: 0,
+                reconnects_by: LocalTime::ZERO,
             });
             processes.sort_by_key(|process| process.started_at);
         }
@@ -341,7 +350,7 @@ impl Endpoint {
     /// Offers leases to a node. Returns the connection to use, or `None` if the node is not connected.
     pub fn offer(
         &mut self,
-        now: u64,
+        now: LocalTime,
         node: NodeId,
         offers: impl IntoIterator<Item = Offer>,
     ) -> Option<ConnectionId> {
@@ -367,10 +376,14 @@ impl Endpoint {
         connections.find(|(_, connection)| connection.is_node(node) && connection.inner.is_open())
     }
 
-    /// Returns the next bytes to send on a connection, if any. `time` is cluster time, microseconds since the
-    /// Unix epoch.
+    /// Returns the next bytes to send on a connection, if any.
     #[inline]
-    pub fn poll_transmit(&mut self, now: u64, time: u64, id: ConnectionId) -> Option<Vec<u8>> {
+    pub fn poll_transmit(
+        &mut self,
+        now: LocalTime,
+        time: ClusterTime,
+        id: ConnectionId,
+    ) -> Option<Vec<u8>> {
         let connection = self.connections.get_mut(&id)?;
         let latest = self.latest.as_ref().filter(|_| self.active);
         connection.fill_queue(now, time, latest);
@@ -379,7 +392,7 @@ impl Endpoint {
 
     /// Closes a connection if the node has sent or read nothing for too long.
     #[inline]
-    pub fn check_timeouts(&mut self, now: u64, id: ConnectionId) {
+    pub fn check_timeouts(&mut self, now: LocalTime, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.inner.check_idle_timeout(now);
             connection.inner.check_read_timeout(now);
@@ -388,7 +401,7 @@ impl Endpoint {
 
     /// When [`poll_transmit`](Self::poll_transmit) must be called again if nothing else happens.
     #[inline]
-    pub fn next_at(&self, id: ConnectionId) -> Option<u64> {
+    pub fn next_at(&self, id: ConnectionId) -> Option<LocalTime> {
         self.connections.get(&id).map(DriverConnection::next_at)
     }
 

@@ -1,5 +1,7 @@
 //! The node's side of a connection to a driver, with its copy of the leases that it holds.
 
+use std::time::Duration;
+
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::{LeaseUpdate, diff};
 use leasehold_format::model::group_map::GroupMap;
@@ -7,6 +9,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::{
     Lease, LeaseGrantedResponse, LeaseId, Prepare, StopProlongation,
 };
+use leasehold_format::model::time::{ClusterTime, LocalTime};
 
 use crate::compression::Locality;
 use crate::config::BatchingConfig;
@@ -34,7 +37,7 @@ pub enum NodeEvent {
     Dismissed(Dismissal, String),
 }
 
-/// The node's side of a connection. `now` is the node's monotonic clock in all methods, microseconds.
+/// The node's side of a connection.
 ///
 /// Call [`poll_transmit`](Self::poll_transmit) until it returns `None` after each other call, and at
 /// [`next_at`](Self::next_at).
@@ -46,16 +49,21 @@ pub struct NodeConnection {
     offer_answers: Batcher<LeaseGrantedResponse>,
     stops: Batcher<StopProlongation>,
     /// The latest cluster time that the driver has sent.
-    cluster_time: u64,
+    cluster_time: ClusterTime,
     /// The status of the node, for the next heartbeats.
     status: Option<HeartbeatStatus>,
 }
 
 impl NodeConnection {
     /// The state of a connection that has just been opened. Until the driver sends its own setting, the connection times out
-    /// like one with a heartbeat interval of `heartbeat_ms`.
-    pub fn new(now: u64, hello: Hello, batching: &BatchingConfig, heartbeat_ms: u64) -> Self {
-        let mut inner = Connection::new(now, hello.versions, batching, heartbeat_ms);
+    /// like one with a heartbeat interval of `heartbeat`.
+    pub fn new(
+        now: LocalTime,
+        hello: Hello,
+        batching: &BatchingConfig,
+        heartbeat: Duration,
+    ) -> Self {
+        let mut inner = Connection::new(now, hello.versions, batching, heartbeat);
         inner.send(PacketKind::Hello, |out| hello.write(out));
         Self {
             inner,
@@ -63,13 +71,13 @@ impl NodeConnection {
             hello,
             offer_answers: Batcher::new(batching),
             stops: Batcher::new(batching),
-            cluster_time: 0,
+            cluster_time: ClusterTime::ZERO,
             status: None,
         }
     }
 
     /// Processes received bytes, and appends what the node must process to `events`.
-    pub fn receive(&mut self, now: u64, bytes: &[u8], events: &mut Vec<NodeEvent>) {
+    pub fn receive(&mut self, now: LocalTime, bytes: &[u8], events: &mut Vec<NodeEvent>) {
         let replica = &mut self.replica;
         let hello = &self.hello;
         let cluster_time = &mut self.cluster_time;
@@ -86,7 +94,7 @@ impl NodeConnection {
                         return Ok(());
                     }
                     connection.set_version(welcome.version);
-                    connection.set_heartbeat_interval(now, welcome.heartbeat_ms);
+                    connection.set_heartbeat_interval(now, welcome.heartbeat);
                     connection.compression_level = welcome.compression;
                     if welcome.local {
                         connection.locality = Locality::Local;
@@ -118,12 +126,12 @@ impl NodeConnection {
 
     /// Whether the next [`poll_transmit`](Self::poll_transmit) sends a heartbeat.
     #[inline]
-    pub fn is_heartbeat_due(&self, now: u64) -> bool {
+    pub fn is_heartbeat_due(&self, now: LocalTime) -> bool {
         self.version().is_some() && self.inner.heartbeat_due(now)
     }
 
     /// Sends the next heartbeat at once.
-    pub fn request_heartbeat(&mut self, now: u64) {
+    pub fn request_heartbeat(&mut self, now: LocalTime) {
         self.inner.request_heartbeat(now);
     }
 
@@ -137,7 +145,7 @@ impl NodeConnection {
     }
 
     /// Replies to an offer.
-    pub fn answer_offer(&mut self, now: u64, answer: LeaseGrantedResponse) {
+    pub fn answer_offer(&mut self, now: LocalTime, answer: LeaseGrantedResponse) {
         self.offer_answers.push(now, answer);
     }
 
@@ -150,7 +158,7 @@ impl NodeConnection {
     }
 
     /// Asks the driver not to prolong a lease.
-    pub fn stop_prolongation(&mut self, now: u64, stop: StopProlongation) {
+    pub fn stop_prolongation(&mut self, now: LocalTime, stop: StopProlongation) {
         self.stops.push(now, stop);
     }
 
@@ -172,17 +180,17 @@ impl NodeConnection {
 
     /// Closes the connection if nothing was received for too long. Needed only while no bytes can be sent.
     #[inline]
-    pub fn check_timeouts(&mut self, now: u64) {
+    pub fn check_timeouts(&mut self, now: LocalTime) {
         self.inner.check_idle_timeout(now);
     }
 
     /// Returns the next bytes to send, if any.
-    pub fn poll_transmit(&mut self, now: u64) -> Option<Vec<u8>> {
+    pub fn poll_transmit(&mut self, now: LocalTime) -> Option<Vec<u8>> {
         self.inner.check_idle_timeout(now);
         if let Some(version) = self.inner.version {
             if self.inner.heartbeat_due(now) {
                 let heartbeat = Heartbeat {
-                    requested_at: now,
+                    requested_at: Some(now),
                     time: self.cluster_time,
                     status: self.status,
                 };
@@ -202,12 +210,12 @@ impl NodeConnection {
 
     /// When [`poll_transmit`](Self::poll_transmit) must be called again if nothing else happens.
     #[inline]
-    pub fn next_at(&self) -> u64 {
+    pub fn next_at(&self) -> LocalTime {
         let batches = [self.offer_answers.due_at(), self.stops.due_at()];
         batches
             .into_iter()
             .flatten()
-            .fold(self.inner.next_at(), u64::min)
+            .fold(self.inner.next_at(), LocalTime::min)
     }
 
     /// The negotiated protocol version, once it is known.

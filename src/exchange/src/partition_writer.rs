@@ -5,10 +5,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
+use std::time::Duration;
 
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::{GroupId, ObjectId};
 use leasehold_format::model::lease::Request;
+use leasehold_format::model::time::LocalTime;
 use serde::Serialize;
 use thiserror::Error;
 
@@ -21,12 +23,12 @@ pub const MAX_KEY_BYTES: usize = 64 * 1024;
 /// Size of the queued rows from which the writer is full, bytes.
 const MAX_QUEUED_BYTES: usize = 16 << 20;
 
-/// Time after which a chunk is sent although it is not complete, milliseconds.
-const FLUSH_MS: u64 = 1_000;
+/// Time after which a chunk is sent although it is not complete.
+const FLUSH_DELAY: Duration = Duration::from_secs(1);
 
-/// Limits of the time until deferred rows are sent again by the same routes, milliseconds. It doubles with each attempt.
-const MIN_BACKOFF_MS: u64 = 300;
-const MAX_BACKOFF_MS: u64 = 4_000;
+/// Limits of the time until deferred rows are sent again by the same routes. It doubles with each attempt.
+const MIN_BACKOFF: Duration = Duration::from_millis(300);
+const MAX_BACKOFF: Duration = Duration::from_secs(4);
 
 /// The leaseholder of each partition of a table, as the number of a node. `None` if it is unknown.
 pub type Holders = Vec<Option<usize>>;
@@ -83,21 +85,21 @@ pub struct RowCounts {
     pub unknown: u64,
 }
 
-/// Collects rows for each node, with at most one chunk in flight to each. It does no I/O. Times are milliseconds.
+/// Collects rows for each node, with at most one chunk in flight to each. It does no I/O.
 ///
 /// The caller numbers the nodes from 0, and keeps these numbers when routes change.
 #[derive(Debug, Default)]
 pub struct PartitionWriter {
     min_rows: usize,
-    max_wait_ms: u64,
+    max_wait: Duration,
     /// Ascending.
     tables: Vec<(ObjectId, Holders)>,
     nodes: Vec<NodeQueue>,
     /// Rows that wait for other routes, or for `retry_at`.
     deferred: ChunkQueue,
-    retry_at: Option<u64>,
+    retry_at: Option<LocalTime>,
     /// When the first row of a partition was deferred, unless one was counted since.
-    unserved_since: GroupMap<u64>,
+    unserved_since: GroupMap<LocalTime>,
     counts: RowCounts,
     last_refused: Option<GroupId>,
 }
@@ -116,12 +118,12 @@ struct ChunkQueue {
     complete_bytes: usize,
     open: Chunk,
     /// When `open` got its first row.
-    opened_at: u64,
+    opened_at: LocalTime,
 }
 
 impl ChunkQueue {
     #[inline]
-    fn push(&mut self, now: u64, row: Request<&str>, min_rows: usize) {
+    fn push(&mut self, now: LocalTime, row: Request<&str>, min_rows: usize) {
         if self.open.is_empty() {
             self.opened_at = now;
         }
@@ -158,11 +160,11 @@ impl ChunkQueue {
 
 impl PartitionWriter {
     /// A writer without routes. A chunk is complete with `min_rows` rows, or with 1 MiB. Once a partition has not been served
-    /// for `max_wait_ms`, its rows no longer wait.
-    pub fn new(min_rows: usize, max_wait_ms: u64) -> Self {
+    /// for `max_wait`, its rows no longer wait.
+    pub fn new(min_rows: usize, max_wait: Duration) -> Self {
         Self {
             min_rows,
-            max_wait_ms,
+            max_wait,
             ..Self::default()
         }
     }
@@ -170,7 +172,7 @@ impl PartitionWriter {
     /// Sets the encoding of each node and the holders, and moves queued rows to their new holders.
     pub fn set_routes(
         &mut self,
-        now: u64,
+        now: LocalTime,
         encodings: impl IntoIterator<Item = PacketEncoding>,
         tables: impl IntoIterator<Item = (ObjectId, Holders)>,
     ) {
@@ -220,7 +222,7 @@ impl PartitionWriter {
     }
 
     /// Queues the deferred rows for the holders that are known.
-    fn retry(&mut self, now: u64) {
+    fn retry(&mut self, now: LocalTime) {
         self.retry_at = None;
         for chunk in self.deferred.take_all() {
             for row in chunk.rows() {
@@ -239,7 +241,7 @@ impl PartitionWriter {
     #[inline]
     pub fn push(
         &mut self,
-        now: u64,
+        now: LocalTime,
         table: ObjectId,
         key: &str,
         cost: u64,
@@ -259,20 +261,20 @@ impl PartitionWriter {
     }
 
     #[inline]
-    fn enqueue(&mut self, now: u64, holder: Option<usize>, row: Request<&str>) {
+    fn enqueue(&mut self, now: LocalTime, holder: Option<usize>, row: Request<&str>) {
         match holder.and_then(|node| self.nodes.get_mut(node)) {
             Some(node) => node.queued.push(now, row, self.min_rows),
             None => self.defer(now, row),
         }
     }
 
-    fn defer(&mut self, now: u64, row: Request<&str>) {
+    fn defer(&mut self, now: LocalTime, row: Request<&str>) {
         let since = *self.unserved_since.get_or_insert_with(row.group, || now);
-        if now - since < self.max_wait_ms {
+        if now - since < self.max_wait {
             self.deferred.push(now, row, usize::MAX);
-            let backoff = (now - since).clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS);
+            let backoff = (now - since).clamp(MIN_BACKOFF, MAX_BACKOFF);
             self.retry_at
-                .get_or_insert((now + backoff).min(since.saturating_add(self.max_wait_ms)));
+                .get_or_insert((now + backoff).min(since + self.max_wait));
         } else {
             self.last_refused = Some(row.group);
             self.counts.refused += 1;
@@ -281,13 +283,13 @@ impl PartitionWriter {
 
     /// Refuses from now on each row that would have to wait for a holder.
     pub fn stop_waiting(&mut self) {
-        self.max_wait_ms = 0;
-        self.retry_at = Some(0);
+        self.max_wait = Duration::ZERO;
+        self.retry_at = Some(LocalTime::ZERO);
     }
 
     /// Returns the chunks to send now. `is_input_done` also sends those that are not complete. Each chunk
     /// needs a call of [`on_delivery`](Self::on_delivery).
-    pub fn poll_chunks(&mut self, now: u64, is_input_done: bool) -> Vec<Outgoing> {
+    pub fn poll_chunks(&mut self, now: LocalTime, is_input_done: bool) -> Vec<Outgoing> {
         if self.retry_at.is_some_and(|at| at <= now) {
             self.retry(now);
         }
@@ -298,7 +300,7 @@ impl PartitionWriter {
                 .all(|node| node.in_flight.is_none() && node.queued.complete.is_empty());
         let mut chunks = Vec::new();
         for (number, node) in self.nodes.iter_mut().enumerate() {
-            let flush = is_input_done || is_stuck || now >= node.queued.opened_at + FLUSH_MS;
+            let flush = is_input_done || is_stuck || now >= node.queued.opened_at + FLUSH_DELAY;
             if node.in_flight.is_none()
                 && let Some(mut chunk) = node.queued.pop(flush)
             {
@@ -323,7 +325,7 @@ impl PartitionWriter {
     }
 
     /// Records what has happened to the chunk in flight to a node. Returns the number of rows that the node has counted.
-    pub fn on_delivery(&mut self, now: u64, node: usize, delivery: Delivery) -> u64 {
+    pub fn on_delivery(&mut self, now: LocalTime, node: usize, delivery: Delivery) -> u64 {
         let Some(NodeQueue {
             queued, in_flight, ..
         }) = self.nodes.get_mut(node)
@@ -345,7 +347,7 @@ impl PartitionWriter {
         0
     }
 
-    fn on_reply(&mut self, now: u64, chunk: &Chunk, reply: &ChunkReply) -> u64 {
+    fn on_reply(&mut self, now: LocalTime, chunk: &Chunk, reply: &ChunkReply) -> u64 {
         if !reply.refused.is_empty() || self.needs_routes() {
             let mut refused = reply.refused.iter().peekable();
             for (number, row) in chunk.rows().enumerate() {

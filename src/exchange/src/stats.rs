@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use leasehold_format::model::ids::{AvailabilityZone, NodeId, NodeName};
+use leasehold_format::model::time::ClusterTime;
 
 use crate::compression::{Compression, Locality};
 use crate::packet::{PacketKind, Version, VersionRange};
@@ -41,8 +42,8 @@ pub struct Peer {
 /// Whether a node is connected.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PeerState {
-    /// Connected since this cluster time, milliseconds since the Unix epoch.
-    Connected(u64),
+    /// Connected since this cluster time.
+    Connected(ClusterTime),
     /// The latest connection was closed for this reason.
     Disconnected(String),
 }

@@ -14,3 +14,4 @@ pub use crate::model::batch::LeaseBatch;
 pub use crate::model::hlc::HybridTimestamp;
 pub use crate::model::ids::{GroupId, Incarnation, NodeId};
 pub use crate::model::lease::Lease;
+pub use crate::model::time::ClusterTime;

@@ -1,8 +1,9 @@
 //! [`LeaseSettings`]: the timings of leases in Ignite's configuration, from a dump or from the REST API.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
-use leasehold_format::model::time::{MAX_LEASE_INTERVAL_MS, SHORT_LEASE_MS};
+use leasehold_format::model::time::{DurationExt, MAX_LEASE_INTERVAL, SHORT_LEASE, as_millis};
 use leasehold_metadata::catalog::timings::Timings;
 use serde::Serialize;
 
@@ -12,34 +13,35 @@ pub(crate) const UNIT: &str = "Millis";
 /// Larger values are refused, so that sums of times can't overflow.
 pub(crate) const MAX_VALUE: u64 = u32::MAX as u64;
 
-/// The timings of leases in Ignite's configuration, milliseconds. `None` if the import has not found one.
+/// The timings of leases in Ignite's configuration. `None` if the import has not found one.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct LeaseSettings {
     /// `replication.leaseExpirationIntervalMillis`.
-    pub lease_interval_ms: Option<u64>,
+    #[serde(rename = "lease_interval_ms", with = "as_millis")]
+    pub lease_interval: Option<Duration>,
     /// `schemaSync.maxClockSkewMillis`.
-    pub max_skew_ms: Option<u64>,
+    #[serde(rename = "max_skew_ms", with = "as_millis")]
+    pub max_skew: Option<Duration>,
     /// `replication.leaseAgreementAcceptanceTimeLimitMillis`.
-    pub acceptance_limit_ms: Option<u64>,
+    #[serde(rename = "acceptance_limit_ms", with = "as_millis")]
+    pub acceptance_limit: Option<Duration>,
 }
 
 impl LeaseSettings {
-    /// Each field, after its key without the [`UNIT`] and its valid values.
-    pub(crate) fn fields(&mut self) -> [(&'static str, RangeInclusive<u64>, &mut Option<u64>); 3] {
-        let intervals = SHORT_LEASE_MS..=MAX_LEASE_INTERVAL_MS;
+    /// Each field, after its key without the [`UNIT`] and its valid values in that unit.
+    pub(crate) fn fields(
+        &mut self,
+    ) -> [(&'static str, RangeInclusive<u64>, &mut Option<Duration>); 3] {
+        let intervals = SHORT_LEASE.millis()..=MAX_LEASE_INTERVAL.millis();
         let limit = "replication.leaseAgreementAcceptanceTimeLimit";
         [
             (
                 "replication.leaseExpirationInterval",
                 intervals,
-                &mut self.lease_interval_ms,
+                &mut self.lease_interval,
             ),
-            (
-                "schemaSync.maxClockSkew",
-                0..=MAX_VALUE,
-                &mut self.max_skew_ms,
-            ),
-            (limit, 1..=MAX_VALUE, &mut self.acceptance_limit_ms),
+            ("schemaSync.maxClockSkew", 0..=MAX_VALUE, &mut self.max_skew),
+            (limit, 1..=MAX_VALUE, &mut self.acceptance_limit),
         ]
     }
 
@@ -58,24 +60,23 @@ impl LeaseSettings {
                 .and_then(|bytes| bytes.try_into().ok());
             *field = bytes
                 .map(u64::from_le_bytes)
-                .filter(|number| range.contains(number));
+                .filter(|number| range.contains(number))
+                .map(Duration::from_millis);
             field.ok_or_else(|| format!("{name} is skipped: it is no number in {range:?}"))?;
         }
         Ok(())
     }
 
-    /// These timings, with defaults for unknown ones. `estimate_ms` is the lease interval that renewals show.
-    pub(crate) fn timings(&self, estimate_ms: Option<u64>) -> Timings {
+    /// These timings, with defaults for unknown ones. `estimate` is the lease interval that renewals show.
+    pub(crate) fn timings(&self, estimate: Option<Duration>) -> Timings {
         let default = Timings::default();
         Timings {
-            lease_interval_ms: self
-                .lease_interval_ms
-                .or(estimate_ms)
-                .unwrap_or(default.lease_interval_ms),
-            max_skew_ms: self.max_skew_ms.unwrap_or(default.max_skew_ms),
-            acceptance_limit_ms: self
-                .acceptance_limit_ms
-                .unwrap_or(default.acceptance_limit_ms),
+            lease_interval: self
+                .lease_interval
+                .or(estimate)
+                .unwrap_or(default.lease_interval),
+            max_skew: self.max_skew.unwrap_or(default.max_skew),
+            acceptance_limit: self.acceptance_limit.unwrap_or(default.acceptance_limit),
             ..default
         }
     }

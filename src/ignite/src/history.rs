@@ -1,12 +1,14 @@
 //! Stores imported batches as a driver with the layout `full` would have stored them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::codec::record::encode_record;
 use leasehold_format::codec::{Decoded, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
 use leasehold_metadata::records::sizes::SizeEstimator;
 use leasehold_metadata::records::{
@@ -16,7 +18,7 @@ use leasehold_metastorage::store::{Bytes, Entry, Reason, ReasonKind, Revision, S
 use leasehold_stores::sled::{HistoryWriter, SledStore};
 
 /// The estimated lease interval is a multiple of this.
-const INTERVAL_STEP_MS: u64 = 100;
+const INTERVAL_STEP: Duration = Duration::from_millis(100);
 
 /// The history that is being written. It starts with the first batch.
 pub(crate) struct History {
@@ -40,8 +42,8 @@ pub(crate) struct ImportedBatches {
     pub last: SizeRecord,
     /// The leases of the last batch.
     pub leases: LeaseBatch,
-    /// Number of renewals by the rounded time from the write to the new expiration, milliseconds.
-    intervals: BTreeMap<u64, u64>,
+    /// Number of renewals by the rounded time from the write to the new expiration.
+    intervals: BTreeMap<Duration, u64>,
 }
 
 impl History {
@@ -66,8 +68,8 @@ impl History {
     }
 
     /// The lease interval that the renewals so far show.
-    pub(crate) fn lease_interval_ms(&self) -> Option<u64> {
-        self.batches.as_ref()?.lease_interval_ms()
+    pub(crate) fn lease_interval(&self) -> Option<Duration> {
+        self.batches.as_ref()?.lease_interval()
     }
 
     /// Stores a heartbeat for each revision up to this one, because a store has no gaps. Revisions
@@ -130,9 +132,11 @@ impl History {
             leases: LeaseBatch::default(),
             intervals: BTreeMap::new(),
         });
-        if let Some(left) = prolonged_until.and_then(|until| until.physical().checked_sub(row.time))
+        if let Some(left) =
+            prolonged_until.and_then(|until| until.time().checked_duration_since(row.time))
         {
-            let rounded = (left + INTERVAL_STEP_MS / 2) / INTERVAL_STEP_MS * INTERVAL_STEP_MS;
+            let steps = (left + INTERVAL_STEP / 2).millis() / INTERVAL_STEP.millis();
+            let rounded = INTERVAL_STEP.times(steps);
             *batches.intervals.entry(rounded).or_default() += 1;
         }
         batches.count += 1;
@@ -169,14 +173,14 @@ impl History {
 
 impl ImportedBatches {
     /// The median of all renewals, so that some slow writes don't change it.
-    pub(crate) fn lease_interval_ms(&self) -> Option<u64> {
+    pub(crate) fn lease_interval(&self) -> Option<Duration> {
         let half = self.intervals.values().sum::<u64>() / 2;
         let mut seen = 0;
         let (median, _) = self.intervals.iter().find(|(_, renewals)| {
             seen += **renewals;
             seen > half
         })?;
-        (*median > 0).then_some(*median)
+        (!median.is_zero()).then_some(*median)
     }
 }
 

@@ -12,6 +12,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind};
 use leasehold_format::model::row::Row;
+use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::timings::Timings;
@@ -155,7 +156,8 @@ impl<'a> Importer<'a> {
     /// Stores a batch with assumed leases of a cluster, at the present time.
     fn add_assumed_batch(&mut self, cluster: &mut RunningCluster) -> Result<(), ImportError> {
         let failed = |why: &dyn Display| input_error(self.place(), why);
-        let time = HybridTimestamp::new(wall_clock() / 1_000, 0).map_err(|error| failed(&error))?;
+        let time = HybridTimestamp::new(wall_clock().to_cluster_time().millis(), 0)
+            .map_err(|error| failed(&error))?;
         let batch = LeaseBatch::from_leases(&cluster.assume_leases(time))
             .map_err(|error| failed(&error))?;
         let payload = codec::encode(Format::CompactV1, &batch).map_err(|error| failed(&error))?;
@@ -300,7 +302,7 @@ impl<'a> Importer<'a> {
 
     fn complete_revision(&mut self, revision: Revision) -> Result<(), StoreError> {
         if std::mem::replace(&mut self.is_failed_invoke, true) {
-            self.outages.add_failed_invoke(self.time.physical());
+            self.outages.add_failed_invoke(self.time.time());
         }
         self.history.advance(revision, self.time)
     }
@@ -332,9 +334,9 @@ impl<'a> Importer<'a> {
         self.add_batch(entry.time, &payload, decoded)
             .map_err(LineError::Store)?;
         self.outages
-            .set_timings(self.settings.timings(self.history.lease_interval_ms()));
+            .set_timings(self.settings.timings(self.history.lease_interval()));
         self.outages
-            .add_batch(batch, self.history.time().physical(), &self.assignments);
+            .add_batch(batch, self.history.time().time(), &self.assignments);
         Ok(())
     }
 
@@ -344,16 +346,12 @@ impl<'a> Importer<'a> {
         payload: &[u8],
         decoded: Decoded,
     ) -> Result<(), StoreError> {
-        let behind = self
-            .history
-            .time()
-            .physical()
-            .saturating_sub(time.physical());
-        if behind > 0 {
+        let behind = self.history.time().time() - time.time();
+        if !behind.is_zero() {
             self.warn(format_args!(
                 "the batch is {} ms older than the revision before it, and gets the time of that \
                  revision",
-                count(behind)
+                count(behind.millis())
             ));
         }
         self.batch_revision = self.revision;
@@ -431,14 +429,14 @@ impl<'a> Importer<'a> {
             .as_ref()
             .map_or(self.settings, |cluster| cluster.settings);
         // The times of single batches are derived from an assumed interval.
-        let estimate_ms = batches.lease_interval_ms().filter(|_| dump.is_some());
-        let lease_interval_ms = configured.lease_interval_ms.or(estimate_ms);
+        let estimate = batches.lease_interval().filter(|_| dump.is_some());
+        let lease_interval = configured.lease_interval.or(estimate);
         let record = record::derive(
             &batches.leases,
             &self.assignments,
             &batches.last.format,
             LeaseSettings {
-                lease_interval_ms,
+                lease_interval,
                 ..configured
             },
             running.as_ref(),
@@ -481,9 +479,9 @@ impl<'a> Importer<'a> {
                 .filter(|first| objects.iter().all(|object| object.replicas == *first)),
             objects,
             configured,
-            detection_ms: running.as_ref().map(RunningCluster::detection_ms),
+            detection: running.as_ref().map(RunningCluster::detection),
             assignments: self.assignments.len() as u64,
-            lease_interval_ms,
+            lease_interval,
             outages: dump.is_some().then_some(outages),
             warnings: self.warnings,
             dump,
@@ -508,12 +506,12 @@ fn input_error(place: String, reason: impl Display) -> ImportError {
 /// interval. `None` without leases.
 fn renewal_time(batch: &LeaseBatch) -> Option<HybridTimestamp> {
     let accepted = batch.rows().iter().filter(|row| row.is_accepted());
-    let expirations = accepted.map(|row| row.expiration(batch.common_expiration()).physical());
+    let expirations = accepted.map(|row| row.expiration(batch.common_expiration()).time());
     let mut expirations: Vec<_> = expirations.collect();
     expirations.sort_unstable();
     let median = expirations.get(expirations.len() / 2);
-    let renewed =
-        median.and_then(|expiration| expiration.checked_sub(Timings::default().lease_interval_ms));
-    let renewed = renewed.and_then(|time| HybridTimestamp::new(time, 0).ok());
+    let renewed = median
+        .map(|expiration| *expiration - Timings::default().lease_interval)
+        .map(HybridTimestamp::from_time);
     batch.rows().iter().map(Row::start).max().max(renewed)
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_set::GroupSet;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::topology::Assignments;
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::timings::Timings;
@@ -16,7 +17,7 @@ use leasehold_metadata::outages::{DriverState, GroupState, Groups, OutageDetecto
 use leasehold_metadata::records::outages;
 use leasehold_metastorage::store::{Metastorage, StoreError};
 
-/// The outages of a dump. Times are milliseconds since the Unix epoch.
+/// The outages of a dump.
 pub(crate) struct DumpOutages {
     detector: OutageDetector,
     timings: Timings,
@@ -33,17 +34,17 @@ pub(crate) struct DumpOutages {
     records: BTreeMap<u64, Arc<OutageRecord>>,
 }
 
-/// When a batch was written, and when it was stored; milliseconds.
+/// When a batch was written, and when it was stored.
 #[derive(Clone, Copy, Debug)]
 struct BatchTimes {
-    written_at: u64,
-    stored_at: u64,
+    written_at: ClusterTime,
+    stored_at: ClusterTime,
 }
 
 struct LastBatch {
     batch: LeaseBatch,
-    written_at: u64,
-    stored_at: u64,
+    written_at: ClusterTime,
+    stored_at: ClusterTime,
     follows_gap: bool,
 }
 
@@ -73,8 +74,8 @@ impl DumpOutages {
     }
 
     /// Records a revision that has changed nothing.
-    pub(crate) fn add_failed_invoke(&mut self, time: u64) {
-        let max_distance = 3 * self.timings.tick_ms / 2;
+    pub(crate) fn add_failed_invoke(&mut self, time: ClusterTime) {
+        let max_distance = 3 * self.timings.tick / 2;
         if let Some(last) = &mut self.last
             && time <= last.stored_at + max_distance
         {
@@ -85,7 +86,7 @@ impl DumpOutages {
     pub(crate) fn add_batch(
         &mut self,
         batch: LeaseBatch,
-        written_at: u64,
+        written_at: ClusterTime,
         assignments: &Assignments,
     ) {
         self.complete_last(assignments);
@@ -109,15 +110,14 @@ impl DumpOutages {
         let Some(previous) = previous else {
             return self.detector.load(batch, Some(written_at), written_at);
         };
-        let is_late =
-            written_at + timings.max_skew_ms > previous.written_at + timings.lease_interval_ms;
+        let is_late = written_at + timings.max_skew > previous.written_at + timings.lease_interval;
         if last.follows_gap && is_late {
             self.unknown_periods += 1;
             self.detector.load(batch, Some(written_at), written_at);
         }
         let due = previous
             .stored_at
-            .max(previous.written_at + timings.renewal_interval_ms());
+            .max(previous.written_at + timings.renewal_interval());
         self.detector
             .evidence
             .record_state(DriverState::Inactive, due.min(written_at));
@@ -130,10 +130,10 @@ impl DumpOutages {
         // Ignite removes a lease only when its group is dropped. It keeps an expired one while no replica is up.
         let state = &|group| match batch.get(group) {
             Some(row) if !self.dropped.contains(&group) => {
-                let expiration = row.expiration(batch.common_expiration()).physical();
+                let expiration = row.expiration(batch.common_expiration()).time();
                 if !row.is_accepted() {
                     GroupState::Offered
-                } else if expiration + timings.max_skew_ms < written_at {
+                } else if expiration + timings.max_skew < written_at {
                     GroupState::WithoutReplica
                 } else {
                     GroupState::Other
@@ -163,10 +163,10 @@ impl DumpOutages {
     ) -> Result<u64, StoreError> {
         self.complete_last(assignments);
         let records: Vec<_> = std::mem::take(&mut self.records).into_values().collect();
-        let progress = self
-            .detector
-            .log
-            .progress(self.previous.map_or(0, |previous| previous.written_at));
+        let progress = self.detector.log.progress(
+            self.previous
+                .map_or(ClusterTime::ZERO, |previous| previous.written_at),
+        );
         outages::write_all(store, &records, progress)?;
         Ok(progress.number)
     }

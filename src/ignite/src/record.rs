@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_embed::random_seed;
 use leasehold_format::model::batch::{LeaseBatch, most_frequent};
 use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
 use leasehold_format::model::ids::GroupKind;
 use leasehold_format::model::row::Row;
-use leasehold_format::model::time::{MAX_LEASE_INTERVAL_MS, MIN_LEASE_INTERVAL_MS};
+use leasehold_format::model::time::{MAX_LEASE_INTERVAL, MIN_LEASE_INTERVAL};
 use leasehold_format::model::topology::Assignments;
-use leasehold_metadata::catalog::duration::millis_text;
+use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::catalog::members::MemberStates;
 use leasehold_metadata::catalog::record::{ClusterKind, ClusterRecord};
@@ -86,20 +87,17 @@ pub(crate) fn derive(
     }
     let defaults = settings.to_config()?;
     let interval = timings
-        .lease_interval_ms
-        .filter(|interval| (MIN_LEASE_INTERVAL_MS..=MAX_LEASE_INTERVAL_MS).contains(interval));
-    let time = |ms: Option<u64>| ms.map(|ms| Value::from(millis_text(ms)));
+        .lease_interval
+        .filter(|interval| (MIN_LEASE_INTERVAL..=MAX_LEASE_INTERVAL).contains(interval));
+    let time = |time: Option<Duration>| time.map(duration_text).map(Value::from);
     for (name, value) in [
         ("format", Some(format.into())),
         ("layout", Some("full".into())),
         ("lease-interval", time(interval)),
-        ("max-skew", time(timings.max_skew_ms)),
-        ("acceptance-limit", time(timings.acceptance_limit_ms)),
-        ("detection", time(running.map(RunningCluster::detection_ms))),
-        (
-            "retain",
-            time(running.and_then(|cluster| cluster.retain_ms)),
-        ),
+        ("max-skew", time(timings.max_skew)),
+        ("acceptance-limit", time(timings.acceptance_limit)),
+        ("detection", time(running.map(RunningCluster::detection))),
+        ("retain", time(running.and_then(|cluster| cluster.retain))),
         (
             "drivers",
             running.map(|cluster| cluster.ignite.voters.len().into()),

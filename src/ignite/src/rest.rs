@@ -138,7 +138,7 @@ impl RestApi {
         let shared: Value = self.get("configuration/cluster").await?;
         let mut settings = LeaseSettings::default();
         for (key, range, field) in settings.fields() {
-            *field = Some(number(&shared, key, range)?);
+            *field = Some(duration(&shared, key, range)?);
         }
         let timers = timers(&shared, &self.get("configuration/node").await?)?;
         let retain =
@@ -153,10 +153,11 @@ impl RestApi {
                 ..IgniteCluster::default()
             },
             settings,
-            retain_ms: retain
+            retain: retain
                 .as_str()
                 .and_then(|text| text.parse().ok())
-                .filter(|millis| *millis <= MAX_VALUE),
+                .filter(|millis| *millis <= MAX_VALUE)
+                .map(Duration::from_millis),
         };
         let (kind, [global, local]) = self.partition_states(&state.ignite_version).await?;
         add_replicas(
@@ -288,17 +289,26 @@ fn number(configuration: &Value, key: &str, range: RangeInclusive<u64>) -> Resul
     })
 }
 
+/// A duration of the configuration, which must be in a range of milliseconds.
+fn duration(
+    configuration: &Value,
+    key: &str,
+    range: RangeInclusive<u64>,
+) -> Result<Duration, String> {
+    number(configuration, key, range).map(Duration::from_millis)
+}
+
 fn timers(shared: &Value, node: &Value) -> Result<IgniteTimers, String> {
-    let of_node = |key, range| number(node, key, range).map(|value| value as u32);
     Ok(IgniteTimers {
-        ping_interval_ms: of_node("network.membership.failurePingInterval", 1..=600_000)?,
-        suspicion_multiplier: of_node(
+        ping_interval: duration(node, "network.membership.failurePingInterval", 1..=600_000)?,
+        suspicion_multiplier: number(
+            node,
             "network.membership.scaleCube.membershipSuspicionMultiplier",
             0..=1_000,
-        )?,
-        raft_response_timeout_ms: of_node("raft.responseTimeout", 0..=MAX_VALUE)?,
-        raft_retry_delay_ms: of_node("raft.retryDelay", 0..=MAX_VALUE)?,
-        rpc_timeout_ms: number(shared, "replication.rpcTimeout", 0..=u64::MAX)?,
+        )? as u32,
+        raft_response_timeout: duration(node, "raft.responseTimeout", 0..=MAX_VALUE)?,
+        raft_retry_delay: duration(node, "raft.retryDelay", 0..=MAX_VALUE)?,
+        rpc_timeout: duration(shared, "replication.rpcTimeout", 0..=u64::MAX)?,
     })
 }
 

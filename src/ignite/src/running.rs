@@ -1,6 +1,7 @@
 //! [`RunningCluster`]: a cluster as Ignite's REST API shows it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
@@ -20,19 +21,19 @@ pub(crate) struct RunningCluster {
     pub assignments: Assignments,
     pub ignite: IgniteCluster,
     pub settings: LeaseSettings,
-    /// For how long the metastorage keeps its history, milliseconds, if that is configured.
-    pub retain_ms: Option<u64>,
+    /// For how long the metastorage keeps its history, if that is configured.
+    pub retain: Option<Duration>,
 }
 
 impl RunningCluster {
-    /// The median time until a dead node leaves the topology, milliseconds.
-    pub(crate) fn detection_ms(&self) -> u64 {
-        self.ignite.timers.detection_ms(self.nodes.len() as u32)
+    /// The median time until a dead node leaves the topology.
+    pub(crate) fn detection(&self) -> Duration {
+        self.ignite.timers.detection(self.nodes.len() as u32)
     }
 
     /// Leases that start at `time`. Each goes to the replica with the fewest leases of its zone or table.
     pub(crate) fn assume_leases(&self, time: HybridTimestamp) -> Vec<Lease> {
-        let expiration = time.plus_millis(self.settings.timings(None).lease_interval_ms);
+        let expiration = time.plus(self.settings.timings(None).lease_interval);
         let mut of_object = BTreeMap::<_, u64>::new();
         let mut total = BTreeMap::<_, u64>::new();
         let leases = self.assignments.iter().filter_map(|(group, assignment)| {

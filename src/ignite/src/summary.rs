@@ -1,12 +1,15 @@
 //! [`Summary`]: the result of an import.
 
+use std::time::Duration;
+
 use leasehold_format::model::ids::{GroupKind, NodeName};
+use leasehold_format::model::time::{ClusterTime, as_millis};
 use leasehold_metastorage::store::Revision;
 use serde::Serialize;
 
 use crate::configuration::LeaseSettings;
 
-/// The result of an import. Times are milliseconds since the Unix epoch.
+/// The result of an import.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Summary {
     /// Number of batches.
@@ -18,9 +21,11 @@ pub struct Summary {
     /// Revision of the last batch.
     pub last_revision: Revision,
     /// Time of the first batch.
-    pub first_time: u64,
+    #[serde(with = "as_millis")]
+    pub first_time: ClusterTime,
     /// Time of the last batch.
-    pub last_time: u64,
+    #[serde(with = "as_millis")]
+    pub last_time: ClusterTime,
     /// Format of the last batch.
     pub format: String,
     /// Number of its leases.
@@ -42,11 +47,13 @@ pub struct Summary {
     /// Number of leased groups whose replicas are known.
     pub assignments: u64,
     /// The configured lease interval, or else an estimate from the renewals. `None` for single batches.
-    pub lease_interval_ms: Option<u64>,
+    #[serde(rename = "lease_interval_ms", with = "as_millis")]
+    pub lease_interval: Option<Duration>,
     /// What the configuration of the cluster shows.
     pub configured: LeaseSettings,
-    /// Median time until a dead node leaves the topology, milliseconds. `None` without the REST API.
-    pub detection_ms: Option<u64>,
+    /// Median time until a dead node leaves the topology. `None` without the REST API.
+    #[serde(rename = "detection_ms", with = "as_millis")]
+    pub detection: Option<Duration>,
     /// Number of outages. `None` without a dump.
     pub outages: Option<u64>,
     /// Number of warnings.

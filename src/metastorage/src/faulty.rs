@@ -120,8 +120,8 @@ impl Metastorage for FaultyStore {
         self.store.is_shared()
     }
 
-    fn set_lease_interval(&self, lease_interval_ms: u64) {
-        self.store.set_lease_interval(lease_interval_ms);
+    fn set_lease_interval(&self, lease_interval: Duration) {
+        self.store.set_lease_interval(lease_interval);
     }
 
     fn defers_sync(&self) -> bool {

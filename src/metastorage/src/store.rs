@@ -212,7 +212,7 @@ pub trait Metastorage: Send + Sync {
     }
 
     /// Shortens the times after which a client of several servers tries another one, if the leases are short.
-    fn set_lease_interval(&self, _lease_interval_ms: u64) {}
+    fn set_lease_interval(&self, _lease_interval: Duration) {}
 
     /// The highest revision that any user of the store has compacted, or 0.
     fn compacted_revision(&self) -> Result<Revision, StoreError>;

@@ -1,15 +1,19 @@
 //! `ClusterClock`: a driver's clock, as a node estimates it from its own clock and the driver's heartbeats.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
-use leasehold_format::model::time::MAX_DRIFT_PPM;
+use leasehold_format::model::hlc::MAX_PHYSICAL;
+use leasehold_format::model::time::{
+    ClusterTime, DurationExt, LocalTime, MAX_DRIFT_PPM, SignedDuration, WallTime,
+};
 use leasehold_injected_bugs::inject;
 
 /// Two clocks drift apart by at most one unit in this many.
 const DRIFT_PERIOD: u64 = 1_000_000 / MAX_DRIFT_PPM - 1;
 
-/// Smaller forward steps of the wall clock add up until they reach this, microseconds. The two clocks are not read at one instant.
-const MIN_STEP: i64 = 1_000;
+/// Smaller forward steps of the wall clock add up until they reach this. The two clocks are not read at one instant.
+const MIN_STEP: Duration = Duration::from_millis(1);
 
 /// Number of steps of the wall clock that are kept apart.
 const MAX_STEPS: usize = 1_024;
@@ -20,24 +24,24 @@ const MAX_STEPS: usize = 1_024;
 /// upper bound of the offset between the clocks. The clock keeps the intersection of all bounds, which it widens with
 /// time because clocks drift.
 ///
-/// All times are in microseconds. The local clock must be monotonic, and must advance while the process is stopped or
+/// The local clock must be monotonic, and must advance while the process is stopped or
 /// the machine is suspended. If it may have stood still, call [`add_unmeasured`](Self::add_unmeasured).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClusterClock {
     /// Replies that took longer are ignored, because their bounds are too wide.
-    pub(crate) max_round_trip: u64,
+    pub(crate) max_round_trip: Duration,
     offset: Option<OffsetBounds>,
     /// Time that the local clock may have missed since the last sample was requested.
-    unmeasured: u64,
+    unmeasured: Duration,
 }
 
 /// Bounds of cluster time minus local time.
 #[derive(Clone, Copy, Debug)]
 struct OffsetBounds {
-    min: i64,
-    max: i64,
-    /// Local time of the request.
-    measured_at: u64,
+    min: SignedDuration,
+    max: SignedDuration,
+    /// When the sample was requested.
+    measured_at: LocalTime,
 }
 
 /// The result of adding a sample.
@@ -48,16 +52,16 @@ pub(crate) enum SampleResult {
     /// The sample is invalid, or its round trip was too long.
     Ignored,
     /// The driver's clock was set, forwards or backwards, by at least this. The estimate follows the sample.
-    Stepped(u64),
+    Stepped(Duration),
 }
 
 impl ClusterClock {
     /// A clock that ignores replies which take longer than `max_round_trip`.
-    pub(crate) fn new(max_round_trip: u64) -> Self {
+    pub(crate) fn new(max_round_trip: Duration) -> Self {
         Self {
             max_round_trip,
             offset: None,
-            unmeasured: 0,
+            unmeasured: Duration::ZERO,
         }
     }
 
@@ -65,21 +69,20 @@ impl ClusterClock {
     /// The local clock may have missed `unmeasured` in between.
     pub(crate) fn add_sample(
         &mut self,
-        requested_at: u64,
-        time: u64,
-        received_at: u64,
-        unmeasured: u64,
+        requested_at: LocalTime,
+        time: ClusterTime,
+        received_at: LocalTime,
+        unmeasured: Duration,
     ) -> SampleResult {
-        let round_trip = received_at.checked_sub(requested_at);
-        if requested_at == 0 || round_trip.is_none_or(|time| time > self.max_round_trip) {
+        let Some(round_trip) = received_at.checked_duration_since(requested_at) else {
+            return SampleResult::Ignored;
+        };
+        if round_trip > self.max_round_trip || time > ClusterTime::from_millis(MAX_PHYSICAL) {
             return SampleResult::Ignored;
         }
         // The bounds are those at the request, and the clocks drift until the driver replies.
-        let latest = received_at.saturating_add((received_at - requested_at) / DRIFT_PERIOD);
-        let bounds = (offset(time, latest), offset(time, requested_at));
-        let (Some(min), Some(max)) = bounds else {
-            return SampleResult::Ignored;
-        };
+        let min = time.offset_from(received_at + drift_rounded_down(requested_at, received_at));
+        let max = time.offset_from(requested_at);
         let measured_at = requested_at;
         let new = OffsetBounds {
             min,
@@ -104,35 +107,31 @@ impl ClusterClock {
         }
         // The driver may have answered after the time that the local clock has missed.
         let step = new.ahead_of(old);
-        SampleResult::Stepped(step.unsigned_abs().saturating_sub(if step > 0 {
+        let missed = if step.is_positive() {
             unmeasured
         } else {
-            0
-        }))
+            Duration::ZERO
+        };
+        SampleResult::Stepped(step.unsigned_abs().saturating_sub(missed))
     }
 
     /// Records that the local clock may have stood still for this time.
-    pub(crate) fn add_unmeasured(&mut self, time: u64) {
-        self.unmeasured = self.unmeasured.saturating_add(time);
+    pub(crate) fn add_unmeasured(&mut self, missed: Duration) {
+        self.unmeasured = self.unmeasured.saturating_add(missed);
     }
 
     /// By how much [`cluster_time`](Self::cluster_time) is too early if the local clock has stood still.
-    pub(crate) fn unmeasured(&self) -> u64 {
+    pub(crate) fn unmeasured(&self) -> Duration {
         self.unmeasured
     }
 
     /// The bounds at a local time, widened by the drift and by the unmeasured time.
-    fn bounds_at(&self, local: u64) -> Option<OffsetBounds> {
+    fn bounds_at(&self, local: LocalTime) -> Option<OffsetBounds> {
         let offset = self.offset?;
-        // Rounded up, because the errors of successive samples add up.
-        let drift = local
-            .saturating_sub(offset.measured_at)
-            .div_ceil(DRIFT_PERIOD);
+        let drift = drift_rounded_up(offset.measured_at, local);
         Some(OffsetBounds {
-            min: offset.min.saturating_sub_unsigned(drift),
-            max: offset
-                .max
-                .saturating_add_unsigned(drift.saturating_add(self.unmeasured)),
+            min: offset.min - drift,
+            max: offset.max + drift + self.unmeasured,
             measured_at: local,
         })
     }
@@ -140,40 +139,41 @@ impl ClusterClock {
     /// The latest that cluster time can be at a local time; `None` before the first sample. So an error makes the node
     /// stop serving too early, not too late.
     #[inline]
-    pub(crate) fn cluster_time(&self, local: u64) -> Option<u64> {
+    pub(crate) fn cluster_time(&self, local: LocalTime) -> Option<ClusterTime> {
         let offset = self.offset?;
         let bound = offset.max;
         inject!(ClockLowerBound, let bound = offset.min);
-        local
-            .checked_add(offset.drift_at(local))?
-            .checked_add_signed(bound)
+        let drift = drift_rounded_down(offset.measured_at, local);
+        Some(ClusterTime::from_offset(local, bound + drift))
     }
 
     /// The local time from which [`cluster_time`](Self::cluster_time) is at least `time`, but none before the last sample.
-    pub(crate) fn local_time(&self, time: u64) -> Option<u64> {
+    pub(crate) fn local_time(&self, time: ClusterTime) -> Option<LocalTime> {
         let measured_at = self.offset?.measured_at;
-        let left = time.saturating_sub(self.cluster_time(measured_at)?);
-        measured_at.checked_add(left - left / (DRIFT_PERIOD + 1))
+        let left = time - self.cluster_time(measured_at)?;
+        Some(measured_at + without_drift(left))
     }
 
     /// Whether a sample has arrived recently, if one is requested at every `interval`.
-    pub(crate) fn is_current(&self, local: u64, interval: u64) -> bool {
-        let max_age = self
-            .max_round_trip
-            .saturating_add(interval.saturating_mul(2));
-        self.offset
-            .is_some_and(|offset| local.saturating_sub(offset.measured_at) <= max_age)
+    pub(crate) fn is_current(&self, local: LocalTime, interval: Duration) -> bool {
+        self.offset.is_some_and(|offset| {
+            local <= offset.measured_at + self.max_round_trip + interval + interval
+        })
     }
 
     /// How far this clock is certainly ahead of another one; negative if it is certainly behind.
-    pub(crate) fn ahead_of(&self, other: &Self) -> Option<i64> {
+    pub(crate) fn ahead_of(&self, other: &Self) -> Option<SignedDuration> {
         let local = self.offset?.measured_at.max(other.offset?.measured_at);
         Some(self.bounds_at(local)?.ahead_of(other.bounds_at(local)?))
     }
 
-    /// How far this clock is certainly ahead of a clock that shows `time` at a local time; negative if it is certainly behind.
-    pub(crate) fn ahead_of_time(&self, time: u64, local: u64) -> Option<i64> {
-        let exact = offset(time, local)?;
+    /// How far this clock is certainly ahead of a wall clock that shows `time` at a local time; negative if it is certainly behind.
+    pub(crate) fn ahead_of_wall_clock(
+        &self,
+        time: WallTime,
+        local: LocalTime,
+    ) -> Option<SignedDuration> {
+        let exact = time.offset_from(local);
         Some(self.bounds_at(local)?.ahead_of(OffsetBounds {
             min: exact,
             max: exact,
@@ -183,46 +183,42 @@ impl ClusterClock {
 }
 
 impl OffsetBounds {
-    fn drift_at(self, local: u64) -> u64 {
-        local.saturating_sub(self.measured_at) / DRIFT_PERIOD
-    }
-
     /// The difference from other bounds that is certain: of all possible differences, the one nearest to 0.
-    fn ahead_of(self, other: Self) -> i64 {
-        0.clamp(
-            self.min.saturating_sub(other.max),
-            self.max.saturating_sub(other.min),
-        )
+    fn ahead_of(self, other: Self) -> SignedDuration {
+        SignedDuration::ZERO.clamp(self.min - other.max, self.max - other.min)
     }
 }
 
-/// The forward steps of the wall clock against the local clock. Times are in microseconds.
+/// The forward steps of the wall clock against the local clock.
 ///
 /// After a virtual machine was frozen, its wall clock is right, but its monotonic clocks have stood still. A node can't tell
 /// that from a wall clock that was set, until it gets a driver's time again.
 #[derive(Debug, Default)]
 pub(crate) struct WallClockSteps {
     /// The wall clock minus the local clock.
-    offset: Option<i64>,
+    offset: Option<SignedDuration>,
     /// Local time and size of each step, oldest first.
-    steps: VecDeque<(u64, u64)>,
+    steps: VecDeque<(LocalTime, Duration)>,
 }
 
 impl WallClockSteps {
     /// Compares the clocks. Returns the size of a new step.
-    pub(crate) fn observe(&mut self, local: u64, wall_clock: u64) -> Option<u64> {
-        let new = offset(wall_clock, local)?;
+    pub(crate) fn observe(&mut self, local: LocalTime, wall_clock: WallTime) -> Option<Duration> {
+        let new = wall_clock.offset_from(local);
         let Some(old) = self.offset else {
             self.offset = Some(new);
             return None;
         };
-        let change = new.saturating_sub(old);
+        let change = new - old;
         inject!(WallClockIgnored, return None);
-        if (0..MIN_STEP).contains(&change) {
+        if (SignedDuration::ZERO..MIN_STEP.into()).contains(&change) {
             return None;
         }
         self.offset = Some(new);
-        let step = u64::try_from(change).ok()?;
+        if change.is_negative() {
+            return None;
+        }
+        let step = change.unsigned_abs();
         if self.steps.len() == MAX_STEPS {
             self.merge_oldest_steps();
         }
@@ -241,141 +237,191 @@ impl WallClockSteps {
     }
 
     /// The sum of the steps from a local time on.
-    pub(crate) fn since(&self, local: u64) -> u64 {
+    pub(crate) fn since(&self, local: LocalTime) -> Duration {
         let steps = self.steps.iter().rev().take_while(|(at, _)| *at >= local);
-        steps.fold(0, |sum, (_, step)| sum.saturating_add(*step))
+        steps.fold(Duration::ZERO, |sum, (_, step)| sum.saturating_add(*step))
     }
 }
 
-/// Cluster time minus local time.
-fn offset(time: u64, local: u64) -> Option<i64> {
-    i64::try_from(i128::from(time) - i128::from(local)).ok()
+/// The most by which the offset can change between two local times, rounded up to a microsecond. Bounds that are carried over
+/// to the next sample need this rounding, because their errors add up from sample to sample.
+fn drift_rounded_up(from: LocalTime, to: LocalTime) -> SignedDuration {
+    let elapsed = to
+        .signed_duration_since(from)
+        .micros()
+        .max(0)
+        .unsigned_abs();
+    SignedDuration::from_micros(elapsed.div_ceil(DRIFT_PERIOD).cast_signed())
+}
+
+/// The most by which the offset can change between two local times, rounded down to a microsecond. That suffices for a single
+/// reading, because its error is less than the resolution of the clocks, and does not add up.
+#[inline]
+fn drift_rounded_down(from: LocalTime, to: LocalTime) -> SignedDuration {
+    let elapsed = to.signed_duration_since(from).micros().max(0);
+    SignedDuration::from_micros(elapsed / DRIFT_PERIOD.cast_signed())
+}
+
+/// The shortest local duration in which the estimate of cluster time advances by `duration`. It undoes [`drift_rounded_down`]
+/// exactly, so a timer for an expiration fires when that expiration has passed, and not a microsecond before.
+fn without_drift(duration: Duration) -> Duration {
+    duration - Duration::from_micros(duration.micros() / (DRIFT_PERIOD + 1))
 }
 
 #[cfg(test)]
 mod tests {
+    use leasehold_format::model::time::{MICROSECOND, MILLISECOND};
+
     use super::*;
 
-    const SECOND: u64 = 1_000_000;
-    /// Cluster time when the local clock is 0.
-    const BEGIN: u64 = 1_800_000_000 * SECOND;
+    const SECOND: Duration = Duration::from_secs(1);
+    /// Cluster time minus local time.
+    const OFFSET: SignedDuration = SignedDuration::from_millis(1_800_000_000_000);
 
     fn clock() -> ClusterClock {
         ClusterClock::new(SECOND / 4)
     }
 
+    fn second(number: u32) -> LocalTime {
+        LocalTime::ZERO + number * SECOND
+    }
+
+    fn cluster(local: LocalTime) -> ClusterTime {
+        ClusterTime::from_offset(local, OFFSET)
+    }
+
+    fn wall(local: LocalTime) -> WallTime {
+        WallTime::from_micros(cluster(local).micros())
+    }
+
+    /// Adds a sample whose request and reply have these delays. Returns how far the estimate is ahead afterwards.
+    fn measure(
+        clock: &mut ClusterClock,
+        at: LocalTime,
+        request: Duration,
+        reply: Duration,
+    ) -> Duration {
+        let sample = clock.add_sample(
+            at,
+            cluster(at + request),
+            at + request + reply,
+            Duration::ZERO,
+        );
+        assert_eq!(sample, SampleResult::Accepted);
+        clock
+            .cluster_time(at)
+            .unwrap()
+            .checked_duration_since(cluster(at))
+            .unwrap()
+    }
+
+    /// A clock with an exact sample at the first second.
+    fn exact_clock() -> ClusterClock {
+        let mut clock = clock();
+        measure(&mut clock, second(1), Duration::ZERO, Duration::ZERO);
+        clock
+    }
+
     #[test]
     fn shortest_round_trip_counts_and_clock_is_never_behind() {
         let mut clock = clock();
-        assert_eq!(clock.cluster_time(SECOND), None);
-        // 80 ms to the driver, 20 ms back.
-        let requested_at = 10 * SECOND;
+        assert_eq!(clock.cluster_time(second(1)), None);
+        let at = second(10);
+        let error = measure(&mut clock, at, 80 * MILLISECOND, 20 * MILLISECOND);
+        assert_eq!(error, 80 * MILLISECOND);
         assert_eq!(
-            clock.add_sample(
-                requested_at,
-                BEGIN + requested_at + 80_000,
-                requested_at + 100_000,
-                0
-            ),
-            SampleResult::Accepted
+            clock.ahead_of_wall_clock(wall(at), at),
+            Some(SignedDuration::ZERO)
         );
         assert_eq!(
-            clock.cluster_time(requested_at),
-            Some(BEGIN + requested_at + 80_000)
+            clock.ahead_of_wall_clock(wall(at) - SECOND, at),
+            Some(SignedDuration::from_micros(979_950))
         );
-        assert_eq!(
-            clock.ahead_of_time(BEGIN + requested_at, requested_at),
-            Some(0)
-        );
-        assert_eq!(
-            clock.ahead_of_time(BEGIN + requested_at - SECOND, requested_at),
-            Some(979_950)
-        );
-        // 1 ms to the driver, 200 ms back.
-        let requested_at = 11 * SECOND;
-        clock.add_sample(
-            requested_at,
-            BEGIN + requested_at + 1_000,
-            requested_at + 201_000,
-            0,
-        );
-        let error = clock.cluster_time(requested_at).unwrap() - (BEGIN + requested_at);
-        assert_eq!(error, 1_000);
+        let error = measure(&mut clock, second(11), MILLISECOND, 200 * MILLISECOND);
+        assert_eq!(error, MILLISECOND);
         // A sample with wider bounds does not make the estimate worse.
-        let requested_at = 12 * SECOND;
-        clock.add_sample(
-            requested_at,
-            BEGIN + requested_at + 120_000,
-            requested_at + 240_000,
-            0,
-        );
-        let error = clock.cluster_time(requested_at).unwrap() - (BEGIN + requested_at);
-        assert!(error <= 2_000, "{error}");
+        let error = measure(&mut clock, second(12), 120 * MILLISECOND, 120 * MILLISECOND);
+        assert!(error <= 2 * MILLISECOND, "{error:?}");
     }
 
     #[test]
     fn late_and_invalid_replies_are_ignored() {
         let mut clock = clock();
-        assert_eq!(
-            clock.add_sample(SECOND, BEGIN + SECOND, 61 * SECOND, 0),
-            SampleResult::Ignored
-        );
-        assert_eq!(clock.add_sample(0, BEGIN, 0, 0), SampleResult::Ignored);
-        assert_eq!(clock.add_sample(5, BEGIN, 4, 0), SampleResult::Ignored);
-        assert_eq!(clock.add_sample(5, u64::MAX, 6, 0), SampleResult::Ignored);
-        assert_eq!(clock.cluster_time(SECOND), None);
+        let at = second(1);
+        for (time, received_at) in [
+            (cluster(at), second(61)),
+            (cluster(at), at - MICROSECOND),
+            (ClusterTime::MAX, at),
+        ] {
+            let sample = clock.add_sample(at, time, received_at, Duration::ZERO);
+            assert_eq!(sample, SampleResult::Ignored);
+        }
+        assert_eq!(clock.cluster_time(at), None);
     }
 
     #[test]
     fn clock_advances_while_the_process_is_stopped() {
-        let mut clock = clock();
-        clock.add_sample(SECOND, BEGIN + SECOND, SECOND, 0);
+        let mut clock = exact_clock();
         // Stopped for a minute: an old message is read now. The clocks may have drifted by 500 ppm.
-        assert_eq!(
-            clock.cluster_time(62 * SECOND),
-            Some(BEGIN + 62 * SECOND + 30_515)
-        );
-        let late = clock.add_sample(2 * SECOND, BEGIN + 2 * SECOND, 62 * SECOND, 0);
+        let now = second(62);
+        let latest = cluster(now) + 30_515 * MICROSECOND;
+        assert_eq!(clock.cluster_time(now), Some(latest));
+        let late = clock.add_sample(second(2), cluster(second(2)), now, Duration::ZERO);
         assert_eq!(late, SampleResult::Ignored);
-        assert_eq!(
-            clock.cluster_time(62 * SECOND),
-            Some(BEGIN + 62 * SECOND + 30_515)
-        );
+        assert_eq!(clock.cluster_time(now), Some(latest));
+    }
+
+    #[test]
+    fn local_time_is_the_first_microsecond_that_reaches_a_cluster_time() {
+        let clock = exact_clock();
+        for micros in 1..10_000 {
+            let time = cluster(second(1)) + micros * MICROSECOND;
+            let local = clock.local_time(time).unwrap();
+            assert!(clock.cluster_time(local) >= Some(time));
+            assert!(clock.cluster_time(local - MICROSECOND) < Some(time));
+        }
     }
 
     #[test]
     fn clock_follows_jumps_and_reports_them() {
-        let mut clock = clock();
-        clock.add_sample(SECOND, BEGIN + SECOND, SECOND, 0);
-        let ahead = clock.add_sample(2 * SECOND, BEGIN + 30 * SECOND, 2 * SECOND, 0);
-        assert_eq!(ahead, SampleResult::Stepped(28 * SECOND - 501));
-        assert_eq!(clock.cluster_time(2 * SECOND), Some(BEGIN + 30 * SECOND));
-        let back = clock.add_sample(3 * SECOND, BEGIN + 3 * SECOND, 3 * SECOND, 0);
-        assert_eq!(back, SampleResult::Stepped(28 * SECOND - 501));
-        assert_eq!(clock.cluster_time(3 * SECOND), Some(BEGIN + 3 * SECOND));
+        let mut clock = exact_clock();
+        for (at, time) in [
+            (second(2), cluster(second(30))),
+            (second(3), cluster(second(3))),
+        ] {
+            let sample = clock.add_sample(at, time, at, Duration::ZERO);
+            assert_eq!(
+                sample,
+                SampleResult::Stepped(28 * SECOND - 501 * MICROSECOND)
+            );
+            assert_eq!(clock.cluster_time(at), Some(time));
+        }
     }
 
     #[test]
     fn step_of_the_wall_clock_counts_until_a_later_request_is_answered() {
-        let mut clock = clock();
+        let mut clock = exact_clock();
         let mut steps = WallClockSteps::default();
-        clock.add_sample(SECOND, BEGIN + SECOND, SECOND, 0);
-        assert_eq!(steps.observe(SECOND, BEGIN), None);
-        clock.add_unmeasured(
-            steps
-                .observe(SECOND + 10, BEGIN + 20 * SECOND + 10)
-                .unwrap(),
-        );
-        for (at, missed, unmeasured) in
-            [(SECOND + 5, 0, 20 * SECOND), (SECOND + 15, 20 * SECOND, 0)]
-        {
-            let sample = clock.add_sample(at, BEGIN + at + missed, at + 10, steps.since(at));
+        assert_eq!(steps.observe(second(1), wall(second(1))), None);
+        let step = 20 * SECOND;
+        let step_at = second(1) + 10 * MICROSECOND;
+        clock.add_unmeasured(steps.observe(step_at, wall(step_at) + step).unwrap());
+        for (at, missed, unmeasured) in [
+            (step_at - 5 * MICROSECOND, Duration::ZERO, step),
+            (step_at + 5 * MICROSECOND, step, Duration::ZERO),
+        ] {
+            let time = cluster(at) + missed;
+            let sample = clock.add_sample(at, time, at + 10 * MICROSECOND, steps.since(at));
             assert_eq!(
                 (sample, clock.unmeasured()),
                 (SampleResult::Accepted, unmeasured)
             );
-            assert_eq!(clock.cluster_time(at), Some(BEGIN + at + missed));
+            assert_eq!(clock.cluster_time(at), Some(time));
         }
-        assert_eq!(steps.observe(2 * SECOND, BEGIN), None, "a step back");
+        assert_eq!(
+            steps.observe(second(2), wall(second(1))),
+            None,
+            "a step back"
+        );
     }
 }

@@ -8,11 +8,12 @@
 //! [`poll_connect`](Node::poll_connect), sends the bytes of [`poll_transmit`](Node::poll_transmit), closes the
 //! connections that have a [`close_reason`](Node::close_reason), and takes the [outputs](Node::take_outputs).
 //!
-//! `now` is always local time in microseconds. It never goes back, and advances while the process is stopped. Before other
+//! The clock of `now` never goes back, and advances while the process is stopped. Before other
 //! calls, the owner passes the time of the machine to [`on_wall_clock`](Node::on_wall_clock).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_exchange::config::BatchingConfig;
 use leasehold_exchange::connection::CloseReason;
@@ -26,7 +27,9 @@ use leasehold_format::model::ids::{AvailabilityZone, GroupId, Incarnation, NodeN
 use leasehold_format::model::lease::{
     Lease, LeaseGranted, LeaseGrantedResponse, LeaseId, Ready, Request, StopProlongation, window_at,
 };
-use leasehold_format::model::time::{MICROS_PER_MILLI, SHORT_LEASE_MS, scaled};
+use leasehold_format::model::time::{
+    ClusterTime, DurationExt, LocalTime, MICROSECOND, SHORT_LEASE, SignedDuration, WallTime, scaled,
+};
 use leasehold_sketch::statistics::KeySnapshot;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -38,22 +41,22 @@ use crate::replica::{DelayedInputs, Input, Output, Replica};
 use crate::service::{Readiness, Service, ServiceConfig};
 use crate::stale::StaleLeases;
 
-/// Time until the node connects to a driver again, microseconds.
-const RECONNECT_DELAY: u64 = 250_000;
+/// Time until the node connects to a driver again.
+const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
 /// A handshake times out like a connection with the cluster's heartbeat interval. That interval may have changed since the node
-/// was last connected, so the node keeps it within these limits. Milliseconds.
-const MIN_HANDSHAKE_HEARTBEAT_MS: u64 = 50;
-const MAX_HANDSHAKE_HEARTBEAT_MS: u64 = 1_000;
+/// was last connected, so the node keeps it within these limits.
+const MIN_HANDSHAKE_HEARTBEAT: Duration = Duration::from_millis(50);
+const MAX_HANDSHAKE_HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// The heartbeat interval that a node assumes at its start, milliseconds. It is that of the default settings.
-const FIRST_HEARTBEAT_MS: u64 = 250;
+/// The heartbeat interval that a node assumes at its start. It is that of the default settings.
+const FIRST_HEARTBEAT: Duration = Duration::from_millis(250);
 
-/// Shorter pauses of the process are not reported, milliseconds. It shrinks with short leases.
-const MIN_PAUSE_MS: u64 = 1_000;
+/// Shorter pauses of the process are not reported. It shrinks with short leases.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
 
-/// For this time after its start, a node has no reason to prefer the cluster whose driver has answered first. Microseconds.
-const FIRST_CONTACT_TIME: u64 = 2_000_000;
+/// For this time after its start, a node has no reason to prefer the cluster whose driver has answered first.
+const FIRST_CONTACT_TIME: Duration = Duration::from_secs(2);
 
 /// Why the process of a node must end.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -115,13 +118,13 @@ pub enum NodeOutput {
 pub struct Node {
     incarnation: Incarnation,
     config: NodeConfig,
-    started_at: u64,
+    started_at: LocalTime,
     random: ChaCha8Rng,
     links: Vec<Link>,
-    /// The heartbeat interval that a driver has last named, milliseconds.
-    heartbeat_ms: Option<u64>,
+    /// The heartbeat interval that a driver has last named.
+    heartbeat: Option<Duration>,
     /// The interval to assume until then. It doubles after each time-out, because the network may be very slow.
-    assumed_heartbeat_ms: u64,
+    assumed_heartbeat: Duration,
     /// The cluster that the node follows, with the latest generation that it has seen.
     cluster: Option<ClusterIdentity>,
     end: Option<NodeEnd>,
@@ -145,7 +148,7 @@ pub struct Node {
 #[derive(Debug)]
 enum Link {
     /// The node connects at this time.
-    Closed(u64),
+    Closed(LocalTime),
     Connecting,
     Open(Box<OpenLink>),
 }
@@ -181,7 +184,7 @@ enum ClockVerdict {
     Unknown,
     /// The clock is behind the node's by more than the maximum skew. On it, the node's leases would last too long.
     Behind {
-        by_ms: u64,
+        by: Duration,
     },
 }
 
@@ -189,8 +192,8 @@ enum ClockVerdict {
 #[derive(Debug)]
 struct HeldLeases {
     replica: Replica,
-    /// The node's start in cluster time, microseconds.
-    start_time: u64,
+    /// The node's start in cluster time.
+    start_time: ClusterTime,
     /// The driver that has sent them, while its connection is open and its clock does not step.
     driver: Option<usize>,
     /// The driver that has sent the last offers or the last Prepare. It gets the answers, also if it has stored no newer leases.
@@ -201,7 +204,7 @@ struct HeldLeases {
     welcome: Welcome,
     clock: ClusterClock,
     /// Delayed inputs of the replica, by local time and a sequence number.
-    timers: BTreeMap<(u64, u64), Vec<Input>>,
+    timers: BTreeMap<(LocalTime, u64), Vec<Input>>,
     timer_count: u64,
 }
 
@@ -215,13 +218,13 @@ struct DriverTerm {
 
 impl Node {
     /// A node that has just started. `seed` draws the times of [`Readiness::Simulated`].
-    pub fn new(now: u64, incarnation: Incarnation, config: NodeConfig, seed: u64) -> Self {
+    pub fn new(now: LocalTime, incarnation: Incarnation, config: NodeConfig, seed: u64) -> Self {
         Self {
             service: Service::new(&config.service),
             load_meter: LoadMeter::new(incarnation.clone(), config.sample_every),
             links: (0..config.drivers).map(|_| Link::Closed(now)).collect(),
-            heartbeat_ms: None,
-            assumed_heartbeat_ms: FIRST_HEARTBEAT_MS,
+            heartbeat: None,
+            assumed_heartbeat: FIRST_HEARTBEAT,
             cluster: config.cluster,
             end: None,
             has_had_leases: false,
@@ -275,18 +278,18 @@ impl Node {
     }
 
     /// Time since the start. It includes the time for which the machine was frozen.
-    fn age(&self, now: u64) -> u64 {
-        let in_cluster_time = self.held.as_ref().and_then(|held| {
-            (held.serving_time(now)? * MICROS_PER_MILLI).checked_sub(held.start_time)
-        });
-        now.saturating_sub(self.started_at)
-            .max(in_cluster_time.unwrap_or(0))
+    fn age(&self, now: LocalTime) -> Duration {
+        let in_cluster_time = self
+            .held
+            .as_ref()
+            .and_then(|held| Some(held.serving_time(now)? - held.start_time));
+        (now - self.started_at).max(in_cluster_time.unwrap_or(Duration::ZERO))
     }
 
     // Connections
 
     /// Decides whether the node may follow a driver. Closes the connections to all that it must not follow.
-    fn admit(&mut self, now: u64, driver: usize, offered: ClusterIdentity) -> bool {
+    fn admit(&mut self, now: LocalTime, driver: usize, offered: ClusterIdentity) -> bool {
         let own = self.cluster.unwrap_or(offered);
         if let Err(reason) = own.check_driver(offered) {
             if own.id != offered.id
@@ -314,7 +317,13 @@ impl Node {
         true
     }
 
-    fn on_dismissed(&mut self, now: u64, driver: usize, dismissal: Dismissal, reason: String) {
+    fn on_dismissed(
+        &mut self,
+        now: LocalTime,
+        driver: usize,
+        dismissal: Dismissal,
+        reason: String,
+    ) {
         match dismissal {
             Dismissal::Superseded => self.set_end(NodeEnd::Refused(driver, reason)),
             // A removed node has no leases. So another driver is active, and has added it again.
@@ -333,7 +342,7 @@ impl Node {
 
     /// A driver to connect to. The result is [`on_connected`](Self::on_connected) or [`on_closed`](Self::on_closed).
     #[inline]
-    pub fn poll_connect(&mut self, now: u64) -> Option<usize> {
+    pub fn poll_connect(&mut self, now: LocalTime) -> Option<usize> {
         let mut links = self.links.iter_mut().enumerate();
         let (driver, link) =
             links.find(|(_, link)| matches!(link, Link::Closed(at) if *at <= now))?;
@@ -342,7 +351,7 @@ impl Node {
     }
 
     /// A connection is open. `address` is where the driver reaches the node's server, if it can.
-    pub fn on_connected(&mut self, now: u64, driver: usize, address: Option<String>) {
+    pub fn on_connected(&mut self, now: LocalTime, driver: usize, address: Option<String>) {
         let hello = Hello {
             node: self.incarnation.clone(),
             host: self.config.host.clone(),
@@ -353,11 +362,11 @@ impl Node {
             service_address: self.config.service.address.clone(),
             availability_zone: self.config.availability_zone.clone(),
         };
-        let heartbeat_ms = self
-            .heartbeat_ms
-            .unwrap_or(self.assumed_heartbeat_ms)
-            .clamp(MIN_HANDSHAKE_HEARTBEAT_MS, MAX_HANDSHAKE_HEARTBEAT_MS);
-        let mut connection = NodeConnection::new(now, hello, &self.config.batching, heartbeat_ms);
+        let heartbeat = self
+            .heartbeat
+            .unwrap_or(self.assumed_heartbeat)
+            .clamp(MIN_HANDSHAKE_HEARTBEAT, MAX_HANDSHAKE_HEARTBEAT);
+        let mut connection = NodeConnection::new(now, hello, &self.config.batching, heartbeat);
         if self.is_leaving {
             connection.leave();
         }
@@ -371,16 +380,16 @@ impl Node {
     }
 
     /// A connection is closed, or could not be opened. The leases stay valid until they expire.
-    pub fn on_closed(&mut self, now: u64, driver: usize) {
+    pub fn on_closed(&mut self, now: LocalTime, driver: usize) {
         if matches!(self.close_reason(driver), Some(CloseReason::IdleTimeout(_))) {
-            self.assumed_heartbeat_ms = self.assumed_heartbeat_ms.saturating_mul(2);
+            self.assumed_heartbeat = self.assumed_heartbeat.saturating_mul(2);
         }
-        let interval_ms = self
+        let interval = self
             .held
             .as_ref()
-            .map_or(SHORT_LEASE_MS, |held| held.welcome.lease_interval_ms);
+            .map_or(SHORT_LEASE, |held| held.welcome.lease_interval);
         if let Some(link) = self.links.get_mut(driver) {
-            *link = Link::Closed(now + scaled(RECONNECT_DELAY, interval_ms));
+            *link = Link::Closed(now + scaled(RECONNECT_DELAY, interval));
         }
         if let Some(held) = &mut self.held {
             held.driver.take_if(|followed| *followed == driver);
@@ -388,7 +397,7 @@ impl Node {
     }
 
     /// Handles bytes from a driver.
-    pub fn on_received(&mut self, now: u64, driver: usize, bytes: &[u8]) {
+    pub fn on_received(&mut self, now: LocalTime, driver: usize, bytes: &[u8]) {
         self.detect_pause(now);
         let mut events = std::mem::take(&mut self.received);
         if let Some(link) = open_link(&mut self.links, driver) {
@@ -406,11 +415,13 @@ impl Node {
             };
             match event {
                 NodeEvent::Welcome(welcome) => {
-                    self.heartbeat_ms = Some(welcome.heartbeat_ms);
+                    self.heartbeat = Some(welcome.heartbeat);
                     // With a longer round trip, each renewal would arrive after the expiration that it prolongs.
-                    let max_round_trip_ms = welcome.lease_interval_ms.max(welcome.max_skew_ms) / 2;
-                    let mut clock = link.driver.map_or(ClusterClock::new(0), |view| view.clock);
-                    clock.max_round_trip = max_round_trip_ms.saturating_mul(MICROS_PER_MILLI);
+                    let max_round_trip = welcome.lease_interval.max(welcome.max_skew) / 2;
+                    let mut clock = link
+                        .driver
+                        .map_or(ClusterClock::new(Duration::ZERO), |view| view.clock);
+                    clock.max_round_trip = max_round_trip.floor_millis();
                     link.driver = Some(DriverView { welcome, clock });
                     if let Some(held) = self
                         .held
@@ -442,14 +453,14 @@ impl Node {
         self.finish_expired(now);
     }
 
-    fn on_offers(&mut self, now: u64, driver: usize, inputs: Vec<Input>) {
+    fn on_offers(&mut self, now: LocalTime, driver: usize, inputs: Vec<Input>) {
         let clock = self.link(driver).and_then(|link| link.driver);
         if let Some(held) = &mut self.held {
             held.offered_by = Some(driver);
             // A clock that is far behind makes the replica ignore all offers, and no batch may follow before it answers.
             if let Some(DriverView { welcome, clock }) = clock.filter(|_| held.driver.is_none())
                 && let Some((offered, own)) = clock.cluster_time(now).zip(held.time(now))
-                && offered / MICROS_PER_MILLI >= own.saturating_add(welcome.max_skew_ms)
+                && offered >= own + welcome.max_skew
             {
                 held.clock = clock;
             }
@@ -457,9 +468,14 @@ impl Node {
         self.step_replica(now, inputs);
     }
 
-    /// The next bytes for a driver. `wall_clock` is the time of the node's machine, microseconds since the Unix epoch.
+    /// The next bytes for a driver. `wall_clock` is the time of the node's machine.
     /// The node tells the driver how far their clocks differ.
-    pub fn poll_transmit(&mut self, now: u64, wall_clock: u64, driver: usize) -> Option<Vec<u8>> {
+    pub fn poll_transmit(
+        &mut self,
+        now: LocalTime,
+        wall_clock: WallTime,
+        driver: usize,
+    ) -> Option<Vec<u8>> {
         if self.link(driver)?.connection.is_heartbeat_due(now) {
             let status = self
                 .status(now, wall_clock, driver)
@@ -482,7 +498,7 @@ impl Node {
 
     /// When [`poll_transmit`](Self::poll_transmit) may have bytes again if nothing else happens.
     #[inline]
-    pub fn next_transmit_at(&self, driver: usize) -> Option<u64> {
+    pub fn next_transmit_at(&self, driver: usize) -> Option<LocalTime> {
         Some(self.link(driver)?.connection.next_at())
     }
 
@@ -498,11 +514,9 @@ impl Node {
     }
 
     /// Whether a driver's replies arrive early enough for the node to serve under its leases.
-    pub fn has_time_of(&self, now: u64, driver: usize) -> bool {
+    pub fn has_time_of(&self, now: LocalTime, driver: usize) -> bool {
         let driver = self.link(driver).and_then(|link| link.driver.as_ref());
-        driver.is_some_and(|DriverView { welcome, clock }| {
-            clock.is_current(now, welcome.heartbeat_ms.saturating_mul(MICROS_PER_MILLI))
-        })
+        driver.is_some_and(|DriverView { welcome, clock }| clock.is_current(now, welcome.heartbeat))
     }
 
     /// The driver that has sent the node's leases, while it is connected.
@@ -526,16 +540,21 @@ impl Node {
     }
 
     /// What the next heartbeat says about the node; `None` without the driver's time.
-    fn status(&self, now: u64, wall_clock: u64, driver: usize) -> Option<HeartbeatStatus> {
+    fn status(
+        &self,
+        now: LocalTime,
+        wall_clock: WallTime,
+        driver: usize,
+    ) -> Option<HeartbeatStatus> {
         let DriverView { clock, .. } = self
             .link(driver)?
             .driver
             .filter(|_| self.has_time_of(now, driver))?;
         let mut status = HeartbeatStatus {
-            sent: HybridTimestamp::new(clock.cluster_time(now)? / MICROS_PER_MILLI, 0).ok(),
+            sent: HybridTimestamp::new(clock.cluster_time(now)?.millis(), 0).ok(),
             served: self.served_count(now),
-            ahead_of_machine_ms: clock.ahead_of_time(wall_clock, now)? / MICROS_PER_MILLI as i64,
-            pause: self.pauses.recent(now / MICROS_PER_MILLI),
+            ahead_of_machine: clock.ahead_of_wall_clock(wall_clock, now)?.trunc_millis(),
+            pause: self.pauses.recent(now.floor_millis()),
             is_service_down: self.service.is_down(),
             ..HeartbeatStatus::default()
         };
@@ -544,15 +563,14 @@ impl Node {
             // A clock that has stood still must not look like a wrong one.
             let seen = report
                 .last_driver_time
-                .filter(|_| held.clock.unmeasured() > 0);
+                .filter(|_| !held.clock.unmeasured().is_zero());
             status.sent = Some(report.sent).max(seen);
             status.last_driver_time = report.last_driver_time;
             status.last_offer_time = report.last_offer_time;
             status.leases = report.leases;
             status.done_until = report.done_until;
             if report.leases.expiration > status.sent {
-                status.ahead_of_cluster_ms =
-                    Some(clock.ahead_of(&held.clock)? / MICROS_PER_MILLI as i64);
+                status.ahead_of_cluster = Some(clock.ahead_of(&held.clock)?.trunc_millis());
             }
         }
         Some(status)
@@ -560,9 +578,9 @@ impl Node {
 
     // Time and leases
 
-    /// Takes the time of the node's machine, microseconds since the Unix epoch. If it has stepped forwards, the node counts the
+    /// Takes the time of the node's machine. If it has stepped forwards, the node counts the
     /// step as time that has passed, until its next heartbeat is answered.
-    pub fn on_wall_clock(&mut self, now: u64, wall_clock: u64) {
+    pub fn on_wall_clock(&mut self, now: LocalTime, wall_clock: WallTime) {
         let Some(step) = self.wall_clock_steps.observe(now, wall_clock) else {
             return;
         };
@@ -571,25 +589,25 @@ impl Node {
                 && let Some(DriverView { welcome, clock }) = &mut link.driver
             {
                 clock.add_unmeasured(step);
-                if step / MICROS_PER_MILLI > welcome.max_skew_ms {
+                if step.floor_millis() > welcome.max_skew {
                     // A request of this same instant would count as one from before the step.
-                    link.connection.request_heartbeat(now + 1);
+                    link.connection.request_heartbeat(now + MICROSECOND);
                 }
             }
         }
         if let Some(held) = &mut self.held {
             held.clock.add_unmeasured(step);
             if let Some(time) = held.time(now) {
-                self.pauses.on_wall_clock_step(
-                    now / MICROS_PER_MILLI,
-                    time,
-                    step / MICROS_PER_MILLI,
-                );
+                self.pauses
+                    .on_wall_clock_step(now.floor_millis(), time, step.floor_millis());
             }
         }
     }
 
-    fn on_time(&mut self, now: u64, driver: usize, heartbeat: &Heartbeat) {
+    fn on_time(&mut self, now: LocalTime, driver: usize, heartbeat: &Heartbeat) {
+        let Some(requested_at) = heartbeat.requested_at else {
+            return;
+        };
         let had_time = self.has_time_of(now, driver);
         let Some(link) = open_link(&mut self.links, driver) else {
             return;
@@ -597,8 +615,8 @@ impl Node {
         let Some(DriverView { welcome, clock }) = &mut link.driver else {
             return;
         };
-        let unmeasured = self.wall_clock_steps.since(heartbeat.requested_at);
-        let sample = clock.add_sample(heartbeat.requested_at, heartbeat.time, now, unmeasured);
+        let unmeasured = self.wall_clock_steps.since(requested_at);
+        let sample = clock.add_sample(requested_at, heartbeat.time, now, unmeasured);
         if sample == SampleResult::Ignored {
             return;
         }
@@ -608,7 +626,7 @@ impl Node {
             .filter(|held| held.driver == Some(driver))
         {
             match sample {
-                SampleResult::Stepped(step) if step / MICROS_PER_MILLI > welcome.max_skew_ms => {
+                SampleResult::Stepped(step) if step.floor_millis() > welcome.max_skew => {
                     held.driver = None;
                 }
                 _ => held.clock = *clock,
@@ -623,7 +641,7 @@ impl Node {
     }
 
     /// Handles leases from a driver. If they are the newest ones, the node applies them and follows that driver.
-    fn on_leases(&mut self, now: u64, driver: usize, update: LeaseUpdate, term: u64) {
+    fn on_leases(&mut self, now: LocalTime, driver: usize, update: LeaseUpdate, term: u64) {
         let Some(view) = self.link(driver).and_then(|link| link.driver) else {
             return;
         };
@@ -636,9 +654,9 @@ impl Node {
                 }
             }
             // The node ignores this driver. If it serves nothing any more, it ends this incarnation.
-            ClockVerdict::Behind { by_ms } => {
+            ClockVerdict::Behind { by } => {
                 if self.served_count(now) == 0 {
-                    self.failure = Some(format!("cluster time went back by {by_ms} ms"));
+                    self.failure = Some(format!("cluster time went back by {} ms", by.millis()));
                 }
             }
         }
@@ -660,14 +678,17 @@ impl Node {
             )
         });
         // After a step of the wall clock, only the next heartbeat shows whether another driver's clock is behind.
-        let unmeasured_ms = view.clock.unmeasured() / MICROS_PER_MILLI;
-        if held.driver != Some(source.driver) && unmeasured_ms > view.welcome.max_skew_ms {
+        let unmeasured = view.clock.unmeasured().floor_millis();
+        if held.driver != Some(source.driver) && unmeasured > view.welcome.max_skew {
             return ClockVerdict::Unknown;
         }
-        let behind = held.clock.ahead_of(&view.clock).unwrap_or(0).max(0);
-        let by_ms = behind.unsigned_abs() / MICROS_PER_MILLI;
-        if by_ms > held.welcome.max_skew_ms.max(view.welcome.max_skew_ms) {
-            return ClockVerdict::Behind { by_ms };
+        let behind = held
+            .clock
+            .ahead_of(&view.clock)
+            .unwrap_or(SignedDuration::ZERO);
+        let by = behind.positive_part().floor_millis();
+        if by > held.welcome.max_skew.max(view.welcome.max_skew) {
+            return ClockVerdict::Behind { by };
         }
         ClockVerdict::Usable
     }
@@ -676,7 +697,7 @@ impl Node {
     /// newer leases, it stops following that driver instead.
     fn apply_if_newest(
         &mut self,
-        now: u64,
+        now: LocalTime,
         source: DriverTerm,
         view: DriverView,
         update: LeaseUpdate,
@@ -719,7 +740,7 @@ impl Node {
     }
 
     /// Ignores the inputs until the node follows a driver. The driver repeats its offers.
-    fn step_replica(&mut self, now: u64, inputs: Vec<Input>) {
+    fn step_replica(&mut self, now: LocalTime, inputs: Vec<Input>) {
         let Some(held) = &mut self.held else {
             return;
         };
@@ -770,18 +791,19 @@ impl Node {
             }
         }
         let max_catch_up = match readiness {
-            Readiness::Simulated => held.welcome.catch_up_ms.saturating_mul(MICROS_PER_MILLI),
-            Readiness::Immediate | Readiness::Confirmed => 0,
+            Readiness::Simulated => held.welcome.catch_up,
+            Readiness::Immediate | Readiness::Confirmed => Duration::ZERO,
         };
-        for (delay, inputs) in delayed.into_lists(|| self.random.random_range(0..=max_catch_up)) {
+        let draw_catch_up =
+            || Duration::from_micros(self.random.random_range(0..=max_catch_up.micros()));
+        for (delay, inputs) in delayed.into_lists(draw_catch_up) {
             held.timer_count += 1;
-            held.timers
-                .insert((now.saturating_add(delay), held.timer_count), inputs);
+            held.timers.insert((now + delay, held.timer_count), inputs);
         }
     }
 
     /// Sends Done to all drivers, if leases have expired.
-    fn finish_expired(&mut self, now: u64) {
+    fn finish_expired(&mut self, now: LocalTime) {
         let done_until = self.held.as_mut().and_then(|held| {
             let time = held.time(now)?;
             held.replica.right.finish_expired(time)
@@ -794,7 +816,7 @@ impl Node {
     }
 
     /// Handles expired timers and time-outs.
-    pub fn tick(&mut self, now: u64) {
+    pub fn tick(&mut self, now: LocalTime) {
         self.detect_pause(now);
         self.connections()
             .for_each(|connection| connection.check_timeouts(now));
@@ -811,23 +833,23 @@ impl Node {
     }
 
     /// While the node follows a driver, its heartbeats make it run regularly.
-    fn detect_pause(&mut self, now: u64) {
+    fn detect_pause(&mut self, now: LocalTime) {
         let followed = self.held.as_ref().filter(|held| held.driver.is_some());
-        let max_gap_ms = followed.map(|held| {
-            let min_ms = scaled(MIN_PAUSE_MS, held.welcome.lease_interval_ms);
-            held.welcome.heartbeat_ms.saturating_mul(2).max(min_ms)
+        let max_gap = followed.map(|held| {
+            let min = scaled(MIN_PAUSE, held.welcome.lease_interval).ceil_millis();
+            held.welcome.heartbeat.saturating_mul(2).max(min)
         });
-        self.pauses.on_run(now / MICROS_PER_MILLI, max_gap_ms);
+        self.pauses.on_run(now.floor_millis(), max_gap);
         if self.pauses.is_freeze_suspected()
-            && let Some(held) = followed.filter(|held| held.clock.unmeasured() == 0)
+            && let Some(held) = followed.filter(|held| held.clock.unmeasured().is_zero())
             && let Some(time) = held.time(now)
         {
-            self.pauses.on_time_measured(now / MICROS_PER_MILLI, time);
+            self.pauses.on_time_measured(now.floor_millis(), time);
         }
     }
 
     /// When [`tick`](Self::tick) or [`poll_connect`](Self::poll_connect) has something to do.
-    pub fn next_tick_at(&self) -> Option<u64> {
+    pub fn next_tick_at(&self) -> Option<LocalTime> {
         let timer = self
             .held
             .as_ref()
@@ -837,8 +859,8 @@ impl Node {
             _ => None,
         });
         let expiration = self.held.as_ref().and_then(|held| {
-            let time = held.replica.next_expiration()?.ceiling_ms();
-            held.clock.local_time(time * MICROS_PER_MILLI)
+            let time = held.replica.next_expiration()?.reached_at();
+            held.clock.local_time(time)
         });
         reconnects
             .chain(timer.map(|((at, _), _)| *at))
@@ -849,28 +871,28 @@ impl Node {
 
     // Serving
 
-    /// The replica, which decides what the node serves, and cluster time in milliseconds. `None` without leases.
+    /// The replica, which decides what the node serves, and cluster time, rounded down to a millisecond. `None` without leases.
     #[inline]
-    pub fn replica(&self, now: u64) -> Option<(&Replica, u64)> {
+    pub fn replica(&self, now: LocalTime) -> Option<(&Replica, ClusterTime)> {
         let held = self.held.as_ref().filter(|_| self.failure.is_none())?;
         Some((&held.replica, held.serving_time(now)?))
     }
 
-    /// The cluster time of [`replica`](Self::replica) before it is rounded down, microseconds. `None` without leases.
+    /// The cluster time of [`replica`](Self::replica) before it is rounded down. `None` without leases.
     #[inline]
-    pub fn exact_time(&self, now: u64) -> Option<u64> {
+    pub fn exact_time(&self, now: LocalTime) -> Option<ClusterTime> {
         self.held.as_ref()?.exact_serving_time(now)
     }
 
     /// Serves a client's request. Returns false if the node may not serve its group.
-    pub fn serve(&mut self, now: u64, request: &Request) -> bool {
+    pub fn serve(&mut self, now: LocalTime, request: &Request) -> bool {
         self.serve_group(now, request.group, [(&request.key, request.cost)])
     }
 
     /// Serves requests to one group, each a key and a cost. Returns false if the node may not serve the group.
     pub fn serve_group(
         &mut self,
-        now: u64,
+        now: LocalTime,
         group: GroupId,
         requests: impl IntoIterator<Item = (impl AsRef<[u8]>, u64)>,
     ) -> bool {
@@ -888,19 +910,22 @@ impl Node {
 
     /// Begins a request, if the node may serve its group. Returns the lease, and the local time at which it expires. The node
     /// is not done with the lease until [`end_request`](Self::end_request).
-    pub fn begin_request(&mut self, now: u64, group: GroupId) -> Option<(Lease, u64)> {
+    pub fn begin_request(&mut self, now: LocalTime, group: GroupId) -> Option<(Lease, LocalTime)> {
         let held = self.held.as_mut().filter(|_| self.failure.is_none())?;
         let lease = held.replica.begin_request(group, held.serving_time(now)?)?;
-        let expiration = lease.expiration.physical() * MICROS_PER_MILLI;
-        let deadline = held
-            .clock
-            .local_time(expiration.saturating_sub(held.clock.unmeasured()));
+        // The expiration is rounded down, so that the deadline is never too late.
+        let expiration = lease.expiration.time();
+        let deadline = held.clock.local_time(expiration - held.clock.unmeasured());
         Some((lease, deadline.unwrap_or(now)))
     }
 
     /// Begins a request that ends by itself at the returned time, for a service in another process. The node's estimate of cluster
     /// time can jump forwards, so without this request the node could be done before that time.
-    pub fn begin_timed_request(&mut self, now: u64, group: GroupId) -> Option<(Lease, u64)> {
+    pub fn begin_timed_request(
+        &mut self,
+        now: LocalTime,
+        group: GroupId,
+    ) -> Option<(Lease, LocalTime)> {
         let (lease, deadline) = self.begin_request(now, group)?;
         if self.service.extend_request(group, deadline) {
             self.end_request(now, group);
@@ -911,7 +936,7 @@ impl Node {
     /// Takes the result of a health check of the service. While the service is down, the node keeps only the leases that no other
     /// replica can take.
     #[inline]
-    pub fn on_service_check(&mut self, now: u64, is_healthy: bool) {
+    pub fn on_service_check(&mut self, now: LocalTime, is_healthy: bool) {
         if self.service.record_check(is_healthy) {
             self.connections()
                 .for_each(|connection| connection.request_heartbeat(now));
@@ -924,13 +949,13 @@ impl Node {
     }
 
     /// The service is ready for these groups of a [`NodeOutput::Preparing`]. Other groups are ignored.
-    pub fn on_ready(&mut self, now: u64, groups: &[GroupId]) {
+    pub fn on_ready(&mut self, now: LocalTime, groups: &[GroupId]) {
         let inputs = self.service.release(groups);
         self.step_replica(now, inputs);
     }
 
     /// Ends a request.
-    pub fn end_request(&mut self, now: u64, group: GroupId) {
+    pub fn end_request(&mut self, now: LocalTime, group: GroupId) {
         if self
             .held
             .as_mut()
@@ -941,7 +966,7 @@ impl Node {
     }
 
     /// The leases under which the node serves, ascending by group: all, or those after a group.
-    pub fn leases(&self, now: u64, after: Option<GroupId>) -> impl Iterator<Item = Lease> {
+    pub fn leases(&self, now: LocalTime, after: Option<GroupId>) -> impl Iterator<Item = Lease> {
         self.replica(now)
             .into_iter()
             .flat_map(move |(replica, time)| {
@@ -954,24 +979,24 @@ impl Node {
 
     /// The expiration of the leases that were prolonged last. `None` if the common expiration is too late for that: while most
     /// leases are only offered, it can be theirs.
-    pub fn prolonged_until(&self, now: u64) -> Option<HybridTimestamp> {
+    pub fn prolonged_until(&self, now: LocalTime) -> Option<HybridTimestamp> {
         let held = self.held.as_ref()?;
-        let longest_ms = held
+        let longest = held
             .welcome
-            .lease_interval_ms
-            .saturating_add(held.welcome.max_skew_ms);
+            .lease_interval
+            .saturating_add(held.welcome.max_skew);
         let common = held.replica.batch().common_expiration();
-        (common.physical() <= held.time(now)?.saturating_add(longest_ms)).then_some(common)
+        (common.time() <= held.time(now)? + longest).then_some(common)
     }
 
     /// Number of these leases.
-    pub fn served_count(&self, now: u64) -> u64 {
+    pub fn served_count(&self, now: LocalTime) -> u64 {
         self.replica(now)
             .map_or(0, |(replica, time)| replica.served_count(time))
     }
 
     /// After a long stop, only the window in which it began and the latest one are closed.
-    fn close_window(&mut self, now: u64) {
+    fn close_window(&mut self, now: LocalTime) {
         let Some(time) = self.held.as_ref().and_then(|held| held.time(now)) else {
             return;
         };
@@ -986,25 +1011,25 @@ impl Node {
     }
 
     /// Gives up the lease of a group, in favour of the candidate if there is one.
-    pub fn resign(&mut self, now: u64, group: GroupId, candidate: Option<NodeName>) {
+    pub fn resign(&mut self, now: LocalTime, group: GroupId, candidate: Option<NodeName>) {
         self.step_replica(now, vec![Input::Resign(group, candidate)]);
     }
 
     /// Prepares the end of the node: it gets no new leases, and those that it has are not prolonged.
-    pub fn leave(&mut self, now: u64) {
+    pub fn leave(&mut self, now: LocalTime) {
         if !std::mem::replace(&mut self.is_leaving, true) {
             self.connections().for_each(NodeConnection::leave);
         }
         if let Some(held) = &mut self.held
             && let Some(time) = held.time(now)
         {
-            held.replica.leave(time, held.welcome.lease_interval_ms);
+            held.replica.leave(time, held.welcome.lease_interval);
         }
     }
 
     /// Whether the node may end: it is leaving, and done with all its leases.
     #[inline]
-    pub fn has_left(&self, now: u64) -> bool {
+    pub fn has_left(&self, now: LocalTime) -> bool {
         self.is_leaving
             && self
                 .replica(now)
@@ -1033,18 +1058,17 @@ fn open_link(links: &mut [Link], driver: usize) -> Option<&mut OpenLink> {
 }
 
 impl HeldLeases {
-    /// The state of a node without leases that has started at `start_time`, microseconds of cluster time.
+    /// The state of a node without leases that has started at `start_time`.
     fn new(
         incarnation: Incarnation,
-        start_time: u64,
+        start_time: ClusterTime,
         term: DriverTerm,
         view: DriverView,
         is_leaving: bool,
     ) -> Self {
-        let start_ms = start_time / MICROS_PER_MILLI;
-        let mut replica = Replica::new(incarnation, view.welcome.max_skew_ms);
+        let mut replica = Replica::new(incarnation, view.welcome.max_skew);
         if is_leaving {
-            replica.leave(start_ms, 0);
+            replica.leave(start_time, Duration::ZERO);
         }
         Self {
             replica,
@@ -1071,7 +1095,7 @@ impl HeldLeases {
     /// driver must stop prolonging.
     fn enter_term(
         &mut self,
-        now: u64,
+        now: LocalTime,
         source: DriverTerm,
         update: &LeaseUpdate,
     ) -> (LeaseUpdate, Vec<LeaseId>) {
@@ -1097,29 +1121,29 @@ impl HeldLeases {
 
     fn set_welcome(&mut self, welcome: Welcome) {
         self.welcome = welcome;
-        self.replica.set_max_skew(welcome.max_skew_ms);
+        self.replica.set_max_skew(welcome.max_skew);
     }
 
-    /// Cluster time in milliseconds.
-    fn time(&self, now: u64) -> Option<u64> {
-        Some(self.clock.cluster_time(now)? / MICROS_PER_MILLI)
+    /// Cluster time, rounded down to a millisecond like a timestamp.
+    fn time(&self, now: LocalTime) -> Option<ClusterTime> {
+        Some(self.clock.cluster_time(now)?.floor_millis())
     }
 
-    /// Cluster time in milliseconds, assuming that the local clock has stood still during the steps of the wall clock. It decides what the node serves, but
+    /// The [time](Self::time), assuming that the local clock has stood still during the steps of the wall clock. It decides what the node serves, but
     /// nothing that lasts, because the next heartbeat may take it back.
     #[inline]
-    fn serving_time(&self, now: u64) -> Option<u64> {
-        Some(self.exact_serving_time(now)? / MICROS_PER_MILLI)
+    fn serving_time(&self, now: LocalTime) -> Option<ClusterTime> {
+        Some(self.exact_serving_time(now)?.floor_millis())
     }
 
-    /// The [serving time](Self::serving_time) in microseconds.
+    /// The [serving time](Self::serving_time) before it is rounded down.
     #[inline]
-    fn exact_serving_time(&self, now: u64) -> Option<u64> {
+    fn exact_serving_time(&self, now: LocalTime) -> Option<ClusterTime> {
         let time = self.clock.cluster_time(now)?;
-        Some(time.saturating_add(self.clock.unmeasured()))
+        Some(time + self.clock.unmeasured())
     }
 
-    fn next_due(&mut self, now: u64) -> Option<Vec<Input>> {
+    fn next_due(&mut self, now: LocalTime) -> Option<Vec<Input>> {
         let first = *self.timers.keys().next().filter(|(at, _)| *at <= now)?;
         self.timers.remove(&first)
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_format::model::diff::{LeaseChanges, LeaseUpdate};
 use leasehold_format::model::group_map::GroupMap;
@@ -14,7 +15,7 @@ use leasehold_format::model::lease::{
 };
 use leasehold_format::model::row::Row;
 use leasehold_format::model::rows::near_partition_point;
-use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_injected_bugs::inject;
 
 use crate::right::Right;
@@ -60,8 +61,8 @@ pub enum Output {
     TakeLeadership(GroupId),
     /// Bring the group's data up to date, then input [`Input::CaughtUp`].
     CatchUp(GroupId, HybridTimestamp),
-    /// Input [`Input::CaughtUp`] after this number of milliseconds.
-    Wait(GroupId, HybridTimestamp, u64),
+    /// Input [`Input::CaughtUp`] after this time.
+    Wait(GroupId, HybridTimestamp, Duration),
     /// Bring the data of these leases' groups up to date, then input [`Input::Prepared`].
     Prepare(Arc<[LeaseId]>),
     /// Send the answer to the driver.
@@ -74,8 +75,8 @@ pub enum Output {
 #[derive(Debug, Default)]
 pub struct DelayedInputs {
     caught_up: Vec<Input>,
-    /// By delay in milliseconds.
-    waits: BTreeMap<u64, Vec<Input>>,
+    /// By delay.
+    waits: BTreeMap<Duration, Vec<Input>>,
 }
 
 impl DelayedInputs {
@@ -84,25 +85,22 @@ impl DelayedInputs {
         match output {
             Output::CatchUp(group, start) => self.caught_up.push(Input::CaughtUp(group, start)),
             Output::Prepare(leases) => self.caught_up.push(Input::Prepared(leases)),
-            Output::Wait(group, start, delay_ms) => self
+            Output::Wait(group, start, delay) => self
                 .waits
-                .entry(delay_ms)
+                .entry(delay)
                 .or_default()
                 .push(Input::CaughtUp(group, start)),
             _ => {}
         }
     }
 
-    /// The lists of inputs, each with its delay in microseconds. All groups catch up together, in the time that `catch_up` returns.
+    /// The lists of inputs, each with its delay. All groups catch up together, in the time that `catch_up` returns.
     pub fn into_lists(
         self,
-        catch_up: impl FnOnce() -> u64,
-    ) -> impl Iterator<Item = (u64, Vec<Input>)> {
+        catch_up: impl FnOnce() -> Duration,
+    ) -> impl Iterator<Item = (Duration, Vec<Input>)> {
         let caught_up = (!self.caught_up.is_empty()).then(|| (catch_up(), self.caught_up));
-        let waits = self.waits.into_iter();
-        caught_up
-            .into_iter()
-            .chain(waits.map(|(ms, inputs)| (ms.saturating_mul(MICROS_PER_MILLI), inputs)))
+        caught_up.into_iter().chain(self.waits)
     }
 }
 
@@ -112,7 +110,7 @@ pub struct Replica {
     /// What the node may serve. The replica dereferences to it.
     pub right: Right,
     incarnation: Incarnation,
-    max_skew: u64,
+    max_skew: Duration,
     /// Number of updates that were applied.
     applied_count: u64,
     /// The changes of the last applied update.
@@ -146,8 +144,8 @@ enum OfferState {
 }
 
 impl Replica {
-    /// Creates the replica of a node that has just started. `max_skew` in milliseconds.
-    pub fn new(incarnation: Incarnation, max_skew: u64) -> Self {
+    /// Creates the replica of a node that has just started.
+    pub fn new(incarnation: Incarnation, max_skew: Duration) -> Self {
         Self {
             right: Right::new(incarnation.id, max_skew),
             incarnation,
@@ -162,8 +160,8 @@ impl Replica {
         }
     }
 
-    /// Changes the maximum skew, milliseconds.
-    pub(crate) fn set_max_skew(&mut self, max_skew: u64) {
+    /// Changes the maximum skew.
+    pub(crate) fn set_max_skew(&mut self, max_skew: Duration) {
         self.max_skew = max_skew;
         self.right.clock.set_max_skew(max_skew);
     }
@@ -183,8 +181,8 @@ impl Replica {
         &self.last_changes
     }
 
-    /// Returns the report for the driver. `physical` is the node's physical clock, milliseconds.
-    pub fn report(&self, physical: u64) -> NodeReport {
+    /// Returns the report for the driver. `physical` is the node's estimate of cluster time.
+    pub fn report(&self, physical: ClusterTime) -> NodeReport {
         NodeReport {
             node: self.incarnation.id,
             sent: self.time(physical),
@@ -198,7 +196,7 @@ impl Replica {
     }
 
     /// Whether the node may serve a request to a group now. `physical` as for [`step`](Self::step).
-    pub fn serves(&self, group: GroupId, physical: u64) -> bool {
+    pub fn serves(&self, group: GroupId, physical: ClusterTime) -> bool {
         inject!(
             ServeFromGrant,
             if self.has_accepted(group, self.time(physical)) {
@@ -209,7 +207,7 @@ impl Replica {
     }
 
     /// Number of the leases under which it may serve. It does not read the rows.
-    pub(crate) fn served_count(&self, physical: u64) -> u64 {
+    pub(crate) fn served_count(&self, physical: ClusterTime) -> u64 {
         let time = self.time(physical);
         let batch = self.batch();
         let on_common = batch
@@ -222,7 +220,7 @@ impl Replica {
     }
 
     /// Begins a request, if the node may serve its group: see `Right::begin_request`.
-    pub fn begin_request(&mut self, group: GroupId, physical: u64) -> Option<Lease> {
+    pub fn begin_request(&mut self, group: GroupId, physical: ClusterTime) -> Option<Lease> {
         inject!(
             ServeFromGrant,
             if self.has_accepted(group, self.time(physical)) {
@@ -234,14 +232,18 @@ impl Replica {
 
     /// Announces the node's end. A lease that it has agreed to may still be stored, so it stays for a tenth of the lease
     /// interval at least.
-    pub(crate) fn leave(&mut self, physical: u64, lease_interval_ms: u64) {
-        let linger_ms = u64::from(self.has_agreed) * lease_interval_ms / 10;
+    pub(crate) fn leave(&mut self, physical: ClusterTime, lease_interval: Duration) {
+        let linger = if self.has_agreed {
+            lease_interval / 10
+        } else {
+            Duration::ZERO
+        };
         self.leaves_at
-            .get_or_insert(self.time(physical).plus_millis(linger_ms));
+            .get_or_insert(self.time(physical).plus(linger));
     }
 
     /// Whether the node has announced its end, and is done with all leases.
-    pub(crate) fn has_left(&self, physical: u64) -> bool {
+    pub(crate) fn has_left(&self, physical: ClusterTime) -> bool {
         self.leaves_at.is_some_and(|at| at <= self.time(physical)) && self.is_done_with_all()
     }
 
@@ -252,8 +254,8 @@ impl Replica {
         })
     }
 
-    /// Handles an input and appends the outputs to `out`. `physical` is the node's clock, ms.
-    pub fn step(&mut self, physical: u64, input: Input, out: &mut Vec<Output>) {
+    /// Handles an input and appends the outputs to `out`. `physical` is the node's estimate of cluster time.
+    pub fn step(&mut self, physical: ClusterTime, input: Input, out: &mut Vec<Output>) {
         match input {
             Input::Offered { offer, leader } => self.on_offer(physical, offer, leader, out),
             Input::CaughtUp(group, start) => self.on_caught_up(physical, group, start, out),
@@ -282,7 +284,7 @@ impl Replica {
 
     fn on_offer(
         &mut self,
-        physical: u64,
+        physical: ClusterTime,
         offer: LeaseGranted,
         leader: Option<NodeName>,
         out: &mut Vec<Output>,
@@ -332,7 +334,7 @@ impl Replica {
     /// Accepts a lease, once the previous lease of the group has expired on every clock.
     fn on_caught_up(
         &mut self,
-        physical: u64,
+        physical: ClusterTime,
         group: GroupId,
         start: HybridTimestamp,
         out: &mut Vec<Output>,
@@ -354,8 +356,8 @@ impl Replica {
         if let Some(expiration) = predecessor_expiration
             && !time.after(expiration, self.max_skew)
         {
-            let expired_at = expiration.physical() + self.max_skew + 1;
-            let wait = expired_at.saturating_sub(time.physical()).max(1);
+            let expired_at = expiration.passed_on_all_clocks(self.max_skew);
+            let wait = (expired_at.time() - time.time()).max(MILLISECOND);
             out.push(Output::Wait(group, start, wait));
             return;
         }
@@ -369,7 +371,7 @@ impl Replica {
 
     fn send_answer(
         &mut self,
-        physical: u64,
+        physical: ClusterTime,
         group: GroupId,
         start: HybridTimestamp,
         decision: GrantDecision,

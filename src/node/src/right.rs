@@ -6,6 +6,8 @@
 //!
 //! When a lease has expired and no request runs under it, the node is **done** with it: see [`Right::finish_expired`].
 
+use std::time::Duration;
+
 use leasehold_format::model::batch::{HolderExpirations, LeaseBatch};
 use leasehold_format::model::diff::{HeldLease, LeaseChanges, LeaseUpdate, diff};
 use leasehold_format::model::group_map::GroupMap;
@@ -13,9 +15,13 @@ use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::lease::{AppliedLeases, Lease};
 use leasehold_format::model::row::Row;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_injected_bugs::inject;
 
-/// A node's right to serve. In all methods, `physical` is the node's estimate of cluster time, milliseconds.
+/// A node's right to serve. In all methods, `physical` is the node's estimate of cluster time (see `clock.rs`).
+///
+/// A [`HybridTimestamp`] is a cluster time too, in whole milliseconds and with a counter. The node's hybrid clock shows `physical`,
+/// or a later timestamp that it has seen before.
 #[derive(Debug)]
 pub struct Right {
     id: NodeId,
@@ -38,7 +44,7 @@ pub struct Right {
 }
 
 impl Right {
-    pub(crate) fn new(id: NodeId, max_skew: u64) -> Self {
+    pub(crate) fn new(id: NodeId, max_skew: Duration) -> Self {
         Self {
             id,
             clock: HybridClock::new(max_skew),
@@ -61,12 +67,12 @@ impl Right {
 
     /// Time that the node's hybrid clock shows.
     #[inline]
-    pub fn time(&self, physical: u64) -> HybridTimestamp {
+    pub fn time(&self, physical: ClusterTime) -> HybridTimestamp {
         self.clock.peek(physical)
     }
 
     /// The leases under which the node may serve now.
-    pub fn served_rows(&self, physical: u64) -> impl Iterator<Item = &Row> {
+    pub fn served_rows(&self, physical: ClusterTime) -> impl Iterator<Item = &Row> {
         let time = self.clock.peek(physical);
         self.batch
             .rows()
@@ -75,7 +81,7 @@ impl Right {
     }
 
     /// The lease under which the node may serve a group now.
-    pub(crate) fn served_row(&self, group: GroupId, physical: u64) -> Option<&Row> {
+    pub(crate) fn served_row(&self, group: GroupId, physical: ClusterTime) -> Option<&Row> {
         self.batch
             .get(group)
             .filter(|row| self.may_serve(row, self.time(physical)))
@@ -99,7 +105,7 @@ impl Right {
 
     /// Begins a request, if the node may serve its group. Returns the lease. The node is not done with that lease until
     /// [`end_request`](Self::end_request).
-    pub(crate) fn begin_request(&mut self, group: GroupId, physical: u64) -> Option<Lease> {
+    pub(crate) fn begin_request(&mut self, group: GroupId, physical: ClusterTime) -> Option<Lease> {
         let lease = self.batch.lease(self.served_row(group, physical)?);
         *self.requests.get_or_insert_with(group, || 0) += 1;
         inject!(AnyBug, return Some(lease));
@@ -132,7 +138,7 @@ impl Right {
     /// Makes the node **done** with the leases that have expired, unless a request runs under one of them. Returns a new
     /// [`done_until`](Self::done_until), which the drivers must get at once. Call it at [`next_expiration`](Self::next_expiration), after
     /// new leases, and after the end of a request.
-    pub(crate) fn finish_expired(&mut self, physical: u64) -> Option<HybridTimestamp> {
+    pub(crate) fn finish_expired(&mut self, physical: ClusterTime) -> Option<HybridTimestamp> {
         let time = self.clock.peek(physical);
         let expired = self
             .expirations()

@@ -7,6 +7,7 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::LeaseId;
+use leasehold_format::model::time::LocalTime;
 
 use crate::replica::{Input, Output};
 
@@ -36,7 +37,7 @@ pub struct ServiceConfig {
     pub readiness: Readiness,
 }
 
-/// What a node knows of its service. Times are local microseconds.
+/// What a node knows of its service.
 #[derive(Debug, Default)]
 pub(crate) struct Service {
     failed_checks: u32,
@@ -45,9 +46,9 @@ pub(crate) struct Service {
     /// The starts of the leases that the node is to succeed, while the service is not ready for them.
     preceding: GroupMap<HybridTimestamp>,
     /// The end of each group's request that ends by itself.
-    request_ends: GroupMap<u64>,
+    request_ends: GroupMap<LocalTime>,
     /// The requests that end by themselves, ordered by their end.
-    requests: BTreeSet<(u64, GroupId)>,
+    requests: BTreeSet<(LocalTime, GroupId)>,
 }
 
 impl Service {
@@ -121,7 +122,7 @@ impl Service {
     }
 
     /// Lets the request of a group last at least until `end`. Returns whether the group had one already.
-    pub(crate) fn extend_request(&mut self, group: GroupId, end: u64) -> bool {
+    pub(crate) fn extend_request(&mut self, group: GroupId, end: LocalTime) -> bool {
         let known = self.request_ends.get_or_default(group);
         let had_request = self.requests.remove(&(*known, group));
         *known = end.max(*known);
@@ -129,12 +130,12 @@ impl Service {
         had_request
     }
 
-    pub(crate) fn next_request_end(&self) -> Option<u64> {
+    pub(crate) fn next_request_end(&self) -> Option<LocalTime> {
         self.requests.first().map(|(end, _)| *end)
     }
 
     /// Removes a request that has ended, and returns its group.
-    pub(crate) fn take_ended_request(&mut self, now: u64) -> Option<GroupId> {
+    pub(crate) fn take_ended_request(&mut self, now: LocalTime) -> Option<GroupId> {
         self.next_request_end().filter(|end| *end <= now)?;
         let (_, group) = self.requests.pop_first()?;
         self.request_ends.remove(&group);
@@ -165,11 +166,11 @@ mod tests {
         let mut service = Service::default();
         let group = "table/1/0".parse().unwrap();
         assert_eq!(
-            [5, 9, 7].map(|end| service.extend_request(group, end)),
+            [5, 9, 7].map(|end| service.extend_request(group, LocalTime::from_millis(end))),
             [false, true, true]
         );
         assert_eq!(
-            [8, 9, 9].map(|now| service.take_ended_request(now)),
+            [8, 9, 9].map(|now| service.take_ended_request(LocalTime::from_millis(now))),
             [None, Some(group), None]
         );
     }

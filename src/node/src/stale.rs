@@ -7,6 +7,7 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::LeaseId;
 use leasehold_format::model::row::Row;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_injected_bugs::inject;
 
 use crate::right::Right;
@@ -19,9 +20,9 @@ pub(crate) struct StaleLeases {
 }
 
 impl StaleLeases {
-    /// Finds the stale leases in the first batch of a term, before the node applies that batch. `time` is the node's clock in
-    /// milliseconds. Without a time, the node serves nothing.
-    pub(crate) fn find(batch: &LeaseBatch, right: &Right, time: Option<u64>) -> Self {
+    /// Finds the stale leases in the first batch of a term, before the node applies that batch. `time` is the node's estimate of
+    /// cluster time. Without a time, the node serves nothing.
+    pub(crate) fn find(batch: &LeaseBatch, right: &Right, time: Option<ClusterTime>) -> Self {
         inject!(StaleLeaseServed, return Self::default());
         let is_served = |row: &Row| {
             let served = time.and_then(|time| right.served_row(row.group(), time));

@@ -2,17 +2,20 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+use std::time::Duration;
+
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::{LeaseUpdate, diff};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::{GrantDecision, Lease, LeaseGranted};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_node::replica::{Input, Output, Replica};
 
-const SKEW: u64 = 500;
+const SKEW: Duration = Duration::from_millis(500);
 
-fn ts(physical: u64) -> HybridTimestamp {
-    HybridTimestamp::new(physical, 0).unwrap()
+fn ts(time_ms: u64) -> HybridTimestamp {
+    HybridTimestamp::new(time_ms, 0).unwrap()
 }
 
 fn group() -> GroupId {
@@ -58,21 +61,21 @@ fn stored(revision: u64, holder: NodeId, start: u64, accepted: bool) -> LeaseUpd
     }
 }
 
-fn step(replica: &mut Replica, physical: u64, input: Input) -> Vec<Output> {
+fn step(replica: &mut Replica, time_ms: u64, input: Input) -> Vec<Output> {
     let mut out = Vec::new();
-    replica.step(physical, input, &mut out);
+    replica.step(ClusterTime::from_millis(time_ms), input, &mut out);
     out
 }
 
 /// Sends an offer to the node. `leader` is the group's leader.
 fn send_offer(
     replica: &mut Replica,
-    physical: u64,
+    time_ms: u64,
     offer: LeaseGranted,
     leader: Option<&str>,
 ) -> Vec<Output> {
     let leader = leader.map(NodeName::from);
-    step(replica, physical, Input::Offered { offer, leader })
+    step(replica, time_ms, Input::Offered { offer, leader })
 }
 
 fn decision(outputs: &[Output]) -> Option<&GrantDecision> {
@@ -125,7 +128,10 @@ fn acceptance_waits_until_the_previous_lease_has_expired_on_all_clocks() {
     with_predecessor.predecessor_expiration = Some(ts(900));
     send_offer(&mut replica, 1000, with_predecessor, Some("node1"));
     let out = step(&mut replica, 1010, Input::CaughtUp(group(), ts(1000)));
-    assert_eq!(out, [Output::Wait(group(), ts(1000), 391)]);
+    assert_eq!(
+        out,
+        [Output::Wait(group(), ts(1000), Duration::from_millis(391))]
+    );
     let out = step(&mut replica, 1401, Input::CaughtUp(group(), ts(1000)));
     assert_eq!(decision(&out), Some(&GrantDecision::Accepted));
 }
@@ -135,18 +141,21 @@ fn replica_serves_only_with_a_stored_accepted_lease() {
     let mut replica = Replica::new(incarnation(), SKEW);
     send_offer(&mut replica, 1000, offer(1000, false), Some("node1"));
     step(&mut replica, 1010, Input::CaughtUp(group(), ts(1000)));
-    assert!(!replica.serves(group(), 1020));
+    assert!(!replica.serves(group(), ClusterTime::from_millis(1020)));
     replica.apply(&stored(1, incarnation().id, 1000, false));
-    assert!(!replica.serves(group(), 1030), "stored but not accepted");
-    replica.apply(&stored(2, incarnation().id, 1000, true));
-    assert!(replica.serves(group(), 5999));
     assert!(
-        !replica.serves(group(), 6000),
+        !replica.serves(group(), ClusterTime::from_millis(1030)),
+        "stored but not accepted"
+    );
+    replica.apply(&stored(2, incarnation().id, 1000, true));
+    assert!(replica.serves(group(), ClusterTime::from_millis(5999)));
+    assert!(
+        !replica.serves(group(), ClusterTime::from_millis(6000)),
         "expired on the node's clock"
     );
     replica.apply(&stored(1, incarnation().id, 1000, false));
     assert!(
-        replica.serves(group(), 1050),
+        replica.serves(group(), ClusterTime::from_millis(1050)),
         "an older revision is ignored"
     );
 }
@@ -156,7 +165,7 @@ fn lease_of_an_earlier_incarnation_is_not_served() {
     let mut replica = Replica::new(incarnation(), SKEW);
     let former = NodeId::from_halves(1, 0);
     replica.apply(&stored(1, former, 1000, true));
-    assert!(!replica.serves(group(), 1010));
+    assert!(!replica.serves(group(), ClusterTime::from_millis(1010)));
 }
 
 #[test]
@@ -164,7 +173,7 @@ fn clock_that_steps_back_does_not_prolong_a_lease() {
     let mut replica = Replica::new(incarnation(), SKEW);
     replica.apply(&stored(1, incarnation().id, 1000, true));
     send_offer(&mut replica, 6000, offer(6000, false), Some("leader"));
-    assert!(!replica.serves(group(), 3000));
+    assert!(!replica.serves(group(), ClusterTime::from_millis(3000)));
 }
 
 #[test]

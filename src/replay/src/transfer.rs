@@ -18,6 +18,7 @@ use leasehold_exchange::packet::{VersionRange, negotiate};
 use leasehold_exchange::partition_writer::{Outgoing, PartitionWriter, RowCounts};
 use leasehold_exchange::stats::PacketStats;
 use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::time::{DurationExt, LocalTime};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
@@ -91,9 +92,8 @@ impl Transfer {
     /// # Errors
     /// If a connected node has no version in common with the options.
     pub fn new(options: Options, routes: Routes) -> Result<Self, ReplayError> {
-        let wait_ms = options.max_wait.as_millis().try_into().unwrap_or(u64::MAX);
         let mut transfer = Self {
-            writer: PartitionWriter::new(options.min_rows, wait_ms),
+            writer: PartitionWriter::new(options.min_rows, options.max_wait.floor_millis()),
             nodes: Vec::new(),
             started: Instant::now(),
             error: None,
@@ -146,8 +146,8 @@ impl Transfer {
         self.started.elapsed()
     }
 
-    fn now(&self) -> u64 {
-        self.elapsed().as_millis() as u64
+    fn now(&self) -> LocalTime {
+        LocalTime::ZERO + self.elapsed().floor_millis()
     }
 
     async fn send_all(

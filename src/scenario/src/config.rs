@@ -48,7 +48,7 @@ impl Scenario {
         let chosen = keys().filter_map(|key| Some((key.name.to_owned(), key.read(&values)?)));
         record.settings = StoredSettings {
             chosen: chosen.collect(),
-            lowest_max_skew_ms: self.timings.max_skew_ms,
+            lowest_max_skew: self.timings.max_skew,
             ..StoredSettings::default()
         };
         record.limits = self.limits;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::{ClusterTime, as_micros};
 use leasehold_metadata::catalog::setting::{Key, Scope};
 use leasehold_metadata::config::{Origin, Settings};
 use serde::{Deserialize, Serialize};
@@ -13,9 +13,10 @@ use crate::{OriginalCluster, Scenario, keys};
 /// The parts of a scenario that the cluster record does not have.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Definition {
-    /// Cluster time at the start of the scenario, microseconds since the Unix epoch. The scenario counts only while the cluster
+    /// Cluster time at the start of the scenario. The scenario counts only while the cluster
     /// record has the same time in `operations_from`.
-    pub started_at: Micros,
+    #[serde(with = "as_micros")]
+    pub started_at: ClusterTime,
     /// Where the scenario came from.
     pub source: Source,
     /// The operations and the simulated world, as in a settings file.

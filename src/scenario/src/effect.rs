@@ -1,5 +1,7 @@
 //! Whether the cluster of a scenario has what an operation acts on.
 
+use leasehold_format::model::time::DurationExt;
+
 use crate::{Action, Operation, ProcessNames, ProcessSelector, Scenario, ScenarioError};
 
 const OWN_MODEL: &str = "--model leasehold: it is not simulated for Ignite";
@@ -14,19 +16,19 @@ impl Scenario {
             && self.has_any(&[Action::ScaleTimings])
         {
             scaled.timings = original.timings;
-            scaled.failures.detection_ms = original.detection_ms;
+            scaled.failures.detection = original.detection;
         }
         let timings = &mut scaled.timings;
         for time in [
-            &mut timings.lease_interval_ms,
-            &mut timings.tick_ms,
-            &mut timings.max_skew_ms,
-            &mut timings.heartbeat_ms,
-            &mut timings.takeover_ms,
-            &mut timings.acceptance_limit_ms,
-            &mut scaled.failures.detection_ms,
+            &mut timings.lease_interval,
+            &mut timings.tick,
+            &mut timings.max_skew,
+            &mut timings.heartbeat,
+            &mut timings.takeover,
+            &mut timings.acceptance_limit,
+            &mut scaled.failures.detection,
         ] {
-            *time = time.saturating_mul(percent.into()) / 100;
+            *time = (time.saturating_mul(percent) / 100).floor_millis();
         }
         scaled
     }

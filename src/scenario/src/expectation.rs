@@ -1,6 +1,6 @@
 //! [`Expectation`]: limits for a value that a simulation measures.
 
-use leasehold_format::model::time::micros;
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::setting::parse_bytes;
 use serde::{Deserialize, Serialize};
 
@@ -86,7 +86,7 @@ impl Expectation {
             (Unit::Microseconds, Quantity::Number(1..)) => Err(no_duration()),
             (_, Quantity::Number(number)) => Ok(*number),
             (Unit::Microseconds, Quantity::Text(text)) => humantime::parse_duration(text)
-                .map(micros)
+                .map(|time| time.micros())
                 .map_err(|_| no_duration()),
             (Unit::Bytes, Quantity::Text(text)) => {
                 parse_bytes(text).map_err(|error| error.to_string())

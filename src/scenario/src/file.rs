@@ -274,6 +274,8 @@ fn to_toml(table: &impl Serialize) -> Result<String, ScenarioError> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use leasehold_metadata::catalog::rules::Model;
 
     use super::*;
@@ -287,8 +289,8 @@ mod tests {
         let scenario = Scenario::parse(top).unwrap();
         assert_eq!(scenario, Scenario::parse(sections).unwrap());
         assert_eq!(
-            (scenario.timings.lease_interval_ms, scenario.timings.tick_ms),
-            (4_000, 400)
+            (scenario.timings.lease_interval, scenario.timings.tick),
+            (Duration::from_secs(4), Duration::from_millis(400))
         );
     }
 

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use leasehold_format::model::time::DurationExt;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -90,6 +91,21 @@ impl Generator {
 
     pub(crate) fn millis(&mut self, range: RangeInclusive<u64>) -> Duration {
         Duration::from_millis(self.log_uniform(range))
+    }
+
+    pub(crate) fn micros(&mut self, range: RangeInclusive<u64>) -> Duration {
+        Duration::from_micros(self.log_uniform(range))
+    }
+
+    /// Draws whole milliseconds on a logarithmic scale. The limits are rounded down.
+    pub(crate) fn time(&mut self, range: RangeInclusive<Duration>) -> Duration {
+        self.millis(range.start().millis()..=range.end().millis())
+    }
+
+    /// Draws whole milliseconds uniformly. The limits are rounded down.
+    pub(crate) fn uniform_time(&mut self, range: RangeInclusive<Duration>) -> Duration {
+        let (min, max) = range.into_inner();
+        Duration::from_millis(self.rng.random_range(min.millis()..=max.millis()))
     }
 
     /// Draws about uniformly on a logarithmic scale, in integers because floating point may differ between

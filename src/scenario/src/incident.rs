@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::{DurationExt, MILLISECOND, SignedDuration};
 use rand::RngExt;
 
 use crate::Action::{self, *};
@@ -53,7 +53,10 @@ impl<'a> Incident<'a> {
                 .iter()
                 .all(|operation| operation.on.is_none() && operation.every.is_none());
         let delay = incident.time(0..=2)
-            + Duration::from_micros(scenario.network.max_request_us().next_multiple_of(10_000));
+            + scenario
+                .network
+                .max_request()
+                .next_multiple_of(Duration::from_millis(10));
         for operation in &mut incident.operations {
             if waits_for_batch {
                 operation.after = Some(operation.at + delay);
@@ -122,12 +125,11 @@ impl<'a> Incident<'a> {
 
     /// Several times, a restore undoes the last batch, and the batch of another writer gets its revision.
     fn reused_revisions(&mut self) {
-        let acknowledged = Duration::from_micros(
-            self.scenario
-                .network
-                .max_request_us()
-                .next_multiple_of(10_000),
-        );
+        let acknowledged = self
+            .scenario
+            .network
+            .max_request()
+            .next_multiple_of(Duration::from_millis(10));
         let down = Duration::from_millis(1);
         let mut at = BEGIN;
         for _ in 0..4 {
@@ -170,20 +172,21 @@ impl<'a> Incident<'a> {
 
     /// Nodes are down for about `replace-after`, or for a minute if that is longer. Meanwhile the active driver changes.
     pub(crate) fn long_downtime(&mut self) {
-        let limit_ms = self
+        let limit = self
             .scenario
             .failures
-            .replace_after_ms
-            .map_or(60_000, |limit| limit.clamp(20_000, 60_000));
+            .replace_after
+            .unwrap_or(Duration::MAX)
+            .clamp(Duration::from_secs(20), Duration::from_secs(60));
         let mut at = BEGIN;
         for _ in 0..2 {
             let node = self.nodes[self.generator.rng.random_range(0..self.nodes.len())].clone();
             let action = self.one_of(&[RestartNode, RestartNode, Action::StopNode]);
-            let down = self.generator.millis(limit_ms * 2 / 3..=2 * limit_ms);
+            let down = self.generator.time(limit * 2 / 3..=2 * limit);
             let restart = self.time(2..=40);
             self.add(action, at, down).node = Some(node);
             self.add(RestartDriver, at + down / 5 * 3, restart);
-            at += down / 2 + self.generator.millis(1_000..=limit_ms);
+            at += down / 2 + self.generator.time(Duration::from_secs(1)..=limit);
         }
     }
 
@@ -198,7 +201,7 @@ impl<'a> Incident<'a> {
     /// driver wait for all holders, and other leases are to be published.
     pub(crate) fn new_holder(&mut self) {
         let nodes = self.nodes.clone();
-        let takeover = Duration::from_millis(self.scenario.timings.takeover_ms);
+        let takeover = self.scenario.timings.takeover;
         for node in nodes.iter().rev().skip(1) {
             self.add(DrainNode, BEGIN, BEGIN).node = Some(node.clone());
         }
@@ -216,12 +219,12 @@ impl<'a> Incident<'a> {
     /// cost a lease. Meanwhile a node fails or is drained, and a table is created.
     pub(crate) fn repeated_disturbance(&mut self) {
         let timings = self.scenario.timings;
-        let longest_ms = timings
-            .due_within_ms()
-            .saturating_sub(timings.tick_ms)
-            .max(1);
-        let shortest_ms = (timings.takeover_ms * 3 / 4).clamp(1, longest_ms);
-        let length = self.generator.millis(shortest_ms..=longest_ms);
+        let longest = timings
+            .due_within()
+            .saturating_sub(timings.tick)
+            .max(MILLISECOND);
+        let shortest = (timings.takeover * 3 / 4).clamp(MILLISECOND, longest);
+        let length = self.generator.time(shortest..=longest);
         let period = length + self.time(5..=40);
         let action = self.one_of(&[
             StallStore, StallStore, CrashStore, FillStore, Clog, Partition, DropAck,
@@ -287,18 +290,19 @@ impl<'a> Incident<'a> {
             let percent = self.one_of(&[200, 400]);
             self.add(Action::ScaleTimings, at, BEGIN).percent = Some(percent);
             scenario = scenario.scaled(percent);
-            at += Duration::from_millis(2 * scenario.timings.lease_interval_ms + 1_000);
+            at += 2 * scenario.timings.lease_interval + Duration::from_secs(1);
         }
         let tolerances = Tolerances::of(&scenario);
-        let interval = Duration::from_millis(scenario.timings.lease_interval_ms);
+        let interval = scenario.timings.lease_interval;
         let has_standby = scenario.cluster.drivers > 1;
-        if tolerances.stall == 0 {
+        if tolerances.stall.is_zero() {
             return self.operations.clear();
         }
         for _ in 0..8 {
             let node = self.nodes[self.generator.rng.random_range(0..self.nodes.len())].clone();
             let percent = self.generator.rng.random_range(70..=100);
-            let part = |limit: Micros| Duration::from_millis((limit * percent / 100_000).max(1));
+            let part =
+                |limit: Duration| (limit.times(percent) / 100).floor_millis().max(MILLISECOND);
             let operation = match self.generator.rng.random_range(0..6) {
                 0 => self.add(StallStore, at, part(tolerances.stall)),
                 1 => self.add(PauseDriver, at, part(tolerances.stall)),
@@ -470,8 +474,9 @@ impl<'a> Incident<'a> {
     fn split(&mut self) {
         // A renewal that is sent during the split is valid until 150 %. A successor may be able to finish its wait before.
         let timings = self.scenario.timings;
-        let waited =
-            110 + 100 * (timings.takeover_ms + 2 * timings.max_skew_ms) / timings.lease_interval_ms;
+        let waited = 110
+            + 100 * (timings.takeover + 2 * timings.max_skew).millis()
+                / timings.lease_interval.millis();
         let outlasts_wait =
             self.scenario.cluster.drivers > 1 && waited < 140 && !self.generator.is_one_in(4);
         let end = self.time(if outlasts_wait {
@@ -594,8 +599,7 @@ impl<'a> Incident<'a> {
         let mut at = BEGIN;
         for _ in 0..16 {
             let node = self.nodes[self.generator.rng.random_range(0..self.nodes.len())].clone();
-            let length =
-                Duration::from_millis(self.scenario.failures.detection_ms) + self.time(0..=30);
+            let length = self.scenario.failures.detection + self.time(0..=30);
             self.add(Resign, at, BEGIN).count = Some(3);
             at += self.time(0..=40);
             match action {
@@ -613,24 +617,22 @@ impl<'a> Incident<'a> {
     pub(crate) fn wrong_clock(&mut self) {
         // Nodes with slow links can't measure a smaller error.
         let timings = &self.scenario.timings;
-        let step_ms = self
-            .generator
-            .log_uniform(timings.lease_interval_ms + 4 * timings.max_skew_ms..=3_600_000)
-            .cast_signed();
+        let min_step = timings.lease_interval + 4 * timings.max_skew;
+        let step = SignedDuration::from(self.generator.time(min_step..=Duration::from_secs(3_600)));
         let down = self.time(10..=400);
         let length = self.time(400..=1_000);
         if self.scenario.cluster.drivers == 1 && !self.generator.is_one_in(4) {
             self.add(WrongClock, BEGIN, Duration::from_secs(86_400))
-                .step_ms = Some(-step_ms);
+                .step = Some(-step);
             self.add(RestartDriver, BEGIN, down);
             return;
         }
         let node = self.nodes[0].clone();
-        let sign = self.one_of(&[1, -1]);
+        let step = self.one_of(&[step, -step]);
         let target = Some(self.one_of(&[node.as_str(), ACTIVE, STANDBY]).to_owned());
         let clock = self.add(WrongClock, BEGIN, length);
         clock.target = target.clone();
-        clock.step_ms = Some(sign * step_ms);
+        clock.step = Some(step);
         self.add(CrashDriver, BEGIN, down / 10).target = target;
         self.add(RestartDriver, down, down / 2);
     }
@@ -662,8 +664,9 @@ impl<'a> Incident<'a> {
 
     /// A time in this range of percentages of the lease interval, in tens of milliseconds.
     fn time(&mut self, percent: RangeInclusive<u64>) -> Duration {
-        let tens =
-            |percent: &u64| (self.scenario.timings.lease_interval_ms * percent).div_ceil(1_000);
+        let tens = |percent: &u64| {
+            (self.scenario.timings.lease_interval.millis() * percent).div_ceil(1_000)
+        };
         Duration::from_millis(
             10 * self
                 .generator

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version};
+use leasehold_format::model::time::SignedDuration;
 use leasehold_metadata::catalog::command::NodeCommand;
-use leasehold_metadata::catalog::duration::{millis_text, optional_text, text};
+use leasehold_metadata::catalog::duration::{optional_text, text};
 use leasehold_metadata::settings;
 use serde::{Deserialize, Serialize};
 
@@ -26,8 +27,8 @@ const MAX_COUNT: u32 = 100_000;
 /// Maximum delay that an operation adds.
 const MAX_DELAY: Duration = Duration::from_secs(60);
 
-/// Maximum step of a clock, milliseconds: one hour.
-const MAX_STEP_MS: u64 = 3_600_000;
+/// Maximum step of a clock.
+const MAX_STEP: Duration = Duration::from_secs(3_600);
 
 /// Maximum drift of a clock, parts per million.
 const MAX_PPM: i64 = 100_000;
@@ -99,14 +100,14 @@ pub struct Operation {
     /// Percentage of messages or requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub percent: Option<u32>,
-    /// Step of a clock, milliseconds. Negative: backwards.
+    /// Step of a clock. Negative: backwards.
     #[serde(
         rename = "step",
         default,
         with = "sections::signed_millis",
         skip_serializing_if = "Option::is_none"
     )]
-    pub step_ms: Option<i64>,
+    pub step: Option<SignedDuration>,
     /// Drift of a clock, parts per million. Negative: slow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ppm: Option<i64>,
@@ -168,7 +169,7 @@ impl Operation {
             delay: None,
             count: None,
             percent: None,
-            step_ms: None,
+            step: None,
             ppm: None,
             point: None,
             version: None,
@@ -283,8 +284,8 @@ impl Operation {
             self.version.unwrap_or(0),
             0..=SUPPORTED_VERSIONS.max,
         )?;
-        let step_ms = self.step_ms.unwrap_or(0).unsigned_abs();
-        check_time("operation.step", step_ms, 0..=MAX_STEP_MS, millis_text)?;
+        let step = self.step.unwrap_or_default().unsigned_abs();
+        check_time("operation.step", step, Duration::ZERO..=MAX_STEP)?;
         check_range("operation.ppm", self.ppm.unwrap_or(0), -MAX_PPM..=MAX_PPM)?;
         self.validate_processes(names).or_else(invalid)
     }
@@ -354,7 +355,7 @@ impl Operation {
             Parameter::Delay => self.delay.map(Argument::Time),
             Parameter::Count => self.count.map(Argument::number),
             Parameter::Percent => self.percent.map(Argument::number),
-            Parameter::Step => self.step_ms.map(Argument::Millis),
+            Parameter::Step => self.step.map(Argument::SignedTime),
             Parameter::Ppm => self.ppm.map(Argument::Number),
             Parameter::Point => self.point.map(|point| Argument::Text(point.name())),
             Parameter::Version => self.version.map(Argument::number),

@@ -1,6 +1,9 @@
 //! [`OriginalCluster`]: the cluster at the start of a scenario that a later run continues.
 
+use std::time::Duration;
+
 use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::time::as_millis;
 use leasehold_metadata::catalog::timings::Timings;
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +14,7 @@ pub struct OriginalCluster {
     pub nodes: Vec<NodeName>,
     /// The timings that `scale-timings` multiplies.
     pub timings: Timings,
-    /// The detection time that `scale-timings` multiplies, milliseconds.
-    pub detection_ms: u64,
+    /// The detection time that `scale-timings` multiplies.
+    #[serde(rename = "detection_ms", with = "as_millis")]
+    pub detection: Duration,
 }

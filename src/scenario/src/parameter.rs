@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use leasehold_format::model::time::SignedDuration;
+
 /// A setting of an [`Operation`](crate::Operation) that only some actions take.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Parameter {
@@ -123,8 +125,8 @@ impl fmt::Display for Parameter {
 pub(crate) enum Argument<'a> {
     Text(&'a str),
     Time(Duration),
-    /// A time that can be negative, milliseconds.
-    Millis(i64),
+    /// A time that can be negative.
+    SignedTime(SignedDuration),
     Number(i64),
 }
 
@@ -133,11 +135,12 @@ impl Argument<'_> {
         Self::Number(value.into())
     }
 
-    pub(crate) const fn is_zero(self) -> bool {
+    pub(crate) fn is_zero(self) -> bool {
         match self {
             Self::Text(_) => false,
             Self::Time(time) => time.is_zero(),
-            Self::Millis(value) | Self::Number(value) => value == 0,
+            Self::SignedTime(time) => time == SignedDuration::ZERO,
+            Self::Number(value) => value == 0,
         }
     }
 }
@@ -147,7 +150,7 @@ impl fmt::Display for Argument<'_> {
         match self {
             Self::Text(text) => f.write_str(text),
             Self::Time(time) => humantime::format_duration(*time).fmt(f),
-            Self::Millis(millis) => write!(f, "{millis}ms"),
+            Self::SignedTime(time) => write!(f, "{}ms", time.millis()),
             Self::Number(number) => number.fmt(f),
         }
     }

@@ -1,15 +1,15 @@
 //! [`Progress`]: how far a cluster has come in its scenario.
 //!
-//! A *position* is the cluster time that the scenario has run so far, in all runs together, in microseconds.
+//! A *position* is the cluster time that the scenario has run so far, in all runs together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_format::model::ids::NodeName;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_format::model::time::{ClusterTime, DurationExt, MICROSECOND, as_micros};
 use leasehold_metadata::catalog::command::{CommandId, RecordChange};
 use leasehold_metadata::catalog::record::ClusterRecord;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{Operation, Scenario};
 
@@ -20,11 +20,14 @@ use crate::{Operation, Scenario};
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Progress {
     /// The position that the scenario has reached.
-    pub position: Micros,
-    /// The cluster time at that position, microseconds since the Unix epoch.
-    pub time: Micros,
-    /// How long the scenario stands still from that time on, microseconds. A continued run may need this time to start.
-    pub pause: Micros,
+    #[serde(with = "as_micros")]
+    pub position: Duration,
+    /// The cluster time at that position.
+    #[serde(with = "as_micros")]
+    pub time: ClusterTime,
+    /// How long the scenario stands still from that time on. A continued run may need this time to start.
+    #[serde(with = "as_micros")]
+    pub pause: Duration,
     /// Whether a driver has ever become active in this scenario.
     pub had_active_driver: bool,
     /// Whether the run has stopped at that position. A run that was killed may have gone on until its next operation.
@@ -40,7 +43,8 @@ pub struct Progress {
     /// The commands of operations that have no answer yet, oldest first.
     pub commands: Vec<SentCommand>,
     /// The position at which the latest run of an operation is over. `None` if its effect has no end, like a step of a clock.
-    pub ends: BTreeMap<usize, Option<Micros>>,
+    #[serde(with = "ends_as_micros")]
+    pub ends: BTreeMap<usize, Option<Duration>>,
     /// The nodes that stay down after `crash-node`.
     pub crashed: BTreeSet<NodeName>,
 }
@@ -51,7 +55,8 @@ pub struct NextRun {
     /// Index of the operation.
     pub operation: usize,
     /// The position at which it is due.
-    pub position: Micros,
+    #[serde(with = "as_micros")]
+    pub position: Duration,
 }
 
 /// The command that an operation has sent to a driver.
@@ -66,18 +71,22 @@ pub struct SentCommand {
 }
 
 impl Progress {
-    /// The progress of a scenario that starts at a cluster time, microseconds since the Unix epoch.
-    pub fn new(scenario: &Scenario, time: Micros) -> Self {
+    /// The progress of a scenario that starts at a cluster time.
+    pub fn new(scenario: &Scenario, time: ClusterTime) -> Self {
         let mut progress = Self {
             time,
             ..Self::default()
         };
         // Nodes serve their initial leases before the first operation.
-        let earliest = Micros::from(scenario.initial_state.is_some());
+        let earliest = if scenario.initial_state.is_some() {
+            MICROSECOND
+        } else {
+            Duration::ZERO
+        };
         for (index, operation) in scenario.operations.iter().enumerate() {
             let next = NextRun {
                 operation: index,
-                position: micros(operation.at).max(earliest),
+                position: operation.at.floor_micros().max(earliest),
             };
             match operation.on {
                 Some(_) => progress.waiting.push(next),
@@ -88,22 +97,19 @@ impl Progress {
     }
 
     /// The position at a cluster time that is not before [`time`](Self::time).
-    pub const fn position_at(&self, time: Micros) -> Micros {
-        let passed = time.saturating_sub(self.time).saturating_sub(self.pause);
+    pub fn position_at(&self, time: ClusterTime) -> Duration {
+        let passed = (time - self.time).saturating_sub(self.pause);
         self.position.saturating_add(passed)
     }
 
     /// The cluster time at a position that is not before [`position`](Self::position).
-    pub const fn time_at(&self, position: Micros) -> Micros {
-        self.time
-            .saturating_add(self.pause)
-            .saturating_add(position.saturating_sub(self.position))
+    pub fn time_at(&self, position: Duration) -> ClusterTime {
+        self.time + self.pause + position.saturating_sub(self.position)
     }
 
     /// The time from the position until the end of the scenario. `None` if the scenario has no `duration`.
     pub fn time_left(&self, scenario: &Scenario) -> Option<Duration> {
-        let position = Duration::from_micros(self.position);
-        Some(scenario.duration?.saturating_sub(position))
+        Some(scenario.duration?.saturating_sub(self.position))
     }
 
     /// Whether the scenario has reached its `duration`.
@@ -130,16 +136,16 @@ impl Progress {
     /// that were still going on. They end, because the new run starts with new processes, links and clocks.
     pub(crate) fn continue_at(
         &mut self,
-        time: Micros,
+        time: ClusterTime,
         scenario: &Scenario,
         record: &ClusterRecord,
     ) -> Vec<Operation> {
-        let heal = scenario.heal.map(micros);
+        let heal = scenario.heal.map(Duration::floor_micros);
         if let Some(heal) = heal {
             // At the position of `heal`, a first run comes before the end of the faults, and a repetition after it.
             let is_first = |next: &NextRun| {
                 let operation = scenario.operations.get(next.operation);
-                operation.is_some_and(|operation| micros(operation.at) == next.position)
+                operation.is_some_and(|operation| operation.at.floor_micros() == next.position)
             };
             self.upcoming
                 .retain(|next| next.position < heal || (next.position == heal && is_first(next)));
@@ -152,16 +158,18 @@ impl Progress {
             // operation, because it would have stored its progress then.
             let due = self.upcoming.iter().map(|next| next.position);
             let due = due.chain(heal.filter(|heal| *heal > self.position));
-            self.position = due.fold(self.position_at(time), Micros::min);
+            self.position = due.fold(self.position_at(time), Duration::min);
         }
         self.time = time;
         self.has_stopped = false;
         // An operation must not find the cluster without an active driver, or the nodes without their leases.
         let timings = &scenario.timings;
-        let start_ms = timings.takeover_ms + timings.renewal_interval_ms();
-        let ready_at = self.position.saturating_add(start_ms * MICROS_PER_MILLI);
+        let start = timings.takeover + timings.renewal_interval();
+        let ready_at = self.position.saturating_add(start);
         let first_due = self.upcoming.iter().map(|next| next.position).min();
-        self.pause = first_due.map_or(0, |due| ready_at.saturating_sub(due.max(self.position)));
+        self.pause = first_due.map_or(Duration::ZERO, |due| {
+            ready_at.saturating_sub(due.max(self.position))
+        });
         self.commands.retain(|command| {
             let mut versions = record.history.iter();
             !versions.any(|version| version.command == command.id)
@@ -173,5 +181,30 @@ impl Progress {
             .filter(|(_, end)| end.is_none_or(|end| end > self.position))
             .filter_map(|(index, _)| scenario.operations.get(index).cloned())
             .collect()
+    }
+}
+
+/// The positions of [`Progress::ends`] as numbers of microseconds.
+mod ends_as_micros {
+    use super::*;
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<BTreeMap<usize, Option<Duration>>, D::Error> {
+        let ends = BTreeMap::<usize, Option<u64>>::deserialize(from)?;
+        Ok(ends
+            .into_iter()
+            .map(|(index, end)| (index, end.map(Duration::from_micros)))
+            .collect())
+    }
+
+    pub(super) fn serialize<S: Serializer>(
+        ends: &BTreeMap<usize, Option<Duration>>,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        to.collect_map(
+            ends.iter()
+                .map(|(index, end)| (index, end.map(Duration::micros))),
+        )
     }
 }

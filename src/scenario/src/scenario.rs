@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_format::model::ids::{AvailabilityZone, NodeName};
+use leasehold_format::model::time::SignedDuration;
 use leasehold_metadata::catalog::duration::{MAX_DURATION, duration_text, optional_text};
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::node_names::UnknownNode;
@@ -150,10 +151,10 @@ impl Scenario {
         let world = settings.apply(world_keys(), &Self::default())?;
         let mut scenario = world.with_config(settings.to_config()?);
         if scenario.rules().restricts_timings {
-            scenario.network.timeout_ms = settings.fit_to_short_leases(
+            scenario.network.timeout = settings.fit_to_short_leases(
                 "store-timeout",
-                scenario.network.timeout_ms,
-                NetworkSettings::default().timeout_ms,
+                scenario.network.timeout,
+                NetworkSettings::default().timeout,
                 &scenario.timings,
             );
         }
@@ -212,13 +213,13 @@ impl Scenario {
         self.model.rules()
     }
 
-    /// Time without a heartbeat after which a driver takes over, milliseconds. A single voter elects itself at once.
+    /// Time without a heartbeat after which a driver takes over. A single voter elects itself at once.
     #[doc(hidden)]
-    pub const fn takeover_ms(&self) -> u64 {
+    pub const fn takeover(&self) -> Duration {
         if self.rules().store_elects_driver && self.cluster.drivers == 1 {
-            0
+            Duration::ZERO
         } else {
-            self.timings.takeover_ms
+            self.timings.takeover
         }
     }
 
@@ -322,21 +323,21 @@ impl Scenario {
             .any(|operation| actions.contains(&operation.action))
     }
 
-    /// Maximum offset between a clock and cluster time, milliseconds.
-    pub fn clock_bound_ms(&self) -> u64 {
-        let default = self.timings.max_skew_ms.max(self.clocks.max_offset_ms);
-        self.clocks.bound_ms.unwrap_or(default)
+    /// Maximum offset between a clock and cluster time.
+    pub fn clock_bound(&self) -> Duration {
+        let default = self.timings.max_skew.max(self.clocks.max_offset);
+        self.clocks.bound.unwrap_or(default)
     }
 
-    /// The [margin of a renewal](Timings::margin_us) in this scenario, microseconds. If holders always stop `max-skew`
+    /// The [margin of a renewal](Timings::margin) in this scenario. If holders always stop `max-skew`
     /// before the expiration, `clock-skew` is subtracted too.
-    pub fn margin_us(&self, until_expiration_us: i64) -> i64 {
-        let early_stop_ms = if self.rules().stops_serving_early {
-            self.clocks.max_offset_ms
+    pub fn margin(&self, until_expiration: SignedDuration) -> SignedDuration {
+        let early_stop = if self.rules().stops_serving_early {
+            self.clocks.max_offset
         } else {
-            0
+            Duration::ZERO
         };
-        self.timings.margin_us(until_expiration_us, early_stop_ms)
+        self.timings.margin(until_expiration, early_stop)
     }
 
     /// Checks the settings that the drivers share.
@@ -420,7 +421,10 @@ impl Scenario {
     #[doc(hidden)]
     pub fn surroundings(&self) -> Surroundings {
         Surroundings {
-            delay_range_us: self.network.max_us.saturating_sub(self.network.min_us),
+            delay_range: self
+                .network
+                .max_delay
+                .saturating_sub(self.network.min_delay),
             ..Surroundings::default()
         }
     }

@@ -2,8 +2,10 @@
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
-use leasehold_metadata::catalog::duration::{micros_text, parse_millis};
+use leasehold_format::model::time::{DurationExt, SignedDuration, as_micros};
+use leasehold_metadata::catalog::duration::{duration_text, parse_millis};
 use leasehold_metadata::settings;
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
@@ -13,11 +15,11 @@ use serde_json::{Map, Value};
 
 use crate::error::ScenarioError;
 
-/// Time until a lost or held-back part of a simulated stream is sent again, microseconds.
-pub const RETRANSMIT_DELAY: u64 = 200_000;
+/// Time until a lost or held-back part of a simulated stream is sent again.
+pub const RETRANSMIT_DELAY: Duration = Duration::from_millis(200);
 
-/// Maximum delay of a message or of a store request, microseconds.
-const MAX_DELAY_US: u64 = 15_000_000;
+/// Maximum delay of a message or of a store request.
+const MAX_DELAY: Duration = Duration::from_secs(15);
 
 /// Why a table, such as that of an operation, can't be deserialized.
 pub(crate) struct TableError {
@@ -80,17 +82,16 @@ pub(crate) fn check_range<T: PartialOrd + Display>(
     Err(ScenarioError::Invalid(reason))
 }
 
-/// Checks that a time is within its range. `text` writes a time of that unit.
+/// Checks that a time is within its range.
 pub(crate) fn check_time(
     name: &str,
-    time: u64,
-    range: RangeInclusive<u64>,
-    text: fn(u64) -> String,
+    time: Duration,
+    range: RangeInclusive<Duration>,
 ) -> Result<(), ScenarioError> {
     if range.contains(&time) {
         return Ok(());
     }
-    let [time, min, max] = [time, *range.start(), *range.end()].map(text);
+    let [time, min, max] = [time, *range.start(), *range.end()].map(duration_text);
     Err(ScenarioError::Invalid(format!(
         "{name} = {time} must be from {min} to {max}"
     )))
@@ -102,69 +103,77 @@ settings! {
     pub struct NetworkSettings in "network" {
         /// Delay of a message, one way, or a range.
         ///
-        /// Minimum delay of a message, microseconds.
-        min_us: u64 = 200
+        /// Minimum delay of a message.
+        #[serde(rename = "min_us", with = "as_micros")]
+        min_delay: Duration = Duration::from_micros(200)
             => key("network-delay", Range, World).fields(&["min_us", "max_us"]);
-        /// Maximum delay of a message, microseconds. Delays are uniformly distributed.
-        max_us: u64 = 2_000;
+        /// Maximum delay of a message. Delays are uniformly distributed.
+        #[serde(rename = "max_us", with = "as_micros")]
+        max_delay: Duration = Duration::from_millis(2);
         /// Time of a write: 20ms, or p50=5ms,p99=200ms,max=1s, or a file from `store-bench --json`.
         ///
-        /// Time that a simulated store needs for a request, microseconds. The median if the time varies.
-        store_us: u64 = 1_000
+        /// Time that a simulated store needs for a request. The median if the time varies.
+        #[serde(rename = "store_us", with = "as_micros")]
+        store_latency: Duration = Duration::from_millis(1)
             => key("store-latency", Percentiles, World).fields(&["store_us", "store_p99_us", "store_max_us"]);
-        /// The 99th percentile of this time. By default `store_us`.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        store_p99_us: Option<u64> = None;
-        /// The maximum of this time. By default `store_p99_us`.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        store_max_us: Option<u64> = None;
-        /// Time-out of a store request, milliseconds. After it the outcome is unknown, but a late reply still
+        /// The 99th percentile of this time. By default `store_latency`.
+        #[serde(rename = "store_p99_us", with = "as_micros", skip_serializing_if = "Option::is_none")]
+        store_p99: Option<Duration> = None;
+        /// The maximum of this time. By default `store_p99`.
+        #[serde(rename = "store_max_us", with = "as_micros", skip_serializing_if = "Option::is_none")]
+        store_max: Option<Duration> = None;
+        /// Time-out of a store request. After it the outcome is unknown, but a late reply still
         /// counts.
-        timeout_ms: u64 = 1_000 => key("store-timeout", Millis, World).range(1, 600_000);
+        #[millis = "timeout_ms"]
+        timeout: Duration = Duration::from_secs(1) => key("store-timeout", Millis, World).range(1, 600_000);
     }
 }
 
 impl NetworkSettings {
-    /// Maximum time from a store request to its reply without faults, microseconds.
-    pub fn max_request_us(&self) -> u64 {
-        2 * self.max_us + self.store_max_us()
+    /// Maximum time from a store request to its reply without faults.
+    pub fn max_request(&self) -> Duration {
+        2 * self.max_delay + self.store_max()
     }
 
-    /// The 99th percentile of the store's latency, microseconds.
-    pub fn store_p99_us(&self) -> u64 {
-        self.store_p99_us.unwrap_or(self.store_us)
+    /// The 99th percentile of the store's latency.
+    pub fn store_p99(&self) -> Duration {
+        self.store_p99.unwrap_or(self.store_latency)
     }
 
-    /// The maximum of the store's latency, microseconds.
-    pub fn store_max_us(&self) -> u64 {
-        self.store_max_us.unwrap_or(self.store_p99_us())
+    /// The maximum of the store's latency.
+    pub fn store_max(&self) -> Duration {
+        self.store_max.unwrap_or(self.store_p99())
     }
 
-    /// Gives all requests to the store the same latency, microseconds.
-    pub fn set_store_us(&mut self, latency: u64) {
-        self.store_us = latency;
-        self.store_p99_us = None;
-        self.store_max_us = None;
+    /// Gives all requests to the store the same latency.
+    pub fn set_store_latency(&mut self, latency: Duration) {
+        self.store_latency = latency;
+        self.store_p99 = None;
+        self.store_max = None;
     }
 
-    /// Draws the store's latency, microseconds. Half of all requests take the median. The others are uniformly
+    /// Draws the store's latency. Half of all requests take the median. The others are uniformly
     /// distributed between the given percentiles, so they are slower than those of most real stores.
-    pub fn draw_store_us(&self, rng: &mut ChaCha8Rng) -> u64 {
-        match rng.random_range(0..100) {
-            ..50 => self.store_us,
-            50..99 => rng.random_range(self.store_us..=self.store_p99_us()),
-            _ => rng.random_range(self.store_p99_us()..=self.store_max_us()),
-        }
+    pub fn draw_store_latency(&self, rng: &mut ChaCha8Rng) -> Duration {
+        let (min, max) = match rng.random_range(0..100) {
+            ..50 => return self.store_latency,
+            50..99 => (self.store_latency, self.store_p99()),
+            _ => (self.store_p99(), self.store_max()),
+        };
+        Duration::from_micros(rng.random_range(min.micros()..=max.micros()))
     }
 
     pub(crate) fn validate(&self) -> Result<(), ScenarioError> {
-        let check = |name, time, range| check_time(name, time, range, micros_text);
-        check("network-delay", self.max_us, 0..=MAX_DELAY_US)?;
-        check("the minimum of network-delay", self.min_us, 0..=self.max_us)?;
-        let p99 = self.store_p99_us();
-        let max = self.store_max_us();
-        check("store-latency", max, 0..=MAX_DELAY_US)?;
-        check("p99 of store-latency", p99, self.store_us..=max)
+        check_time("network-delay", self.max_delay, Duration::ZERO..=MAX_DELAY)?;
+        check_time(
+            "the minimum of network-delay",
+            self.min_delay,
+            Duration::ZERO..=self.max_delay,
+        )?;
+        let p99 = self.store_p99();
+        let max = self.store_max();
+        check_time("store-latency", max, Duration::ZERO..=MAX_DELAY)?;
+        check_time("p99 of store-latency", p99, self.store_latency..=max)
     }
 }
 
@@ -188,31 +197,43 @@ settings! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Clocks in "clocks" {
         /// Largest actual difference between the clocks. For leasehold, `plan` assumes all that --max-skew allows.
-        max_offset_ms: u64 = 0 => key("clock-skew", Millis, World).range(0, 3_600_000);
-        /// Maximum offset of a clock whatever happens to it, milliseconds. The default is the protocol's
-        /// `max_skew_ms`; with a larger offset leases are not safe.
+        #[millis = "max_offset_ms"]
+        max_offset: Duration = Duration::ZERO => key("clock-skew", Millis, World).range(0, 3_600_000);
+        /// Maximum offset of a clock whatever happens to it. The default is the protocol's
+        /// `max_skew`; with a larger offset leases are not safe.
+        #[millis = "bound_ms"]
         #[serde(skip_serializing_if = "Option::is_none")]
-        bound_ms: Option<u64> = None => key("clock-bound", Millis, Workload).range(0, 3_600_000);
+        bound: Option<Duration> = None => key("clock-bound", Millis, Workload).range(0, 3_600_000);
         /// The monotonic clock of each node is fast or slow by this rate, parts per million.
         drift_ppm: u64 = 0 => key("clock-drift", Number, World).range(0, 100_000);
     }
 }
 
-/// Optional milliseconds as text with a sign, for example `-500ms`.
+/// An optional time as text with a sign, for example `-500ms`.
 pub(crate) mod signed_millis {
     use super::*;
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<Option<SignedDuration>, D::Error> {
         let text = String::deserialize(from)?;
-        let (sign, time) = text
-            .strip_prefix('-')
-            .map_or((1, &*text), |time| (-1, time));
-        Ok(Some(
-            sign * parse_millis(time).map_err(D::Error::custom)? as i64,
-        ))
+        let parse = |text| {
+            parse_millis(text)
+                .map(SignedDuration::from)
+                .map_err(D::Error::custom)
+        };
+        Ok(Some(match text.strip_prefix('-') {
+            Some(length) => -parse(length)?,
+            None => parse(&text)?,
+        }))
     }
 
-    pub(crate) fn serialize<S: Serializer>(value: &Option<i64>, to: S) -> Result<S::Ok, S::Error> {
-        value.map(|millis| format!("{millis}ms")).serialize(to)
+    pub(crate) fn serialize<S: Serializer>(
+        value: &Option<SignedDuration>,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        value
+            .map(|time| format!("{}ms", time.millis()))
+            .serialize(to)
     }
 }

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::catalog::setting::to_text;
 use leasehold_metadata::config::{Origin, Settings};
@@ -117,7 +118,7 @@ impl SimulationStart {
             original: OriginalCluster {
                 nodes: scenario.process_names().nodes().to_vec(),
                 timings: scenario.timings,
-                detection_ms: scenario.failures.detection_ms,
+                detection: scenario.failures.detection,
             },
         });
         if definition.is_some() {
@@ -231,8 +232,10 @@ impl StoredScenario {
     /// Returns `None` if the cluster has no scenario. May block.
     fn read(store: &dyn Metastorage) -> Result<Option<Self>, StartError> {
         let catalog = read_catalog(store)?;
-        let started_at = catalog.map_or(0, |catalog| catalog.record().settings.operations_from);
-        if started_at == 0 {
+        let started_at = catalog.map_or(ClusterTime::ZERO, |catalog| {
+            catalog.record().settings.operations_from
+        });
+        if started_at == ClusterTime::ZERO {
             return Ok(None);
         }
         let to_start_error = |error| match error {
@@ -313,7 +316,7 @@ impl StoredScenario {
         if self.scenario.has_any(&[Action::ScaleTimings]) {
             let requested = serde_json::json!(config);
             config.timings = original.timings;
-            config.failures.detection_ms = original.detection_ms;
+            config.failures.detection = original.detection;
             let first = serde_json::json!(config);
             let scaled = keys().filter(|key| key.section == "timings" || key.name == "detection");
             for key in scaled.filter(|key| key.read(&requested) == key.read(&first)) {
@@ -329,7 +332,7 @@ impl StoredScenario {
         progress.continue_at(start.time, &self.scenario, &start.record);
         PreviousScenario::Ended {
             name: self.definition.source.name.clone(),
-            position: Duration::from_micros(progress.position),
+            position: progress.position,
             has_remaining_operations: !progress.has_ended(&self.scenario)
                 && !progress.remaining(&self.scenario).is_empty(),
         }

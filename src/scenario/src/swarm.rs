@@ -15,7 +15,7 @@ use leasehold_exchange::compression::CompressionLevel;
 use leasehold_exchange::config::MIN_QUEUE_BYTES;
 use leasehold_exchange::packet::SUPPORTED_VERSIONS;
 use leasehold_format::codec::Format;
-use leasehold_format::model::time::MAX_DRIFT_PPM;
+use leasehold_format::model::time::{DurationExt, MAX_DRIFT_PPM, MILLISECOND, SignedDuration};
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::settings::{BalancePolicy, Layout, has_tables_only};
 use leasehold_metadata::catalog::timings::Timings;
@@ -81,13 +81,13 @@ const DRIVER_RESTARTS: &[Action] = &[
     Action::WrongStore,
 ];
 
-/// Lease intervals, each with its maximum skew, milliseconds. Half of the seeds have the defaults instead.
-const TIMINGS: [(u64, u64); 5] = [
-    (1_000, 50),
-    (2_500, 100),
-    (5_000, 50),
-    (8_000, 1_000),
-    (20_000, 200),
+/// Lease intervals, each with its maximum skew. Half of the seeds have the defaults instead.
+const TIMINGS: [(Duration, Duration); 5] = [
+    (Duration::from_secs(1), Duration::from_millis(50)),
+    (Duration::from_millis(2_500), Duration::from_millis(100)),
+    (Duration::from_secs(5), Duration::from_millis(50)),
+    (Duration::from_secs(8), Duration::from_secs(1)),
+    (Duration::from_secs(20), Duration::from_millis(200)),
 ];
 
 /// The settings that follow from the lease interval. They are drawn together or not at all.
@@ -126,33 +126,33 @@ drawn_settings! {
     "replicas": cluster.replicas;
     "drivers": cluster.drivers;
     "exchange-version": cluster.exchange_version;
-    "acceptance-limit": timings.acceptance_limit_ms;
-    "detection": failures.detection_ms;
-    "replace-after": failures.replace_after_ms;
-    "join": failures.join_ms;
-    "election": failures.election_ms;
-    "catch-up": failures.catch_up_ms;
+    "acceptance-limit": timings.acceptance_limit;
+    "detection": failures.detection;
+    "replace-after": failures.replace_after;
+    "join": failures.join;
+    "election": failures.election;
+    "catch-up": failures.catch_up;
     "format": store.format;
     "layout": store.layout;
     "snapshot-every": store.snapshot_every;
     "retain": store.retain;
     "retain-sizes": store.retain_sizes;
-    "network-delay": network.min_us, network.max_us;
-    "store-latency": network.store_us, network.store_p99_us, network.store_max_us;
-    "store-timeout": network.timeout_ms;
-    "clock-skew": clocks.max_offset_ms;
+    "network-delay": network.min_delay, network.max_delay;
+    "store-latency": network.store_latency, network.store_p99, network.store_max;
+    "store-timeout": network.timeout;
+    "clock-skew": clocks.max_offset;
     "clock-drift": clocks.drift_ppm;
     "exchange-compression": exchange.compression;
-    "exchange-flush": exchange.flush_ms;
+    "exchange-flush": exchange.flush;
     "exchange-queue": exchange.queue_bytes;
     "balance": balance.by;
-    "balance-max-latency": balance.max_latency_ms;
+    "balance-max-latency": balance.max_latency;
     "packet-rows": limits.packet_rows;
     "blocked-packets": limits.blocked_packets;
     "offers-in-flight": limits.offers_in_flight;
     "wave-moves": limits.wave_moves;
-    "cleanup-interval": limits.cleanup_interval_ms;
-    "pack-period": limits.pack_period_ms;
+    "cleanup-interval": limits.cleanup_interval;
+    "pack-period": limits.pack_period;
     "packed-rows": limits.packed_rows;
     "merged-packs": limits.merged_packs;
     "kept-outages": limits.kept_outages;
@@ -166,17 +166,14 @@ impl Swarm {
     fn fit_detection_and_delay(&self, scenario: &mut Scenario) {
         let do_nodes_watch = scenario.world_rules().nodes_watch_store;
         let network = &mut scenario.network;
-        let detection_ms = &mut scenario.failures.detection_ms;
+        let detection = &mut scenario.failures.detection;
         match (self.draws("detection"), self.draws("network-delay")) {
             (true, true) if !do_nodes_watch => {
-                *detection_ms = network.max_us.div_ceil(1_000).max(*detection_ms);
+                *detection = network.max_delay.ceil_millis().max(*detection);
             }
-            (true, false) => *detection_ms = network.max_us.div_ceil(1_000).max(*detection_ms),
+            (true, false) => *detection = network.max_delay.ceil_millis().max(*detection),
             (false, true) => {
-                network.max_us = network
-                    .max_us
-                    .min(*detection_ms * 1_000)
-                    .max(network.min_us);
+                network.max_delay = network.max_delay.min(*detection).max(network.min_delay);
             }
             _ => {}
         }
@@ -230,7 +227,7 @@ fn draw_all_settings(main: &mut Generator, swarm: &Swarm, scenario: &mut Scenari
     }
     // Most seeds move leases on a slow store too.
     if !generator(Stream::BalanceLatency).is_one_in(4) {
-        scenario.balance.max_latency_ms = 600_000;
+        scenario.balance.max_latency = Duration::from_secs(600);
     }
     generator(Stream::Replacement).draw_replacement(scenario);
     generator(Stream::Limits).draw_limits(scenario);
@@ -384,8 +381,8 @@ impl<'a> ScheduleBuilder<'a> {
             Some(burst) if main.is_one_in(3) => burst.at,
             _ => early,
         };
-        let late = whole_millis((at + 3 * swarm.until) / 4);
-        let at = whole_millis(at);
+        let late = ((at + 3 * swarm.until) / 4).floor_millis();
+        let at = at.floor_millis();
         if swarm.always.contains(&Action::WrongClock) {
             self.operations
                 .extend(Incident::draw(main, scenario, at, Incident::wrong_clock));
@@ -415,13 +412,13 @@ impl<'a> ScheduleBuilder<'a> {
         }
         let mut generator = self.generator(Stream::OperatorWork);
         if generator.is_one_in(4) && scenario.rules().hands_over_leases {
-            let at = whole_millis(generator.draw_early_time(swarm));
+            let at = generator.draw_early_time(swarm).floor_millis();
             let incident = Incident::draw(&mut generator, scenario, at, Incident::operator_work);
             self.operations.extend(incident);
         }
         let mut generator = self.generator(Stream::RareIncident);
         if generator.is_one_in(4) {
-            let at = whole_millis(generator.draw_early_time(swarm));
+            let at = generator.draw_early_time(swarm).floor_millis();
             let incident = Incident::draw(&mut generator, scenario, at, Incident::rare);
             self.operations.extend(incident);
         }
@@ -476,14 +473,12 @@ impl<'a> ScheduleBuilder<'a> {
     }
 }
 
-fn whole_millis(time: Duration) -> Duration {
-    Duration::from_millis(time.as_millis() as u64)
-}
-
-/// Times are drawn for the default lease interval. With shorter leases they shrink in proportion. Any unit.
-fn shortened(time: u64, timings: &Timings) -> u64 {
-    let usual_ms = Timings::default().lease_interval_ms;
-    (time * timings.lease_interval_ms.min(usual_ms)).div_ceil(usual_ms)
+/// Times are drawn for the default lease interval. With shorter leases they shrink in proportion. The result is rounded up to a
+/// microsecond.
+fn shortened(time: Duration, timings: &Timings) -> Duration {
+    let usual = Timings::default().lease_interval;
+    let interval = timings.lease_interval.min(usual);
+    Duration::from_micros((time.micros() * interval.millis()).div_ceil(usual.millis()))
 }
 
 fn shorten_drawn_times(scenario: &mut Scenario) {
@@ -491,24 +486,28 @@ fn shorten_drawn_times(scenario: &mut Scenario) {
     let network = &mut scenario.network;
     let failures = &mut scenario.failures;
     for time in [
-        &mut network.min_us,
-        &mut network.max_us,
-        &mut network.store_us,
-        &mut network.timeout_ms,
-        &mut scenario.exchange.flush_ms,
-        &mut failures.join_ms,
-        &mut failures.election_ms,
-        &mut failures.catch_up_ms,
+        &mut network.min_delay,
+        &mut network.max_delay,
+        &mut network.store_latency,
     ] {
         *time = shortened(*time, &timings);
     }
-    failures.detection_ms = timings.scaled(failures.detection_ms);
+    for time in [
+        &mut network.timeout,
+        &mut scenario.exchange.flush,
+        &mut failures.join,
+        &mut failures.election,
+        &mut failures.catch_up,
+    ] {
+        *time = shortened(*time, &timings).ceil_millis();
+    }
+    failures.detection = timings.scaled(failures.detection);
 }
 
 impl Generator {
     fn draw_timings(&mut self, scenario: &mut Scenario) {
-        let (interval_ms, skew_ms) = self.choose(TIMINGS);
-        let timings = scenario.timings.with_lease_interval(interval_ms, skew_ms);
+        let (interval, skew) = self.choose(TIMINGS);
+        let timings = scenario.timings.with_lease_interval(interval, skew);
         if self.is_one_in(2)
             && timings
                 .validate_with(scenario.rules().restricts_timings)
@@ -537,13 +536,10 @@ impl Generator {
         let is_allowed = scenario.rules().hands_over_leases
             && !swarm.single
             && !swarm.without.contains(&Action::AddNode);
-        let latest_ms = (swarm.from + (swarm.until - swarm.from) / 8).as_millis() as u64;
+        let latest = swarm.from + (swarm.until - swarm.from) / 8;
         let join = Operation {
             node: Some(format!("node{}", scenario.cluster.nodes + 1)),
-            ..Operation::new(
-                Duration::from_millis(self.rng.random_range(latest_ms / 8..=latest_ms)),
-                Action::AddNode,
-            )
+            ..Operation::new(self.uniform_time(latest / 8..=latest), Action::AddNode)
         };
         (is_allowed && self.is_one_in(3)).then_some(join)
     }
@@ -562,7 +558,7 @@ impl Generator {
         if swarm.single || !swarm.always.is_empty() {
             return Vec::new();
         }
-        let at = swarm.from + Duration::from_millis(3 * scenario.timings.lease_interval_ms);
+        let at = swarm.from + 3 * scenario.timings.lease_interval;
         let kind = match self.rng.random_range(0..40) {
             0 => Incident::new_generation,
             1..8 => Incident::small_faults,
@@ -606,11 +602,11 @@ impl Generator {
         {
             return Vec::new();
         }
-        let interval_ms = scenario.timings.lease_interval_ms;
+        let interval = scenario.timings.lease_interval;
         let times: Vec<_> = others.iter().map(|operation| operation.at).collect();
         let mut times = [(); 2].map(|()| {
-            let at = self.one_of(&times).unwrap_or(swarm.until) + self.millis(1..=interval_ms);
-            at.saturating_sub(self.millis(interval_ms / 10..=4 * interval_ms))
+            let at = self.one_of(&times).unwrap_or(swarm.until) + self.time(MILLISECOND..=interval);
+            at.saturating_sub(self.time(interval / 10..=4 * interval))
                 .clamp(swarm.from, swarm.until)
         });
         times.sort();
@@ -643,15 +639,15 @@ impl Generator {
             return Vec::new();
         }
         let names = scenario.all_process_names();
-        let interval_ms = scenario.timings.lease_interval_ms;
+        let interval = scenario.timings.lease_interval;
         let times: Vec<_> = others.iter().map(|operation| operation.at).collect();
         (0..self.rng.random_range(1..=swarm.max_per_kind))
             .map(|_| {
                 let operation = self.draw_operation(scenario, &names, swarm, action);
                 let at = self.one_of(&times).unwrap_or(operation.at)
-                    + self.millis(interval_ms / 50..=2 * interval_ms);
+                    + self.time(interval / 50..=2 * interval);
                 let at = at
-                    .saturating_sub(self.millis(1..=interval_ms))
+                    .saturating_sub(self.time(MILLISECOND..=interval))
                     .clamp(swarm.from, swarm.until);
                 Operation { at, ..operation }
             })
@@ -659,22 +655,23 @@ impl Generator {
     }
 
     fn draw_settings(&mut self, scenario: &mut Scenario) {
-        let skew = scenario.timings.max_skew_ms;
-        scenario.clocks.max_offset_ms = self.choose([0, skew / 4, skew, skew]);
+        let skew = scenario.timings.max_skew;
+        scenario.clocks.max_offset =
+            self.choose([Duration::ZERO, (skew / 4).floor_millis(), skew, skew]);
         scenario.clocks.drift_ppm = self.choose([0, MAX_DRIFT_PPM / 10, MAX_DRIFT_PPM]);
         scenario.cluster.drivers = self.choose([1, 2, 2, 2, 3]);
-        scenario.network.min_us = self.log_uniform(50..=2_000);
-        scenario.network.max_us = scenario.network.min_us + self.log_uniform(100..=200_000);
+        scenario.network.min_delay = self.micros(50..=2_000);
+        scenario.network.max_delay = scenario.network.min_delay + self.micros(100..=200_000);
         scenario
             .network
-            .set_store_us(self.log_uniform(100..=50_000));
-        let limit = scenario.timings.acceptance_limit_ms;
+            .set_store_latency(self.micros(100..=50_000));
+        let limit = scenario.timings.acceptance_limit;
         // The shortest limit covers the wait for the previous lease, an election and the catch-up.
-        let shortest = (2 * skew + 4_000)
-            .max(5_000)
-            .max(scenario.timings.lease_interval_ms);
-        let limits = [limit, shortest, shortest + 5_000];
-        scenario.timings.acceptance_limit_ms = self.choose(limits);
+        let shortest = (2 * skew + Duration::from_secs(4))
+            .max(Duration::from_secs(5))
+            .max(scenario.timings.lease_interval);
+        let limits = [limit, shortest, shortest + Duration::from_secs(5)];
+        scenario.timings.acceptance_limit = self.choose(limits);
         let has_zones = scenario.cluster.zones > 0;
         let formats: Vec<_> = Format::ALL
             .into_iter()
@@ -692,30 +689,30 @@ impl Generator {
             0 => self.rng.random_range(0..=SUPPORTED_VERSIONS.max),
             _ => scenario.cluster.exchange_version,
         };
-        let usual_detection_ms = scenario.model.defaults(nodes).detection_ms;
-        scenario.failures.detection_ms = if self.is_one_in(30) {
-            self.log_uniform(100..=usual_detection_ms)
+        let usual_detection = scenario.model.defaults(nodes).detection;
+        scenario.failures.detection = if self.is_one_in(30) {
+            self.time(Duration::from_millis(100)..=usual_detection)
         } else {
-            self.log_uniform(usual_detection_ms..=4 * usual_detection_ms)
+            self.time(usual_detection..=4 * usual_detection)
         };
-        scenario.failures.join_ms = self.log_uniform(10..=1_000);
-        scenario.failures.election_ms = self.log_uniform(10..=2_000);
-        scenario.failures.catch_up_ms = self.log_uniform(1..=2_000);
+        scenario.failures.join = self.millis(10..=1_000);
+        scenario.failures.election = self.millis(10..=2_000);
+        scenario.failures.catch_up = self.millis(1..=2_000);
     }
 
     /// For one of three seeds the store is always slow. Requests then time out before or after their replies.
     fn draw_store(&mut self, scenario: &mut Scenario) {
         let network = &mut scenario.network;
-        network.timeout_ms = self.log_uniform(20..=4_000);
+        network.timeout = self.millis(20..=4_000);
         if self.rng.random_range(0..3) == 0 {
-            network.store_us = self.log_uniform(50_000..=1_400_000);
+            network.store_latency = self.micros(50_000..=1_400_000);
         }
     }
 
     /// In one of four seeds, many faults last longer than `replace-after`. Some of these have a single replica.
     fn draw_replacement(&mut self, scenario: &mut Scenario) {
         if self.is_one_in(4) && scenario.rules().hands_over_leases {
-            scenario.failures.replace_after_ms = Some(self.log_uniform(1_000..=60_000));
+            scenario.failures.replace_after = Some(self.millis(1_000..=60_000));
             if self.is_one_in(4) {
                 scenario.cluster.replicas = 1;
             }
@@ -730,7 +727,7 @@ impl Generator {
             .map(|partitions| *partitions as usize)
             .sum::<usize>()
             .max(12);
-        let interval_ms = scenario.timings.lease_interval_ms;
+        let interval = scenario.timings.lease_interval;
         let default = FixedLimits::default();
         let limits = &mut scenario.limits;
         if self.is_one_in(3) {
@@ -762,19 +759,19 @@ impl Generator {
             limits.forgotten_nodes = 1;
         }
         if self.is_one_in(4) {
-            limits.cleanup_interval_ms = self.log_uniform(2_000..=10_000);
-            limits.pack_period_ms = self.log_uniform(2_000..=30_000);
+            limits.cleanup_interval = self.millis(2_000..=10_000);
+            limits.pack_period = self.millis(2_000..=30_000);
             limits.packed_rows = self.count(4..=40);
             limits.merged_packs = self.count(1..=3);
-            scenario.store.retain = self.millis(3 * interval_ms..=8 * interval_ms);
-            scenario.store.retain_sizes = self.millis(interval_ms..=16 * interval_ms);
+            scenario.store.retain = self.time(3 * interval..=8 * interval);
+            scenario.store.retain_sizes = self.time(interval..=16 * interval);
         }
     }
 
     fn draw_exchange(&mut self, scenario: &mut Scenario) {
         let exchange = &mut scenario.exchange;
         exchange.compression = self.choose(CompressionLevel::ALL);
-        exchange.flush_ms = self.log_uniform(1..=200);
+        exchange.flush = self.millis(1..=200);
         exchange.queue_bytes = self.log_uniform(MIN_QUEUE_BYTES..=1 << 20);
     }
 
@@ -784,11 +781,8 @@ impl Generator {
     }
 
     fn draw_burst(&mut self, swarm: &Swarm) -> Burst {
-        let at = self
-            .rng
-            .random_range(swarm.from.as_millis() as u64..=swarm.until.as_millis() as u64);
         Burst {
-            at: Duration::from_millis(at),
+            at: self.uniform_time(swarm.from..=swarm.until),
             trigger: self.choose(Trigger::ALL),
         }
     }
@@ -800,12 +794,12 @@ impl Generator {
         else {
             return;
         };
-        let interval_ms = timings.lease_interval_ms;
+        let interval = timings.lease_interval;
         if self.is_one_in(3) && operation.every.is_none() {
             operation.at = at;
             operation.on = Some(trigger);
         } else {
-            operation.at = at + self.millis(interval_ms / 50..=2 * interval_ms);
+            operation.at = at + self.time(interval / 50..=2 * interval);
             operation.on = None;
         }
     }
@@ -817,10 +811,10 @@ impl Generator {
         swarm: &Swarm,
         action: Action,
     ) -> Operation {
-        let from = swarm.from.as_millis();
-        let until = swarm.until.as_millis();
-        let at = self.rng.random_range(from as u64..until as u64);
-        let mut operation = Operation::new(Duration::from_millis(at), action);
+        let at_ms = self
+            .rng
+            .random_range(swarm.from.millis()..swarm.until.millis());
+        let mut operation = Operation::new(Duration::from_millis(at_ms), action);
         let name = |selector| names.name(selector);
         for parameter in action.parameters() {
             match parameter {
@@ -871,9 +865,8 @@ impl Generator {
                     operation.down = Some(self.millis(10..=max));
                 }
                 Parameter::Delay => {
-                    let delay_ms =
-                        shortened(self.millis(5..=4_000).as_millis() as u64, &scenario.timings);
-                    operation.delay = Some(Duration::from_millis(delay_ms));
+                    let delay = shortened(self.millis(5..=4_000), &scenario.timings);
+                    operation.delay = Some(delay.ceil_millis());
                 }
                 Parameter::Count => {
                     operation.count = Some(match action {
@@ -885,13 +878,10 @@ impl Generator {
                 }
                 Parameter::Percent => operation.percent = Some(self.rng.random_range(5..=90)),
                 Parameter::Step => {
-                    let bound = scenario.clock_bound_ms().max(1) as i64;
+                    let bound = scenario.clock_bound().millis().max(1) as i64;
                     // Half of the steps take the clock to a limit.
-                    operation.step_ms = Some(
-                        self.rng
-                            .random_range(-2 * bound..=2 * bound)
-                            .clamp(-bound, bound),
-                    );
+                    let step = self.rng.random_range(-2 * bound..=2 * bound);
+                    operation.step = Some(SignedDuration::from_millis(step.clamp(-bound, bound)));
                 }
                 Parameter::Ppm => operation.ppm = Some(self.rng.random_range(-20_000..=20_000)),
                 Parameter::Version => {
@@ -905,9 +895,9 @@ impl Generator {
         if action == Action::Resign
             && scenario.rules().hands_over_leases
             && !swarm.single
-            && at % 2 == 0
+            && at_ms % 2 == 0
         {
-            operation.every = Some(Duration::from_millis(500 + at % 3_000));
+            operation.every = Some(Duration::from_millis(500 + at_ms % 3_000));
         }
         operation
     }

@@ -12,7 +12,7 @@ use leasehold_daemon::view::{KeptLeases, NodeState, NodeStatus, Status, Unserved
 use leasehold_driver::store_call::CallId;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime, SignedDuration};
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{AdminError, CommandId};
@@ -101,7 +101,7 @@ impl SimulatedCluster {
                 ..WatchedRevision::default()
             };
             cluster.schedule_watch_event(time, &event);
-            cluster.on_stored_leases(&update.batch, 0);
+            cluster.on_stored_leases(&update.batch, ClusterTime::ZERO);
         }
         let machine = Self::new(cluster, plan.definition.is_some());
         Ok(Some(Recovered::new(machine, started, update)))
@@ -131,8 +131,8 @@ impl StateMachine for SimulatedCluster {
         true
     }
 
-    fn first_all_served_at(&self) -> Option<Micros> {
-        self.cluster.serving().first_all_served_at()
+    fn first_all_served_at(&self) -> Option<LocalTime> {
+        self.cluster.serving().first_all_served_at().map(loop_time)
     }
 
     fn store_progress(
@@ -157,13 +157,13 @@ impl StateMachine for SimulatedCluster {
         Ok(())
     }
 
-    fn injected_store_delay(&self) -> Micros {
+    fn injected_store_delay(&self) -> Duration {
         self.cluster.injected_store_delay()
     }
 
-    fn draw_store_latency(&mut self) -> Micros {
+    fn draw_store_latency(&mut self) -> Duration {
         let network = &self.cluster.scenario().network;
-        network.draw_store_us(&mut self.latency_rng)
+        network.draw_store_latency(&mut self.latency_rng)
     }
 
     fn cluster_settings(&self) -> ClusterSettings {
@@ -178,50 +178,60 @@ impl StateMachine for SimulatedCluster {
         self.settings.clone()
     }
 
-    fn margin_us(&self, until_expiration_us: i64) -> i64 {
-        self.cluster.scenario().margin_us(until_expiration_us)
+    fn margin(&self, until_expiration: SignedDuration) -> SignedDuration {
+        self.cluster.scenario().margin(until_expiration)
     }
 
     fn catalog(&self) -> &Arc<Catalog> {
         self.cluster.catalog()
     }
 
-    fn started_at(&self) -> Micros {
-        self.cluster.started_at()
+    fn started_at(&self) -> LocalTime {
+        loop_time(self.cluster.started_at())
     }
 
-    fn now(&self) -> Micros {
-        self.cluster.now()
+    fn now(&self) -> LocalTime {
+        loop_time(self.cluster.now())
     }
 
-    fn time_ms(&self, at: Micros) -> u64 {
-        at / MICROS_PER_MILLI
+    fn cluster_time(&self, at: LocalTime) -> ClusterTime {
+        true_time(at).floor_millis()
     }
 
-    fn next_at(&self) -> Option<Micros> {
-        self.cluster.next_at()
+    fn next_at(&self) -> Option<LocalTime> {
+        self.cluster.next_at().map(loop_time)
     }
 
-    fn advance_to(&mut self, time: Micros) {
-        self.cluster.advance_to(time);
+    fn advance_to(&mut self, time: LocalTime) {
+        self.cluster.advance_to(true_time(time));
     }
 
-    fn step_until(&mut self, time: Micros) -> Vec<DaemonOutput> {
-        translate_outputs(self.cluster.step_until(time))
+    fn step_until(&mut self, time: LocalTime) -> Vec<DaemonOutput> {
+        translate_outputs(self.cluster.step_until(true_time(time)))
     }
 
-    fn complete_store_call(&mut self, duration: Micros, call: CallId, reply: StoreReply) -> Micros {
-        self.cluster.complete_store_call(duration, call, reply)
+    fn complete_store_call(
+        &mut self,
+        duration: Duration,
+        call: CallId,
+        reply: StoreReply,
+    ) -> LocalTime {
+        loop_time(self.cluster.complete_store_call(duration, call, reply))
     }
 
-    fn on_watched(&mut self, at: Micros, event: &WatchedRevision) {
-        self.cluster.schedule_watch_event(at, event);
+    fn on_watched(&mut self, at: LocalTime, event: &WatchedRevision) {
+        self.cluster.schedule_watch_event(true_time(at), event);
     }
 
     /// No process can connect to a simulated cluster.
-    fn on_command(&mut self, _: Micros, _: DriverCommand) {}
+    fn on_command(&mut self, _: LocalTime, _: DriverCommand) {}
 
-    fn execute(&mut self, at: Micros, id: CommandId, request: AdminRequest) -> Vec<DaemonOutput> {
+    fn execute(
+        &mut self,
+        at: LocalTime,
+        id: CommandId,
+        request: AdminRequest,
+    ) -> Vec<DaemonOutput> {
         let request = match request {
             AdminRequest::Command(command) => ClusterRequest::Command(command),
             AdminRequest::Operation(operation) => {
@@ -234,15 +244,15 @@ impl StateMachine for SimulatedCluster {
                 }
             }
         };
-        translate_outputs(self.cluster.execute(at, id, request))
+        translate_outputs(self.cluster.execute(true_time(at), id, request))
     }
 
     fn is_planned_end(&self, lease: &Lease) -> bool {
         self.cluster.is_planned_end(lease)
     }
 
-    fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<Micros> {
-        let max_skew = self.cluster.scenario().timings.max_skew_ms * MICROS_PER_MILLI;
+    fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<LocalTime> {
+        let max_skew = self.cluster.scenario().timings.max_skew;
         let node_status = |node: &NodeProcess| {
             let ahead = node.clock.ahead(self.cluster.now());
             let state = match node.id() {
@@ -262,10 +272,10 @@ impl StateMachine for SimulatedCluster {
                     .availability_zone(&node.name)
                     .cloned(),
                 kept: KeptLeases::of(self.cluster.kept_by(&node.name)),
-                trusted_in_ms: self.cluster.trusted_in_ms(&node.name),
+                trusted_in_ms: self.cluster.trusted_in(&node.name).map(Duration::millis),
                 leases: node.id().and_then(|id| held.get(&id).copied()).unwrap_or(0),
                 starts: u64::from(self.first_nodes.contains(&node.index)),
-                clock_ahead_ms: ahead as f64 / 1e3,
+                clock_ahead_ms: ahead.micros() as f64 / 1e3,
             }
         };
         status.nodes = self
@@ -290,7 +300,7 @@ impl StateMachine for SimulatedCluster {
             .serving()
             .unserved()
             .next()
-            .map(|(_, unserved)| unserved.since)
+            .map(|(_, unserved)| loop_time(unserved.since))
     }
 
     fn write_exchange(&self, view: &View) {
@@ -307,6 +317,16 @@ impl StateMachine for SimulatedCluster {
             );
         }
     }
+}
+
+/// The time of the event loop at a true time of the simulation. The event loop drives the simulation, so the two clocks are equal.
+const fn loop_time(time: ClusterTime) -> LocalTime {
+    LocalTime::from_micros(time.micros())
+}
+
+/// The true time of the simulation at a time of the event loop. This is the inverse of [`loop_time`].
+const fn true_time(time: LocalTime) -> ClusterTime {
+    ClusterTime::from_micros(time.micros())
 }
 
 fn translate_outputs(outputs: Vec<ClusterOutput>) -> Vec<DaemonOutput> {
@@ -338,8 +358,8 @@ fn translate_event(event: ClusterEvent) -> Option<DaemonEvent> {
     Some(match event {
         ClusterEvent::Driver(driver, event) => DaemonEvent::Driver { driver, event },
         ClusterEvent::DriverClock(driver, state) => DaemonEvent::DriverClock { driver, state },
-        ClusterEvent::DriverClockMoved(driver, added_ms) => {
-            DaemonEvent::DriverClockMoved { driver, added_ms }
+        ClusterEvent::DriverClockMoved(driver, added) => {
+            DaemonEvent::DriverClockMoved { driver, added }
         }
         ClusterEvent::NodeUp(node) => DaemonEvent::NodeUp(node),
         ClusterEvent::NodeDown(name) => DaemonEvent::NodeDown(name),
@@ -363,7 +383,7 @@ fn translate_event(event: ClusterEvent) -> Option<DaemonEvent> {
         ClusterEvent::Healed => Local(LocalClusterEvent::Healed),
         ClusterEvent::ServingStarted(starts) => {
             let interrupted = starts.iter().filter(|start| start.was_served);
-            let times = interrupted.map(|start| Duration::from_micros(start.unserved_for));
+            let times = interrupted.map(|start| start.unserved_for);
             Local(LocalClusterEvent::ServingStarted(times.collect()))
         }
         ClusterEvent::AllServed(period) => {
@@ -388,10 +408,10 @@ fn translate_event(event: ClusterEvent) -> Option<DaemonEvent> {
 
 fn unserved_period(period: &serving::UnservedPeriod) -> UnservedPeriod {
     UnservedPeriod {
-        from: period.from / MICROS_PER_MILLI,
-        to: period.to.map(|to| to / MICROS_PER_MILLI),
+        from: period.from.millis(),
+        to: period.to.map(ClusterTime::millis),
         groups: period.groups as u64,
-        longest_ms: period.longest / MICROS_PER_MILLI,
+        longest_ms: period.longest.millis(),
         is_upper_bound: false,
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::DurationExt;
 use leasehold_metastorage::store::{CrashableStore, StoreError};
 use leasehold_scenario::{Action, Scenario};
 
@@ -68,8 +68,8 @@ pub struct RunResult {
     pub trace_hash: u64,
     /// Number of events.
     pub events: u64,
-    /// Simulated time, microseconds.
-    pub elapsed_us: Micros,
+    /// Simulated time.
+    pub elapsed: Duration,
     /// Number of times that each operation was executed.
     pub operations: BTreeMap<Action, u64>,
     /// Number of checks of each invariant that could have failed.
@@ -89,9 +89,9 @@ pub struct RunResult {
 /// Simulated time of a run: the scenario's duration, or the time until the cluster must have
 /// recovered from all faults.
 pub fn run_duration(scenario: &Scenario) -> Duration {
-    let recovered = scenario.heal.map(|heal| {
-        heal + Duration::from_micros(Budgets::of(scenario).slow_recovery) + DURATION_AFTER_RECOVERY
-    });
+    let recovered = scenario
+        .heal
+        .map(|heal| heal + Budgets::of(scenario).slow_recovery + DURATION_AFTER_RECOVERY);
     scenario.duration.or(recovered).unwrap_or(DEFAULT_DURATION)
 }
 
@@ -134,8 +134,7 @@ pub(crate) fn run_observed(
     let mut simulation = Simulation::new(scenario.clone(), store_factory()?)?;
     let mut checker = Checker::new(simulation.cluster());
     let mut metrics = MetricsCollector::default();
-    let duration = run_duration(scenario).as_micros() as Micros;
-    let until = simulation.cluster().started_at() + duration;
+    let until = simulation.cluster().started_at() + run_duration(scenario);
     let has_ended = |simulation: &Simulation| {
         let next = simulation.cluster().next_at();
         next.is_none_or(|at| at > until)
@@ -156,17 +155,17 @@ pub(crate) fn run_observed(
         Ok::<_, SimulationError>(())
     }));
     let cluster = simulation.cluster();
-    let elapsed_us = cluster.now() - cluster.started_at();
+    let elapsed = cluster.now() - cluster.started_at();
     match result {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => checker.fail(elapsed_us, &error.to_string()),
-        Err(panic) => checker.fail(elapsed_us, &format!("panic: {}", panic_message(&*panic))),
+        Ok(Err(error)) => checker.fail(elapsed, &error.to_string()),
+        Err(panic) => checker.fail(elapsed, &format!("panic: {}", panic_message(&*panic))),
     }
     Ok(RunResult {
         seed: scenario.seed,
         trace_hash: cluster.trace_hash(),
         events,
-        elapsed_us,
+        elapsed,
         operations: std::mem::take(&mut metrics.operations),
         checks: checker.checks().collect(),
         partition_time: checker.partition_time(),
@@ -298,8 +297,8 @@ pub struct CampaignSummary {
     pub seeds: u64,
     /// Number of events.
     pub events: u64,
-    /// Simulated time, microseconds.
-    pub elapsed_us: u64,
+    /// Simulated time.
+    pub elapsed: Duration,
     /// Combined hash of all traces. It does not depend on the order of the runs.
     pub trace_hash: u64,
     /// For each operation: the number of executions, and the number of runs with at least one.
@@ -338,9 +337,9 @@ impl CampaignSummary {
         for omission in &result.omissions {
             *self.omissions.entry(*omission).or_default() += 1;
         }
-        self.partition_time.total_ms += result.partition_time.total_ms;
-        self.partition_time.demanded_ms += result.partition_time.demanded_ms;
-        self.elapsed_us += result.elapsed_us;
+        self.partition_time.total += result.partition_time.total;
+        self.partition_time.demanded += result.partition_time.demanded;
+        self.elapsed += result.elapsed;
         let rotated = result.trace_hash.rotate_left((result.seed % 64) as u32);
         self.trace_hash = self.trace_hash.wrapping_add(rotated);
         for (action, count) in result.operations.iter() {
@@ -358,7 +357,7 @@ impl CampaignSummary {
             1 => result.measures.outages.clone(),
             _ => Vec::new(),
         };
-        let days = result.elapsed_us.max(1) as f64 / 86_400e6;
+        let days = result.elapsed.micros().max(1) as f64 / 86_400e6;
         let totals = RunTotals {
             bytes_per_day: (result.measures.written_bytes as f64 / days).round() as u64,
             holder_changes: result.measures.holder_changes,

@@ -1,5 +1,6 @@
 //! Compares the measured values of a campaign with the expectations of its scenario.
 
+use leasehold_format::model::time::DurationExt;
 use leasehold_scenario::{Expectation, Limit, Measure, Unit};
 use serde::Serialize;
 
@@ -67,9 +68,12 @@ fn measured(summary: &CampaignSummary, measure: Measure, percentile: f64) -> Opt
             let mut times = metrics.unserved.clone();
             times.add(&metrics.never_served);
             times.add(&metrics.planned_moves);
-            Some(times.percentile(percentile).unwrap_or(0))
+            Some(times.percentile(percentile).unwrap_or_default().micros())
         }
-        Measure::Margin => metrics.renewal_margins.percentile(percentile),
+        Measure::Margin => metrics
+            .renewal_margins
+            .percentile(percentile)
+            .map(DurationExt::micros),
         Measure::BytesPerDay => of_runs(|run| run.bytes_per_day),
         Measure::Moves => of_runs(|run| run.holder_changes),
         Measure::Expiries => of_runs(|run| run.expiries),

@@ -1,14 +1,15 @@
 //! [`Explanation`]: the operations of a run, the assumptions that they break, and the timeline of one partition.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::time::{MAX_DRIFT_PPM, MICROS_PER_MILLI, Micros, micros};
-use leasehold_metadata::catalog::duration::millis_text;
+use leasehold_format::model::time::{DurationExt, MAX_DRIFT_PPM, SignedDuration, as_micros};
+use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_scenario::{Action, Process};
 use serde::Serialize;
@@ -25,13 +26,14 @@ use crate::transcript::{describe_guard, format_time};
 const MAX_ENTRIES: usize = 25;
 
 /// At least this much time before a violation counts as relevant to it.
-const MIN_RELEVANT: Micros = 10_000_000;
+const MIN_RELEVANT: Duration = Duration::from_secs(10);
 
 /// Something that has happened.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct TimelineEntry {
-    /// Simulated time since the start, microseconds.
-    pub elapsed_us: Micros,
+    /// Simulated time since the start.
+    #[serde(rename = "elapsed_us", with = "as_micros")]
+    pub elapsed: Duration,
     /// What has happened.
     pub text: String,
     #[serde(skip)]
@@ -58,18 +60,18 @@ pub struct Explanation {
     guards: GuardWatch,
     /// The offsets of the clocks on which leases have expired.
     offsets: Option<OffsetRange>,
-    max_skew_ms: u64,
+    max_skew: Duration,
     drift_ppm: u64,
     has_fast_restore: bool,
     has_hidden_freeze: bool,
     is_latency_unsteady: bool,
 }
 
-/// The lowest and the highest offset of several clocks, microseconds.
+/// The lowest and the highest offset of several clocks.
 #[derive(Clone, Copy, Debug)]
 struct OffsetRange {
-    min: i64,
-    max: i64,
+    min: SignedDuration,
+    max: SignedDuration,
 }
 
 impl Explanation {
@@ -83,20 +85,20 @@ impl Explanation {
 
     /// The assumptions that the run has broken.
     pub fn broken_assumptions(&self) -> Vec<String> {
-        let skew_ms = self
-            .offsets
-            .map_or(0, |range| range.max.abs_diff(range.min) / MICROS_PER_MILLI);
+        let spread = self.offsets.map_or(Duration::ZERO, |range| {
+            (range.max - range.min).unsigned_abs().floor_millis()
+        });
         let skew = format!(
             "clocks differ by {}, more than max-skew = {}",
-            millis_text(skew_ms),
-            millis_text(self.max_skew_ms)
+            duration_text(spread),
+            duration_text(self.max_skew)
         );
         let drift = format!(
             "clock-drift = {} is more than {MAX_DRIFT_PPM} ppm",
             self.drift_ppm
         );
         let all = [
-            (skew_ms > self.max_skew_ms, skew),
+            (spread > self.max_skew, skew),
             (self.drift_ppm > MAX_DRIFT_PPM, drift),
             (
                 self.has_hidden_freeze,
@@ -126,12 +128,12 @@ impl Explanation {
     }
 
     /// The simulated time from which a transcript shows what has led to a violation: it includes the last two guards.
-    pub fn relevant_from(&self, violation: &Violation) -> Micros {
+    pub fn relevant_from(&self, violation: &Violation) -> Duration {
         let guards = self.last_entries(0);
-        let recent = violation.elapsed_us.saturating_sub(MIN_RELEVANT);
+        let recent = violation.elapsed.saturating_sub(MIN_RELEVANT);
         guards
             .front()
-            .map_or(recent, |guard| guard.elapsed_us.min(recent))
+            .map_or(recent, |guard| guard.elapsed.min(recent))
     }
 
     fn add(&mut self, cluster: &Cluster, text: String) {
@@ -172,7 +174,7 @@ fn shorten(entries: &mut VecDeque<TimelineEntry>, count: usize) {
 }
 
 /// Whether the store answers so late that a takeover and a restore with this downtime fit between two confirmed heartbeats.
-fn may_hide_takeover(cluster: &Cluster, downtime: Micros) -> bool {
+fn may_hide_takeover(cluster: &Cluster, downtime: Duration) -> bool {
     let scenario = cluster.scenario();
     let drivers = cluster.drivers();
     let network = cluster.network();
@@ -183,16 +185,16 @@ fn may_hide_takeover(cluster: &Cluster, downtime: Micros) -> bool {
             .map(|kind| kind.max_delay())
             .sum()
     };
-    let reply = scenario.network.max_request_us()
+    let reply = scenario.network.max_request()
         + cluster.injected_store_delay()
-        + (0..drivers.len()).map(delay).max().unwrap_or(0);
-    drivers.len() > 1 && reply > downtime.max(scenario.timings.tick_ms * MICROS_PER_MILLI / 2)
+        + (0..drivers.len()).map(delay).max().unwrap_or_default();
+    drivers.len() > 1 && reply > downtime.max(scenario.timings.tick / 2)
 }
 
 fn entry(cluster: &Cluster, text: String) -> TimelineEntry {
-    let elapsed_us = cluster.now() - cluster.started_at();
+    let elapsed = cluster.now() - cluster.started_at();
     TimelineEntry {
-        elapsed_us,
+        elapsed,
         text,
         kind: EntryKind::Other,
     }
@@ -209,7 +211,7 @@ impl Observer for Explanation {
                     .iter()
                     .any(|other| operation.freezes_clock_set_by(other, &names));
                 self.has_fast_restore |= operation.action == Action::RestoreStore
-                    && may_hide_takeover(cluster, micros(operation.down()));
+                    && may_hide_takeover(cluster, operation.down());
                 let every = operation
                     .every
                     .map(|period| format!(" every {}", humantime::format_duration(period)));
@@ -297,7 +299,7 @@ impl Observer for Explanation {
         let now = cluster.now();
         let scenario = cluster.scenario();
         let drivers = cluster.drivers();
-        self.max_skew_ms = scenario.timings.max_skew_ms;
+        self.max_skew = scenario.timings.max_skew;
         self.drift_ppm = scenario.clocks.drift_ppm;
 
         let drivers = drivers
@@ -308,9 +310,8 @@ impl Observer for Explanation {
                     driver
                         .running
                         .as_ref()?
-                        .cluster_time(driver.clocks(now).physical)
-                        .wrapping_sub(now)
-                        .cast_signed(),
+                        .cluster_time(driver.clocks(now).wall_clock)
+                        .signed_duration_since(now),
                 )
             });
         let watchers = cluster.nodes().iter().filter(|node| !node.uses_push());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
-use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::time::ClusterTime;
 
 use crate::cluster::Cluster;
 use crate::cluster::serving::Guard;
@@ -19,8 +19,8 @@ pub(crate) struct GuardWatch {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Answer {
     token: HybridTimestamp,
-    /// The latest deadline with this token, milliseconds. `None` if it has passed.
-    deadline_ms: Option<u64>,
+    /// The latest deadline with this token, rounded down to a millisecond. `None` if it has passed.
+    deadline: Option<ClusterTime>,
 }
 
 impl GuardWatch {
@@ -39,11 +39,11 @@ impl GuardWatch {
                     .get(&node)
                     .filter(|last| last.token == guard.token);
                 let latest = same
-                    .and_then(|last| last.deadline_ms)
-                    .max(Some(guard.deadline / MICROS_PER_MILLI));
+                    .and_then(|last| last.deadline)
+                    .max(Some(guard.deadline.floor_millis()));
                 Answer {
                     token: guard.token,
-                    deadline_ms: latest.filter(|_| guard.deadline > cluster.now()),
+                    deadline: latest.filter(|_| guard.deadline > cluster.now()),
                 }
             });
             let old = match new {

@@ -40,4 +40,4 @@ mod simulation;
 pub mod transcript;
 
 pub use crate::observer::Observer;
-pub use crate::simulation::{START_TIME_US, Simulation, SimulationError, first_renewal_ms};
+pub use crate::simulation::{START_TIME, Simulation, SimulationError, first_renewal};

@@ -3,6 +3,7 @@
 //! on every machine.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use leasehold_driver::messages::DriverEvent;
@@ -13,8 +14,8 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind, NodeId, NodeName};
 use leasehold_format::model::lease::LoadReport;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
-use leasehold_metadata::outages::{MAX_PLANNED_MOVE_MS, Outage};
+use leasehold_format::model::time::{ClusterTime, DurationExt};
+use leasehold_metadata::outages::{MAX_PLANNED_MOVE, Outage};
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::{BATCH_KEY, delta_key};
 use leasehold_metastorage::store::Metastorage;
@@ -32,17 +33,17 @@ use crate::outages::{OutageComparison, OutageScore};
 /// A group is served while a running node has received its accepted lease, and that has not expired on the node's clock.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct RunMetrics {
-    /// Duration of each time in which no node served a group, microseconds: from the moment at which its last
+    /// Duration of each time in which no node served a group: from the moment at which its last
     /// server stopped until the next one serves, or until the end of the run. Planned moves do not count.
     pub unserved: Distribution,
-    /// Duration of each time without a server in a planned move of a lease, microseconds. As for drivers, one that takes
+    /// Duration of each time without a server in a planned move of a lease. As for drivers, one that takes
     /// more than a second is an outage instead.
     pub planned_moves: Distribution,
-    /// For each group that exists at the end, the sum of these times, microseconds.
+    /// For each group that exists at the end, the sum of these times.
     pub unserved_per_group: Distribution,
     /// Number of groups that no node served at the end of their run.
     pub unserved_at_end: u64,
-    /// Age of each group that no node had served at the end, if that is more than a lease interval, microseconds.
+    /// Age of each group that no node had served at the end, if that is more than a lease interval.
     pub never_served: Distribution,
     /// The tables and zones with groups that were not served all the time, by kind and id.
     pub object_outages: BTreeMap<(GroupKind, i32), ObjectOutage>,
@@ -50,12 +51,12 @@ pub struct RunMetrics {
     pub outages: Vec<Outage>,
     /// How well the recorded outages of all runs agree with what the nodes served.
     pub outage_score: OutageScore,
-    /// Time from the creation of a group until a node serves it, microseconds.
+    /// Time from the creation of a group until a node serves it.
     pub first_served: Distribution,
-    /// Time from the expiration or removal of an accepted lease until watchers receive the group's next one,
-    /// microseconds. Shorter than the time without a server if the holder has failed.
+    /// Time from the expiration or removal of an accepted lease until watchers receive the group's next one.
+    /// Shorter than the time without a server if the holder has failed.
     pub lease_gaps: Distribution,
-    /// The [margin](leasehold_scenario::Scenario::margin_us) of each renewal, microseconds. 0 if it is negative,
+    /// The [margin](leasehold_scenario::Scenario::margin) of each renewal. 0 if it is negative,
     /// or if the renewal was missed.
     pub renewal_margins: Distribution,
     /// Number of renewals before the expiration, but without a margin. A holder with a fast clock
@@ -85,8 +86,8 @@ pub struct RunMetrics {
     pub naive_bytes: u64,
     /// Number of those batches from which the real nodes of the model would read wrong holders.
     pub misread_batches: u64,
-    /// Time from the start of a run until the first such batch, microseconds. Minimum of all runs.
-    pub first_misread: Option<Micros>,
+    /// Time from the start of a run until the first such batch. Minimum of all runs.
+    pub first_misread: Option<Duration>,
     /// Number of writes that failed because another batch had been stored.
     pub conflicts: u64,
     /// Number of writes with an unknown outcome.
@@ -118,8 +119,8 @@ pub struct ObjectOutage {
     pub affected: u32,
     /// Number of those that were not served at the end.
     pub unserved_at_end: u32,
-    /// The longest time without a server of one of them, microseconds.
-    pub longest: Micros,
+    /// The longest time without a server of one of them.
+    pub longest: Duration,
 }
 
 impl RunMetrics {
@@ -200,8 +201,8 @@ pub struct MetricsCollector {
     metrics: RunMetrics,
     /// Number of times that each operation was executed.
     pub(crate) operations: BTreeMap<Action, u64>,
-    /// Total time without a server of each group that was not served all the time, microseconds.
-    unserved_per_group: GroupMap<Micros>,
+    /// Total time without a server of each group that was not served all the time.
+    unserved_per_group: GroupMap<Duration>,
     lease_gaps: LeaseGaps,
     outages: OutageComparison,
     /// The last holder of each group that is between two accepted leases.
@@ -234,10 +235,10 @@ impl MetricsCollector {
 
     /// Records the groups that are not served at the end, and the totals of all groups.
     fn finish_unserved(&mut self, cluster: &Cluster) {
-        let lease_interval = cluster.scenario().timings.lease_interval_ms * MICROS_PER_MILLI;
+        let lease_interval = cluster.scenario().timings.lease_interval;
         for (group, unserved) in cluster.serving().unserved() {
             self.metrics.unserved_at_end += 1;
-            let duration = cluster.now().saturating_sub(unserved.since);
+            let duration = cluster.now() - unserved.since;
             if unserved.was_served {
                 self.record_unserved(group, duration).unserved_at_end += 1;
             } else if duration > lease_interval {
@@ -252,12 +253,12 @@ impl MetricsCollector {
             let total = self.unserved_per_group.get(&group);
             metrics
                 .unserved_per_group
-                .record(total.copied().unwrap_or(0));
+                .record(total.copied().unwrap_or_default());
         }
     }
 
     /// Records a time in which no node served a group. Returns the entry of its table or zone.
-    fn record_unserved(&mut self, group: GroupId, duration: Micros) -> &mut ObjectOutage {
+    fn record_unserved(&mut self, group: GroupId, duration: Duration) -> &mut ObjectOutage {
         self.metrics.unserved.record(duration);
         let outage = self
             .metrics
@@ -267,7 +268,7 @@ impl MetricsCollector {
         outage.longest = outage.longest.max(duration);
         *self.unserved_per_group.get_or_insert_with(group, || {
             outage.affected += 1;
-            0
+            Duration::ZERO
         }) += duration;
         outage
     }
@@ -275,9 +276,7 @@ impl MetricsCollector {
     /// Counts a missed renewal if the common expiration has passed for a lease of a live holder.
     fn count_missed_renewal(&mut self, cluster: &Cluster, batch: &LeaseBatch) {
         let common = batch.common_expiration();
-        if to_micros(common) > cluster.now()
-            || self.missed_expiration.replace(common) == Some(common)
-        {
+        if common.time() > cluster.now() || self.missed_expiration.replace(common) == Some(common) {
             return;
         }
         let is_missed = batch.rows().iter().any(|row| {
@@ -289,7 +288,7 @@ impl MetricsCollector {
         });
         if is_missed {
             self.metrics.missed_renewals += 1;
-            self.metrics.renewal_margins.record(0);
+            self.metrics.renewal_margins.record(Duration::ZERO);
         }
     }
 
@@ -313,11 +312,11 @@ impl MetricsCollector {
             .on_watched_batch(&previous, update, now, &mut self.metrics.lease_gaps);
         // Expired leases are not renewed. They count as gaps.
         let replaced = earliest_prolonged_expiration(&previous, &update.batch);
-        let left = replaced.map_or(0, |replaced| to_micros(replaced).saturating_sub(now));
-        if left > 0 {
-            let margin = cluster.scenario().margin_us(left as i64);
-            self.metrics.renewal_margins.record(margin.max(0) as u64);
-            self.metrics.close_renewals += u64::from(margin <= 0);
+        let left = replaced.map_or(Duration::ZERO, |replaced| replaced.time() - now);
+        if !left.is_zero() {
+            let margin = cluster.scenario().margin(left.into());
+            self.metrics.renewal_margins.record(margin.positive_part());
+            self.metrics.close_renewals += u64::from(!margin.is_positive());
         }
         self.count_missed_renewal(cluster, &previous);
         for change in update.changes.iter() {
@@ -425,7 +424,7 @@ impl Observer for MetricsCollector {
             ClusterEvent::ServingStarted(starts) => {
                 for start in starts {
                     if start.last_server.is_some_and(|server| server.is_planned)
-                        && start.unserved_for <= MAX_PLANNED_MOVE_MS * MICROS_PER_MILLI
+                        && start.unserved_for <= MAX_PLANNED_MOVE
                     {
                         self.metrics.planned_moves.record(start.unserved_for);
                     } else if start.was_served {
@@ -444,7 +443,7 @@ impl Observer for MetricsCollector {
 #[derive(Debug, Default)]
 struct LeaseGaps {
     /// Groups whose accepted lease has ended, and when.
-    ended_at: GroupMap<Micros>,
+    ended_at: GroupMap<ClusterTime>,
 }
 
 impl LeaseGaps {
@@ -453,7 +452,7 @@ impl LeaseGaps {
         &mut self,
         previous: &LeaseBatch,
         update: &LeaseUpdate,
-        now: Micros,
+        now: ClusterTime,
         gaps: &mut Distribution,
     ) {
         self.expire_leases(previous, now);
@@ -469,25 +468,21 @@ impl LeaseGaps {
         self.ended_at.retain(|group, ended_at| {
             let accepted = batch.get(*group).filter(|row| row.is_accepted());
             let expiration = accepted.map(|row| row.expiration(batch.common_expiration()));
-            let is_over = expiration.is_none_or(|expiration| to_micros(expiration) <= now);
+            let is_over = expiration.is_none_or(|expiration| expiration.time() <= now);
             if !is_over {
-                gaps.record(now.saturating_sub(*ended_at));
+                gaps.record(now - *ended_at);
             }
             is_over
         });
     }
 
     /// Records the groups whose lease has expired, and when.
-    fn expire_leases(&mut self, batch: &LeaseBatch, now: Micros) {
-        for row in batch.accepted_expiring(|expiration| to_micros(expiration) <= now) {
-            let expiration = to_micros(row.expiration(batch.common_expiration()));
+    fn expire_leases(&mut self, batch: &LeaseBatch, now: ClusterTime) {
+        for row in batch.accepted_expiring(|expiration| expiration.time() <= now) {
+            let expiration = row.expiration(batch.common_expiration()).time();
             self.ended_at.get_or_insert_with(row.group(), || expiration);
         }
     }
-}
-
-fn to_micros(time: HybridTimestamp) -> Micros {
-    time.physical() * MICROS_PER_MILLI
 }
 
 /// Measures how evenly the load of a window is distributed over the nodes.
@@ -523,19 +518,20 @@ impl LoadWindow {
 /// Precision of a [`Distribution`], in decimal digits.
 const SIGNIFICANT_DIGITS: u8 = 3;
 
-/// A histogram of values, each stored with a precision of 0.1%.
+/// A histogram of durations, each stored in whole microseconds and with a precision of 0.1%.
 ///
 /// # Examples
 ///
 /// ```
 /// # use leasehold_sim::measure as leasehold;
+/// use std::time::Duration;
 /// use leasehold::Distribution;
 ///
 /// let mut times = Distribution::default();
-/// for time in [10, 20, 90] {
+/// for time in [10, 20, 90].map(Duration::from_micros) {
 ///     times.record(time);
 /// }
-/// assert_eq!(times.percentile(50.0), Some(20));
+/// assert_eq!(times.percentile(50.0), Some(Duration::from_micros(20)));
 /// ```
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Distribution {
@@ -549,11 +545,11 @@ impl Distribution {
         clippy::expect_used,
         reason = "a histogram with a valid precision grows as needed"
     )]
-    pub fn record(&mut self, value: u64) {
+    pub fn record(&mut self, value: Duration) {
         let values = self.values.get_or_insert_with(|| {
             Histogram::new(SIGNIFICANT_DIGITS).expect("the precision is valid")
         });
-        values.record(value).expect("the histogram grows");
+        values.record(value.micros()).expect("the histogram grows");
     }
 
     /// Adds all values of another distribution.
@@ -572,30 +568,31 @@ impl Distribution {
     }
 
     /// The given percentile (0 to 100), or `None` if there are no values.
-    pub fn percentile(&self, percent: f64) -> Option<u64> {
+    pub fn percentile(&self, percent: f64) -> Option<Duration> {
         let values = self.values.as_ref()?;
-        Some(values.value_at_percentile(percent).min(values.max()))
+        let micros = values.value_at_percentile(percent).min(values.max());
+        Some(Duration::from_micros(micros))
     }
 
     /// The minimum, or `None` if there are no values.
-    pub fn min(&self) -> Option<u64> {
-        self.values.as_ref().map(Histogram::min)
+    pub fn min(&self) -> Option<Duration> {
+        Some(Duration::from_micros(self.values.as_ref()?.min()))
     }
 
     /// The maximum, or `None` if there are no values.
-    pub fn max(&self) -> Option<u64> {
-        self.values.as_ref().map(Histogram::max)
+    pub fn max(&self) -> Option<Duration> {
+        Some(Duration::from_micros(self.values.as_ref()?.max()))
     }
 
-    /// The mean, or `None` if there are no values.
-    pub fn mean(&self) -> Option<f64> {
+    /// The mean in microseconds, or `None` if there are no values.
+    pub fn mean_micros(&self) -> Option<f64> {
         self.values.as_ref().map(Histogram::mean)
     }
 
     /// Groups the values into buckets, and returns each bucket's inclusive upper bound and number
-    /// of values. The bounds are 0, 1, 2, 4, 8 and so on, from the first to the last bucket that
+    /// of values. The bounds are 0, 1, 2, 4, 8 µs and so on, from the first to the last bucket that
     /// contains values.
-    pub fn buckets(&self) -> Vec<(u64, u64)> {
+    pub fn buckets(&self) -> Vec<(Duration, u64)> {
         let mut buckets: Vec<(u64, u64)> = Vec::new();
         let recorded = self.values.iter().flat_map(Histogram::iter_recorded);
         for step in recorded {
@@ -614,6 +611,9 @@ impl Distribution {
             }
         }
         buckets
+            .into_iter()
+            .map(|(bound, count)| (Duration::from_micros(bound), count))
+            .collect()
     }
 }
 
@@ -621,6 +621,7 @@ impl Distribution {
 mod tests {
     use leasehold_format::model::diff::diff;
     use leasehold_format::model::lease::Lease;
+    use leasehold_format::model::time::MICROSECOND;
     use leasehold_format::model::workload::Workload;
 
     use super::*;
@@ -629,14 +630,14 @@ mod tests {
     fn send_batch(
         lease_gaps: &mut LeaseGaps,
         previous: &mut LeaseBatch,
-        now: Micros,
+        now: ClusterTime,
         leases: &[Lease],
         gaps: &mut Distribution,
     ) {
         let batch = LeaseBatch::from_leases(leases).unwrap();
         let changes = diff(previous, &batch).into();
         let update = LeaseUpdate {
-            revision: now,
+            revision: now.micros(),
             previous_revision: 0,
             time: HybridTimestamp::MIN,
             batch,
@@ -649,49 +650,49 @@ mod tests {
     #[test]
     fn gap_begins_at_expiration_of_a_lease_excluded_from_renewals() {
         let mut leases: Vec<Lease> = Workload::Steady.with_tables(1).leases().collect();
-        let end = to_micros(leases[0].expiration);
+        let end = leases[0].expiration.time();
         let mut lease_gaps = LeaseGaps::default();
         let mut gaps = Distribution::default();
         let mut batch = LeaseBatch::default();
         let mut send =
             |now, leases: &[Lease]| send_batch(&mut lease_gaps, &mut batch, now, leases, &mut gaps);
-        send(end - 3_000_000, &leases);
+        send(end - Duration::from_secs(3), &leases);
         for lease in &mut leases[1..] {
-            lease.expiration = lease.expiration.plus_millis(2_500);
+            lease.expiration = lease.expiration.plus(Duration::from_millis(2_500));
         }
-        send(end - 2_000_000, &leases);
-        leases[0].start = leases[0].expiration.plus_millis(1_000);
+        send(end - Duration::from_secs(2), &leases);
+        leases[0].start = leases[0].expiration.plus(Duration::from_secs(1));
         leases[0].expiration = leases[1].expiration;
-        send(end + 1_500_000, &leases);
+        send(end + Duration::from_millis(1_500), &leases);
         let gap = gaps.max().unwrap();
-        assert!((1_499_000..1_502_000).contains(&gap), "{gap} µs");
+        assert!((1_499..1_502).contains(&gap.millis()), "{gap:?}");
     }
 
-    fn distribution(values: impl IntoIterator<Item = u64>) -> Distribution {
+    fn distribution_us(values: impl IntoIterator<Item = u64>) -> Distribution {
         let mut distribution = Distribution::default();
         for value in values {
-            distribution.record(value);
+            distribution.record(Duration::from_micros(value));
         }
         distribution
     }
 
     #[test]
     fn percentiles_have_a_precision_of_one_per_mille() {
-        let values = distribution(1..=100_000);
+        let values = distribution_us(1..=100_000);
         for (percent, value) in [(50.0, 50_000_f64), (99.0, 99_000.0), (100.0, 100_000.0)] {
-            let found = values.percentile(percent).unwrap_or(0) as f64;
+            let found = values.percentile(percent).unwrap_or_default().micros() as f64;
             assert!((found / value - 1.0).abs() < 0.001, "{percent}: {found}");
         }
         assert_eq!(values.count(), 100_000);
-        assert_eq!(distribution([]).percentile(50.0), None);
-        assert_eq!(distribution([7]).percentile(99.0), Some(7));
+        assert_eq!(distribution_us([]).percentile(50.0), None);
+        assert_eq!(distribution_us([7]).percentile(99.0), Some(7 * MICROSECOND));
     }
 
     #[test]
     fn sum_does_not_depend_on_the_order() {
-        let a = distribution(0..10);
-        let b = distribution([u64::MAX, 5_000_000]);
-        let c = distribution([]);
+        let a = distribution_us(0..10);
+        let b = distribution_us([u64::MAX, 5_000_000]);
+        let c = distribution_us([]);
         let sum = |parts: [&Distribution; 3]| {
             let mut sum = Distribution::default();
             for part in parts {
@@ -705,12 +706,16 @@ mod tests {
 
     #[test]
     fn buckets_are_consecutive_powers_of_two() {
-        assert_eq!(distribution([]).buckets(), []);
-        let found = distribution([0, 1, 2, 3, 4, 9, 16]).buckets();
-        assert_eq!(found, [(0, 1), (1, 1), (2, 1), (4, 2), (8, 0), (16, 2)]);
+        let bucket_us = |(bound, count)| (Duration::from_micros(bound), count);
+        assert_eq!(distribution_us([]).buckets(), []);
+        let found = distribution_us([0, 1, 2, 3, 4, 9, 16]).buckets();
         assert_eq!(
-            distribution([5, 40]).buckets(),
-            [(8, 1), (16, 0), (32, 0), (64, 1)]
+            found,
+            [(0, 1), (1, 1), (2, 1), (4, 2), (8, 0), (16, 2)].map(bucket_us)
+        );
+        assert_eq!(
+            distribution_us([5, 40]).buckets(),
+            [(8, 1), (16, 0), (32, 0), (64, 1)].map(bucket_us)
         );
     }
 }

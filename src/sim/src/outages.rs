@@ -4,9 +4,10 @@
 //! whether an outage was recorded and, in a run with a single fault, whether its cause fits that fault.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_driver::messages::DriverEvent;
-use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::outages::{Outage, OutageCause, OutageDetector};
 use leasehold_scenario::Action;
 
@@ -14,8 +15,8 @@ use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
 use crate::cluster::serving::UnservedPeriod;
 
-/// A period counts as long if a group was not served for more than this time, microseconds.
-const LONG_US: u64 = 1_000_000;
+/// A period counts as long if a group was not served for more than this time.
+const LONG: Duration = Duration::from_secs(1);
 
 /// How well the recorded outages of one run or of many agree with the truth.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -123,7 +124,7 @@ pub(crate) struct OutageComparison {
 #[derive(Clone, Copy, Debug)]
 struct ExecutedOperations {
     first_action: Action,
-    first_at_ms: u64,
+    first_at: ClusterTime,
     count: usize,
 }
 
@@ -136,19 +137,19 @@ impl OutageComparison {
                 let waits = starts.iter().filter(|start| !start.was_served);
                 let longest = waits.map(|start| start.unserved_for).max();
                 self.periods.extend(longest.map(|wait| UnservedPeriod {
-                    from: cluster.now().saturating_sub(wait),
+                    from: cluster.now() - wait,
                     to: Some(cluster.now()),
                     groups: 0,
-                    longest: 0,
+                    longest: Duration::ZERO,
                 }));
             }
             ClusterEvent::Driver(index, DriverEvent::Active { .. }) => {
                 // The driver reports the open outages that are stored.
-                self.recorded.retain(|_, outage| outage.to_ms.is_some());
+                self.recorded.retain(|_, outage| outage.to.is_some());
                 self.active_driver = *index;
             }
             ClusterEvent::Driver(index, DriverEvent::Outage(record))
-                if *index == self.active_driver || record.outage.to_ms.is_some() =>
+                if *index == self.active_driver || record.outage.to.is_some() =>
             {
                 self.recorded
                     .insert(record.outage.number, record.outage.clone());
@@ -165,7 +166,7 @@ impl OutageComparison {
                 };
                 let first = ExecutedOperations {
                     first_action: action,
-                    first_at_ms: cluster.now() / MICROS_PER_MILLI,
+                    first_at: cluster.now().floor_millis(),
                     count: 0,
                 };
                 self.operations.get_or_insert(first).count += 1;
@@ -177,11 +178,11 @@ impl OutageComparison {
     /// The recorded outages, and their score.
     pub(crate) fn finish(mut self, cluster: &Cluster) -> (Vec<Outage>, OutageScore) {
         let scenario = cluster.scenario();
-        let now = cluster.now() / MICROS_PER_MILLI;
+        let now = cluster.now().floor_millis();
         let mut recorded: Vec<_> = self.recorded.into_values().collect();
         // A running instance shows this too, if no driver is left to record it.
         let is_unrecorded = cluster.serving().unserved_count() as u64 == cluster.group_count()
-            && recorded.iter().all(|outage| outage.to_ms.is_some());
+            && recorded.iter().all(|outage| outage.to.is_some());
         if let Some(watched) = cluster.watched_batch().filter(|_| is_unrecorded) {
             let batch = &watched.update.batch;
             let number = recorded.len() as u64 + 1;
@@ -192,35 +193,34 @@ impl OutageComparison {
             }));
         }
         // The last period is judged only if there was time to detect it.
-        let detection_ms = scenario.failures.detection_ms + 2 * scenario.timings.lease_interval_ms;
+        let detection = scenario.failures.detection + 2 * scenario.timings.lease_interval;
         let present = cluster.serving().outage(cluster.now());
         self.periods.extend(present.map(|period| {
-            if period.longest / MICROS_PER_MILLI > detection_ms {
+            if period.longest.floor_millis() > detection {
                 period
             } else {
                 UnservedPeriod {
-                    longest: 0,
+                    longest: Duration::ZERO,
                     ..period
                 }
             }
         }));
         // Drivers read the times on their own clocks.
-        let skew = scenario.timings.max_skew_ms;
+        let skew = scenario.timings.max_skew;
         let overlap = |outage: &Outage, period: &UnservedPeriod| {
-            let millis = |time: u64| time / MICROS_PER_MILLI;
-            let to = outage.to_ms.unwrap_or(u64::MAX).saturating_add(skew);
-            let to = to.min(period.to.map_or(u64::MAX, millis));
-            to.checked_sub(outage.from_ms.saturating_sub(skew).max(millis(period.from)))
+            let to = outage.to.unwrap_or(ClusterTime::MAX) + skew;
+            let to = to.min(
+                period
+                    .to
+                    .map_or(ClusterTime::MAX, ClusterTime::floor_millis),
+            );
+            to.checked_duration_since((outage.from - skew).max(period.from.floor_millis()))
         };
         let mut score = OutageScore {
             recorded: recorded.len() as u64,
             ..OutageScore::default()
         };
-        for period in self
-            .periods
-            .iter()
-            .filter(|period| period.longest > LONG_US)
-        {
+        for period in self.periods.iter().filter(|period| period.longest > LONG) {
             let overlaps = recorded
                 .iter()
                 .filter_map(|outage| Some((overlap(outage, period)?, outage.cause)));
@@ -241,17 +241,17 @@ impl OutageComparison {
             }
         }
         // A process can crash when the faults end, without an operation.
-        let healed_at = cluster.healed_at().map(|time| time / MICROS_PER_MILLI);
+        let healed_at = cluster.healed_at().map(ClusterTime::floor_millis);
         let first_operation = self
             .operations
-            .map(|operations| operations.first_at_ms)
+            .map(|operations| operations.first_at)
             .or(healed_at);
         for outage in &recorded {
             let mut periods = self.periods.iter();
             if !periods.any(|period| overlap(outage, period).is_some()) {
                 score.spurious += 1;
             }
-            let has_ended_before = |time| outage.to_ms.is_some_and(|end| end < time);
+            let has_ended_before = |time| outage.to.is_some_and(|end| end < time);
             if first_operation.is_none_or(has_ended_before) {
                 score.without_operation += 1;
             }

@@ -7,6 +7,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use leasehold_format::model::time::{DurationExt, MILLISECOND};
 use leasehold_scenario::{Operation, Scenario};
 
 use crate::campaign::{RunResult, StoreFactory, run, run_duration};
@@ -92,7 +93,7 @@ impl Search<'_> {
     }
 
     fn set_best(&mut self, mut scenario: Scenario, outcome: RunResult, violation: &Violation) {
-        self.violation_time = Duration::from_micros(violation.elapsed_us);
+        self.violation_time = violation.elapsed;
         // Whole seconds are easier to read in a scenario file.
         let end =
             Duration::from_secs(self.violation_time.as_secs() + 1).min(run_duration(&scenario));
@@ -162,11 +163,11 @@ impl Search<'_> {
             |scenario, _| scenario.clocks.drift_ppm = 0,
             |scenario, _| scenario.crash_at_heal = false,
             |scenario, default| scenario.network = default.network,
-            |scenario, default| scenario.clocks.max_offset_ms = default.clocks.max_offset_ms,
+            |scenario, default| scenario.clocks.max_offset = default.clocks.max_offset,
             |scenario, default| scenario.failures = default.failures,
             |scenario, default| scenario.store = default.store,
             |scenario, default| {
-                scenario.timings.acceptance_limit_ms = default.timings.acceptance_limit_ms;
+                scenario.timings.acceptance_limit = default.timings.acceptance_limit;
             },
             |scenario, _| scenario.cluster.replicas = scenario.cluster.nodes.min(3),
         ];
@@ -205,5 +206,5 @@ impl Search<'_> {
 }
 
 fn halve(duration: Duration) -> Duration {
-    Duration::from_millis((duration.as_millis() as u64 / 2).max(1))
+    (duration / 2).floor_millis().max(MILLISECOND)
 }

@@ -9,7 +9,7 @@ use leasehold_format::codec::naive_size;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
 use leasehold_metadata::records::capacity::check_capacity;
 use leasehold_metadata::records::cluster::swap_record;
 use leasehold_metadata::records::request::{
@@ -34,8 +34,8 @@ use crate::cluster::Cluster;
 use crate::cluster::event::ClusterOutput;
 use crate::observer::Observer;
 
-/// Start of simulated time: 2026-03-20 09:46:40 UTC, in microseconds since the Unix epoch.
-pub const START_TIME_US: Micros = 1_774_000_000_000_000;
+/// Start of simulated time: 2026-03-20 09:46:40 UTC.
+pub const START_TIME: ClusterTime = ClusterTime::from_millis(1_774_000_000_000);
 
 /// A simulated cluster and its store.
 ///
@@ -78,7 +78,7 @@ impl Simulation {
         let initial_state = scenario.initial_state.clone();
         let mut simulation = Self {
             latency_rng: ChaCha8Rng::seed_from_u64(scenario.seed),
-            cluster: Cluster::new(scenario, START_TIME_US),
+            cluster: Cluster::new(scenario, START_TIME),
             store,
             watch,
             decoder: WatchDecoder::default(),
@@ -104,10 +104,9 @@ impl Simulation {
         };
         let scenario = self.cluster.scenario();
         let timings = &scenario.timings;
-        let time = HybridTimestamp::MIN.plus_millis(START_TIME_US / MICROS_PER_MILLI);
-        let last_renewal =
-            time.plus_millis(first_renewal_ms(scenario) - timings.renewal_interval_ms());
-        let batch = state.leases_at(time, last_renewal.plus_millis(timings.lease_interval_ms));
+        let time = HybridTimestamp::from_time(START_TIME);
+        let last_renewal = time.plus(first_renewal(scenario) - timings.renewal_interval());
+        let batch = state.leases_at(time, last_renewal.plus(timings.lease_interval));
         let storage = scenario.store.storage_format();
         let request = StoreRequest::Write(Box::new(BatchWrite::first(batch, storage, time)));
         let reply = records::execute_request(&*self.store, request, None);
@@ -141,8 +140,7 @@ impl Simulation {
         time: Duration,
         observer: &mut dyn Observer,
     ) -> Result<(), SimulationError> {
-        let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let until = self.cluster.now().saturating_add(micros);
+        let until = self.cluster.now() + time;
         while self.cluster.next_at().is_some_and(|at| at <= until) {
             self.step(&mut [observer])?;
         }
@@ -234,9 +232,9 @@ impl Simulation {
             _ => !scenario.rules().store_elects_driver,
         };
         let latency = if has_latency {
-            scenario.network.draw_store_us(&mut self.latency_rng)
+            scenario.network.draw_store_latency(&mut self.latency_rng)
         } else {
-            0
+            Duration::ZERO
         };
         let id = call.call_id();
         let corruption_seed = call.corruption_seed;
@@ -290,7 +288,7 @@ impl Simulation {
     /// on.
     fn deliver_watch_events(
         &mut self,
-        at: Micros,
+        at: ClusterTime,
         corruption_seed: Option<u64>,
         observers: &mut [&mut dyn Observer],
     ) -> Result<(), SimulationError> {
@@ -386,7 +384,7 @@ impl Simulation {
             observer.on_writes_lost(&self.cluster, &*self.store);
             observer.on_values_lost(&self.cluster, &*self.store, &keys);
         }
-        let latency = self.cluster.scenario().network.store_us;
+        let latency = self.cluster.scenario().network.store_latency;
         let completed_at = self.cluster.complete_concurrent_write(latency, revision);
         self.deliver_watch_events(completed_at, None, observers)
     }
@@ -400,8 +398,8 @@ impl Simulation {
     ) -> Result<(), SimulationError> {
         let epoch = self.store.get(EPOCH_KEY, None)?;
         let state = self.read_leases()?;
-        let time = HybridTimestamp::new(self.cluster.now() / MICROS_PER_MILLI, 0);
-        let (Some(epoch), Some(state), Ok(time)) = (epoch, state, time) else {
+        let time = HybridTimestamp::from_time(self.cluster.now());
+        let (Some(epoch), Some(state)) = (epoch, state) else {
             return Ok(());
         };
         let scenario = self.cluster.scenario();
@@ -433,7 +431,7 @@ impl Simulation {
                 .map_or(time, |last| time.max(last.tick())),
             cause: WriteCause::default(),
         };
-        let latency = scenario.network.store_us;
+        let latency = scenario.network.store_latency;
         let request = StoreRequest::Write(Box::new(write.clone()));
         let reply = records::execute_request(&*self.store, request, None);
         if let StoreReply::Written { revision, .. } = reply {
@@ -447,18 +445,18 @@ impl Simulation {
     }
 }
 
-/// Time from the start until the leases of an initial state are due for renewal, milliseconds. The driver of an
+/// Time from the start until the leases of an initial state are due for renewal. The driver of an
 /// existing cluster is active already, so the three requests that make it active must not cost a lease.
-pub fn first_renewal_ms(scenario: &Scenario) -> u64 {
+pub fn first_renewal(scenario: &Scenario) -> Duration {
     let timings = &scenario.timings;
     // A node with connections is up after the handshake, a request for the time, its reply and a heartbeat.
-    let messages = 5 * u64::from(!scenario.world_rules().nodes_watch_store);
-    let active_after = (3 * scenario.network.max_request_us() + messages * scenario.network.max_us)
-        / MICROS_PER_MILLI
-        + 1;
+    let messages = 5 * u32::from(!scenario.world_rules().nodes_watch_store);
+    let active_after = (3 * scenario.network.max_request() + messages * scenario.network.max_delay)
+        .floor_millis()
+        + MILLISECOND;
     active_after
-        .next_multiple_of(timings.tick_ms)
-        .max(timings.renewal_interval_ms())
+        .next_multiple_of(timings.tick)
+        .max(timings.renewal_interval())
 }
 
 /// Returns the batch with one lease denied, and the group of that lease. `random` selects the

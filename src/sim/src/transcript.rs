@@ -9,7 +9,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::lease::{GrantDecision, LeaseGrantedResponse};
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
 use leasehold_metadata::catalog::command::RecordChange;
 use leasehold_metadata::records::RecordError;
@@ -25,7 +25,7 @@ use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::serving::Guard;
 use crate::guard_watch::GuardWatch;
 use crate::observer::Observer;
-use crate::simulation::START_TIME_US;
+use crate::simulation::START_TIME;
 
 /// Selects the events to print. Events that concern all processes and all groups are always
 /// selected.
@@ -35,10 +35,10 @@ pub struct Filter {
     pub group: Option<GroupId>,
     /// Only events of these processes.
     pub target: Option<ProcessSelector>,
-    /// Only events from this simulated time on, microseconds since the start.
-    pub from: Micros,
-    /// Only events before this simulated time, microseconds since the start.
-    pub until: Option<Micros>,
+    /// Only events from this simulated time on, counted from the start.
+    pub from: Duration,
+    /// Only events before this simulated time, counted from the start.
+    pub until: Option<Duration>,
     /// Whether to include routine events, such as ticks and heartbeats.
     pub include_routine: bool,
 }
@@ -61,19 +61,19 @@ impl<'a> Transcript<'a> {
     }
 
     /// Prints an event of true time `at` if the filter selects it.
-    fn write(&mut self, cluster: &Cluster, at: Micros, entry: &Entry) {
+    fn write(&mut self, cluster: &Cluster, at: ClusterTime, entry: &Entry) {
         let filter = &self.filter;
-        let elapsed_us = at - cluster.started_at();
-        if elapsed_us < filter.from
-            || filter.until.is_some_and(|until| elapsed_us >= until)
+        let elapsed = at - cluster.started_at();
+        if elapsed < filter.from
+            || filter.until.is_some_and(|until| elapsed >= until)
             || (entry.is_routine && !filter.include_routine)
             || !filter.group.is_none_or(|group| entry.concerns(group))
             || !filter.target.is_none_or(|target| entry.is_at(target))
         {
             return;
         }
-        let seconds = elapsed_us / 1_000_000;
-        let micros = elapsed_us % 1_000_000;
+        let seconds = elapsed.as_secs();
+        let micros = elapsed.subsec_micros();
         let process = entry.process.map(|process| cluster.name_of(process));
         let process = process.as_deref().unwrap_or("cluster");
         let text = &entry.text;
@@ -550,7 +550,7 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
                 [group] => format!("{group} is served again"),
                 groups => format!("{} partitions are served again", groups.len()),
             };
-            let seconds = Duration::from_micros(longest).as_secs_f64();
+            let seconds = longest.as_secs_f64();
             Entry::cluster(format!("{text}, after {seconds:.3} s")).with_groups(&groups)
         }
         ClusterEvent::TablesCreated(groups) => {
@@ -589,16 +589,16 @@ fn cluster_event_entry(cluster: &Cluster, event: &ClusterEvent) -> Option<Entry>
                 format!("nodes that are up: [{}]", names.join(", ")),
             )
         }
-        ClusterEvent::DriverClock(index, ClockState::Wrong(ahead_ms)) => Entry::at(
+        ClusterEvent::DriverClock(index, ClockState::Wrong(ahead)) => Entry::at(
             Process::Driver(*index),
-            format!("its clock is off by {ahead_ms} ms"),
+            format!("its clock is off by {} ms", ahead.millis()),
         ),
         ClusterEvent::DriverClock(index, _) => {
             Entry::at(Process::Driver(*index), "its clock is right again")
         }
-        ClusterEvent::DriverClockMoved(index, added_ms) => Entry::at(
+        ClusterEvent::DriverClockMoved(index, added) => Entry::at(
             Process::Driver(*index),
-            format!("adds {added_ms} ms to its machine's clock"),
+            format!("adds {} ms to its machine's clock", added.millis()),
         ),
         ClusterEvent::LeasesApplied(index, _, update, _)
             if cluster.nodes().get(*index)?.uses_push() =>
@@ -633,9 +633,9 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
         DriverEvent::WriteFailed(reason) | DriverEvent::BatchTooLarge(reason) => {
             format!("write failed: {reason}")
         }
-        DriverEvent::WrongClock { node, ahead_ms } => {
-            let direction = if *ahead_ms > 0 { "fast" } else { "slow" };
-            let difference = ahead_ms.unsigned_abs();
+        DriverEvent::WrongClock { node, ahead } => {
+            let direction = if ahead.is_positive() { "fast" } else { "slow" };
+            let difference = ahead.unsigned_abs().millis();
             format!("no new leases for {node}: its clock is {difference} ms {direction}")
         }
         DriverEvent::ClockCorrected(node) => {
@@ -650,8 +650,11 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
         DriverEvent::RecordRestored => "has stored the lost cluster record again".to_owned(),
         DriverEvent::StateLost(evidence) => format!("the store has lost writes: {evidence}"),
         DriverEvent::WaitingForLostLeases(wait) => wait.to_string(),
-        DriverEvent::LatencyNearTakeover { latency_ms, .. } => {
-            format!("a store call took {latency_ms} ms, which is near the takeover time")
+        DriverEvent::LatencyNearTakeover { latency, .. } => {
+            format!(
+                "a store call took {} ms, which is near the takeover time",
+                latency.millis()
+            )
         }
         DriverEvent::StoreSlow(true) => "the store answers too late for renewals".to_owned(),
         DriverEvent::BalancingPaused => "the store is too slow for balancing".to_owned(),
@@ -666,7 +669,7 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
         DriverEvent::ServiceDown(node, true) => format!("the service of {node} is down"),
         DriverEvent::ServiceDown(node, false) => format!("the service of {node} is healthy"),
         DriverEvent::Halted(reason) => format!("halted: {reason}"),
-        DriverEvent::Outage(record) if record.outage.to_ms.is_some() => {
+        DriverEvent::Outage(record) if record.outage.to.is_some() => {
             format!(
                 "recorded outage {}: {}",
                 record.outage.number, record.outage.cause
@@ -684,7 +687,7 @@ pub(crate) fn describe_guard(guard: Option<Guard>) -> String {
         Some(guard) => format!(
             "gives a guard: token {}, valid until {}",
             format_time(guard.token),
-            format_clock(guard.deadline / MICROS_PER_MILLI)
+            format_clock(guard.deadline)
         ),
         None => "gives no new guards".to_owned(),
     }
@@ -694,21 +697,25 @@ pub(crate) fn describe_guard(guard: Option<Guard>) -> String {
 /// other than 0 is appended to the milliseconds: `31.502+1 s`.
 pub(crate) fn format_time(time: HybridTimestamp) -> String {
     match time.logical() {
-        0 => format_clock(time.physical()),
-        logical => format_clock(time.physical()).replace(" s", &format!("+{logical} s")),
+        0 => format_clock(time.time()),
+        logical => format_clock(time.time()).replace(" s", &format!("+{logical} s")),
     }
 }
 
-/// Formats a physical clock value, milliseconds since the Unix epoch, as [`format_time`] does.
-pub(crate) fn format_clock(physical: u64) -> String {
-    let start = START_TIME_US / MICROS_PER_MILLI;
-    let sign = match physical {
-        0 => return "never".to_owned(),
-        _ if physical < start => "-",
+/// Formats a time as [`format_time`] does, rounded down to a millisecond.
+pub(crate) fn format_clock(time: ClusterTime) -> String {
+    let time = time.floor_millis();
+    let sign = match time {
+        ClusterTime::ZERO => return "never".to_owned(),
+        _ if time < START_TIME => "-",
         _ => "",
     };
-    let distance = physical.abs_diff(start);
-    format!("{sign}{}.{:03} s", distance / 1000, distance % 1000)
+    let distance = time.abs_diff(START_TIME);
+    format!(
+        "{sign}{}.{:03} s",
+        distance.as_secs(),
+        distance.subsec_millis()
+    )
 }
 
 /// The first 8 hexadecimal digits of a node id, which distinguish the incarnations of a node.
@@ -732,7 +739,7 @@ mod tests {
     #[test]
     fn times_are_relative_to_the_start() {
         let time = |physical, logical| HybridTimestamp::new(physical, logical).unwrap();
-        let start = START_TIME_US / MICROS_PER_MILLI;
+        let start = START_TIME.millis();
         assert_eq!(format_time(time(start + 31_502, 0)), "31.502 s");
         assert_eq!(format_time(time(start, 2)), "0.000+2 s");
         assert_eq!(format_time(HybridTimestamp::MIN), "never");

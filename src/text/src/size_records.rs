@@ -51,8 +51,8 @@ pub fn write_bucket_csv(out: &mut dyn Write, buckets: &[SizeBucket]) -> io::Resu
         write!(
             text,
             "{},{},{},{},{},{},{},{}",
-            rfc3339(bucket.from_ms),
-            rfc3339(bucket.to_ms),
+            rfc3339(bucket.from),
+            rfc3339(bucket.to),
             bucket.batches,
             bucket.leases,
             bucket.stored_bytes,

@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use leasehold_format::model::hlc::MAX_PHYSICAL;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 
 /// A duration in its two largest units: `7d 1h`, `4h 35m`, `2m 5s`. Below a minute it has one unit: `32.1s`, `850ms`.
 pub fn short_duration(duration: Duration) -> String {
@@ -29,31 +30,33 @@ pub fn short_duration(duration: Duration) -> String {
     parts.join(" ")
 }
 
-/// A time in milliseconds since the Unix epoch, as UTC: `2026-03-20 09:46:40.123`.
-pub fn utc(time: u64) -> String {
-    if time > MAX_PHYSICAL {
-        return format!("{time} ms");
+/// A time as UTC: `2026-03-20 09:46:40.123`.
+pub fn utc(time: ClusterTime) -> String {
+    let millis = time.millis();
+    if millis > MAX_PHYSICAL {
+        return format!("{millis} ms");
     }
-    let time = UNIX_EPOCH + Duration::from_millis(time);
+    let time = UNIX_EPOCH + Duration::from_millis(millis);
     let text = humantime::format_rfc3339_millis(time).to_string();
     text.trim_end_matches('Z').replace('T', " ")
 }
 
-/// A time in milliseconds since the Unix epoch, as UTC without fractions of a second: `2026-03-20 09:46:40`.
-pub fn utc_seconds(time: u64) -> String {
+/// A time as UTC without fractions of a second: `2026-03-20 09:46:40`.
+pub fn utc_seconds(time: ClusterTime) -> String {
     let text = utc(time);
     text.split('.').next().unwrap_or(&text).to_owned()
 }
 
-/// A time in milliseconds since the Unix epoch, as RFC 3339: `2026-03-20T09:46:40.123Z`. A later time than a cluster can have
+/// A time as RFC 3339: `2026-03-20T09:46:40.123Z`. A later time than a cluster can have
 /// is shown as the latest one.
-pub fn rfc3339(time: u64) -> impl fmt::Display {
-    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time.min(MAX_PHYSICAL)))
+pub fn rfc3339(time: ClusterTime) -> impl fmt::Display {
+    let millis = time.millis().min(MAX_PHYSICAL);
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(millis))
 }
 
-/// A time relative to `now`, both in milliseconds since the Unix epoch: `in 3s`, `12m 5s ago`.
-pub fn relative_time(time: u64, now: u64) -> String {
-    let mut distance = Duration::from_millis(time.abs_diff(now));
+/// A time relative to `now`: `in 3s`, `12m 5s ago`.
+pub fn relative_time(time: ClusterTime, now: ClusterTime) -> String {
+    let mut distance = time.abs_diff(now);
     if distance.as_secs() > 0 {
         distance = Duration::from_secs(distance.as_secs());
     }
@@ -65,8 +68,8 @@ pub fn relative_time(time: u64, now: u64) -> String {
     }
 }
 
-/// Parses a date with an optional time of day and offset. Returns the time since the Unix epoch.
-pub fn parse_date(text: &str) -> Option<Duration> {
+/// Parses a date with an optional time of day and offset. Rounds down to a millisecond.
+pub fn parse_date(text: &str) -> Option<ClusterTime> {
     let text = text.to_ascii_uppercase();
     let text = text
         .trim_end_matches(" UTC")
@@ -89,27 +92,28 @@ pub fn parse_date(text: &str) -> Option<Duration> {
         Some((hours, minutes)) if minutes.len() == 2 => format!("{hours}:{minutes}"),
         _ => offset.to_owned(),
     };
-    match offset.split_at_checked(1) {
-        None => Some(time),
-        Some(("+", offset)) => time.checked_sub(parse("1970-01-01", offset)?),
-        Some((_, offset)) => time.checked_add(parse("1970-01-01", offset)?),
-    }
+    let since_epoch = match offset.split_at_checked(1) {
+        None => time,
+        Some(("+", offset)) => time.checked_sub(parse("1970-01-01", offset)?)?,
+        Some((_, offset)) => time.checked_add(parse("1970-01-01", offset)?)?,
+    };
+    Some(ClusterTime::ZERO + since_epoch.floor_millis())
 }
 
 /// A cluster time, as commands and the HTTP API take it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PastTime {
-    /// Time before the newest stored time, milliseconds.
-    Ago(u64),
-    /// Milliseconds since the Unix epoch.
-    At(u64),
+    /// This long before the newest stored time.
+    Ago(Duration),
+    /// An absolute time.
+    At(ClusterTime),
 }
 
 impl PastTime {
-    /// Milliseconds since the Unix epoch.
-    pub const fn resolve(self, newest_ms: u64) -> u64 {
+    /// The absolute time, given the newest stored one.
+    pub fn resolve(self, newest: ClusterTime) -> ClusterTime {
         match self {
-            Self::Ago(duration) => newest_ms.saturating_sub(duration),
+            Self::Ago(duration) => newest - duration,
             Self::At(time) => time,
         }
     }
@@ -135,16 +139,12 @@ impl FromStr for PastTime {
 
     /// Parses milliseconds since the Unix epoch, a duration, or a date with an optional time of day.
     fn from_str(text: &str) -> Result<Self, InvalidTime> {
-        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        if let Ok(time) = text.parse() {
-            Ok(Self::At(time))
+        if let Ok(millis) = text.parse() {
+            Ok(Self::At(ClusterTime::from_millis(millis)))
         } else if let Ok(ago) = humantime::parse_duration(text) {
-            Ok(Self::Ago(millis(ago)))
+            Ok(Self::Ago(ago.floor_millis()))
         } else {
-            parse_date(text)
-                .map(millis)
-                .map(Self::At)
-                .ok_or(InvalidTime)
+            parse_date(text).map(Self::At).ok_or(InvalidTime)
         }
     }
 }
@@ -152,8 +152,8 @@ impl FromStr for PastTime {
 impl fmt::Display for PastTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Ago(millis) => write!(f, "{millis}ms"),
-            Self::At(time) => write!(f, "{time}"),
+            Self::Ago(duration) => write!(f, "{}ms", duration.millis()),
+            Self::At(time) => write!(f, "{}", time.millis()),
         }
     }
 }
@@ -180,10 +180,19 @@ mod tests {
 
     #[test]
     fn utc_formats_extreme_values() {
-        assert_eq!(utc(1_774_000_000_123), "2026-03-20 09:46:40.123");
-        assert_eq!(utc(MAX_PHYSICAL).len(), "6429-10-17 02:45:55.327".len());
-        assert_eq!(utc(u64::MAX), "18446744073709551615 ms");
-        assert_eq!(utc_seconds(1_774_000_000_123), "2026-03-20 09:46:40");
+        assert_eq!(
+            utc(ClusterTime::from_millis(1_774_000_000_123)),
+            "2026-03-20 09:46:40.123"
+        );
+        assert_eq!(
+            utc(ClusterTime::from_millis(MAX_PHYSICAL)).len(),
+            "6429-10-17 02:45:55.327".len()
+        );
+        assert_eq!(utc(ClusterTime::MAX), "18446744073709551 ms");
+        assert_eq!(
+            utc_seconds(ClusterTime::from_millis(1_774_000_000_123)),
+            "2026-03-20 09:46:40"
+        );
     }
 
     #[test]
@@ -194,7 +203,8 @@ mod tests {
             (1_003_850, "in 3s"),
             (274_100, "12m 5s ago"),
         ] {
-            assert_eq!(relative_time(time, 1_000_000), text);
+            let [time, now] = [time, 1_000_000].map(ClusterTime::from_millis);
+            assert_eq!(relative_time(time, now), text);
         }
     }
 }

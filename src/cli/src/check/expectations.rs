@@ -1,5 +1,7 @@
 //! The results of a scenario's expectations as a table and as an error.
 
+use std::time::Duration;
+
 use leasehold_scenario::{Limit, Measure, Unit};
 use leasehold_sim::campaign::CampaignSummary;
 use leasehold_sim::expectations::ExpectationResult;
@@ -96,7 +98,7 @@ fn measured(result: &ExpectationResult) -> String {
 
 fn quantity(value: u64, unit: Unit) -> String {
     match unit {
-        Unit::Microseconds => precise_duration(value),
+        Unit::Microseconds => precise_duration(Duration::from_micros(value)),
         Unit::Bytes => bytes(value as f64),
         Unit::Leases => count(value),
     }

@@ -2,8 +2,10 @@
 
 use std::cmp::Reverse;
 use std::fmt::Write;
+use std::time::Duration;
 
 use leasehold_format::model::ids::GroupKind;
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_sim::measure::{Distribution, RunMetrics};
 use serde_json::{Value, json};
@@ -18,7 +20,7 @@ const MAX_BAR_WIDTH: u64 = 40;
 /// Rows of the table of affected tables and zones.
 const MAX_OBJECT_ROWS: usize = 10;
 
-/// Label, JSON key and values (microseconds) of each distribution.
+/// Label, JSON key and values of each distribution.
 fn distributions(measures: &RunMetrics) -> [(&'static str, &'static str, &Distribution); 6] {
     [
         ("outage of a partition", "unserved_us", &measures.unserved),
@@ -165,13 +167,13 @@ fn fault_counts(measures: &RunMetrics) -> [Count; 13] {
 
 /// A table of times and tables of counts. Rows without a value are left out.
 pub(crate) fn to_text(measures: &RunMetrics) -> String {
-    let time = |micros: Option<u64>| micros.map_or("-".to_owned(), precise_duration);
+    let time = |time: Option<Duration>| time.map_or("-".to_owned(), precise_duration);
     let distributions = distributions(measures);
     let measured = distributions.iter().filter(|(_, key, values)| {
         // A row of zeros is left out, except for the margin, where 0 is the worst result.
         values
             .max()
-            .is_some_and(|max| max > 0 || *key == "margins_us")
+            .is_some_and(|max| !max.is_zero() || *key == "margins_us")
     });
     let mut text = Table::of(&measured.collect::<Vec<_>>())
         .left("duration", |(name, ..)| (*name).to_owned())
@@ -242,11 +244,8 @@ pub(crate) fn describe_outages(measures: &RunMetrics) -> String {
 }
 
 fn describe_service_without_outage(measures: &RunMetrics) -> String {
-    const LONG_WAIT_US: u64 = 30_000_000;
-    let long_wait = measures
-        .first_served
-        .max()
-        .filter(|wait| *wait > LONG_WAIT_US);
+    const LONG_WAIT: Duration = Duration::from_secs(30);
+    let long_wait = measures.first_served.max().filter(|wait| *wait > LONG_WAIT);
     if measures.unserved_at_end > 0 {
         let partitions = counted(measures.unserved_at_end, "partition");
         format!("When the simulation ended, {partitions} had not been served yet.")
@@ -333,9 +332,12 @@ pub(crate) fn describe_objects(measures: &RunMetrics, catalog: Option<&Catalog>)
             partitions => count(partitions.into()),
         })
         .right("not served", |(_, outage)| count(outage.affected.into()))
-        .right("longest outage", |(_, outage)| match outage.longest {
-            ..1_000_000 => precise_duration(outage.longest),
-            longest => format!("{:.1} s", longest as f64 / 1e6),
+        .right("longest outage", |(_, outage)| {
+            if outage.longest < Duration::from_secs(1) {
+                precise_duration(outage.longest)
+            } else {
+                format!("{:.1} s", outage.longest.micros() as f64 / 1e6)
+            }
         })
         .right("not recovered", |(_, outage)| {
             count(outage.unserved_at_end.into())
@@ -378,16 +380,16 @@ pub(crate) fn to_json(measures: &RunMetrics) -> Value {
         let buckets: Vec<Value> = values
             .buckets()
             .into_iter()
-            .map(|(bound, count)| json!({ "up_to": bound, "count": count }))
+            .map(|(bound, count)| json!({ "up_to": bound.micros(), "count": count }))
             .collect();
         let distribution = json!({
             "count": values.count(),
-            "min": values.min(),
-            "mean": values.mean(),
-            "p50": values.percentile(50.0),
-            "p90": values.percentile(90.0),
-            "p99": values.percentile(99.0),
-            "max": values.max(),
+            "min": values.min().map(Duration::micros),
+            "mean": values.mean_micros(),
+            "p50": values.percentile(50.0).map(Duration::micros),
+            "p90": values.percentile(90.0).map(Duration::micros),
+            "p99": values.percentile(99.0).map(Duration::micros),
+            "max": values.max().map(Duration::micros),
             "histogram": buckets,
         });
         document.insert(name.to_owned(), distribution);
@@ -405,7 +407,7 @@ pub(crate) fn to_json(measures: &RunMetrics) -> Value {
             "partitions": outage.partitions,
             "affected": outage.affected,
             "unserved_at_end": outage.unserved_at_end,
-            "longest_us": outage.longest,
+            "longest_us": outage.longest.micros(),
         })
     });
     document.insert("affected_objects".to_owned(), objects.collect());

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use leasehold_format::model::ids::GroupId;
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::{DurationExt, MILLISECOND, SignedDuration};
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::config::Origin;
 use leasehold_scenario::{Action, Operation, Scenario};
@@ -27,7 +27,7 @@ use leasehold_sim::campaign::{
 };
 use leasehold_sim::check::Budgets;
 use leasehold_sim::expectations::evaluate;
-use leasehold_sim::first_renewal_ms;
+use leasehold_sim::first_renewal;
 use leasehold_sim::seed_chart::{BarKind, SeedChart};
 use leasehold_sim::shrink::shrink;
 use leasehold_sim::transcript::Filter;
@@ -198,15 +198,18 @@ impl Check {
             if !text.split_whitespace().any(|word| word == "at") {
                 operation.at = match scenario.initial_state {
                     // A new cluster has no leases yet.
-                    None => Duration::from_secs(Budgets::of(scenario).recovery.div_ceil(1_000_000)),
+                    None => Budgets::of(scenario)
+                        .recovery
+                        .next_multiple_of(Duration::from_secs(1)),
                     // A driver must become active first, and nodes with connections must confirm its term.
                     Some(_) => {
-                        let renewal_ms =
-                            first_renewal_ms(scenario) + scenario.timings.renewal_interval_ms();
+                        let renewal = first_renewal(scenario) + scenario.timings.renewal_interval();
                         // A node of Ignite that stops before this renewal has its shortest outage.
-                        Duration::from_millis(
-                            renewal_ms + u64::from(scenario.world_rules().nodes_watch_store),
-                        )
+                        if scenario.world_rules().nodes_watch_store {
+                            renewal + MILLISECOND
+                        } else {
+                            renewal
+                        }
                     }
                 };
             }
@@ -264,15 +267,16 @@ impl Check {
                 output::short_duration(operation.at)
             ));
         }
-        let bound = scenario.clock_bound_ms();
+        let bound = scenario.clock_bound();
         if scenario.operations.iter().any(|operation| {
             operation.action == Action::StepClock
                 && operation
-                    .step_ms
+                    .step
                     .is_some_and(|step| step.unsigned_abs() > bound)
         }) {
             warn(format!(
-                "clocks stay within {bound} ms: for a larger step, set `clock-bound` in a scenario"
+                "clocks stay within {} ms: for a larger step, set `clock-bound` in a scenario",
+                bound.millis()
             ));
         }
         Ok(Basis { scenario, settings })
@@ -606,8 +610,8 @@ impl Check {
             target: target
                 .transpose()
                 .map_err(|error| CommandError::Usage(error.to_string()))?,
-            from: self.from.map_or(0, micros),
-            until: self.until.map(micros),
+            from: self.from.unwrap_or_default().floor_micros(),
+            until: self.until.map(Duration::floor_micros),
             include_routine: self.all,
         })
     }
@@ -655,15 +659,15 @@ fn end_of_operations(scenario: &Scenario) -> Duration {
 fn why_ineffective(operation: &Operation, scenario: &Scenario) -> Option<&'static str> {
     let is_first = scenario.operations.is_empty() && scenario.swarm.is_none();
     let slows_clock = operation.action != Action::WrongClock
-        && operation
-            .step_ms
-            .or(operation.ppm)
-            .is_some_and(i64::is_negative);
+        && operation.step.map_or(
+            operation.ppm.is_some_and(i64::is_negative),
+            SignedDuration::is_negative,
+        );
     if operation.at >= end_of_operations(scenario) {
         Some("it is too late for this run: give an earlier `at` or a longer --for")
     } else if is_first && operation.action == Action::StartNode {
         Some("all nodes are up: put a `crash-node` before it")
-    } else if is_first && slows_clock && scenario.clocks.max_offset_ms == 0 {
+    } else if is_first && slows_clock && scenario.clocks.max_offset.is_zero() {
         Some("a simulated clock is never behind true time: set the other clocks forward instead")
     } else {
         None
@@ -709,10 +713,6 @@ fn flag(name: &str, value: &str) -> String {
     } else {
         format!(" --{name} '{}'", value.replace('\'', r"'\''"))
     }
-}
-
-fn micros(time: Duration) -> Micros {
-    Micros::try_from(time.as_micros()).unwrap_or(Micros::MAX)
 }
 
 /// Set by the first signal. The second one ends the process.

@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use leasehold_format::model::time::MICROS_PER_MILLI;
-use leasehold_sim::START_TIME_US;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
+use leasehold_sim::START_TIME;
 use leasehold_sim::campaign::CampaignSummary;
 use leasehold_sim::outages::{OutageScore, fits};
 use serde_json::{Value, json};
@@ -27,10 +27,10 @@ pub(crate) fn to_text(summary: &CampaignSummary) -> String {
             cause_table(score)
         );
     }
-    let start = START_TIME_US / MICROS_PER_MILLI;
-    let since_start = |time: u64| format!("{:.1} s", time.saturating_sub(start) as f64 / 1e3);
+    let since_start =
+        |time: ClusterTime| format!("{:.1} s", (time - START_TIME).millis() as f64 / 1e3);
     let (shown, others) = outages.split_at(outages.len().min(MAX_ROWS));
-    let end = start + summary.elapsed_us / MICROS_PER_MILLI;
+    let end = START_TIME + summary.elapsed.floor_millis();
     let table = outage_table(shown, ("began", &since_start), end);
     let text = format!("\nThe driver recorded these outages:\n{table}");
     text + &more_in_json(others.len())

@@ -1,9 +1,11 @@
 //! The page of `check --html`: one seed on a time axis. `page.js` draws the chart.
 
 use std::fmt::Write;
+use std::time::Duration;
 
 use leasehold_daemon::server::dashboard;
-use leasehold_metadata::catalog::duration::millis_text;
+use leasehold_format::model::time::DurationExt;
+use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_scenario::Scenario;
 use leasehold_sim::seed_chart::SeedChart;
 use leasehold_sim::transcript::Filter;
@@ -36,11 +38,11 @@ impl SeedPage<'_> {
         let data = json!({
             "chart": self.chart,
             "group": self.filter.group.map(|group| group.to_string()),
-            "from": self.filter.from,
-            "until": self.filter.until,
+            "from": self.filter.from.micros(),
+            "until": self.filter.until.map(Duration::micros),
             "is_violated": violation.is_some(),
-            "lease_interval": self.scenario.timings.lease_interval_ms * 1_000,
-            "max_skew": self.scenario.timings.max_skew_ms * 1_000,
+            "lease_interval": self.scenario.timings.lease_interval.micros(),
+            "max_skew": self.scenario.timings.max_skew.micros(),
         });
         #[expect(clippy::expect_used, reason = "the files are part of the program")]
         let library = |name| dashboard::content_of(name).expect("the dashboard has the file");
@@ -80,8 +82,8 @@ impl SeedPage<'_> {
             counted(partitions, "partition"),
             counted(scenario.cluster.nodes.into(), "node"),
             counted(scenario.cluster.drivers.into(), "driver"),
-            millis_text(scenario.timings.lease_interval_ms),
-            millis_text(scenario.timings.max_skew_ms),
+            duration_text(scenario.timings.lease_interval),
+            duration_text(scenario.timings.max_skew),
         )
     }
 
@@ -155,11 +157,14 @@ impl SeedPage<'_> {
                 count(self.chart.omitted_events)
             );
         }
-        if self.chart.bars_complete_from > 0 {
+        if !self.chart.bars_complete_from.is_zero() {
             let _ = write!(
                 text,
                 "Bars before {} s are left out. ",
-                self.chart.bars_complete_from.div_ceil(1_000_000)
+                self.chart
+                    .bars_complete_from
+                    .next_multiple_of(Duration::from_secs(1))
+                    .as_secs()
             );
         }
         if !text.is_empty() {

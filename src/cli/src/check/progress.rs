@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
+use leasehold_format::model::time::DurationExt;
 use leasehold_scenario::Scenario;
 use leasehold_sim::campaign::{Campaign, CampaignSummary, RunResult, StoreFactory, run};
 use leasehold_sim::explanation::Explanation;
@@ -79,7 +80,7 @@ impl Progress {
             .filter(|(action, _)| action.is_fault())
             .map(|(_, (times, _))| times)
             .sum();
-        let speed = Duration::from_secs_f64(summary.elapsed_us as f64 / 1e6 / seconds);
+        let speed = Duration::from_secs_f64(summary.elapsed.micros() as f64 / 1e6 / seconds);
         format!(
             "{seeds} · {}/s · {} of cluster time per second · {}",
             decimal(summary.seeds as f64 / seconds, 1),

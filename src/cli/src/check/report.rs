@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::rules::Model;
 use leasehold_scenario::{Action, Scenario, StoreMajority};
@@ -168,7 +169,7 @@ impl ViolationReport {
             let _ = write!(
                 command,
                 " --from {}s",
-                self.explanation.relevant_from(violation) / 1_000_000
+                self.explanation.relevant_from(violation).as_secs()
             );
         }
         command
@@ -199,9 +200,9 @@ fn last_lines<'a>(entries: impl ExactSizeIterator<Item = &'a TimelineEntry>, max
         0 => (String::new(), 0),
     };
     for entry in entries.skip(omitted) {
-        let millis = entry.elapsed_us / 1_000;
+        let at = entry.elapsed;
         let what = &entry.text;
-        let line = format!("{:>5}.{:03} s  {what}", millis / 1_000, millis % 1_000);
+        let line = format!("{:>5}.{:03} s  {what}", at.as_secs(), at.subsec_millis());
         let _ = match line.chars().count() {
             ..=80 => writeln!(text, "{line}"),
             _ => writeln!(text, "{line:.79}…"),
@@ -284,10 +285,13 @@ fn describe_result(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
 /// How much of the time had to be free of outages. Empty without faults.
 fn describe_required_service(summary: &CampaignSummary) -> String {
     let time = summary.partition_time;
-    if time.total_ms == 0 {
+    if time.total.is_zero() {
         return String::new();
     }
-    let percent = decimal(time.demanded_ms as f64 * 100.0 / time.total_ms as f64, 1);
+    let percent = decimal(
+        time.demanded.millis() as f64 * 100.0 / time.total.millis() as f64,
+        1,
+    );
     paragraph(&format!(
         "While faults were injected, the checker required the average partition to be served for \
          {percent} % of the time. For the rest of the time, a fault allowed an outage."
@@ -298,7 +302,7 @@ fn describe_required_service(summary: &CampaignSummary) -> String {
 fn describe_extent(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String {
     let mut text = paragraph(&format!(
         "Simulated {} of cluster time with {} in {} s on {}.",
-        short_duration(Duration::from_secs(summary.elapsed_us / 1_000_000)),
+        short_duration(Duration::from_secs(summary.elapsed.as_secs())),
         counted(count_faults(summary), "fault"),
         decimal(info.elapsed.as_secs_f64(), 1),
         counted(info.jobs as u64, "thread"),
@@ -398,7 +402,7 @@ fn describe_details(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Strin
     }
     let measures = &summary.measures;
     let mut text = String::new();
-    if !info.has_random_schedule && summary.partition_time.total_ms > 0 {
+    if !info.has_random_schedule && !summary.partition_time.total.is_zero() {
         let _ = write!(text, "\n{}", describe_required_service(summary));
     }
     text.push_str(&outages::to_text(summary));
@@ -483,7 +487,7 @@ fn describe_misread_batches(summary: &CampaignSummary) -> String {
     let batches = format!(
         "{}, the first after {} s",
         counted(summary.measures.misread_batches, "batch"),
-        decimal(first as f64 / 1e6, 1),
+        decimal(first.micros() as f64 / 1e6, 1),
     );
     misread_warning(&batches) + "\n"
 }
@@ -540,7 +544,7 @@ fn unchecked_invariants(summary: &CampaignSummary) -> Vec<&'static str> {
 
 /// The violated invariant, with the group and the time.
 pub(crate) fn violation_title(violation: &Violation) -> String {
-    let seconds = (violation.elapsed_us / 1_000) as f64 / 1e3;
+    let seconds = violation.elapsed.millis() as f64 / 1e3;
     let group = violation
         .group
         .map(|group| format!(" in {group}"))
@@ -593,8 +597,8 @@ pub(crate) fn to_json(
         "seeds": summary.seeds,
         "jobs": info.jobs,
         "interrupted": info.is_interrupted,
-        "real_us": info.elapsed.as_micros() as u64,
-        "cluster_us": summary.elapsed_us,
+        "real_us": info.elapsed.micros(),
+        "cluster_us": summary.elapsed.micros(),
         "events": summary.events,
         "trace_hash": format!("{:016x}", summary.trace_hash),
         "operations": operations,
@@ -604,7 +608,7 @@ pub(crate) fn to_json(
         "not_kept": exemptions(info.model).collect::<Value>(),
         "store_majority": info.store_majority,
         "misread_batches": summary.measures.misread_batches,
-        "first_misread_us": summary.measures.first_misread,
+        "first_misread_us": summary.measures.first_misread.map(Duration::micros),
         "measures": metrics::to_json(&summary.measures),
         "outages": (summary.seeds == 1).then_some(&summary.measures.outages),
         "outage_score": outages::to_json(&summary.measures.outage_score),

@@ -172,7 +172,7 @@ fn text(payload: &Payload, breakdown: &SizeBreakdown, parts: &[(&str, usize)]) -
         format.push_str(" in a stored record");
     }
     let facts = counts(breakdown).map(|(label, _, value)| (label, count(value as u64)));
-    let expiration = batch.common_expiration().physical();
+    let expiration = batch.common_expiration().time();
     let expiration = ("common expiration (UTC)", utc(expiration));
     let facts = facts.into_iter().chain([expiration]);
     let facts = facts.map(|(label, value)| vec![label.to_owned(), value]);

@@ -18,7 +18,7 @@ use std::time::Duration;
 use clap::Args;
 use leasehold_embed::clock::{monotonic, wall_clock};
 use leasehold_format::model::ids::{AvailabilityZone, NodeName};
-use leasehold_format::model::time::{MICROS_PER_MILLI, SHORT_LEASE_MS};
+use leasehold_format::model::time::{ClusterTime, MILLISECOND, SHORT_LEASE};
 use leasehold_metadata::catalog::duration::parse_millis;
 use leasehold_metadata::catalog::setting::parse_bytes;
 use leasehold_metadata::config::{Origin, Settings, Surroundings};
@@ -46,7 +46,9 @@ use crate::plan::report::Report;
 const STORAGE: &str = "Stored bytes";
 const SWEEP: &str = "Sweep";
 
-const DEFAULT_PAUSE_MS: u64 = 10_000;
+const DEFAULT_PAUSE: Duration = Duration::from_secs(10);
+
+const MAX_PAUSE: Duration = Duration::from_secs(600);
 
 /// Maximum number of partitions. Each takes about 1 kB of memory.
 const MAX_PARTITIONS: u64 = 2_000_000;
@@ -92,7 +94,7 @@ pub(crate) struct Plan {
     availability_zone: Vec<String>,
     /// Also simulate a node that pauses for this long [default with ignite-3: 10s]
     #[arg(long, value_name = "DURATION", value_parser = parse_pause, conflicts_with = "sweep")]
-    pause: Option<u64>,
+    pause: Option<Duration>,
     /// Also show the tolerances, each failure, each format and all settings. With --sweep, show all tables
     #[arg(long)]
     all: bool,
@@ -237,11 +239,11 @@ impl Plan {
 
     /// The steady state of a cluster. Its basis gets the clock skew that the forecast assumes.
     fn trial(&self, Basis { scenario, settings }: &mut Basis) -> Trial {
-        let clock_skew_ms = settings
+        let clock_skew = settings
             .is_given("clock-skew")
-            .then_some(scenario.clocks.max_offset_ms);
-        let trial = Trial::new(scenario, clock_skew_ms, self.age);
-        scenario.clocks.max_offset_ms = trial.clock_skew_ms();
+            .then_some(scenario.clocks.max_offset);
+        let trial = Trial::new(scenario, clock_skew, self.age);
+        scenario.clocks.max_offset = trial.clock_skew();
         trial
     }
 
@@ -319,9 +321,9 @@ impl Plan {
         Ok(Report {
             basis,
             trial,
-            now_ms: match self.cluster.flag() {
-                Some(_) => trial.state.time.physical(),
-                None => wall_clock() / MICROS_PER_MILLI,
+            now: match self.cluster.flag() {
+                Some(_) => trial.state.time.time(),
+                None => wall_clock().to_cluster_time().floor_millis(),
             },
             margin,
             tolerances: simulate_all(trial, "tolerances", causes, &|cause| {
@@ -378,11 +380,8 @@ impl Plan {
         let shows_pause = all
             .iter()
             .any(|trial| ForecastRules::of(trial.scenario.model).has_random_timers);
-        let pause_ms = self.pause.or(shows_pause.then_some(DEFAULT_PAUSE_MS));
-        failures.extend(pause_ms.map(|pause_ms| Failure::Pause {
-            nodes: node,
-            pause_ms,
-        }));
+        let pause = self.pause.or(shows_pause.then_some(DEFAULT_PAUSE));
+        failures.extend(pause.map(|pause| Failure::Pause { nodes: node, pause }));
         failures.dedup();
         Ok(failures)
     }
@@ -414,8 +413,8 @@ impl Plan {
         let mut cells = simulate_all(trial, "combinations", &sweep.points(), &forecast)?;
         sweep.recommend(&mut cells);
         // A short lease interval also shortens the detection and the election.
-        let has_short_leases = is_swept("lease-interval")
-            && sweep.rows.values.first() < Some(&(SHORT_LEASE_MS * MICROS_PER_MILLI));
+        let has_short_leases =
+            is_swept("lease-interval") && sweep.rows.values.first() < Some(&SHORT_LEASE);
         let mut fixed = SIMULATED.to_vec();
         fixed.retain(|name| match *name {
             "tick" | "takeover" => !is_swept("lease-interval") && !is_swept("max-skew"),
@@ -471,14 +470,16 @@ impl Plan {
 fn has_operations(given: &Given, stored: &Basis) -> bool {
     let state = stored.scenario.initial_state.as_ref();
     given.settings.is_given("operation")
-        || state.is_some_and(|state| state.catalog.record().settings.operations_from != 0)
+        || state.is_some_and(|state| {
+            state.catalog.record().settings.operations_from != ClusterTime::ZERO
+        })
 }
 
 /// What the timings of a forecast must fit. Unlike a scenario of `check`, its clocks must stay within `max-skew`.
 fn surroundings_with_clocks(basis: &Basis) -> Surroundings {
     let mut surroundings = basis.scenario.surroundings();
     if basis.settings.is_given("clock-skew") {
-        surroundings.clock_skew_ms = basis.scenario.clocks.max_offset_ms;
+        surroundings.clock_skew = basis.scenario.clocks.max_offset;
     }
     surroundings
 }
@@ -539,11 +540,10 @@ fn parse_rate(text: &str) -> Result<f64, String> {
     rate.ok_or_else(|| "expected a number from 0.1 to 1000000".to_owned())
 }
 
-/// Returns milliseconds.
-fn parse_pause(text: &str) -> Result<u64, String> {
+fn parse_pause(text: &str) -> Result<Duration, String> {
     let pause = parse_millis(text)
         .ok()
-        .filter(|millis| (1..=600_000).contains(millis));
+        .filter(|pause| (MILLISECOND..=MAX_PAUSE).contains(pause));
     pause.ok_or_else(|| "expected a time from 1ms to 10m".to_owned())
 }
 

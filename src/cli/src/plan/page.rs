@@ -2,12 +2,13 @@
 
 use std::fmt::Write;
 
+use leasehold_format::model::time::{DurationExt, MICROSECOND, SignedDuration};
 use leasehold_sim::plan::margin::Verdict;
 use leasehold_sim::plan::sweep::{Cell, Setting, Sweep};
 
 use crate::output::bytes;
 use crate::page::{Page, escape, table_row, x_tick, x_title, y_tick};
-use crate::plan::report::{percent, short_time};
+use crate::plan::report::{in_seconds, percent, short_time};
 use crate::plan::sweep::{errors, recommendation};
 use crate::plan::verdict::TIGHT;
 
@@ -65,8 +66,8 @@ fn heat_map(sweep: &Sweep, cells: &[Cell]) -> String {
     }
     let max_margin = cells
         .iter()
-        .filter_map(|cell| cell.margin_us)
-        .fold(1, i64::max);
+        .filter_map(|cell| cell.margin)
+        .fold(MICROSECOND.into(), SignedDuration::max);
     for (value, row) in sweep.rows.values.iter().zip(cells.chunks(sweep.width())) {
         let _ = write!(
             html,
@@ -74,13 +75,14 @@ fn heat_map(sweep: &Sweep, cells: &[Cell]) -> String {
             short_time(*value)
         );
         for cell in row {
-            let margin = cell.margin_us.unwrap_or(0) as f64;
+            let margin = cell.margin.unwrap_or_default();
             let text = match cell.verdict {
                 None => "–".to_owned(),
                 Some(Verdict::Lapses) => escape(&percent(cell.unserved_percent.unwrap_or(0.0))),
-                Some(_) => format!("{:.1}", margin / 1e6),
+                Some(_) => format!("{:.1}", in_seconds(margin)),
             };
-            let shade = 100.0 * (margin.max(0.0) / max_margin as f64).sqrt();
+            let share = margin.positive_part().micros() as f64 / max_margin.micros() as f64;
+            let shade = 100.0 * share.sqrt();
             let _ = write!(
                 html,
                 "<td class='{}' style='--shade:{shade:.0}%' title='{}'>{text}</td>",
@@ -94,12 +96,7 @@ fn heat_map(sweep: &Sweep, cells: &[Cell]) -> String {
 
 /// Bytes per day over the outage.
 fn chart(sweep: &Sweep, cells: &[Cell]) -> String {
-    let values = |cell: &Cell| {
-        Some((
-            cell.node_outage_us? as f64 / 1e6,
-            cell.bytes_per_day? as f64,
-        ))
-    };
+    let values = |cell: &Cell| Some((in_seconds(cell.node_outage?), cell.bytes_per_day? as f64));
     let Some((outage, size)) = cells
         .iter()
         .filter_map(values)
@@ -190,13 +187,12 @@ fn figures(cell: &Cell) -> Vec<(String, String)> {
     let results = [
         (
             "margin",
-            cell.margin_us
-                .map(|micros| format!("{:.2} s", micros as f64 / 1e6)),
+            cell.margin.map(|time| format!("{:.2} s", in_seconds(time))),
         ),
         (
             "outage",
-            cell.node_outage_us
-                .map(|micros| format!("{:.1} s", micros as f64 / 1e6)),
+            cell.node_outage
+                .map(|time| format!("{:.1} s", in_seconds(time))),
         ),
         (
             "stored per day",

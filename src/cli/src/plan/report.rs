@@ -4,8 +4,8 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use leasehold_format::model::ids::NodeName;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
-use leasehold_metadata::catalog::duration::millis_text;
+use leasehold_format::model::time::{ClusterTime, DurationExt, SignedDuration};
+use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_scenario::StoreMajority;
 use leasehold_sim::plan::experiment::Impact;
@@ -86,8 +86,8 @@ pub(crate) fn heading(title: &str) -> String {
 pub(crate) struct Report<'a> {
     pub basis: &'a Basis,
     pub trial: &'a Trial,
-    /// Time of the cluster's state, milliseconds since the Unix epoch.
-    pub now_ms: u64,
+    /// Time of the cluster's state.
+    pub now: ClusterTime,
     pub margin: Margin,
     /// Empty if the answer does not show them.
     pub tolerances: Vec<Tolerance>,
@@ -100,7 +100,7 @@ impl Report<'_> {
     pub(crate) fn to_json(&self) -> Value {
         let report = json!({
             "settings": settings_to_json(self.trial),
-            "time_ms": self.now_ms,
+            "time_ms": self.now.millis(),
             "margin": self.margin,
             "tolerances": self.tolerances,
             "failures": self.failures,
@@ -132,10 +132,10 @@ impl Report<'_> {
         let timings = &self.trial.scenario.timings;
         let mut rows = vec![(
             "  lease interval".to_owned(),
-            (timings.lease_interval_ms * MICROS_PER_MILLI) as i64,
+            SignedDuration::from(timings.lease_interval),
             "",
         )];
-        for (term, time) in margin.terms_us {
+        for (term, time) in margin.terms {
             let name = match term {
                 Term::RenewalPoint => "wait until the renewal is due",
                 Term::Tick => "wait for the driver's next tick",
@@ -145,7 +145,7 @@ impl Report<'_> {
             };
             rows.push((
                 format!("- {name}"),
-                time as i64,
+                time.into(),
                 if term == margin.largest_term {
                     "(limits the margin most)"
                 } else {
@@ -155,8 +155,8 @@ impl Report<'_> {
         }
         rows.push((
             "= margin".to_owned(),
-            margin.left_us,
-            if margin.left_us < margin.delivery_us as i64 {
+            margin.left,
+            if margin.left < margin.delivery.into() {
                 "(leases can lapse)"
             } else {
                 ""
@@ -164,9 +164,7 @@ impl Report<'_> {
         ));
         let sum = Table::of(&rows)
             .left("  step", |(name, ..)| name.clone())
-            .right("time", |(_, time, _)| {
-                format!("{:.3} s", *time as f64 / 1e6)
-            })
+            .right("time", |(_, time, _)| format!("{:.3} s", in_seconds(*time)))
             .left("", |(.., note)| (*note).to_owned());
         let result = if margin.has_lapsed {
             format!(
@@ -182,8 +180,8 @@ impl Report<'_> {
              A stall of the driver or the store can cause a lapse if it exceeds {}.\n\
              The store gets {} writes a day.\n",
             sum.text(),
-            seconds(margin.delivery_us),
-            seconds(margin.max_stall_us),
+            seconds(margin.delivery),
+            seconds(margin.max_stall),
             count(margin.writes_per_day)
         )
     }
@@ -192,9 +190,9 @@ impl Report<'_> {
         let network = &self.trial.scenario.network;
         let row = |tolerance: &Tolerance| {
             let assumed = match tolerance.cause {
-                Cause::StoreLatency => seconds(network.store_p99_us()),
-                Cause::NetworkDelay => seconds(network.max_us),
-                Cause::ClockSkew => seconds(self.trial.clock_skew_ms() * MICROS_PER_MILLI),
+                Cause::StoreLatency => seconds(network.store_p99()),
+                Cause::NetworkDelay => seconds(network.max_delay),
+                Cause::ClockSkew => seconds(self.trial.clock_skew()),
                 Cause::DriverPause | Cause::MessageLoss => String::new(),
             };
             let (name, limit) = describe_tolerance(tolerance);
@@ -261,8 +259,8 @@ impl Report<'_> {
             let name = match &cost.failure {
                 Failure::DriverWithStandby => "driver, with a standby".to_owned(),
                 Failure::OnlyDriver => format!("only driver down {} s", DRIVER_DOWNTIME.as_secs()),
-                Failure::Pause { pause_ms, .. } => {
-                    format!("node paused for {} s", *pause_ms as f64 / 1e3)
+                Failure::Pause { pause, .. } => {
+                    format!("node paused for {} s", in_seconds(*pause))
                 }
                 Failure::PlannedStop { .. } => "planned stop of a node".to_owned(),
                 Failure::Nodes { nodes } => match short_name(nodes) {
@@ -478,7 +476,7 @@ impl Report<'_> {
 
     /// The date some days after the time of the cluster's state.
     pub(crate) fn date_after(&self, days: f64) -> String {
-        let time = utc(self.now_ms + (days * DAY_MS) as u64);
+        let time = utc(self.now + Duration::from_millis((days * DAY_MS) as u64));
         time.split(' ').next().unwrap_or_default().to_owned()
     }
 
@@ -524,7 +522,7 @@ pub(crate) fn describe_tolerance(tolerance: &Tolerance) -> (String, String) {
     };
     let value = |value| match tolerance.cause {
         Cause::MessageLoss => format!("{value} %"),
-        _ => seconds(value * MICROS_PER_MILLI),
+        _ => seconds(Duration::from_millis(value)),
     };
     let limit = match tolerance.lapses_at {
         Some(0) => "lapses even at 0".to_owned(),
@@ -573,17 +571,17 @@ pub(crate) fn model_notes(reports: &[Report<'_>]) -> String {
 /// A row of the table of failures.
 fn outage_row(name: String, OutageRange { best, worst }: OutageRange) -> Vec<String> {
     let outage = |impact: Impact| match impact.lost {
-        0 => outage_time(impact.unserved_us),
+        0 => outage_time(impact.unserved),
         _ => "no end".to_owned(),
     };
-    let back = |time: Option<Micros>| time.map_or("restart".to_owned(), outage_time);
+    let back = |time: Option<Duration>| time.map_or("restart".to_owned(), outage_time);
     vec![
         name,
         count(worst.affected as u64),
         outage(best),
         outage(worst),
-        back(worst.all_back_us),
-        back(worst.largest_back_us),
+        back(worst.all_back),
+        back(worst.largest_back),
     ]
 }
 
@@ -594,23 +592,29 @@ fn short_name(nodes: &[NodeName]) -> Option<&NodeName> {
         .filter(|node| nodes.len() == 1 && node.len() <= MAX_NAME_WIDTH)
 }
 
-pub(crate) fn outage_time(time: Micros) -> String {
+pub(crate) fn outage_time(time: Duration) -> String {
     match time {
-        0 => "-".to_owned(),
-        time => format!("{:.2} s", time as f64 / 1e6),
+        Duration::ZERO => "-".to_owned(),
+        time => format!("{:.2} s", in_seconds(time)),
     }
 }
 
 /// The values of the [`PART_NAMES`]. An outage without an end has none.
 pub(crate) fn outage_parts(impact: &Impact) -> [String; 4] {
-    let terms = impact.terms_us;
+    let terms = impact.terms;
     [
         terms.detection,
         terms.rest_of_lease,
         terms.skew,
         terms.negotiation,
     ]
-    .map(|time| outage_time(if impact.lost == 0 { time } else { 0 }))
+    .map(|time| {
+        outage_time(if impact.lost == 0 {
+            time
+        } else {
+            Duration::ZERO
+        })
+    })
 }
 
 /// The table of the settings that change each part of an outage.
@@ -633,7 +637,7 @@ pub(crate) fn configuration_keys(trial: &Trial) -> String {
         rows.extend(keys.iter().skip(1).map(|key| ("", *key)));
     }
     rows.extend(keys.lost_offer.iter().map(|key| ("a lost offer", *key)));
-    let rpc_timeout = millis_text(trial.state.catalog.record().ignite.timers.rpc_timeout_ms);
+    let rpc_timeout = duration_text(trial.state.catalog.record().ignite.timers.rpc_timeout);
     let hung_request = keys
         .hung_request
         .map(|key| format!("{key} ({rpc_timeout})"));
@@ -671,7 +675,7 @@ pub(crate) fn settings_to_json(trial: &Trial) -> Value {
         "tables_and_zones": trial.state.catalog.tables().iter().count(),
         "nodes": scenario.process_names().nodes(),
         "drivers": scenario.cluster.drivers,
-        "clock_skew_ms": trial.clock_skew_ms(),
+        "clock_skew_ms": trial.clock_skew().millis(),
         "timings": scenario.timings,
         "network": scenario.network,
         "failures": scenario.failures,
@@ -706,15 +710,21 @@ pub(crate) fn days_text(days: f64) -> String {
     short_duration(Duration::from_secs((days * DAY_MS / 1e3).round() as u64))
 }
 
-fn seconds(time: Micros) -> String {
-    format!("{:.3} s", time as f64 / 1e6)
+/// The number of seconds, for printing. `as_secs_f64` rounds twice, so 1.14 s would be printed as 1.1400000000000001.
+pub(crate) fn in_seconds(time: impl Into<SignedDuration>) -> f64 {
+    time.into().micros() as f64 / 1e6
+}
+
+fn seconds(time: Duration) -> String {
+    format!("{:.3} s", in_seconds(time))
 }
 
 /// A time as on the command line: `8.8ms`, `2.9s`.
-pub(crate) fn short_time(time: Micros) -> String {
-    match time {
-        ..1_000_000 => format!("{}ms", time as f64 / 1e3),
-        _ => format!("{}s", time as f64 / 1e6),
+pub(crate) fn short_time(time: Duration) -> String {
+    if time < Duration::from_secs(1) {
+        format!("{}ms", time.micros() as f64 / 1e3)
+    } else {
+        format!("{}s", in_seconds(time))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
+use std::time::Duration;
 
 use leasehold_sim::plan::failures::OutageRange;
 
@@ -9,8 +10,8 @@ use crate::basis::SIMULATED;
 use crate::output::{bytes, count, paragraph, table};
 use crate::plan::report::{
     MARGIN, OUTAGE_PARTS, OUTAGES, PART_NAMES, Report, TOLERANCES, WITHOUT_FAILOVER,
-    configuration_keys, describe_tolerance, heading, model_notes, outage_parts, outage_time,
-    percent,
+    configuration_keys, describe_tolerance, heading, in_seconds, model_notes, outage_parts,
+    outage_time, percent,
 };
 use crate::plan::verdict;
 
@@ -144,7 +145,7 @@ fn margin(report: &Report<'_>) -> Vec<Row> {
     vec![
         (
             "margin of a renewal".to_owned(),
-            format!("{:.3} s", margin.left_us as f64 / 1e6),
+            format!("{:.3} s", in_seconds(margin.left)),
         ),
         ("not served in a simulated hour".to_owned(), unserved),
     ]
@@ -172,12 +173,12 @@ fn outages(report: &Report<'_>, all: &[Report<'_>]) -> Vec<Row> {
 }
 
 fn range(OutageRange { best, worst }: OutageRange) -> String {
-    let shortest = best.unserved_us as f64 / 1e6;
-    let longest = outage_time(worst.unserved_us);
-    match (worst.lost, worst.unserved_us) {
+    let shortest = in_seconds(best.unserved);
+    let longest = outage_time(worst.unserved);
+    match (worst.lost, worst.unserved) {
         (1.., _) => "no end".to_owned(),
-        (0, 0) => "none".to_owned(),
-        _ if longest == outage_time(best.unserved_us) => longest,
+        (0, Duration::ZERO) => "none".to_owned(),
+        _ if longest == outage_time(best.unserved) => longest,
         _ => format!("{shortest:.2} to {longest}"),
     }
 }

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use leasehold_format::model::time::DurationExt;
 use leasehold_sim::plan::margin::Verdict;
 use leasehold_sim::plan::storage::LimitKind;
 use leasehold_sim::plan::sweep::{Cell, Setting, Sweep};
 use serde_json::{Value, json};
 
 use crate::output::{Table, bytes, paragraph, table};
-use crate::plan::report::{heading, short_time};
+use crate::plan::report::{heading, in_seconds, short_time};
 use crate::plan::verdict::TIGHT;
 
 /// The columns of a screen.
@@ -109,16 +110,16 @@ fn legend(sweep: &Sweep, cells: &[Cell]) -> String {
 }
 
 fn margin(cell: &Cell) -> String {
-    match (cell.verdict, cell.margin_us) {
+    match (cell.verdict, cell.margin) {
         (Some(Verdict::Lapses), _) => "lapses".to_owned(),
-        (_, Some(margin)) => marked(cell, format!("{:.2}", margin as f64 / 1e6)),
+        (_, Some(margin)) => marked(cell, format!("{:.2}", in_seconds(margin))),
         (_, None) => "-".to_owned(),
     }
 }
 
 fn outage(cell: &Cell) -> String {
-    match cell.node_outage_us {
-        Some(outage) => marked(cell, format!("{:.1}", outage as f64 / 1e6)),
+    match cell.node_outage {
+        Some(outage) => marked(cell, format!("{:.1}", in_seconds(outage))),
         None if cell.is_in_time() => "no end".to_owned(),
         None => "-".to_owned(),
     }
@@ -187,7 +188,7 @@ pub(crate) fn to_json(settings: Value, cells: &[Cell]) -> Value {
 fn cell_to_json(cell: &Cell) -> Value {
     let mut object = json!(cell);
     for (setting, value) in &cell.point {
-        object[field_name(*setting)] = json!(value);
+        object[field_name(*setting)] = json!(value.micros());
     }
     object
 }

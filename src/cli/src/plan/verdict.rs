@@ -1,8 +1,9 @@
 //! The sentences with which `plan` begins. They sum up the forecast for one cluster, or for a sweep.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
-use leasehold_format::model::time::{MAX_DRIFT_PPM, MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{DurationExt, MAX_DRIFT_PPM};
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_scenario::StoreMajority;
 use leasehold_sim::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost};
@@ -15,7 +16,7 @@ use leasehold_sim::plan::trial::Trial;
 use crate::basis::Basis;
 use crate::output::{bytes, count, counted, paragraph};
 use crate::plan::report::{
-    MAX_DAYS, Report, days_text, growing_objects, misread_warning, percent, short_time,
+    MAX_DAYS, Report, days_text, growing_objects, in_seconds, misread_warning, percent, short_time,
 };
 
 /// Why a margin is [tight](Verdict::Tight).
@@ -101,8 +102,8 @@ fn renewals(report: &Report<'_>) -> String {
     let margin = &report.margin;
     let scenario = &report.trial.scenario;
     let has_late_ticks = ForecastRules::of(scenario.model).has_random_timers;
-    let tick_us = scenario.timings.tick_ms * MICROS_PER_MILLI;
-    let spare = rounded(margin.max_stall_us);
+    let tick = scenario.timings.tick;
+    let spare = rounded(margin.max_stall);
     match margin.verdict {
         Verdict::Lapses => format!(
             "Leases are NOT renewed in time. In a simulated hour without any failure, partitions \
@@ -114,7 +115,7 @@ fn renewals(report: &Report<'_>) -> String {
              slowest writes and messages leave no time to spare."
                 .to_owned()
         }
-        Verdict::Tight if has_late_ticks && margin.max_stall_us < tick_us => format!(
+        Verdict::Tight if has_late_ticks && margin.max_stall < tick => format!(
             "Leases are renewed in time, but with only {spare} to spare. That is tight, and not \
              enough for a real cluster, in which some renewals come one tick late."
         ),
@@ -140,13 +141,13 @@ fn node_crash(report: &Report<'_>) -> Vec<String> {
         statements.push(format!(
             "If {event}, the outage of {} lasts up to {}.",
             counted(worst.affected as u64, "partition"),
-            rounded(worst.unserved_us)
+            rounded(worst.unserved)
         ));
     }
     match cost.without_failover.map(|range| range.worst) {
         Some(stranded) if stranded.lost == 0 => statements.push(format!(
             "Partitions that can't fail over to another node wait for up to {}.",
-            rounded(stranded.unserved_us)
+            rounded(stranded.unserved)
         )),
         Some(stranded) if worst.lost == 0 => {
             statements.push(format!(
@@ -167,7 +168,10 @@ fn node_crash(report: &Report<'_>) -> Vec<String> {
 fn other_failures(report: &Report<'_>) -> Vec<String> {
     let has_standby = report.trial.scenario.can_replace_driver();
     let mut endless = Vec::new();
-    let mut longest_us = report.failures.first().map_or(0, longest_outage);
+    let mut longest = report
+        .failures
+        .first()
+        .map_or(Duration::ZERO, longest_outage);
     let mut longest_event = None;
     for (name, cost) in report.named_failures().skip(1) {
         let event = match &cost.failure {
@@ -184,14 +188,14 @@ fn other_failures(report: &Report<'_>) -> Vec<String> {
                 DRIVER_DOWNTIME.as_secs()
             ),
             Failure::PlannedStop { .. } => "the busiest node is stopped".to_owned(),
-            Failure::Pause { pause_ms, .. } => {
-                format!("the busiest node pauses for {} s", *pause_ms as f64 / 1e3)
+            Failure::Pause { pause, .. } => {
+                format!("the busiest node pauses for {} s", in_seconds(*pause))
             }
         };
         if let Some(statement) = endless_outage(&event, cost) {
             endless.push((lost_partitions(cost), statement));
-        } else if longest_outage(cost) > longest_us {
-            longest_us = longest_outage(cost);
+        } else if longest_outage(cost) > longest {
+            longest = longest_outage(cost);
             longest_event = Some(event);
         }
     }
@@ -208,18 +212,18 @@ fn other_failures(report: &Report<'_>) -> Vec<String> {
     if let Some(event) = longest_event {
         statements.push(format!(
             "If {event}, the outage lasts up to {}.",
-            rounded(longest_us)
+            rounded(longest)
         ));
     }
     statements
 }
 
 /// The longest outage that ends, whether or not its partition can fail over.
-fn longest_outage(cost: &FailureCost) -> Micros {
+fn longest_outage(cost: &FailureCost) -> Duration {
     let stranded = cost
         .without_failover
-        .map_or(0, |range| range.worst.unserved_us);
-    cost.outage.worst.unserved_us.max(stranded)
+        .map_or(Duration::ZERO, |range| range.worst.unserved);
+    cost.outage.worst.unserved.max(stranded)
 }
 
 /// The number of partitions that are not served again.
@@ -405,7 +409,7 @@ fn count_verdicts(cells: &[Cell]) -> String {
 /// The outages of the cases in which leases are renewed in time.
 fn node_crashes(cells: &[Cell]) -> Vec<String> {
     let mut statements = Vec::new();
-    let outages = cells.iter().filter_map(|cell| cell.node_outage_us);
+    let outages = cells.iter().filter_map(|cell| cell.node_outage);
     if let Some(time) = range(outages, rounded) {
         statements.push(format!(
             "If the busiest node crashes, the longest outage lasts {time}."
@@ -420,7 +424,7 @@ fn node_crashes(cells: &[Cell]) -> Vec<String> {
     }
     let endless = cells
         .iter()
-        .filter(|cell| cell.is_in_time() && cell.node_outage_us.is_none())
+        .filter(|cell| cell.is_in_time() && cell.node_outage.is_none())
         .count();
     if endless > 0 {
         statements.push(format!(
@@ -432,7 +436,7 @@ fn node_crashes(cells: &[Cell]) -> Vec<String> {
 }
 
 /// The smallest and the largest value, or only one if both have the same text. `None` without values.
-fn range(values: impl Iterator<Item = u64> + Clone, text: fn(u64) -> String) -> Option<String> {
+fn range<T: Ord>(values: impl Iterator<Item = T> + Clone, text: fn(T) -> String) -> Option<String> {
     let min = text(values.clone().min()?);
     let max = text(values.max()?);
     Some(if min == max {
@@ -462,9 +466,10 @@ fn shortest_interval(sweep: &Sweep, cells: &[Cell]) -> Option<String> {
 }
 
 /// A time for a sentence: `350 ms`, `6.7 s`.
-fn rounded(time: Micros) -> String {
-    match time {
-        ..1_000_000 => format!("{} ms", time / 1_000),
-        _ => format!("{:.1} s", time as f64 / 1e6),
+fn rounded(time: Duration) -> String {
+    if time < Duration::from_secs(1) {
+        format!("{} ms", time.millis())
+    } else {
+        format!("{:.1} s", in_seconds(time))
     }
 }

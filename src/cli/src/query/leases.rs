@@ -10,6 +10,7 @@ use leasehold_daemon::server::api::{self, LeaseDetails, LeaseEntry};
 use leasehold_daemon::view::LeaseInfo;
 use leasehold_format::model::ids::{GroupId, GroupSelection, NodeName};
 use leasehold_format::model::lease::LeaseState;
+use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::catalog::node_names::check_node;
 use leasehold_metadata::records::sizes::BucketWidth;
 use leasehold_text::time::PastTime;
@@ -93,7 +94,7 @@ impl Leases {
         let Some(GroupSelection::Group(group)) = self.selection else {
             let mut listing = self.list(&source, revision)?;
             if let Some((_, time)) = at {
-                listing.time = time;
+                listing.time = time.millis();
                 for entry in &mut listing.leases {
                     entry.state = LeaseState::at(&entry.lease, time);
                 }
@@ -103,7 +104,11 @@ impl Leases {
                     client_json::write_leases(out, &listing)
                 } else {
                     print_listing(out, &listing, self.wide)?;
-                    print_time(out, listing.time, listing.revision)
+                    print_time(
+                        out,
+                        ClusterTime::from_millis(listing.time),
+                        listing.revision,
+                    )
                 }
             });
         };
@@ -123,7 +128,7 @@ impl Leases {
                 write_json(out, &lease)
             } else {
                 print_one(out, &lease)?;
-                print_time(out, lease.time, lease.revision)
+                print_time(out, ClusterTime::from_millis(lease.time), lease.revision)
             }
         })
     }
@@ -184,8 +189,8 @@ pub(super) fn has_lease(source: &Source, selection: GroupSelection) -> Result<bo
         .any(|entry| range.contains(&entry.lease.group)))
 }
 
-/// The revision of the newest batch at a time, and the time in milliseconds since the Unix epoch.
-fn find_revision(source: &Source, at: PastTime) -> Result<(u64, u64), CommandError> {
+/// The revision of the newest batch at a time, and that time.
+fn find_revision(source: &Source, at: PastTime) -> Result<(u64, ClusterTime), CommandError> {
     let now = source.cluster_time()?;
     let time = at.resolve(now);
     if time > now {
@@ -195,11 +200,11 @@ fn find_revision(source: &Source, at: PastTime) -> Result<(u64, u64), CommandErr
             utc(now)
         )));
     }
-    let until = time.saturating_add(1);
+    let until = time + MILLISECOND;
     if let Some(row) = source.last_size_record(until)? {
         return Ok((row.revision, time));
     }
-    let earlier = source.size_report(0, Some(until), BucketWidth::ForCount(1))?;
+    let earlier = source.size_report(ClusterTime::ZERO, Some(until), BucketWidth::ForCount(1))?;
     Err(CommandError::Failed(match earlier.merged {
         None => format!("no leases had been stored at {} UTC", utc(time)),
         Some(_) => format!(
@@ -240,19 +245,18 @@ fn print_listing(out: &mut impl Write, listing: &api::Leases, wide: bool) -> io:
         usize::MAX
     };
     let rows = listing.leases.get(..max_rows).unwrap_or(&listing.leases);
-    let start = |entry: &LeaseEntry| entry.lease.start.physical();
-    let expiration = |entry: &LeaseEntry| entry.lease.expiration.physical();
+    let now = ClusterTime::from_millis(listing.time);
+    let start = |entry: &LeaseEntry| entry.lease.start.time();
+    let expiration = |entry: &LeaseEntry| entry.lease.expiration.time();
     if !rows.is_empty() {
         Table::of(rows)
             .left("partition", |entry| entry.lease.group.to_string())
             .left("holder", |entry| entry.lease.holder_name.to_string())
             .left("state", |entry| entry.state.to_string())
-            .left("start", |entry| relative_time(start(entry), listing.time))
+            .left("start", |entry| relative_time(start(entry), now))
             .left("start (UTC)", |entry| utc(start(entry)))
             .only_if(wide)
-            .left("expiration", |entry| {
-                relative_time(expiration(entry), listing.time)
-            })
+            .left("expiration", |entry| relative_time(expiration(entry), now))
             .left("expiration (UTC)", |entry| utc(expiration(entry)))
             .only_if(wide)
             .left("next holder", |entry| {
@@ -291,7 +295,8 @@ fn print_listing(out: &mut impl Write, listing: &api::Leases, wide: bool) -> io:
 fn print_one(out: &mut impl Write, one: &LeaseDetails) -> io::Result<()> {
     let lease = &one.lease;
     let next = lease.proposed_candidate.as_deref();
-    let time = |time| format!("{}, {} UTC", relative_time(time, one.time), utc(time));
+    let now = ClusterTime::from_millis(one.time);
+    let time = |time| format!("{}, {} UTC", relative_time(time, now), utc(time));
     let lines = [
         ("partition", lease.group.to_string()),
         (
@@ -299,8 +304,8 @@ fn print_one(out: &mut impl Write, one: &LeaseDetails) -> io::Result<()> {
             format!("{} ({})", lease.holder_name, lease.holder_id),
         ),
         ("state", one.state.to_string()),
-        ("start", time(lease.start.physical())),
-        ("expiration", time(lease.expiration.physical())),
+        ("start", time(lease.start.time())),
+        ("expiration", time(lease.expiration.time())),
         (
             "fencing token",
             format!("{}, the start of the lease", lease.start),
@@ -317,7 +322,7 @@ fn print_one(out: &mut impl Write, one: &LeaseDetails) -> io::Result<()> {
 fn describe_time(
     out: &mut impl Write,
     source: &Source,
-    time: u64,
+    time: ClusterTime,
     revision: u64,
 ) -> io::Result<()> {
     let origin = match source {
@@ -330,7 +335,7 @@ fn describe_time(
 }
 
 /// Prints the time that states and relative times refer to, if the user has chosen it.
-fn describe_past_time(out: &mut impl Write, time: u64, revision: u64) -> io::Result<()> {
+fn describe_past_time(out: &mut impl Write, time: ClusterTime, revision: u64) -> io::Result<()> {
     writeln!(out, "at {} UTC; revision {}", utc(time), count(revision))
 }
 
@@ -388,15 +393,16 @@ fn describe_change(name: &str, change: &LeaseInfo, wide: bool) -> String {
         time,
         lease,
     } = change;
+    let time = ClusterTime::from_millis(*time);
     let group = lease.group;
     let holder = &lease.holder_name;
     let change = format!("{name}  {group}  {holder}  rev {revision}");
     if !wide {
-        return format!("{}  {change}", utc_seconds(*time));
+        return format!("{}  {change}", utc_seconds(time));
     }
-    let start = lease.start.physical();
-    let age = relative_time(start, *time);
-    format!("{}  {change}  start {age}, {} UTC", utc(*time), utc(start))
+    let start = lease.start.time();
+    let age = relative_time(start, time);
+    format!("{}  {change}  start {age}, {} UTC", utc(time), utc(start))
 }
 
 #[cfg(test)]
@@ -421,7 +427,7 @@ mod tests {
             prolongable: true,
             proposed_candidate: Some("node100000".into()),
         };
-        let details = LeaseDetails::new(87_654_321, time, lease.clone());
+        let details = LeaseDetails::new(87_654_321, ClusterTime::from_millis(time), lease.clone());
         let listing = api::Leases {
             revision: 87_654_321,
             time,

@@ -10,6 +10,7 @@ use leasehold_daemon::server::api::{
 };
 use leasehold_format::bom::strip_bom;
 use leasehold_format::model::ids::ObjectId;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_sim::cluster::{READ_COST, WRITE_COST};
 use leasehold_sketch::key::MAX_KEY_LEN;
 use leasehold_sketch::quantiles::MAX_WEIGHT;
@@ -201,7 +202,7 @@ const MAX_SHORT_KEY_CHARS: usize = 15;
 
 /// Prints the nodes and the tables with the highest cost.
 fn print_all(out: &mut impl Write, hot: &HotTables, wide: bool) -> io::Result<()> {
-    let when = describe_window(hot.window, hot.time);
+    let when = describe_window(hot.window, ClusterTime::from_millis(hot.time));
     let cost = count(hot.cost);
     if hot.tables.is_empty() {
         return writeln!(
@@ -214,7 +215,7 @@ fn print_all(out: &mut impl Write, hot: &HotTables, wide: bool) -> io::Result<()
     writeln!(
         out,
         "{when}cost {cost}\n{}\n",
-        describe_costs(hot.next_report_in_ms)
+        describe_costs(hot.next_report_in_ms.map(Duration::from_millis))
     )?;
     print_nodes(out, &hot.nodes)?;
     writeln!(out)?;
@@ -239,7 +240,7 @@ fn print_one(out: &mut impl Write, hot: &HotTableDetails, parts: u64) -> io::Res
     let table = &hot.table;
     let cost = count(table.cost);
     let share = percent(table.share);
-    let when = describe_window(hot.window, hot.time);
+    let when = describe_window(hot.window, ClusterTime::from_millis(hot.time));
     writeln!(
         out,
         "{}\n{} cost {cost}, {share} of the total",
@@ -293,11 +294,11 @@ fn print_key_file(
 }
 
 /// When node processes report next, or what the requests of simulated clients cost.
-fn describe_costs(next_report_in_ms: Option<u64>) -> String {
-    match next_report_in_ms {
-        Some(time_ms) => format!(
+fn describe_costs(next_report_in: Option<Duration>) -> String {
+    match next_report_in {
+        Some(time) => format!(
             "Requests of the present window are reported in {} s.",
-            time_ms.div_ceil(1_000)
+            time.millis().div_ceil(1_000)
         ),
         None => {
             format!("With simulated clients, a read costs {READ_COST} and a write {WRITE_COST}.")
@@ -305,13 +306,14 @@ fn describe_costs(next_report_in_ms: Option<u64>) -> String {
     }
 }
 
-/// The length, the end and the age of a window. `now` is cluster time in milliseconds since the Unix epoch.
-fn describe_window(window: Option<Window>, now: u64) -> String {
+/// The length, the end and the age of a window.
+fn describe_window(window: Option<Window>, now: ClusterTime) -> String {
     let Some(Window { begin, end }) = window else {
         return String::new();
     };
-    let length = short_duration(Duration::from_millis(end.saturating_sub(begin)));
-    let age = short_duration(Duration::from_secs(now.saturating_sub(end).div_ceil(1_000)));
+    let [begin, end] = [begin, end].map(ClusterTime::from_millis);
+    let length = short_duration(end - begin);
+    let age = short_duration((now - end).next_multiple_of(Duration::from_secs(1)));
     format!(
         "In the {length} until {} UTC ({age} ago): ",
         utc_seconds(end)

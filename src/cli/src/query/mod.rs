@@ -31,6 +31,7 @@ use leasehold_embed::http_client::{
 };
 use leasehold_embed::tls::Tls;
 use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::time::{ClusterTime, as_millis};
 use leasehold_metadata::catalog::command::AdminError;
 use leasehold_metadata::records::ReadError;
 use leasehold_metadata::records::cluster::read_catalog;
@@ -111,8 +112,8 @@ impl Source {
         }
     }
 
-    /// Cluster time; without an instance, the last stored one. Milliseconds since the Unix epoch.
-    pub(crate) fn cluster_time(&self) -> Result<u64, CommandError> {
+    /// Cluster time; without an instance, the last stored one.
+    pub(crate) fn cluster_time(&self) -> Result<ClusterTime, CommandError> {
         match self {
             Self::Instance(client) => Ok(client.status()?.time),
             Self::Store(store) => store_time(&**store, None).map_err(read_error),
@@ -431,8 +432,8 @@ pub(crate) struct Client {
 /// The fields of `/v1/status` that commands read.
 #[derive(Deserialize)]
 pub(crate) struct StatusSummary {
-    /// Cluster time, milliseconds since the Unix epoch.
-    time: u64,
+    #[serde(with = "as_millis")]
+    time: ClusterTime,
     /// Number of partitions.
     groups: u64,
     nodes: Vec<NamedNode>,

@@ -9,6 +9,7 @@ use hyper::Method;
 use leasehold_daemon::server::api;
 use leasehold_daemon::view::{NodeState, NodeStatus};
 use leasehold_embed::clock::monotonic;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::command::NodeCommand;
 use leasehold_metadata::catalog::members::{MemberState, list_groups};
 use leasehold_metadata::catalog::settings::BalancePolicy;
@@ -25,7 +26,7 @@ use crate::query::{Client, InstanceArgs, percent_encode};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A node that has got no further leases for this number of lease intervals gets none soon.
-const MAX_IDLE_INTERVALS: u64 = 4;
+const MAX_IDLE_INTERVALS: u32 = 4;
 
 /// List, drain, resume, add or remove the nodes of a running cluster
 ///
@@ -169,7 +170,7 @@ impl Change {
             command,
             name: &self.name,
             has_even_shares: settings.balance.by == BalancePolicy::Count,
-            max_idle_ms: MAX_IDLE_INTERVALS * settings.timings.lease_interval_ms,
+            max_idle: MAX_IDLE_INTERVALS * settings.timings.lease_interval,
             last_change: None,
         };
         let add_hint = |error: CommandError| {
@@ -188,13 +189,10 @@ impl Change {
                     let status = client.status().map_err(add_hint)?;
                     let held: u64 = nodes.nodes.iter().map(|node| node.leases).sum();
                     let missing = status.groups.saturating_sub(held);
-                    let waited_ms = complete_since
-                        .get_or_insert_with(monotonic)
-                        .elapsed()
-                        .as_millis();
+                    let waited = complete_since.get_or_insert_with(monotonic).elapsed();
                     if missing == 0 {
                         return Ok((text, nodes));
-                    } else if waited_ms > (wait.max_idle_ms / 2).into() {
+                    } else if waited > wait.max_idle / 2 {
                         let missing = counted(missing, "partition");
                         return Ok((
                             format!("{text}\nNo node reports a lease for {missing}."),
@@ -211,10 +209,7 @@ impl Change {
                 }
                 Progress::Waiting(text) => {
                     // Without a terminal, a long wait gets one line.
-                    if bar.is_hidden()
-                        && !has_hinted
-                        && started.elapsed().as_millis() > wait.max_idle_ms.into()
-                    {
+                    if bar.is_hidden() && !has_hinted && started.elapsed() > wait.max_idle {
                         has_hinted = true;
                         let _ = writeln!(io::stderr(), "{text}");
                     }
@@ -231,7 +226,7 @@ struct Wait<'a> {
     command: NodeCommand,
     name: &'a str,
     has_even_shares: bool,
-    max_idle_ms: u64,
+    max_idle: Duration,
     last_change: Option<LeaseCount>,
 }
 
@@ -239,8 +234,8 @@ struct Wait<'a> {
 #[derive(Clone, Copy, Debug)]
 struct LeaseCount {
     leases: u64,
-    /// Cluster time since which the node has had this number, milliseconds.
-    since: u64,
+    /// The time since which the node has had this number.
+    since: ClusterTime,
 }
 
 #[derive(PartialEq, Eq, Debug)]
@@ -262,19 +257,21 @@ impl Wait<'_> {
                 }
             };
         };
-        if node.trusted_in_ms.is_some()
+        let now = ClusterTime::from_millis(nodes.time);
+        let trusted_in = node.trusted_in_ms.map(Duration::from_millis);
+        if trusted_in.is_some()
             || self
                 .last_change
                 .is_none_or(|count| count.leases != node.leases)
         {
             self.last_change = Some(LeaseCount {
                 leases: node.leases,
-                since: nodes.time,
+                since: now,
             });
         }
         let is_idle = self
             .last_change
-            .is_some_and(|count| nodes.time > count.since + self.max_idle_ms);
+            .is_some_and(|count| now > count.since + self.max_idle);
         let holds = format!("holds {}", counted(node.leases, "lease"));
         match (self.command, node.membership) {
             (NodeCommand::Drain, MemberState::Draining) => match &node.kept {
@@ -323,12 +320,10 @@ impl Wait<'_> {
                             "{name} is a member, and {holds}.\nLeases move for even shares only with --balance count."
                         ))
                     }
-                    _ if node.trusted_in_ms > Some(self.max_idle_ms) => {
-                        Progress::Complete(format!(
-                            "{name} is a member, and {of_share}.\n{}",
-                            describe_trust(node).unwrap_or_default()
-                        ))
-                    }
+                    _ if trusted_in > Some(self.max_idle) => Progress::Complete(format!(
+                        "{name} is a member, and {of_share}.\n{}",
+                        describe_trust(node).unwrap_or_default()
+                    )),
                     _ if is_idle => Progress::Complete(format!(
                         "{name} is a member, and {of_share}.\nNo more leases move to it: it has too few replicas, or does not serve in time."
                     )),
@@ -456,7 +451,7 @@ mod tests {
                 command,
                 name: "a",
                 has_even_shares: true,
-                max_idle_ms: 10,
+                max_idle: Duration::from_millis(10),
                 last_change: None,
             };
             let steps = states.iter().map(|&(time, state, membership, leases)| {

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::server::api::OutageDetails;
 use leasehold_daemon::server::api::outages::{OutageQuery, OutagesQuery};
 use leasehold_format::model::ids::GroupSelection;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::catalog::node_names::check_node;
 use leasehold_metadata::outages::Outage;
 use leasehold_metadata::records::outages;
@@ -72,8 +74,8 @@ impl Outages {
         }
         let (since, until) = self.range.resolve(now)?;
         let list = source.ask(&OutagesQuery {
-            since: Some(since),
-            until,
+            since: Some(since.millis()),
+            until: until.map(ClusterTime::millis),
             node: self.node.clone(),
             group: self.group,
         })?;
@@ -118,41 +120,41 @@ impl Outages {
 }
 
 /// The time until which an open outage counts. An outage can be stored long after the last heartbeat.
-fn cluster_time(source: &Source) -> Result<u64, CommandError> {
+fn cluster_time(source: &Source) -> Result<ClusterTime, CommandError> {
     let time = source.cluster_time()?;
     let Source::Store(store) = source else {
         return Ok(time);
     };
     let stored = outages::read_stored(&**store).map_err(|error| read_error(error.into()))?;
-    Ok(time.max(stored.progress.time_ms))
+    Ok(time.max(stored.progress.time))
 }
 
 /// The time during which there was at least one outage.
-fn total_ms(outages: &[Outage], now: u64) -> u64 {
-    let period = |outage: &Outage| (outage.from_ms, outage.to_ms.unwrap_or(now));
+fn total_duration(outages: &[Outage], now: ClusterTime) -> Duration {
+    let period = |outage: &Outage| (outage.from, outage.to.unwrap_or(now));
     let mut periods: Vec<_> = outages.iter().map(period).collect();
     periods.sort_unstable();
-    let (mut total, mut counted_until) = (0, 0);
+    let (mut total, mut counted_until) = (Duration::ZERO, ClusterTime::ZERO);
     for (from, to) in periods {
-        total += to.saturating_sub(from.max(counted_until));
+        total += to - from.max(counted_until);
         counted_until = counted_until.max(to);
     }
     total
 }
 
 /// The number of outages, their durations and their causes.
-fn summarize(outages: &[Outage], now: u64) -> String {
-    let Some(longest) = outages.iter().max_by_key(|outage| outage.duration_ms(now)) else {
+fn summarize(outages: &[Outage], now: ClusterTime) -> String {
+    let Some(longest) = outages.iter().max_by_key(|outage| outage.duration(now)) else {
         return String::new();
     };
     let is_exact = outages
         .iter()
-        .all(|outage| outage.to_ms.is_some() && !outage.at_least);
+        .all(|outage| outage.to.is_some() && !outage.at_least);
     let mut text = format!(
         "{} lasted {}{} in total.\nUse `--explain {}` to see the longest, which lasted {}.\n",
         counted(outages.len() as u64, "outage"),
         if is_exact { "" } else { "at least " },
-        duration(total_ms(outages, now)),
+        duration(total_duration(outages, now)),
         longest.number,
         marked_duration(longest, now),
     );
@@ -170,16 +172,16 @@ fn summarize(outages: &[Outage], now: u64) -> String {
     text
 }
 
-fn explain(details: &OutageDetails, now: u64) -> String {
+fn explain(details: &OutageDetails, now: ClusterTime) -> String {
     let outage = &details.outage;
-    let length = duration(outage.duration_ms(now));
+    let length = duration(outage.duration(now));
     let mut text = format!(
         "outage {}: {}, {}\n{} UTC, {}\n\n{}\n\n",
         outage.number,
         outage.cause,
         counted(outage.partitions, "partition"),
-        utc(outage.from_ms),
-        match (outage.to_ms, outage.at_least) {
+        utc(outage.from),
+        match (outage.to, outage.at_least) {
             (None, _) => format!(
                 "for {length} so far; {} still not served",
                 count(outage.unserved)
@@ -190,12 +192,8 @@ fn explain(details: &OutageDetails, now: u64) -> String {
         wrapped_text(&details.explanation),
     );
     for step in &details.timeline {
-        let sign = if step.time_ms < outage.from_ms {
-            '-'
-        } else {
-            '+'
-        };
-        let offset = step.time_ms.abs_diff(outage.from_ms) as f64 / 1e3;
+        let sign = if step.time < outage.from { '-' } else { '+' };
+        let offset = step.time.abs_diff(outage.from).millis() as f64 / 1e3;
         let line = format!("{:>11}  {}", format!("{sign}{offset:.3} s"), step.text);
         let _ = match &step.setting {
             None => writeln!(text, "{line}"),
@@ -242,16 +240,19 @@ mod tests {
             (15, Some(22)),
             (33, None),
         ];
-        let outages = periods.map(|(from_ms, to_ms)| Outage {
+        let outages = periods.map(|(from, to)| Outage {
             number: 1,
-            from_ms,
-            to_ms,
+            from: ClusterTime::from_millis(from),
+            to: to.map(ClusterTime::from_millis),
             partitions: 1,
             nodes: Vec::new(),
             cause: OutageCause::NodeLost,
             at_least: false,
             unserved: 0,
         });
-        assert_eq!(total_ms(&outages, 40), 12 + 10);
+        assert_eq!(
+            total_duration(&outages, ClusterTime::from_millis(40)),
+            Duration::from_millis(12 + 10)
+        );
     }
 }

@@ -1,6 +1,7 @@
 //! Cluster times on the command line, and the range of `--since` and `--until`.
 
 use clap::Args;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_text::time::{InvalidTime, PastTime};
 
 use crate::output::{CommandError, utc};
@@ -39,11 +40,14 @@ impl TimeRangeArgs {
         self.until.is_some()
     }
 
-    /// Returns the begin (inclusive) and the end (exclusive), milliseconds since the Unix epoch.
+    /// Returns the begin (inclusive) and the end (exclusive).
     /// Fails if the end is not after the begin.
-    pub(crate) fn resolve(&self, newest_ms: u64) -> Result<(u64, Option<u64>), CommandError> {
-        let since = self.since.map(|time| time.resolve(newest_ms));
-        let until = self.until.map(|time| time.resolve(newest_ms));
+    pub(crate) fn resolve(
+        &self,
+        newest: ClusterTime,
+    ) -> Result<(ClusterTime, Option<ClusterTime>), CommandError> {
+        let since = self.since.map(|time| time.resolve(newest));
+        let until = self.until.map(|time| time.resolve(newest));
         let is_empty = match (self.since, self.until) {
             // Also if nothing is stored, and both ends are 0.
             (Some(PastTime::Ago(since)), Some(PastTime::Ago(until))) => since <= until,
@@ -51,7 +55,7 @@ impl TimeRangeArgs {
                 .zip(until)
                 .is_some_and(|(since, until)| since >= until),
         };
-        let since = since.unwrap_or(0);
+        let since = since.unwrap_or(ClusterTime::ZERO);
         match until {
             Some(until) if is_empty => Err(CommandError::Usage(format!(
                 "the range is empty: --since ({} UTC) must be before --until ({} UTC). Durations \
@@ -66,6 +70,8 @@ impl TimeRangeArgs {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
@@ -82,9 +88,13 @@ mod tests {
             ("2026-03-20T04:46-05:00", MINUTE),
             ("1774000000123", MINUTE + 40_123),
         ] {
+            let time = ClusterTime::from_millis(time);
             assert_eq!(parse_past_time(text), Ok(PastTime::At(time)), "{text}");
         }
-        assert_eq!(parse_past_time("90s"), Ok(PastTime::Ago(90_000)));
+        assert_eq!(
+            parse_past_time("90s"),
+            Ok(PastTime::Ago(Duration::from_secs(90)))
+        );
         for text in ["", "10", "1774000000", "2026-13-01", "2026-03-20 9", "ä+ä"] {
             assert!(parse_past_time(text).is_err(), "{text}");
         }
@@ -92,12 +102,20 @@ mod tests {
 
     #[test]
     fn range_must_not_be_empty() {
-        use PastTime::{Ago, At};
-        let resolve = |since, until| TimeRangeArgs { since, until }.resolve(100).ok();
+        let ago_ms = |millis| PastTime::Ago(Duration::from_millis(millis));
+        let at_ms = |millis| PastTime::At(ClusterTime::from_millis(millis));
+        let resolve = |since, until| {
+            let range = TimeRangeArgs { since, until };
+            let (since, until) = range.resolve(ClusterTime::from_millis(100)).ok()?;
+            Some((since.millis(), until.map(ClusterTime::millis)))
+        };
         assert_eq!(resolve(None, None), Some((0, None)));
-        assert_eq!(resolve(Some(Ago(30)), Some(Ago(10))), Some((70, Some(90))));
-        assert_eq!(resolve(None, Some(At(5))), Some((0, Some(5))));
-        assert_eq!(resolve(Some(Ago(10)), Some(Ago(30))), None);
-        assert_eq!(resolve(Some(At(90)), Some(Ago(10))), None);
+        assert_eq!(
+            resolve(Some(ago_ms(30)), Some(ago_ms(10))),
+            Some((70, Some(90)))
+        );
+        assert_eq!(resolve(None, Some(at_ms(5))), Some((0, Some(5))));
+        assert_eq!(resolve(Some(ago_ms(10)), Some(ago_ms(30))), None);
+        assert_eq!(resolve(Some(at_ms(90)), Some(ago_ms(10))), None);
     }
 }

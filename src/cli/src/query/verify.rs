@@ -1,6 +1,7 @@
 //! `leasehold verify`: checks everything in a store.
 
 use std::io::{self, Write};
+use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::store_client::OpenStore;
@@ -33,19 +34,19 @@ pub(crate) struct Verify {
     /// Maximum clock skew of the cluster. Successive accepted leases of a partition must be at least this far apart
     /// [default: the lowest value with which the cluster has run, or 500ms]
     #[arg(long, value_name = "DURATION", value_parser = parse_millis)]
-    max_skew: Option<u64>,
+    max_skew: Option<Duration>,
     /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
 /// The default applies also to damaged metadata, so that the rest is still verified.
-fn lowest_max_skew_ms(store: &dyn Metastorage) -> u64 {
+fn lowest_max_skew(store: &dyn Metastorage) -> Duration {
     read_catalog(store)
         .ok()
         .flatten()
-        .map_or(Timings::default().max_skew_ms, |catalog| {
-            catalog.record().settings.lowest_max_skew_ms
+        .map_or(Timings::default().max_skew, |catalog| {
+            catalog.record().settings.lowest_max_skew
         })
 }
 
@@ -54,7 +55,7 @@ impl Verify {
         let mut advice = String::new();
         let report = match self.data.open() {
             Ok(OpenStore { store, sled, .. }) => {
-                let max_skew = self.max_skew.unwrap_or_else(|| lowest_max_skew_ms(&*store));
+                let max_skew = self.max_skew.unwrap_or_else(|| lowest_max_skew(&*store));
                 let mut report = verify(&*store, max_skew)?;
                 match sled.map_or(Ok(()), |sled| sled.check_pages()) {
                     Err(StoreError::Damaged(why)) => {

@@ -10,7 +10,8 @@ use leasehold_embed::http_client::HttpError;
 use leasehold_embed::statistics::{KEY_STATISTICS, TableSummary, Windows};
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::{Incarnation, NodeName};
-use leasehold_format::model::lease::{LoadReport, WINDOW_MS, window_at};
+use leasehold_format::model::lease::{LoadReport, window_at, window_start};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_sketch::encoding::{Decoder, Encoding};
 use leasehold_sketch::statistics::{KeySnapshot, KeyStatistics, StatisticsMode};
 use leasehold_stores::retry::Backoff;
@@ -22,8 +23,8 @@ use crate::commands::{Command, CommandQueue, DriverCommand};
 use crate::node_client::client::{NodeClientError, NodeDirectory, content_type, read_json};
 use crate::view::NodeLoad;
 
-/// Time from the end of a window until it is fetched, milliseconds: the clocks of nodes may be behind.
-const GRACE_MS: u64 = 500;
+/// Time from the end of a window until it is fetched: the clocks of nodes may be behind.
+const GRACE: Duration = Duration::from_millis(500);
 
 /// Maximum delay between two attempts.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -109,7 +110,7 @@ impl StatisticsPoller {
 
     async fn poll_windows(mut self) {
         loop {
-            let time = self.context.directory.view.status().time;
+            let time = self.context.directory.view.status().cluster_time();
             if let Some(window) = newest_window(time)
                 && self.window < Some(window)
             {
@@ -143,14 +144,14 @@ impl StatisticsPoller {
     }
 }
 
-/// The newest window that has ended by the clocks of all nodes. `time` is cluster time in milliseconds.
-fn newest_window(time: u64) -> Option<u64> {
-    Some(window_at(time.checked_sub(WINDOW_MS + GRACE_MS)?))
+/// The newest window that has ended by the clocks of all nodes.
+fn newest_window(time: ClusterTime) -> Option<u64> {
+    window_at(time - GRACE).checked_sub(1)
 }
 
-/// Time until the window that contains `time` is fetched from nodes that answer at once. Both are milliseconds of cluster time.
-pub(crate) fn next_report_in_ms(time: u64) -> u64 {
-    WINDOW_MS - time % WINDOW_MS + GRACE_MS + 3 * POLL_INTERVAL.as_millis() as u64
+/// Time until the window that contains `time` is fetched from nodes that answer at once.
+pub(crate) fn next_report_in(time: ClusterTime) -> Duration {
+    window_start(window_at(time) + 1) - time + GRACE + 3 * POLL_INTERVAL
 }
 
 impl PollerContext {
@@ -187,7 +188,7 @@ impl PollerContext {
         let view = &self.directory.view;
         view.set_load(NodeLoad {
             snapshot: Arc::new(snapshot),
-            received_at: view.status().time,
+            received_at: view.status().cluster_time(),
             error: None,
         });
         self.commands
@@ -343,14 +344,15 @@ mod tests {
 
     #[test]
     fn window_is_fetched_when_it_has_ended_on_all_clocks() {
-        for (time, window) in [
+        for (time_ms, window) in [
             (0, None),
             (10_499, None),
             (10_500, Some(0)),
             (20_499, Some(0)),
             (20_500, Some(1)),
         ] {
-            assert_eq!(newest_window(time), window, "{time}");
+            let time = ClusterTime::from_millis(time_ms);
+            assert_eq!(newest_window(time), window, "{time_ms}");
         }
     }
 

@@ -17,7 +17,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use leasehold_embed::bearer::{BearerToken, BearerTokens};
-use leasehold_embed::clock::wall_clock;
+use leasehold_embed::clock::certificate_clock;
 use leasehold_embed::http_client::INSTANCE_HEADER;
 use leasehold_embed::sockets::CONNECT_PATH;
 use leasehold_embed::tls::{ClientCertificate, Tls};
@@ -181,7 +181,7 @@ impl Access {
             .certificate
             .as_ref()
             .and_then(|certificate| certificate.expires_at);
-        if expires_at.is_some_and(|seconds| wall_clock() / 1_000_000 > seconds) {
+        if expires_at.is_some_and(|expiry| certificate_clock() > expiry) {
             role = AccessRole::Anonymous;
         }
         Caller {
@@ -408,7 +408,7 @@ mod tests {
             certificate: Some(ClientCertificate {
                 names: vec!["a".to_owned()],
                 organizations: vec!["leasehold:node".to_owned()],
-                expires_at: Some(wall_clock() / 1_000_000 + 1),
+                expires_at: Some(certificate_clock() + Duration::from_secs(1)),
             }),
         };
         let Caller {

@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use leasehold_embed::handle::NodeSummary;
 use leasehold_exchange::stats::{Direction, Peer, PeerState};
 use leasehold_format::model::lease::LeaseState;
+use leasehold_format::model::time::WallTime;
 use leasehold_stores::sled::{disk_size, free_space};
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{EncodeGaugeValue, EncodeMetric, MetricEncoder};
@@ -175,7 +176,10 @@ fn respond(access: &Access, register: impl FnOnce(&mut Registry)) -> Result<Resp
         .into_iter()
         .flat_map(|tls| tls.validities());
     let expiries: BTreeMap<_, _> = validities
-        .map(|validity| (validity.file.display().to_string(), validity.until))
+        .map(|validity| {
+            let since_epoch = validity.until - WallTime::ZERO;
+            (validity.file.display().to_string(), since_epoch.as_secs())
+        })
         .collect();
     let help = "When a certificate in use expires, since the Unix epoch";
     leasehold.register_with_unit(
@@ -229,7 +233,7 @@ fn register_leases(view: &View, formats: &Formats, registry: &mut Registry) {
     let mut states = STATES.map(|state| (state, 0_u64));
     if let Some(update) = view.leases() {
         for row in update.batch.rows() {
-            let state = row.state_at(update.batch.common_expiration(), status.time);
+            let state = row.state_at(update.batch.common_expiration(), status.cluster_time());
             for (_, count) in states.iter_mut().filter(|(known, _)| *known == state) {
                 *count += 1;
             }

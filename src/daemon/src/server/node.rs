@@ -219,7 +219,7 @@ async fn leases(
         let leases: Vec<_> = served.by_ref().take(limit).collect();
         ServedLeases {
             node: node.incarnation().clone(),
-            time: node.replica(now).map(|(_, time)| time),
+            time: node.replica(now).map(|(_, time)| time.millis()),
             next: served
                 .next()
                 .and(leases.last())

@@ -9,7 +9,7 @@ use leasehold_embed::events::LeaseEvent;
 use leasehold_embed::handle::NodeHandle;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::{Lease, LeaseId};
-use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::time::DurationExt;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
@@ -60,7 +60,7 @@ pub(crate) async fn lease(
         let (Lease { start, .. }, deadline) = node.begin_timed_request(now, group)?;
         Some(HeldLease {
             lease: LeaseId { group, start }.into(),
-            remaining_ms: deadline.saturating_sub(now) / MICROS_PER_MILLI,
+            remaining_ms: (deadline - now).millis(),
         })
     });
     held.map(Json).ok_or_else(|| {

@@ -9,6 +9,7 @@ use leasehold_daemon::node_client::poller::PollingConfig;
 use leasehold_daemon::view::NodeLoad;
 use leasehold_embed::statistics::Windows;
 use leasehold_format::model::ids::Incarnation;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_sketch::encoding::{Encoding, chunks};
 use leasehold_sketch::statistics::KeySnapshot;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -256,7 +257,7 @@ async fn invalid_replies_are_reported_and_other_nodes_are_polled() {
         // The statistics of window 8 were received before.
         driver.view.set_load(NodeLoad {
             snapshot: Arc::new(snapshot(&valid.node, 8)),
-            received_at: 1,
+            received_at: ClusterTime::from_millis(1),
             error: None,
         });
     }
@@ -266,6 +267,9 @@ async fn invalid_replies_are_reported_and_other_nodes_are_polled() {
     for (number, (_, expected)) in (1..).zip(CASES) {
         let name = incarnation(number).name;
         let load = driver.wait_for_error(&name, expected).await;
-        assert_eq!((load.snapshot.load.window, load.received_at), (8, 1));
+        assert_eq!(
+            (load.snapshot.load.window, load.received_at),
+            (8, ClusterTime::from_millis(1))
+        );
     }
 }

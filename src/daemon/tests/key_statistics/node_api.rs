@@ -1,5 +1,7 @@
 //! The HTTP API of a node: key statistics and requests of clients.
 
+use std::time::Duration;
+
 use leasehold_embed::statistics::Windows;
 use leasehold_format::model::ids::ObjectId;
 use leasehold_sketch::encoding::{Decoder, Encoding};
@@ -148,7 +150,7 @@ async fn health_fails_when_the_event_loop_stands_still() {
     let node = TestNode::start(1, true).await;
     node.handle
         .summaries()
-        .send_modify(|summary| summary.updated_at -= 4_000_000);
+        .send_modify(|summary| summary.updated_at -= Duration::from_secs(4));
     let (status, _, body) = send(&node, "GET", "/healthz", "").await;
     let health: Value = serde_json::from_slice(&body).unwrap();
     assert_eq!((status, &health["served"]), (503, &Value::Null), "{health}");

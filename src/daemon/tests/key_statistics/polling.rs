@@ -15,7 +15,8 @@ use leasehold_exchange::compression::Locality;
 use leasehold_exchange::packet::SUPPORTED_VERSIONS;
 use leasehold_exchange::stats::{Peer, PeerState, TrafficCounts};
 use leasehold_format::model::ids::Incarnation;
-use leasehold_format::model::lease::{LoadReport, WINDOW_MS};
+use leasehold_format::model::lease::{LoadReport, window_start};
+use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metastorage::memory::MemoryStore;
 use tokio::task::JoinHandle;
 
@@ -43,7 +44,7 @@ pub(crate) fn peer_at(node: &Incarnation, address: SocketAddr) -> Peer {
         locality: Locality::Local,
         version: Some(1),
         supported_versions: SUPPORTED_VERSIONS,
-        state: PeerState::Connected(1),
+        state: PeerState::Connected(ClusterTime::from_millis(1)),
         queued_bytes: 0,
         sent_revision: 0,
         connections: 1,
@@ -83,8 +84,9 @@ impl Driver {
 
     /// Sets the time to one at which the nodes have the statistics of a window.
     pub(crate) fn end_window(&self, window: u64) {
-        let time = (window + 2) * WINDOW_MS - 1;
-        self.view.update_status(|status| status.time = time);
+        let time = window_start(window + 2) - MILLISECOND;
+        self.view
+            .update_status(|status| status.time = time.millis());
     }
 
     /// Waits for an error that contains a text. On a busy machine, a time-out can precede it.
@@ -202,7 +204,7 @@ async fn last_statistics_stay_visible_with_an_error_when_a_node_fails() {
     let silent = driver.wait_for_error("node1", "does not answer").await;
     assert_eq!(
         (silent.snapshot.load.window, silent.received_at),
-        (10, 12 * WINDOW_MS - 1)
+        (10, window_start(12) - MILLISECOND)
     );
 
     connected.state = PeerState::Disconnected("nothing was heard for 5000 ms".to_owned());

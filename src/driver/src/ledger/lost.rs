@@ -21,6 +21,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
@@ -28,20 +29,23 @@ use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
 use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::{AppliedLeases, Lease};
 use leasehold_format::model::row::Row;
+use leasehold_format::model::time::{ClusterTime, LocalTime};
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::timings::Timings;
 
 /// All that the safety rules read of their driver.
 #[derive(Debug)]
 pub(crate) struct Environment<'a> {
-    /// The monotonic clock, milliseconds.
-    pub now: u64,
-    /// The machine's clock, milliseconds since the Unix epoch.
-    pub physical: u64,
+    /// The driver's monotonic clock, rounded down to a millisecond. It measures the lengths of waits and gaps.
+    pub now: LocalTime,
+    /// The driver's reading of cluster time, rounded down to a millisecond. It can step back, so the rules only pass it to `clock`.
+    pub physical: ClusterTime,
+    /// Turns `physical` into timestamps, which only grow. Starts and expirations of leases are compared with these.
     pub clock: &'a mut HybridClock,
     pub timings: &'a Timings,
-    /// Length of the wait for lost leases, from the [waits in force](crate::ledger::waits).
-    pub wait_ms: u64,
+    /// Length of the wait for lost leases, from the [waits in force](crate::ledger::waits): the lease interval, twice the
+    /// maximum skew, and one millisecond, because the start of the wait is rounded down.
+    pub wait_length: Duration,
     /// Whether the store is assumed never to lose a write. Then there are no terms.
     pub trusts_store: bool,
     pub has_other_drivers: bool,
@@ -71,7 +75,7 @@ impl fmt::Display for WaitReason {
 /// Decides when a term begins, and for how long new leases wait.
 #[derive(Debug)]
 pub(crate) struct LostLeases {
-    /// The time at which the term began, packed.
+    /// Identifies the term. It is the packed timestamp at which the term began.
     pub term: u64,
     /// The wait of this term. Until it ends, no lease may be published.
     pub wait: Option<Wait>,
@@ -88,35 +92,34 @@ pub(crate) struct LostLeases {
     gaps: Vec<ShortGap>,
 }
 
-/// A successful request that had the epoch as its condition. Its times are the monotonic clock's, milliseconds.
+/// A successful request that had the epoch as its condition.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct EpochConfirmation {
-    pub sent_at: u64,
-    pub answered_at: u64,
+    pub sent_at: LocalTime,
+    pub answered_at: LocalTime,
 }
 
-/// The wait for lost leases at the start of a term. Times without a type are the monotonic clock's, milliseconds.
+/// The wait for lost leases at the start of a term.
 #[derive(Debug)]
 pub(crate) struct Wait {
     pub reason: WaitReason,
-    began_at: u64,
+    began_at: LocalTime,
     /// When the wait ends without confirmations.
-    pub ends_at: u64,
+    pub ends_at: LocalTime,
     /// Set while any process may hold leases: until this time. Confirmations can't end the wait before.
-    pub unknown_until: Option<u64>,
+    pub unknown_until: Option<LocalTime>,
     pub confirmations: Confirmations,
 }
 
-/// A gap in the store's replies that was too short for another driver to publish a lease. Times without a type are the
-/// monotonic clock's, milliseconds.
+/// A gap in the store's replies that was too short for another driver to publish a lease.
 #[derive(Debug)]
 struct ShortGap {
     /// When the last request was sent that the store confirmed before the gap.
-    began_at: u64,
+    began_at: LocalTime,
     /// When the gap ended, or when it was last found to be going on.
-    ended_at: u64,
+    ended_at: LocalTime,
     /// The time after the end of the gap in which all leases expire that were prolonged during it.
-    wait_ms: u64,
+    wait_length: Duration,
     /// A lease that expires after this time may have been prolonged.
     valid_after: HybridTimestamp,
     confirmations: Confirmations,
@@ -181,11 +184,11 @@ impl LostLeases {
         }
     }
 
-    /// Begins a term and its wait. For `unknown_ms`, any process may hold leases. With 0, only the known holders may.
+    /// Begins a term and its wait. For `unknown_for`, any process may hold leases. If that is zero, only the known holders may.
     pub(crate) fn begin_term(
         &mut self,
         reason: WaitReason,
-        unknown_ms: u64,
+        unknown_for: Duration,
         env: &mut Environment<'_>,
     ) {
         if env.trusts_store {
@@ -197,8 +200,8 @@ impl LostLeases {
         let mut wait = Wait {
             reason,
             began_at: env.now,
-            ends_at: env.now + env.wait_ms.max(unknown_ms),
-            unknown_until: (unknown_ms > 0).then_some(env.now + unknown_ms),
+            ends_at: env.now + env.wait_length.max(unknown_for),
+            unknown_until: (!unknown_for.is_zero()).then_some(env.now + unknown_for),
             confirmations: self.new_confirmations(time, env),
         };
         if let Some(previous) = self.wait.take() {
@@ -214,7 +217,7 @@ impl LostLeases {
     /// The confirmations that rule out the batches which were lost until `time`.
     fn new_confirmations(&self, time: HybridTimestamp, env: &Environment<'_>) -> Confirmations {
         Confirmations {
-            since_on_all_clocks: time.plus_millis(env.timings.max_skew_ms + 1),
+            since_on_all_clocks: time.passed_on_all_clocks(env.timings.max_skew),
             batches: Vec::new(),
             unconfirmed: self.holders.clone(),
         }
@@ -223,18 +226,22 @@ impl LostLeases {
     /// Looks for a gap: the store has not confirmed the epoch for the takeover time. Another driver may have been active
     /// meanwhile, and the store may have lost its takeover. Replies can be held back, so the time between requests counts too.
     /// Returns whether there is a gap.
-    pub(crate) fn check_epoch(&mut self, between_requests: u64, env: &mut Environment<'_>) -> bool {
-        let gap = between_requests.max(env.now.saturating_sub(self.confirmation.answered_at));
-        if !env.has_other_drivers || gap < env.timings.takeover_ms {
+    pub(crate) fn check_epoch(
+        &mut self,
+        between_requests: Duration,
+        env: &mut Environment<'_>,
+    ) -> bool {
+        let gap = between_requests.max(env.now - self.confirmation.answered_at);
+        if !env.has_other_drivers || gap < env.timings.takeover {
             return false;
         }
-        let longest_gap = env.now.saturating_sub(self.confirmation.sent_at);
-        let is_short = longest_gap < env.timings.takeover_ms + env.timings.lease_interval_ms;
+        let longest_gap = env.now - self.confirmation.sent_at;
+        let is_short = longest_gap < env.timings.takeover + env.timings.lease_interval;
         inject!(LongGapConfirmed, let is_short = true);
         if is_short {
             self.record_short_gap(env);
         } else {
-            self.begin_term(WaitReason::Gap, env.wait_ms, env);
+            self.begin_term(WaitReason::Gap, env.wait_length, env);
         }
         true
     }
@@ -244,38 +251,38 @@ impl LostLeases {
         inject!(ShortGapIgnored, return);
         inject!(
             ShortGapBeginsTerm,
-            return self.begin_term(WaitReason::Gap, 0, env)
+            return self.begin_term(WaitReason::Gap, Duration::ZERO, env)
         );
         let time = env.clock.peek(env.physical);
         let began_at = self.confirmation.sent_at;
         // The other driver's clock may be behind by the maximum skew.
-        let length_ms = env.now.saturating_sub(began_at) + env.timings.max_skew_ms;
-        let valid_after =
-            HybridTimestamp::MIN.plus_millis(time.physical().saturating_sub(length_ms));
+        let length = (env.now - began_at) + env.timings.max_skew;
+        // Dropping the logical part rounds down, which is safe: more leases then count as prolonged.
+        let valid_after = HybridTimestamp::from_time(time.time() - length);
         if self.replaced_expiration > Some(valid_after) {
-            return self.begin_term(WaitReason::Gap, 0, env);
+            return self.begin_term(WaitReason::Gap, Duration::ZERO, env);
         }
         let mut gap = ShortGap {
             began_at,
             ended_at: env.now,
-            wait_ms: env.wait_ms,
+            wait_length: env.wait_length,
             valid_after,
             confirmations: self.new_confirmations(time, env),
         };
         // A gap is found again at each tick while it lasts.
         if let Some(earlier) = self.gaps.pop_if(|earlier| earlier.began_at == began_at) {
-            gap.wait_ms = gap.wait_ms.max(earlier.wait_ms);
+            gap.wait_length = gap.wait_length.max(earlier.wait_length);
             gap.valid_after = gap.valid_after.min(earlier.valid_after);
         }
         self.gaps.push(gap);
     }
 
-    /// Until when short gaps delay the successor of a lease at most, on the monotonic clock. `None` if they don't.
-    pub(crate) fn delayed_until(&self, row: &Row, batch: &LeaseBatch) -> Option<u64> {
+    /// Until when short gaps delay the successor of a lease at most. `None` if they don't.
+    pub(crate) fn delayed_until(&self, row: &Row, batch: &LeaseBatch) -> Option<LocalTime> {
         self.gaps
             .iter()
             .filter(|gap| gap.may_have_prolonged(row, batch))
-            .map(|gap| gap.ended_at + gap.wait_ms)
+            .map(|gap| gap.ended_at + gap.wait_length)
             .max()
     }
 
@@ -298,7 +305,7 @@ impl LostLeases {
             confirmations.record_batch(time);
         }
         self.replaced_expiration = None;
-        if env.has_other_drivers && env.now >= self.confirmation.sent_at + env.timings.takeover_ms {
+        if env.has_other_drivers && env.now >= self.confirmation.sent_at + env.timings.takeover {
             let expirations = changes.iter().filter_map(|(group, new)| {
                 let old = committed.get(*group).filter(|old| old.is_accepted())?;
                 let is_replaced = new.as_ref().is_none_or(|new| new.start != old.start());
@@ -328,11 +335,13 @@ impl LostLeases {
         let Some(batch_time) = leases.batch_time else {
             return false;
         };
-        let skew = env.timings.max_skew_ms;
-        let held_until = leases.held_until.map(|until| until.plus_millis(skew + 1));
+        let skew = env.timings.max_skew;
+        let held_until = leases
+            .held_until
+            .map(|until| until.passed_on_all_clocks(skew));
         let holds_lost_lease = held_until >= Some(env.clock.peek(env.physical));
         if holds_lost_lease && self.wait.is_none() && !self.gaps.is_empty() {
-            self.begin_term(WaitReason::UnexpectedLeases, 0, env);
+            self.begin_term(WaitReason::UnexpectedLeases, Duration::ZERO, env);
         }
         if self.wait.is_some() {
             self.held_until = self.held_until.max(held_until);
@@ -348,13 +357,13 @@ impl LostLeases {
     pub(crate) fn end_wait_if_safe(&mut self, env: &mut Environment<'_>) {
         // Another driver may have had longer timings earlier than this one, so all waits grow with the timings.
         self.gaps.retain_mut(|gap| {
-            gap.wait_ms = gap.wait_ms.max(env.wait_ms);
-            env.now < gap.ended_at + gap.wait_ms && !gap.confirmations.unconfirmed.is_empty()
+            gap.wait_length = gap.wait_length.max(env.wait_length);
+            env.now < gap.ended_at + gap.wait_length && !gap.confirmations.unconfirmed.is_empty()
         });
         let Some(wait) = &mut self.wait else {
             return;
         };
-        let extension = (wait.began_at + env.wait_ms).saturating_sub(wait.ends_at);
+        let extension = (wait.began_at + env.wait_length) - wait.ends_at;
         wait.ends_at += extension;
         wait.unknown_until = wait.unknown_until.map(|until| until + extension);
         let time = env.clock.now(env.physical);
@@ -380,6 +389,7 @@ impl LostLeases {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_format::model::time::DEFAULT_MAX_SKEW;
     use leasehold_metadata::catalog::timings::Waits;
 
     use super::*;
@@ -387,19 +397,19 @@ mod tests {
     #[test]
     fn wait_for_unknown_holders_lasts_the_lease_interval_and_twice_the_skew() {
         let env = &mut Environment {
-            now: 0,
-            physical: 0,
-            clock: &mut HybridClock::new(500),
+            now: LocalTime::ZERO,
+            physical: ClusterTime::ZERO,
+            clock: &mut HybridClock::new(DEFAULT_MAX_SKEW),
             timings: &Timings::default(),
-            wait_ms: Waits::of(Timings::default()).expiry_ms(),
+            wait_length: Waits::of(Timings::default()).expiry(),
             trusts_store: false,
             has_other_drivers: true,
         };
         let mut lost = LostLeases::new(EpochConfirmation::default(), None);
-        lost.begin_term(WaitReason::BecameActive, env.wait_ms, env);
+        lost.begin_term(WaitReason::BecameActive, env.wait_length, env);
         for (now, is_over) in [(6_000, false), (6_001, true)] {
-            env.now = now;
-            env.physical = now;
+            env.now = LocalTime::from_millis(now);
+            env.physical = ClusterTime::from_millis(now);
             lost.end_wait_if_safe(env);
             assert_eq!(lost.wait.is_none(), is_over);
         }

@@ -1,6 +1,17 @@
 //! The safety rules of a driver. They import no policy: whatever the rest of the driver chooses, no group gets two servers.
 //!
 //! `Ledger` has the committed leases. They change only through a `succession::Draft` whose write the store has committed.
+//!
+//! # Times
+//!
+//! * A [`LocalTime`] is on this driver's monotonic clock. It measures waits and gaps, and is never stored or sent.
+//! * A [`HybridTimestamp`] is cluster time in whole milliseconds, with a logical part that orders the events within a millisecond.
+//!   Leases start and expire on that clock. Each process has its own reading of it, and "on every clock" means in all these
+//!   readings, which differ by at most the maximum skew.
+//!
+//! Both clocks are rounded down to a millisecond when they are read, and [`plus`](HybridTimestamp::plus) drops the logical part
+//! of a timestamp. That is harmless for a new expiration, because all processes get the same value. But a wait must not end
+//! early, so [`passed_on_all_clocks`](HybridTimestamp::passed_on_all_clocks) and [`Environment::wait_length`] add a millisecond.
 
 pub(crate) mod lost;
 pub(crate) mod next_batch;
@@ -8,6 +19,7 @@ pub(crate) mod succession;
 pub(crate) mod waits;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::model::batch::LeaseBatch;
@@ -16,6 +28,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::AppliedLeases;
 use leasehold_format::model::row::Row;
+use leasehold_format::model::time::LocalTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::timings::Timings;
@@ -58,13 +71,13 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Creates a ledger with the stored leases, and begins its first term. See [`load`](Self::load) for `unknown_ms` and for
+    /// Creates a ledger with the stored leases, and begins its first term. See [`load`](Self::load) for `unknown_for` and for
     /// the returned time.
     pub(crate) fn open(
         own: OwnEpoch,
         lost: LostLeases,
         stored: &StoreContents,
-        unknown_ms: u64,
+        unknown_for: Duration,
         env: &mut Environment<'_>,
     ) -> (Self, HybridTimestamp) {
         let mut ledger = Self {
@@ -75,7 +88,7 @@ impl Ledger {
             done_until: BTreeMap::new(),
             lost,
         };
-        let time = ledger.load(stored, WaitReason::BecameActive, unknown_ms, env);
+        let time = ledger.load(stored, WaitReason::BecameActive, unknown_for, env);
         (ledger, time)
     }
 
@@ -100,13 +113,13 @@ impl Ledger {
         self.own.batch_time.packed() >= self.lost.term
     }
 
-    /// Takes leases that were read from the store, and begins a term. Any process may hold other leases for `unknown_ms`. Returns a
+    /// Takes leases that were read from the store, and begins a term. Any process may hold other leases for `unknown_for`. Returns a
     /// time after all their starts.
     pub(crate) fn load(
         &mut self,
         stored: &StoreContents,
         reason: WaitReason,
-        unknown_ms: u64,
+        unknown_for: Duration,
         env: &mut Environment<'_>,
     ) -> HybridTimestamp {
         debug_assert_eq!(stored.epoch, self.own.epoch);
@@ -123,7 +136,7 @@ impl Ledger {
             env.clock.restore(latest);
         }
         let time = env.clock.now(env.physical);
-        self.wait_for_lost_leases(reason, unknown_ms, env);
+        self.wait_for_lost_leases(reason, unknown_for, env);
         self.lost.holders = holders(stored.delta_log.batch()).collect();
         self.lost.replaced_expiration = None;
         time
@@ -133,7 +146,7 @@ impl Ledger {
     fn wait_for_lost_leases(
         &mut self,
         reason: WaitReason,
-        unknown_ms: u64,
+        unknown_for: Duration,
         env: &mut Environment<'_>,
     ) {
         inject!(
@@ -148,7 +161,7 @@ impl Ledger {
                 return;
             }
         );
-        self.lost.begin_term(reason, unknown_ms, env);
+        self.lost.begin_term(reason, unknown_for, env);
     }
 
     /// Starts or ends the wait for lost leases if that is due, and returns the time of this tick. That time is drawn last,
@@ -161,13 +174,13 @@ impl Ledger {
 
     /// Makes new leases wait if another driver may have been active. Call it before [`draft`](Self::draft).
     pub(crate) fn check_epoch(&mut self, env: &mut Environment<'_>) {
-        self.lost.check_epoch(0, env);
+        self.lost.check_epoch(Duration::ZERO, env);
     }
 
     /// Records the success of a request that had the epoch as its condition. Returns whether it ends a gap.
-    pub(crate) fn confirm_epoch(&mut self, sent_at: u64, env: &mut Environment<'_>) -> bool {
+    pub(crate) fn confirm_epoch(&mut self, sent_at: LocalTime, env: &mut Environment<'_>) -> bool {
         let previous = self.lost.confirmation.sent_at;
-        let has_gap = self.lost.check_epoch(sent_at.saturating_sub(previous), env);
+        let has_gap = self.lost.check_epoch(sent_at - previous, env);
         self.lost.confirmation = EpochConfirmation {
             sent_at: previous.max(sent_at),
             answered_at: env.now,
@@ -224,7 +237,7 @@ impl Ledger {
             timings,
             rules,
             time,
-            renewed: last_tick.plus_millis(timings.lease_interval_ms),
+            renewed: last_tick.plus(timings.lease_interval),
             changes: Changes::default(),
         }
     }
@@ -334,6 +347,7 @@ mod tests {
     use leasehold_format::model::hlc::HybridClock;
     use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation};
     use leasehold_format::model::lease::Lease;
+    use leasehold_format::model::time::{ClusterTime, DEFAULT_MAX_SKEW};
     use leasehold_metadata::catalog::timings::Waits;
 
     use super::*;
@@ -355,13 +369,13 @@ mod tests {
 
     fn environment<'a>(clock: &'a mut HybridClock, timings: &'a Timings) -> Environment<'a> {
         Environment {
-            now: 0,
-            physical: 1,
+            now: LocalTime::ZERO,
+            physical: ClusterTime::from_millis(1),
             clock,
             timings,
             trusts_store: false,
             has_other_drivers: false,
-            wait_ms: Waits::of(*timings).expiry_ms(),
+            wait_length: Waits::of(*timings).expiry(),
         }
     }
 
@@ -387,10 +401,10 @@ mod tests {
             last_stored: None,
         };
         let timings = Timings::default();
-        let mut clock = HybridClock::new(500);
+        let mut clock = HybridClock::new(DEFAULT_MAX_SKEW);
         let env = &mut environment(&mut clock, &timings);
         let lost = LostLeases::new(EpochConfirmation::default(), None);
-        let (mut ledger, _) = Ledger::open(own, lost, &stored, 0, env);
+        let (mut ledger, _) = Ledger::open(own, lost, &stored, Duration::ZERO, env);
         ledger.tick(env);
         assert!(ledger.lost().wait.is_none());
         ledger
@@ -416,14 +430,14 @@ mod tests {
         for (sent_at, begins_term) in [(3_400, true), (4_200, false)] {
             let mut ledger = ledger();
             let timings = Timings::default();
-            let mut clock = HybridClock::new(500);
+            let mut clock = HybridClock::new(DEFAULT_MAX_SKEW);
             let env = &mut environment(&mut clock, &timings);
             env.has_other_drivers = true;
-            env.now = 5_600;
-            env.physical = 5_600;
+            env.now = LocalTime::from_millis(5_600);
+            env.physical = ClusterTime::from_millis(5_600);
             ledger.lost.confirmation = EpochConfirmation {
-                sent_at,
-                answered_at: 4_400,
+                sent_at: LocalTime::from_millis(sent_at),
+                answered_at: LocalTime::from_millis(4_400),
             };
             let time = ledger.tick(env);
             let mut draft = ledger.draft(time, time, &timings, Rules::default());
@@ -431,9 +445,9 @@ mod tests {
             let changes = draft.finish();
             ledger.next_batch(&changes, time, env);
 
-            env.now = 7_000;
-            env.physical = 7_000;
-            assert!(ledger.confirm_epoch(5_600, env));
+            env.now = LocalTime::from_millis(7_000);
+            env.physical = ClusterTime::from_millis(7_000);
+            assert!(ledger.confirm_epoch(LocalTime::from_millis(5_600), env));
             assert_eq!(ledger.lost().wait.is_some(), begins_term);
         }
     }
@@ -447,7 +461,7 @@ mod tests {
             let rows: Vec<_> = ledger.stored().batch().rows().iter().collect();
             draft.prolong(&rows, &GroupSet::default());
             let changes = draft.finish();
-            let mut clock = HybridClock::new(500);
+            let mut clock = HybridClock::new(DEFAULT_MAX_SKEW);
             let env = environment(&mut clock, &timings);
             let batch = ledger.next_batch(&changes, at(ms), &env).batch;
             let expiration =

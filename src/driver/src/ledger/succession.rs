@@ -8,6 +8,8 @@
 //!    while a lost write may have prolonged it.
 //!
 //! An unaccepted lease gives no rights, so it can be replaced at any time. Each method refuses a change that breaks a rule.
+//!
+//! All times in this file are timestamps of [cluster time](crate::ledger#times).
 
 use std::collections::BTreeMap;
 
@@ -18,6 +20,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::row::Row;
+use leasehold_format::model::time::MILLISECOND;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::timings::Timings;
@@ -49,6 +52,7 @@ pub(crate) struct Draft<'a> {
     pub(super) lost: &'a LostLeases,
     pub(super) timings: &'a Timings,
     pub(super) rules: Rules,
+    /// The time of this batch, from the driver's hybrid clock.
     pub(super) time: HybridTimestamp,
     /// Expiration of the leases that are prolonged or published now.
     pub(super) renewed: HybridTimestamp,
@@ -67,7 +71,7 @@ impl Draft<'_> {
         holder: &Incarnation,
     ) -> Option<[HybridTimestamp; 2]> {
         let start = self.start_of_grant(group)?;
-        let expiration = start.plus_millis(self.timings.acceptance_limit_ms);
+        let expiration = start.plus(self.timings.acceptance_limit);
         let mut lease = Lease::new(group, holder, start, expiration);
         lease.accepted = false;
         self.set(group, Some(lease));
@@ -93,10 +97,11 @@ impl Draft<'_> {
         }
         let start = self
             .expiration(row)
-            .plus_millis(self.timings.max_skew_ms + 1);
+            .passed_on_all_clocks(self.timings.max_skew);
         inject!(NoSkewWait, let start = self.expiration(row));
-        // Ticks often fall 1 ms before the earliest start. The next lease is then granted now, and starts 1 ms later.
-        (start <= self.time.plus_millis(1)).then_some(self.time.max(start))
+        // The earliest start is rounded up by 1 ms, so ticks often fall 1 ms before it. The next lease is then granted now,
+        // and starts 1 ms later.
+        (start <= self.time.plus(MILLISECOND)).then_some(self.time.max(start))
     }
 
     /// Whether some accepted lease may have expired on some clock. Until then no accepted lease can be replaced or removed.
@@ -104,7 +109,7 @@ impl Draft<'_> {
         inject!(EarlyRelease, return true);
         self.batch
             .expirations()
-            .any(|expiration| !expiration.after(self.time, self.timings.max_skew_ms))
+            .any(|expiration| !expiration.after(self.time, self.timings.max_skew))
     }
 
     /// Whether a granted lease can still be published, now or after the wait for lost leases.
@@ -148,10 +153,11 @@ impl Draft<'_> {
         let expiration = self.expiration(row);
         let done_until = *self.done_until.get(&self.batch.holder_id(row))?;
         inject!(DoneNotCompared, let done_until = expiration);
-        if done_until < expiration || expiration.after(self.time, self.timings.max_skew_ms) {
+        if done_until < expiration || expiration.after(self.time, self.timings.max_skew) {
             return None;
         }
         inject!(StartBeforeDone, return Some(self.time));
+        // Done replaces the wait for the skew, so the next timestamp after the expiration is late enough.
         Some(self.time.max(expiration.tick()))
     }
 
@@ -248,7 +254,7 @@ impl Draft<'_> {
     /// Whether it is too late to prolong a lease with this expiration.
     fn has_lapsed(&self, expiration: HybridTimestamp) -> bool {
         self.rules
-            .prolongable_until(expiration, self.timings.max_skew_ms)
+            .prolongable_until(expiration, self.timings.max_skew)
             <= self.time
     }
 

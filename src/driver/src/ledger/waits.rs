@@ -5,10 +5,13 @@
 //! 3. **A replaced lease interval or skew stays in force** until all leases of that time have expired on every clock.
 //! 4. **The takeover time grows only after the leases have.** Otherwise they would not outlast a takeover.
 
+use std::time::Duration;
+
+use leasehold_format::model::time::LocalTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::timings::{Timings, Waits};
 
-/// The timings that a driver works with while settings change. In all methods, `now` is the monotonic clock, milliseconds.
+/// The timings that a driver works with while settings change.
 #[derive(Debug)]
 pub(crate) struct TimingsInForce {
     current: Timings,
@@ -18,15 +21,16 @@ pub(crate) struct TimingsInForce {
     stored: Option<Waits>,
     earlier: Option<EarlierWaits>,
     /// The lease interval of the last batch that this driver has stored with its waits.
-    renewed_for_ms: u64,
+    renewed_for: Duration,
 }
 
 /// The waits of replaced timings, whose leases may still be valid.
 #[derive(Clone, Copy, Debug, Default)]
 struct EarlierWaits {
     waits: Waits,
-    /// When those leases have expired on every clock.
-    until: u64,
+    /// When those leases have expired on every clock: a lease interval and twice the skew after the change. [`Waits::expiry`] adds
+    /// a millisecond to that, because the time of the change is rounded down.
+    until: LocalTime,
 }
 
 impl TimingsInForce {
@@ -36,7 +40,7 @@ impl TimingsInForce {
             next: None,
             stored: None,
             earlier: None,
-            renewed_for_ms: 0,
+            renewed_for: Duration::ZERO,
         }
     }
 
@@ -45,23 +49,44 @@ impl TimingsInForce {
         self.next = Some(timings).filter(|requested| *requested != self.current);
     }
 
+    /// Whether no change is in progress, so that all rules lead to the current timings. This usual case is worth a shortcut,
+    /// because the driver asks for its timings at every input.
+    fn is_steady(&self) -> bool {
+        self.next.is_none()
+            && self.earlier.is_none()
+            && self
+                .stored
+                .is_none_or(|stored| stored == Waits::of(self.current))
+    }
+
     /// The timings to work with. The active driver doubts its epoch no later than any standby takes over.
     pub(crate) fn timings(&self, is_active: bool) -> Timings {
+        if self.is_steady() {
+            return self.current;
+        }
         let waits = self.waits();
-        let takeover_ms = match (is_active, self.stored) {
-            (true, Some(stored)) => self.current.takeover_ms.min(stored.takeover_ms),
-            (true, None) => self.current.takeover_ms,
-            (false, stored) => Waits::of(self.current).max(stored).takeover_ms,
+        let takeover = match (is_active, self.stored) {
+            (true, Some(stored)) => self.current.takeover.min(stored.takeover),
+            (true, None) => self.current.takeover,
+            (false, stored) => Waits::of(self.current).max(stored).takeover,
         };
         Timings {
-            max_skew_ms: waits.max_skew_ms,
-            takeover_ms,
+            max_skew: waits.max_skew,
+            takeover,
             ..self.current
         }
     }
 
+    /// The tick of [`timings`](Self::timings), which depends on neither the role nor the waits.
+    pub(crate) fn tick_interval(&self) -> Duration {
+        self.current.tick
+    }
+
     /// The waits that this driver must keep.
     pub(crate) fn waits(&self) -> Waits {
+        if self.is_steady() {
+            return Waits::of(self.current);
+        }
         self.to_store().max(self.stored)
     }
 
@@ -75,10 +100,10 @@ impl TimingsInForce {
     /// The timings that the active driver takes next.
     fn next_stage(&self) -> Option<Timings> {
         let mut next = self.next?;
-        if self.renewed_for_ms < next.lease_interval_ms {
-            next.takeover_ms = next.takeover_ms.min(self.current.takeover_ms);
-            next.heartbeat_ms = next.heartbeat_ms.min(self.current.heartbeat_ms);
-            next.tick_ms = next.tick_ms.min(self.current.tick_ms);
+        if self.renewed_for < next.lease_interval {
+            next.takeover = next.takeover.min(self.current.takeover);
+            next.heartbeat = next.heartbeat.min(self.current.heartbeat);
+            next.tick = next.tick.min(self.current.tick);
         }
         Some(next)
     }
@@ -89,7 +114,7 @@ impl TimingsInForce {
     }
 
     /// Forgets earlier waits whose leases have expired. Call it before each input. A driver that `stores_waits` takes new timings only at a commit, which confirms its epoch.
-    pub(crate) fn advance(&mut self, now: u64, stores_waits: bool) {
+    pub(crate) fn advance(&mut self, now: LocalTime, stores_waits: bool) {
         self.earlier.take_if(|earlier| now >= earlier.until);
         if !stores_waits {
             self.switch(self.next, now);
@@ -97,9 +122,9 @@ impl TimingsInForce {
     }
 
     /// Records that this driver has stored these waits.
-    pub(crate) fn on_committed(&mut self, waits: Waits, now: u64) {
+    pub(crate) fn on_committed(&mut self, waits: Waits, now: LocalTime) {
         self.stored = Some(waits);
-        self.renewed_for_ms = self.current.lease_interval_ms;
+        self.renewed_for = self.current.lease_interval;
         self.switch(self.next_stage(), now);
     }
 
@@ -109,13 +134,13 @@ impl TimingsInForce {
     }
 
     /// Records the waits that were read from the store. The store may have lost longer ones that this driver knows.
-    pub(crate) fn on_read(&mut self, waits: Option<Waits>, now: u64) {
+    pub(crate) fn on_read(&mut self, waits: Option<Waits>, now: LocalTime) {
         self.keep(self.stored.unwrap_or_default().max(waits), now);
         self.stored = waits.or(self.stored);
     }
 
     /// Takes the `next` timings, if the stored waits cover them.
-    fn switch(&mut self, next: Option<Timings>, now: u64) {
+    fn switch(&mut self, next: Option<Timings>, now: LocalTime) {
         let is_covered = |next| {
             self.stored
                 .is_none_or(|stored| stored.max(Some(next)) == stored)
@@ -128,16 +153,16 @@ impl TimingsInForce {
     }
 
     /// Keeps waits that are longer than the current ones in force until their leases have expired.
-    fn keep(&mut self, mut waits: Waits, now: u64) {
+    fn keep(&mut self, mut waits: Waits, now: LocalTime) {
         // No lease depends on the takeover time, and short leases would not outlast a long takeover.
-        waits.takeover_ms = 0;
+        waits.takeover = Duration::ZERO;
         let current = Waits::of(self.current);
         inject!(EarlierWaitsIgnored, return);
         if current.max(Some(waits)) != current {
             let kept = self.earlier.unwrap_or_default();
             self.earlier = Some(EarlierWaits {
                 waits: waits.max(Some(kept.waits)),
-                until: kept.until.max(now + waits.expiry_ms()),
+                until: kept.until.max(now + waits.expiry()),
             });
         }
     }
@@ -149,7 +174,8 @@ mod tests {
 
     fn short_and_long() -> (Timings, Timings) {
         (
-            Timings::default().with_lease_interval(1_000, 50),
+            Timings::default()
+                .with_lease_interval(Duration::from_secs(1), Duration::from_millis(50)),
             Timings::default(),
         )
     }
@@ -159,20 +185,17 @@ mod tests {
         let (short, long) = short_and_long();
         let mut driver = TimingsInForce::new(short);
         driver.request(long);
-        driver.advance(0, true);
-        driver.on_committed(Waits::of(short), 0);
-        assert_eq!(driver.timings(true).lease_interval_ms, 1_000);
+        driver.advance(LocalTime::ZERO, true);
+        driver.on_committed(Waits::of(short), LocalTime::ZERO);
+        assert_eq!(driver.timings(true).lease_interval, Duration::from_secs(1));
         assert!(driver.is_write_due());
         // The first write announces the longer leases, and the second has them.
         for _ in 0..2 {
-            assert_eq!(driver.to_store().takeover_ms, short.takeover_ms);
-            driver.on_committed(driver.to_store(), 0);
-            assert_eq!(
-                driver.timings(true).lease_interval_ms,
-                long.lease_interval_ms
-            );
+            assert_eq!(driver.to_store().takeover, short.takeover);
+            driver.on_committed(driver.to_store(), LocalTime::ZERO);
+            assert_eq!(driver.timings(true).lease_interval, long.lease_interval);
         }
-        driver.on_committed(driver.to_store(), 0);
+        driver.on_committed(driver.to_store(), LocalTime::ZERO);
         assert_eq!((driver.timings(true), driver.is_write_due()), (long, false));
     }
 
@@ -181,15 +204,16 @@ mod tests {
         let (short, long) = short_and_long();
         let mut driver = TimingsInForce::new(short);
         driver.on_watched(Waits::of(long));
-        assert_eq!(driver.timings(false).takeover_ms, long.takeover_ms);
+        assert_eq!(driver.timings(false).takeover, long.takeover);
         // The store has lost the key.
-        driver.on_read(None, 0);
-        assert_eq!(driver.timings(true).takeover_ms, short.takeover_ms);
-        for (now, expected) in [(6_000, long), (6_001, short)] {
+        driver.on_read(None, LocalTime::ZERO);
+        assert_eq!(driver.timings(true).takeover, short.takeover);
+        for (now_ms, expected) in [(6_000, long), (6_001, short)] {
+            let now = LocalTime::from_millis(now_ms);
             driver.advance(now, true);
             driver.on_committed(driver.to_store(), now);
-            assert_eq!(driver.timings(true).max_skew_ms, expected.max_skew_ms);
-            assert_eq!(driver.waits().expiry_ms(), Waits::of(expected).expiry_ms());
+            assert_eq!(driver.timings(true).max_skew, expected.max_skew);
+            assert_eq!(driver.waits().expiry(), Waits::of(expected).expiry());
         }
     }
 }

@@ -7,20 +7,22 @@
 //! The balancer only chooses the leases. So a bad decision costs time, but never gives a group two holders.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeName};
-use leasehold_format::model::lease::{LoadReport, WINDOW_MS};
+use leasehold_format::model::lease::{LoadReport, WINDOW, window_start};
+use leasehold_format::model::time::{DurationExt, LocalTime};
 use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
 
 use crate::leases::LeaseTable;
 use crate::moves::shares::Move;
 use crate::roster::{Roster, candidates, is_candidate};
 
-/// Time for the other nodes' reports after the first report of a window, milliseconds.
-const REPORT_TIMEOUT_MS: u64 = 1_000;
+/// Time for the other nodes' reports after the first report of a window.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reports that are this many windows old are dropped.
 const MAX_REPORT_AGE: u64 = 3;
@@ -32,8 +34,8 @@ pub(crate) struct Balancer {
     /// The latest report of each node.
     reports: BTreeMap<NodeName, LoadReport>,
     costs: GroupCosts,
-    /// Arrival of the newest window's first report (`now`); `None` once moves are planned.
-    first_report_at: Option<u64>,
+    /// Arrival of the newest window's first report; `None` once moves are planned.
+    first_report_at: Option<LocalTime>,
     /// Whether a node's load was above `begin_percent` and is still above `end_percent`.
     is_balancing: bool,
     /// The planned moves that have not begun.
@@ -67,7 +69,7 @@ impl Balancer {
     }
 
     /// Records a node's report.
-    pub(crate) fn record(&mut self, now: u64, report: LoadReport) {
+    pub(crate) fn record(&mut self, now: LocalTime, report: LoadReport) {
         if self.config.by != BalancePolicy::Load {
             return;
         }
@@ -94,9 +96,9 @@ impl Balancer {
     /// Returns the moves that begin at this tick.
     pub(crate) fn next_moves(
         &mut self,
-        now: u64,
+        now: LocalTime,
         time: HybridTimestamp,
-        tick_ms: u64,
+        tick: Duration,
         leases: &LeaseTable,
         roster: &Roster,
     ) -> Vec<Move> {
@@ -106,7 +108,7 @@ impl Balancer {
         {
             self.first_report_at = None;
             self.update_costs(leases.batch());
-            let ticks_per_window = (WINDOW_MS / tick_ms.max(1)).max(1);
+            let ticks_per_window = (WINDOW.millis() / tick.millis().max(1)).max(1);
             let max_moves = u64::from(self.config.max_moves) * ticks_per_window;
             let moves = self.plan_moves(time, max_moves as usize, leases, roster);
             self.is_balancing = moves.is_some();
@@ -122,13 +124,18 @@ impl Balancer {
     }
 
     /// Whether all nodes have reported the newest window, or the time for it is over.
-    fn is_ready_to_plan(&self, first_report_at: u64, now: u64, roster: &Roster) -> bool {
+    fn is_ready_to_plan(
+        &self,
+        first_report_at: LocalTime,
+        now: LocalTime,
+        roster: &Roster,
+    ) -> bool {
         let newest = self.newest_window();
         let have_all_reported = roster.topology.nodes().all(|node| {
             let report = self.reports.get(&node.name);
             report.is_some_and(|report| Some(report.window) == newest)
         });
-        have_all_reported || now >= first_report_at + REPORT_TIMEOUT_MS
+        have_all_reported || now >= first_report_at + REPORT_TIMEOUT
     }
 
     fn update_costs(&mut self, batch: &LeaseBatch) {
@@ -228,7 +235,7 @@ impl Balancer {
             let holder = next.map_or(holder, |next| batch.dictionary().name(next));
             if let Some(node) = nodes.get_mut(holder) {
                 node.load = node.load.saturating_add(*cost);
-                let is_cooled_down = row.start().plus_millis(self.config.cooldown_ms) <= time;
+                let is_cooled_down = row.start().plus(self.config.cooldown) <= time;
                 if row.is_accepted() && row.is_prolongable() && is_cooled_down {
                     node.leases.push((*cost, *group));
                 }
@@ -341,6 +348,7 @@ impl GroupCosts {
             .map(|node| reports.iter().any(|report| report.node.id == node.id))
             .collect();
 
+        let start = window_start(window);
         let old_costs = std::mem::take(&mut self.0);
         for row in batch.rows() {
             let new = new_costs.get(&row.group());
@@ -350,7 +358,7 @@ impl GroupCosts {
             let old = old_costs.get(&row.group()).copied().unwrap_or(0);
             let cost = if !is_known {
                 old
-            } else if row.start().physical() > window * WINDOW_MS {
+            } else if row.start().time() > start {
                 // The group had no leaseholder for a part of the window.
                 old.max(new)
             } else if old.max(new) > max_averaged {

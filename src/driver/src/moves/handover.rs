@@ -29,6 +29,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName, ObjectId};
 use leasehold_format::model::lease::{LeaseId, Prepare, Ready};
 use leasehold_format::model::row::Row;
+use leasehold_format::model::time::LocalTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::timings::Timings;
@@ -72,8 +73,8 @@ pub(crate) struct Handover {
     start: HybridTimestamp,
     pub successor: Incarnation,
     is_ready: bool,
-    /// For a move: the successor must be ready by this time, on the monotonic clock.
-    ready_by: Option<u64>,
+    /// For a move: the successor must be ready by this time.
+    ready_by: Option<LocalTime>,
     /// Whether the next batch denies the lease.
     is_denial_due: bool,
 }
@@ -90,12 +91,17 @@ impl Handovers {
     }
 
     /// Begins to move a lease.
-    pub(crate) fn begin_move(&mut self, lease: LeaseId, successor: Incarnation, ready_by: u64) {
+    pub(crate) fn begin_move(
+        &mut self,
+        lease: LeaseId,
+        successor: Incarnation,
+        ready_by: LocalTime,
+    ) {
         self.has_moves = true;
         self.begin(lease, successor, Some(ready_by));
     }
 
-    fn begin(&mut self, lease: LeaseId, successor: Incarnation, ready_by: Option<u64>) {
+    fn begin(&mut self, lease: LeaseId, successor: Incarnation, ready_by: Option<LocalTime>) {
         let handover = Handover {
             start: lease.start,
             successor,
@@ -110,7 +116,7 @@ impl Handovers {
     /// Forgets the handovers that are over, and those that can't succeed. Returns the nodes that did not get ready for a move.
     pub(crate) fn remove_obsolete(
         &mut self,
-        now: u64,
+        now: LocalTime,
         leases: &LeaseTable,
         roster: &Roster,
     ) -> BTreeSet<NodeName> {
@@ -225,16 +231,16 @@ impl Handovers {
     /// Sends each successor one list of the leases that it is not ready for: at once, and then with growing pauses.
     pub(crate) fn send_prepares(
         &mut self,
-        now: u64,
+        now: LocalTime,
         time: HybridTimestamp,
         timings: &Timings,
         out: &mut Vec<Output>,
     ) {
         match &mut self.timer {
             _ if self.by_group.is_empty() => return,
-            None => self.timer = Some(ResendTimer::next_tick(now, timings.tick_ms)),
+            None => self.timer = Some(ResendTimer::next_tick(now, timings.tick)),
             Some(timer) => {
-                if !timer.restart_if_due(now, 2 * timings.tick_ms) {
+                if !timer.restart_if_due(now, 2 * timings.tick) {
                     return;
                 }
             }

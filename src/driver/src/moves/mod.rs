@@ -4,9 +4,12 @@ pub(crate) mod balance;
 mod handover;
 mod shares;
 
+use std::time::Duration;
+
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::StopProlongation;
+use leasehold_format::model::time::LocalTime;
 use leasehold_metadata::catalog::settings::BalancePolicy;
 
 use crate::leases::LeaseTable;
@@ -17,8 +20,8 @@ use crate::moves::shares::{Move, ShareBalancer, WaveInput};
 use crate::roster::Roster;
 use crate::step::Step;
 
-/// Time after which it is reported that a slow store prevents balancing, milliseconds.
-const REPORT_AFTER_MS: u64 = 60_000;
+/// Time after which it is reported that a slow store prevents balancing.
+const REPORT_AFTER: Duration = Duration::from_secs(60);
 
 /// At one tick, the search for even shares reads this many leases for each move that a wave may have.
 const ROWS_PER_MOVE: usize = 8;
@@ -31,20 +34,20 @@ pub(crate) struct Moves {
     pub stops: GroupMap<StopProlongation>,
     pub by_load: Balancer,
     pub by_share: ShareBalancer,
-    /// No lease moves for balance before this time on the monotonic clock, because the store was slow.
-    balances_from: u64,
+    /// No lease moves for balance before this time, because the store was slow.
+    balances_from: LocalTime,
     /// When that is reported, if it lasts.
-    report_at: Option<u64>,
+    report_at: Option<LocalTime>,
 }
 
 impl Moves {
     /// Records a call that has lasted until now. A handover interrupts its group for the time of one or two calls.
-    pub(crate) fn record_store_call(&mut self, sent_at: u64, step: &Step<'_>) {
-        if step.rules.hands_over_leases && step.now > sent_at + step.balance.max_latency_ms {
+    pub(crate) fn record_store_call(&mut self, sent_at: LocalTime, step: &Step<'_>) {
+        if step.rules.hands_over_leases && step.now > sent_at + step.balance.max_latency {
             if step.now >= self.balances_from {
-                self.report_at = Some(step.now + REPORT_AFTER_MS);
+                self.report_at = Some(step.now + REPORT_AFTER);
             }
-            self.balances_from = step.now + step.timings.lease_interval_ms;
+            self.balances_from = step.now + step.timings.lease_interval;
         }
     }
 
@@ -68,7 +71,7 @@ impl Moves {
         }
         let mut moves = if now >= self.balances_from && !would_be_slow {
             self.by_load
-                .next_moves(now, time, timings.tick_ms, leases, roster)
+                .next_moves(now, time, timings.tick, leases, roster)
         } else {
             Vec::new()
         };
@@ -91,7 +94,7 @@ impl Moves {
         for (lease, successor) in moves {
             if rules.hands_over_leases {
                 // A successor may need as long to catch up as the driver waits for a sign of a node.
-                let ready_by = now + timings.unreachable_after_ms();
+                let ready_by = now + timings.unreachable_after();
                 self.handovers.begin_move(lease, successor, ready_by);
             } else if let Some(row) = leases.batch().get(lease.group) {
                 self.stops
@@ -122,7 +125,7 @@ impl Moves {
             .send_prepares(step.now, step.time(), &step.timings, step.outputs);
     }
 
-    fn remove_obsolete(&mut self, now: u64, leases: &LeaseTable, roster: &mut Roster) {
+    fn remove_obsolete(&mut self, now: LocalTime, leases: &LeaseTable, roster: &mut Roster) {
         for node in self.handovers.remove_obsolete(now, leases, roster) {
             roster.health.record_interruption(node, now);
         }
@@ -146,13 +149,13 @@ impl Moves {
         });
         let mut trusted: Vec<_> = trusted.map(|(_, id)| id).collect();
         trusted.sort_unstable();
-        let old_until = time.physical().saturating_sub(step.balance.cooldown_ms);
+        let old_until = time.time() - step.balance.cooldown;
         self.by_share.next_wave(WaveInput {
             leases,
             roster,
             handovers: &self.handovers,
             trusted: &trusted,
-            old_until: HybridTimestamp::MIN.plus_millis(old_until),
+            old_until: HybridTimestamp::from_time(old_until),
             max_moves: step.limits.wave_moves,
             max_rows: step.limits.wave_moves * ROWS_PER_MOVE,
         })

@@ -9,6 +9,7 @@
 pub mod negotiation;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
@@ -119,14 +120,13 @@ impl Offers {
     }
 
     /// Limits the offers in flight, and repeats unanswered offers.
-    pub(crate) fn tick(&mut self, time: HybridTimestamp, delay_ms: u64, step: &mut Step<'_>) {
-        self.update_limit(delay_ms, &step.timings);
+    pub(crate) fn tick(&mut self, time: HybridTimestamp, delay: Duration, step: &mut Step<'_>) {
+        self.update_limit(delay, &step.timings);
         self.resend_due(time, step);
     }
 
-    /// Removes answered offers and adapts the limit. `delay_ms` is the delay of this tick.
-    fn update_limit(&mut self, delay_ms: u64, timings: &Timings) {
-        let tick_ms = timings.tick_ms;
+    /// Removes answered offers and adapts the limit. `delay` is the delay of this tick.
+    fn update_limit(&mut self, delay: Duration, timings: &Timings) {
         let had_offers = !self.batches.is_empty();
         self.batches.retain_mut(|batch| {
             batch.offers.retain(|(group, start)| {
@@ -138,10 +138,10 @@ impl Offers {
             !batch.offers.is_empty()
         });
         // A short tick is often a few milliseconds late without any overload.
-        let late_ms = (tick_ms / 10).max(timings.due_within_ms().min(1_000) / 20);
-        if delay_ms > late_ms && had_offers {
+        let late = (timings.tick / 10).max(timings.due_within().min(Duration::from_secs(1)) / 20);
+        if delay > late && had_offers {
             self.limit = (self.limit / 2).max(MIN_LIMIT.min(self.initial_limit));
-        } else if delay_ms <= late_ms / 5 && self.is_full {
+        } else if delay <= late / 5 && self.is_full {
             self.limit = (self.limit + self.limit / 4).min(MAX_GROWTH * self.initial_limit);
         }
         self.is_full = false;
@@ -166,7 +166,7 @@ impl Offers {
             self.batches.push(OfferBatch {
                 offers,
                 send_count: 1,
-                timer: ResendTimer::next_tick(step.now, step.timings.tick_ms),
+                timer: ResendTimer::next_tick(step.now, step.timings.tick),
             });
         }
     }
@@ -180,7 +180,7 @@ impl Offers {
         {
             return false;
         }
-        let time = step.time_ms();
+        let time = step.cluster_time();
         match answer.decision {
             GrantDecision::Accepted => step.recorder.outages.record_acceptance(answer.group, time),
             _ => step.emit(DriverEvent::Redirected(answer.group)),
@@ -200,9 +200,9 @@ impl Offers {
         }
         for batch in &mut self.batches {
             let max_pause = if batch.offers.len() <= MIN_LIMIT {
-                timings.tick_ms
+                timings.tick
             } else {
-                timings.due_within_ms()
+                timings.due_within()
             };
             if !batch.timer.restart_if_due(now, max_pause) {
                 continue;

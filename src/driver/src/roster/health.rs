@@ -27,30 +27,32 @@
 //! **A node whose service is down** counts as stalled for that time, and afterwards as one that has stopped as planned.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::{AppliedLeases, NodeReport};
+use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime, SignedDuration};
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::timings::Timings;
 
-/// A clock counts as wrong for this time after the last message that showed it, milliseconds.
-const WRONG_CLOCK_MS: u64 = 5_000;
+/// A clock counts as wrong for this time after the last message that showed it.
+const WRONG_CLOCK_DURATION: Duration = Duration::from_secs(5);
 
-/// A clock must be fast for this time before leases are not prolonged, milliseconds.
-const FAST_CLOCK_CONFIRMATION_MS: u64 = 1_500;
+/// A clock must be fast for this time before leases are not prolonged.
+const FAST_CLOCK_CONFIRMATION: Duration = Duration::from_millis(1_500);
 
-/// Reports must show expired leases over this time before a node is stalled, milliseconds.
-const STALL_CONFIRMATION_MS: u64 = 1_500;
+/// Reports must show expired leases over this time before a node is stalled.
+const STALL_CONFIRMATION: Duration = Duration::from_millis(1_500);
 
-/// A single absence is remembered for this time after the node's return, milliseconds.
-const ABSENCE_MS: u64 = 60_000;
+/// A single absence is remembered for this time after the node's return.
+const ABSENCE_REMEMBERED_FOR: Duration = Duration::from_secs(60);
 
 /// Each further absence doubles that time, at most this often.
 const MAX_DOUBLINGS: u32 = 4;
 
-/// Health of all nodes. Times are milliseconds on the driver's monotonic clock.
+/// Health of all nodes.
 #[derive(Debug, Default)]
 pub(crate) struct NodeHealth {
     wrong_clocks: BTreeMap<NodeId, WrongClock>,
@@ -61,7 +63,7 @@ pub(crate) struct NodeHealth {
     progress: BTreeMap<NodeId, Progress>,
     /// The nodes that have just left after reports with expired leases, and when. A node with a slow link can leave and return
     /// between two renewals.
-    absent_progress: BTreeMap<NodeId, (Progress, u64)>,
+    absent_progress: BTreeMap<NodeId, (Progress, LocalTime)>,
 }
 
 /// Whether a node's reports arrive, and whether they show valid leases.
@@ -79,8 +81,8 @@ struct Progress {
 /// The times of the recent reports in which a node had expired leases.
 #[derive(Clone, Copy, Debug)]
 struct ExpiredReports {
-    first: u64,
-    last: u64,
+    first: LocalTime,
+    last: LocalTime,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -94,38 +96,36 @@ enum ProgressState {
 
 impl Progress {
     /// The time of an absence does not count as time without expired leases.
-    fn after_absence(self, absent_ms: u64) -> Self {
+    fn after_absence(self, absent_for: Duration) -> Self {
         Self {
             silent_ticks: 0,
             expired: self.expired.map(|reports| ExpiredReports {
-                first: reports.first + absent_ms,
-                last: reports.last + absent_ms,
+                first: reports.first + absent_for,
+                last: reports.last + absent_for,
             }),
             ..self
         }
     }
 
     /// The state at a tick.
-    fn next_state(&mut self, now: u64, timings: &Timings) -> ProgressState {
-        let silent_ms = self.silent_ticks * timings.tick_ms;
+    fn next_state(&mut self, now: LocalTime, timings: &Timings) -> ProgressState {
+        let silent_for = timings.tick.times(self.silent_ticks);
         // A stalled node stays so until its last leases are replaced. Otherwise it could get the next ones.
-        let remembered_ms = timings.lease_interval_ms
+        let remembered_for = timings.lease_interval
             + match self.state {
-                ProgressState::Stalled => timings.max_skew_ms + 2 * timings.tick_ms,
-                _ => 0,
+                ProgressState::Stalled => timings.max_skew + 2 * timings.tick,
+                _ => Duration::ZERO,
             };
         self.expired = self
             .expired
-            .filter(|reports| now < reports.last + remembered_ms);
+            .filter(|reports| now < reports.last + remembered_for);
         let is_repeated = self.expired.is_some_and(|reports| {
-            reports.last >= reports.first + timings.scaled(STALL_CONFIRMATION_MS)
+            reports.last >= reports.first + timings.scaled(STALL_CONFIRMATION)
         });
-        let is_suspected = self.expired.is_some() || 2 * silent_ms > timings.unreachable_after_ms();
+        let is_suspected = self.expired.is_some() || 2 * silent_for > timings.unreachable_after();
         let has_recovered = self.is_valid && !is_suspected;
         match self.state {
-            _ if is_repeated || silent_ms > timings.unreachable_after_ms() => {
-                ProgressState::Stalled
-            }
+            _ if is_repeated || silent_for > timings.unreachable_after() => ProgressState::Stalled,
             ProgressState::Stalled if !has_recovered => ProgressState::Stalled,
             _ if is_suspected => ProgressState::Suspected,
             _ => ProgressState::Serving,
@@ -135,12 +135,12 @@ impl Progress {
 
 #[derive(Clone, Copy, Debug)]
 struct WrongClock {
-    /// Difference from the driver's clock, milliseconds. Negative if the node's clock is slow.
-    ahead_ms: i64,
+    /// Difference from the driver's clock. Negative if the node's clock is slow.
+    ahead: SignedDuration,
     /// All reports since this time have shown the wrong clock.
-    since: u64,
+    since: LocalTime,
     /// Time of the last message that has shown it.
-    shown_at: u64,
+    shown_at: LocalTime,
     /// Whether the clock has been [fast](Self::is_fast) at some time.
     was_fast: bool,
     /// Whether a correct report has shown that network delay may explain the difference.
@@ -150,21 +150,21 @@ struct WrongClock {
 impl WrongClock {
     /// Whether the node's leases must not be prolonged.
     fn is_fast(&self, timings: &Timings) -> bool {
-        self.ahead_ms > 0
-            && self.shown_at >= self.since + timings.scaled(FAST_CLOCK_CONFIRMATION_MS)
+        self.ahead.is_positive()
+            && self.shown_at >= self.since + timings.scaled(FAST_CLOCK_CONFIRMATION)
     }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Absences {
     count: u32,
-    forget_at: u64,
+    forget_at: LocalTime,
 }
 
 impl Absences {
     /// How long they are remembered after the node's return.
-    fn remembered_ms(self) -> u64 {
-        ABSENCE_MS << self.count.saturating_sub(1).min(MAX_DOUBLINGS)
+    fn remembered_for(self) -> Duration {
+        ABSENCE_REMEMBERED_FOR * (1 << self.count.saturating_sub(1).min(MAX_DOUBLINGS))
     }
 }
 
@@ -172,29 +172,33 @@ impl Absences {
 struct Interruptions {
     count: u32,
     /// When the last one has ended.
-    ended_at: u64,
+    ended_at: LocalTime,
 }
 
 impl Interruptions {
     /// Time from the last one until leases move to the node.
-    fn delay_ms(self, timings: &Timings) -> u64 {
-        timings.lease_interval_ms << self.count.min(2 * MAX_DOUBLINGS)
+    fn delay(self, timings: &Timings) -> Duration {
+        timings.lease_interval * (1 << self.count.min(2 * MAX_DOUBLINGS))
     }
 }
 
 /// Returns the difference between a node's clock and the driver's, if it is more than
-/// `max_skew_ms`: milliseconds, negative if the node's clock is slow. `physical` is the driver's
-/// physical clock. A delayed report does not make a correct clock look wrong.
-pub(crate) fn clock_error_ms(report: &NodeReport, physical: u64, max_skew_ms: u64) -> Option<i64> {
-    let sent = report.sent.physical();
-    let ahead = sent.saturating_sub(physical);
+/// `max_skew`. It is negative if the node's clock is slow. `physical` is the driver's
+/// reading of cluster time. A delayed report does not make a correct clock look wrong.
+pub(crate) fn clock_error(
+    report: &NodeReport,
+    physical: ClusterTime,
+    max_skew: Duration,
+) -> Option<SignedDuration> {
+    let sent = report.sent.time();
     // The node has seen this time on a driver's clock before it sent the report.
-    let seen = report.last_driver_time.map_or(0, HybridTimestamp::physical);
-    let behind = seen.saturating_sub(sent);
-    if ahead > max_skew_ms {
-        i64::try_from(ahead).ok()
-    } else if behind > max_skew_ms {
-        i64::try_from(behind).ok().map(|behind| -behind)
+    let seen = report
+        .last_driver_time
+        .map_or(ClusterTime::ZERO, HybridTimestamp::time);
+    if sent > physical + max_skew {
+        Some(sent.signed_duration_since(physical))
+    } else if sent + max_skew < seen {
+        Some(sent.signed_duration_since(seen))
     } else {
         None
     }
@@ -217,22 +221,27 @@ pub(crate) fn has_valid_leases(
     timings: &Timings,
 ) -> Option<bool> {
     // The first of these batches has as long to arrive as each later one.
-    let is_due = |renewals: &Renewals| renewals.since.plus_millis(timings.due_within_ms()) <= time;
+    let is_due = |renewals: &Renewals| renewals.since.plus(timings.due_within()) <= time;
     let Some(stored) = renewals.filter(is_due) else {
         return (leases.expiration > Some(time)).then_some(true);
     };
-    let until = leases.valid_until(stored.expiration, timings.lease_interval_ms);
+    let until = leases.valid_until(stored.expiration, timings.lease_interval);
     Some(until > Some(time))
 }
 
 impl NodeHealth {
     /// Records a message that showed a wrong clock. Returns whether this is new.
-    pub(crate) fn record_wrong_clock(&mut self, node: NodeId, ahead_ms: i64, now: u64) -> bool {
+    pub(crate) fn record_wrong_clock(
+        &mut self,
+        node: NodeId,
+        ahead: SignedDuration,
+        now: LocalTime,
+    ) -> bool {
         let known = self.wrong_clocks.get(&node);
-        let known = known.filter(|known| known.ahead_ms.signum() == ahead_ms.signum());
+        let known = known.filter(|known| known.ahead.is_positive() == ahead.is_positive());
         let is_new = known.is_none();
         let clock = WrongClock {
-            ahead_ms,
+            ahead,
             since: known.map_or(now, |known| known.since),
             shown_at: now,
             was_fast: known.is_some_and(|known| known.was_fast),
@@ -246,28 +255,28 @@ impl NodeHealth {
     pub(crate) fn record_correct_clock(
         &mut self,
         node: NodeId,
-        now: u64,
+        now: LocalTime,
         timings: &Timings,
     ) -> bool {
         let Some(clock) = self.wrong_clocks.get_mut(&node) else {
             return false;
         };
         clock.was_fast |= clock.is_fast(timings);
-        clock.is_cleared = clock.ahead_ms > 0 && !clock.was_fast;
+        clock.is_cleared = clock.ahead.is_positive() && !clock.was_fast;
         clock.since = now;
         true
     }
 
     /// Forgets old absences and wrong clocks. Returns the nodes of these clocks.
-    pub(crate) fn expire(&mut self, now: u64, timings: &Timings) -> Vec<NodeId> {
+    pub(crate) fn expire(&mut self, now: LocalTime, timings: &Timings) -> Vec<NodeId> {
         self.absences.retain(|_, absences| absences.forget_at > now);
         self.interruptions.retain(|_, interruption| {
-            now < interruption.ended_at + interruption.delay_ms(timings) + ABSENCE_MS
+            now < interruption.ended_at + interruption.delay(timings) + ABSENCE_REMEMBERED_FOR
         });
         let mut corrected = Vec::new();
         self.wrong_clocks.retain(|node, clock| {
             let is_wrong =
-                !clock.is_cleared && clock.shown_at + timings.scaled(WRONG_CLOCK_MS) > now;
+                !clock.is_cleared && clock.shown_at + timings.scaled(WRONG_CLOCK_DURATION) > now;
             if !is_wrong {
                 corrected.push(*node);
             }
@@ -277,7 +286,12 @@ impl NodeHealth {
     }
 
     /// Counts an absence for each node that has left without an announcement, or has another id.
-    pub(crate) fn record_topology_change(&mut self, old: &Topology, new: &Topology, now: u64) {
+    pub(crate) fn record_topology_change(
+        &mut self,
+        old: &Topology,
+        new: &Topology,
+        now: LocalTime,
+    ) {
         let absent = self
             .progress
             .iter()
@@ -296,13 +310,13 @@ impl NodeHealth {
             } else if new.id_of(&node.name) != Some(node.id) {
                 let absences = self.absences.entry(node.name).or_default();
                 absences.count = absences.count.saturating_add(1);
-                absences.forget_at = now + (ABSENCE_MS << MAX_DOUBLINGS);
+                absences.forget_at = now + ABSENCE_REMEMBERED_FOR * (1 << MAX_DOUBLINGS);
             }
         }
         for (name, absences) in self.absences.iter_mut() {
             let id = new.id_of(name);
             if id.is_some() && id != old.id_of(name) {
-                absences.forget_at = now + absences.remembered_ms();
+                absences.forget_at = now + absences.remembered_for();
             }
         }
         for (name, interruptions) in self.interruptions.iter_mut() {
@@ -313,30 +327,36 @@ impl NodeHealth {
     }
 
     /// Records a planned stop, or that a node did not get ready for leases that were to move to it.
-    pub(crate) fn record_interruption(&mut self, name: NodeName, now: u64) {
+    pub(crate) fn record_interruption(&mut self, name: NodeName, now: LocalTime) {
         let interruptions = self.interruptions.entry(name).or_default();
         interruptions.count = interruptions.count.saturating_add(1);
         interruptions.ended_at = now;
     }
 
     /// Whether leases may move to a node although their holder could keep them.
-    pub(crate) fn is_trusted(&self, name: &str, id: NodeId, now: u64, timings: &Timings) -> bool {
+    pub(crate) fn is_trusted(
+        &self,
+        name: &str,
+        id: NodeId,
+        now: LocalTime,
+        timings: &Timings,
+    ) -> bool {
         self.can_serve(id) && self.trusted_at(name, timings) <= now
     }
 
     /// When the absences and interruptions of a node that is up stop counting against it.
-    pub(crate) fn trusted_at(&self, name: &str, timings: &Timings) -> u64 {
+    pub(crate) fn trusted_at(&self, name: &str, timings: &Timings) -> LocalTime {
         let absences = self
             .absences
             .get(name)
             .filter(|_| self.absences(name, false) > 0);
         let interruptions = self.interruptions.get(name);
         let after_interruptions = interruptions
-            .map(|interruptions| interruptions.ended_at + interruptions.delay_ms(timings));
+            .map(|interruptions| interruptions.ended_at + interruptions.delay(timings));
         absences
             .map(|absences| absences.forget_at)
             .max(after_interruptions)
-            .unwrap_or(0)
+            .unwrap_or(LocalTime::ZERO)
     }
 
     /// Whether a node's clock is wrong, so that the node gets no new lease.
@@ -371,7 +391,7 @@ impl NodeHealth {
         &mut self,
         node: NodeId,
         has_valid_leases: Option<bool>,
-        now: u64,
+        now: LocalTime,
     ) {
         let Some(progress) = self.progress.get_mut(&node) else {
             return;
@@ -385,9 +405,13 @@ impl NodeHealth {
     }
 
     /// Counts a tick for all nodes. Returns those whose state has changed, each with whether it was stalled before.
-    pub(crate) fn update_progress(&mut self, now: u64, timings: &Timings) -> Vec<(NodeId, bool)> {
+    pub(crate) fn update_progress(
+        &mut self,
+        now: LocalTime,
+        timings: &Timings,
+    ) -> Vec<(NodeId, bool)> {
         self.absent_progress
-            .retain(|_, (_, left_at)| now < *left_at + timings.lease_interval_ms);
+            .retain(|_, (_, left_at)| now < *left_at + timings.lease_interval);
         let mut changed = Vec::new();
         for (node, progress) in self.progress.iter_mut() {
             progress.silent_ticks += 1;
@@ -433,8 +457,8 @@ impl NodeHealth {
     }
 
     /// Number of nodes whose last report has arrived within this time.
-    pub(crate) fn reached_nodes(&self, within_ms: u64, timings: &Timings) -> u32 {
-        let is_heard = |progress: &&Progress| progress.silent_ticks * timings.tick_ms <= within_ms;
+    pub(crate) fn reached_nodes(&self, within: Duration, timings: &Timings) -> u32 {
+        let is_heard = |progress: &&Progress| timings.tick.times(progress.silent_ticks) <= within;
         self.progress.values().filter(is_heard).count() as u32
     }
 

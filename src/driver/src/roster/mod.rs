@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::NodeReport;
+use leasehold_format::model::time::SignedDuration;
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments, Topology};
 use leasehold_injected_bugs::inject;
 
 use crate::messages::DriverEvent;
-use crate::roster::health::{NodeHealth, clock_error_ms};
+use crate::roster::health::{NodeHealth, clock_error};
 use crate::step::Step;
 
 /// Decides which nodes may hold leases. A method that changes this returns whether all leases must be checked again.
@@ -46,7 +47,7 @@ impl Roster {
 
     pub(crate) fn set_topology(&mut self, up: Topology, step: &mut Step<'_>) -> bool {
         let old = std::mem::replace(&mut self.up, up);
-        let time = step.time_ms();
+        let time = step.cluster_time();
         step.recorder.outages.record_topology(&old, &self.up, time);
         if step.rules.tracks_node_health {
             self.health.record_topology_change(&old, &self.up, step.now);
@@ -70,15 +71,15 @@ impl Roster {
         step.recorder
             .outages
             .evidence
-            .record_service(id, is_down, step.time_ms());
+            .record_service(id, is_down, step.cluster_time());
         step.emit(DriverEvent::ServiceDown(node, is_down));
         true
     }
 
     /// Judges the clock of a node by its report.
     pub(crate) fn check_clock(&mut self, report: &NodeReport, step: &mut Step<'_>) -> bool {
-        match clock_error_ms(report, step.physical, step.timings.max_skew_ms) {
-            Some(ahead_ms) => self.on_wrong_clock(report.node, ahead_ms, step),
+        match clock_error(report, step.physical, step.timings.max_skew) {
+            Some(ahead) => self.on_wrong_clock(report.node, ahead, step),
             None => {
                 self.health
                     .record_correct_clock(report.node, step.now, &step.timings)
@@ -90,7 +91,7 @@ impl Roster {
     pub(crate) fn on_wrong_clock(
         &mut self,
         id: NodeId,
-        ahead_ms: i64,
+        ahead: SignedDuration,
         step: &mut Step<'_>,
     ) -> bool {
         inject!(WrongClockIgnored, return false);
@@ -103,10 +104,10 @@ impl Roster {
         step.recorder
             .outages
             .evidence
-            .record_wrong_clock(id, step.time_ms());
-        let is_new = self.health.record_wrong_clock(id, ahead_ms, step.now);
+            .record_wrong_clock(id, step.cluster_time());
+        let is_new = self.health.record_wrong_clock(id, ahead, step.now);
         if is_new {
-            step.emit(DriverEvent::WrongClock { node, ahead_ms });
+            step.emit(DriverEvent::WrongClock { node, ahead });
         }
         // A stalled holder keeps its leases if no other candidate can serve.
         self.update_eligible(step) || (is_new && self.health.has_stalled_nodes())
@@ -139,7 +140,7 @@ impl Roster {
                     step.recorder
                         .outages
                         .evidence
-                        .record_stalled(id, step.time_ms());
+                        .record_stalled(id, step.cluster_time());
                     step.emit(DriverEvent::Stalled(node.clone()));
                 }
                 (Some(node), true, false) => step.emit(DriverEvent::Resumed(node.clone())),

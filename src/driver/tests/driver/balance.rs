@@ -1,13 +1,15 @@
 //! Load balancing: which leases move, how many at a time, and which stay.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_driver::messages::{DriverEvent, Input};
 use leasehold_format::model::lease::{Lease, LoadReport, window_at};
+use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::topology::Topology;
 use leasehold_metadata::catalog::settings::BalancePolicy;
 
-use crate::harness::{FIRST_GRANT, Harness, START, default_config, node};
+use crate::harness::{FIRST_GRANT, Harness, START, TICK, default_config, ms, node};
 
 /// Maximum number of leases that load balancing moves in a tick.
 const MAX_MOVES: u32 = 2;
@@ -23,7 +25,7 @@ fn with_young_leases(partitions: i64) -> Harness {
 /// Leases that are old enough to move.
 fn with_movable_leases(partitions: i64) -> Harness {
     let mut harness = with_young_leases(partitions);
-    harness.advance(60_000);
+    harness.advance(ms(60_000));
     harness.store.writes.clear();
     harness
 }
@@ -53,9 +55,9 @@ fn report_all(harness: &mut Harness, cost: impl Fn(&Lease) -> u64) {
 }
 
 /// Lets time pass while the successors get ready.
-fn advance(harness: &mut Harness, milliseconds: u64) {
-    for _ in 0..milliseconds / 500 {
-        harness.advance(500);
+fn advance(harness: &mut Harness, duration: Duration) {
+    for _ in 0..duration.millis() / TICK.millis() {
+        harness.advance(TICK);
         harness.get_ready();
     }
 }
@@ -84,17 +86,17 @@ fn leases_move_away_from_the_busiest_node_a_few_at_each_tick() {
         .collect();
     report_all(&mut harness, hot_node1);
     let mut moving = 0;
-    while harness.time < FIRST_GRANT + 74_500 {
-        advance(&mut harness, 500);
+    while harness.time < FIRST_GRANT + ms(74_500) {
+        advance(&mut harness, TICK);
         let now = denied(&harness).len();
         assert!(now <= moving + MAX_MOVES as usize);
         moving = moving.max(now);
     }
     assert!(moving > 3);
     harness.accept_offers();
-    advance(&mut harness, 10_000);
+    advance(&mut harness, ms(10_000));
     harness.accept_offers();
-    advance(&mut harness, 1_000);
+    advance(&mut harness, ms(1_000));
     let mut loads: BTreeMap<String, u64> = BTreeMap::new();
     for (lease, old) in harness.leases().iter().zip(&before) {
         assert!(lease.accepted);
@@ -111,9 +113,9 @@ fn leases_move_away_from_the_busiest_node_a_few_at_each_tick() {
 #[test]
 fn young_leases_stay() {
     let mut harness = with_young_leases(60);
-    advance(&mut harness, 30_000);
+    advance(&mut harness, ms(30_000));
     report_all(&mut harness, hot_node1);
-    advance(&mut harness, 5_000);
+    advance(&mut harness, ms(5_000));
     assert_eq!(denied(&harness), vec![]);
 }
 
@@ -128,11 +130,11 @@ fn leases_stay_if_the_load_is_even_or_low() {
             .count() as u64
     };
     report_all(&mut harness, |lease| 100_000 / held(&lease.holder_name));
-    advance(&mut harness, 5_000);
+    advance(&mut harness, ms(5_000));
     assert_eq!(denied(&harness), vec![]);
-    advance(&mut harness, 10_000);
+    advance(&mut harness, ms(10_000));
     report_all(&mut harness, |lease| hot_node1(lease) / 100);
-    advance(&mut harness, 5_000);
+    advance(&mut harness, ms(5_000));
     assert_eq!(denied(&harness), vec![]);
 }
 
@@ -154,9 +156,9 @@ fn lease_with_most_of_the_load_stays_and_other_leases_move() {
     };
     for _ in 0..12 {
         report_all(&mut harness, cost);
-        advance(&mut harness, 5_000);
+        advance(&mut harness, ms(5_000));
         harness.accept_offers();
-        advance(&mut harness, 5_000);
+        advance(&mut harness, ms(5_000));
         harness.accept_offers();
         assert!(
             denied(&harness)
@@ -177,7 +179,7 @@ fn node_without_a_load_report_neither_loses_nor_gets_leases() {
     let now = window(&harness);
     report(&mut harness, 1, now, hot_node1);
     report(&mut harness, 2, now, hot_node1);
-    advance(&mut harness, 3_000);
+    advance(&mut harness, ms(3_000));
     let moving = denied(&harness);
     assert!(!moving.is_empty());
     for lease in &moving {
@@ -192,13 +194,13 @@ fn old_reports_and_reports_of_lost_nodes_are_ignored() {
     report(&mut harness, 1, now - 3, hot_node1);
     report(&mut harness, 2, now - 3, hot_node1);
     report(&mut harness, 3, now, hot_node1);
-    advance(&mut harness, 3_000);
+    advance(&mut harness, ms(3_000));
     assert_eq!(denied(&harness), vec![]);
     // Node 2 has left.
-    advance(&mut harness, 10_000);
+    advance(&mut harness, ms(10_000));
     harness.input(Input::Topology(Box::new(Topology::new([node(1), node(3)]))));
     report_all(&mut harness, hot_node1);
-    advance(&mut harness, 3_000);
+    advance(&mut harness, ms(3_000));
     let moving = denied(&harness);
     assert!(!moving.is_empty());
     for lease in &moving {
@@ -210,7 +212,7 @@ fn old_reports_and_reports_of_lost_nodes_are_ignored() {
 fn rebalancing_event_has_the_number_of_moved_leases() {
     let mut harness = with_movable_leases(60);
     report_all(&mut harness, hot_node1);
-    advance(&mut harness, 1_000);
+    advance(&mut harness, ms(1_000));
     let is_rebalancing = |event: &DriverEvent| matches!(event, DriverEvent::Rebalancing(leases) if *leases == MAX_MOVES as usize);
     assert!(harness.events.iter().any(is_rebalancing));
 }

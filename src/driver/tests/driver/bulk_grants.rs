@@ -1,14 +1,14 @@
 //! Many new groups at once. Each offer takes the driver some time.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use leasehold_driver::messages::Input;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::lease::GrantDecision;
+use leasehold_format::model::time::DurationExt;
 
-use crate::harness::{Harness, START, group, node, on_all_nodes};
-
-const TICK_MS: u64 = 500;
+use crate::harness::{Harness, START, TICK, group, ms, node, on_all_nodes};
 
 fn new_group(partition: u32) -> GroupId {
     format!("table/2/{partition}").parse().unwrap()
@@ -31,14 +31,14 @@ fn run_tick(harness: &mut Harness, offer_us: u64, silent: Option<NodeId>) -> usi
         .filter(|id| Some(*id) != silent);
     running.for_each(|id| harness.report(id, None));
     let offers = std::mem::take(&mut harness.offers);
-    let took = offers.len() as u64 * offer_us / 1_000;
+    let took = Duration::from_micros(offers.len() as u64 * offer_us).floor_millis();
     harness.time += took;
     for (node, offer) in &offers {
         if Some(*node) != silent {
             harness.answer(offer, *node, GrantDecision::Accepted);
         }
     }
-    harness.time += TICK_MS.saturating_sub(took);
+    harness.time += TICK.saturating_sub(took);
     offers.len()
 }
 
@@ -56,9 +56,12 @@ fn new_leases_do_not_delay_renewals() {
         offers.push(run_tick(&mut harness, 100, None));
         let batch = harness.store.stored.delta_log.batch();
         let old = batch.rows().iter().take(1_000);
-        let ends = old.map(|row| row.expiration(batch.common_expiration()).physical());
-        let left = ends.min().unwrap().saturating_sub(START + harness.time);
-        assert!(left > 1_000, "{left} ms are left after {offers:?} offers");
+        let ends = old.map(|row| row.expiration(batch.common_expiration()).time());
+        let left = ends.min().unwrap() - (START + harness.time);
+        assert!(
+            left > ms(1_000),
+            "{left:?} are left after {offers:?} offers"
+        );
         assert_eq!(batch.rows().get(0).unwrap().group(), first);
         assert!(offers.len() < 100, "{offers:?}");
     }

@@ -1,16 +1,19 @@
 //! The driver's side of a handover: Prepare, Ready and Done.
 
+use std::time::Duration;
+
 use leasehold_driver::messages::Input;
 use leasehold_format::model::lease::{AppliedLeases, Lease, NodeReport, StopProlongation};
+use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::topology::{Assignment, Topology};
 
-use crate::harness::{Harness, START, at, default_config, group, node};
+use crate::harness::{Harness, START, TICK, at, default_config, group, ms, node};
 
 /// Lets time pass while all nodes report.
-fn advance(harness: &mut Harness, milliseconds: u64) {
-    for _ in 0..milliseconds / 500 {
+fn advance(harness: &mut Harness, duration: Duration) {
+    for _ in 0..duration.millis() / TICK.millis() {
         (1..=3).for_each(|number| harness.report(node(number).id, None));
-        harness.advance(500);
+        harness.advance(TICK);
     }
 }
 
@@ -28,8 +31,8 @@ fn denied() -> (Harness, Lease) {
     let mut harness = Harness::with_leases(1);
     let lease = harness.lease(0);
     resign(&mut harness, &lease);
-    let left = lease.expiration.physical() - START - harness.time;
-    advance(&mut harness, left - 500);
+    let left = lease.expiration.time() - START - harness.time;
+    advance(&mut harness, left - ms(500));
     assert!(!harness.lease(0).prolongable);
     (harness, lease)
 }
@@ -69,13 +72,13 @@ fn done_for_an_earlier_expiration_or_of_another_node_does_not_shorten_the_wait()
     let (mut harness, old) = denied();
     let successor = harness.prepares[0].0;
     harness.get_ready();
-    harness.report(old.holder_id, Some(at(harness.time + 499)));
+    harness.report(old.holder_id, Some(at(harness.time + ms(499))));
     harness.report(successor, Some(old.expiration));
-    advance(&mut harness, 500);
+    advance(&mut harness, TICK);
     assert_eq!(harness.lease(0).start, old.start);
-    advance(&mut harness, 500);
+    advance(&mut harness, TICK);
     let new = harness.lease(0);
-    assert!(new.accepted && new.start.after(old.expiration, 500));
+    assert!(new.accepted && new.start.after(old.expiration, ms(500)));
 }
 
 #[test]
@@ -89,9 +92,9 @@ fn a_successor_that_is_not_ready_or_has_left_gets_no_accepted_lease() {
             harness.input(Input::Topology(Box::new(Topology::new(others))));
         }
         harness.report(old.holder_id, Some(old.expiration));
-        advance(&mut harness, 500);
+        advance(&mut harness, TICK);
         assert_eq!(harness.lease(0).start, old.start);
-        advance(&mut harness, 500);
+        advance(&mut harness, TICK);
         assert!(!harness.lease(0).accepted && harness.offers.len() == 1);
     }
 }
@@ -104,7 +107,7 @@ fn a_successor_whose_clock_becomes_slow_is_replaced() {
     harness.prepares.clear();
     harness.input(Input::NodeReport(NodeReport {
         node: first,
-        sent: at(harness.time - 2_000),
+        sent: at(harness.time - ms(2_000)),
         last_driver_time: Some(at(harness.time)),
         last_offer_time: None,
         is_leaving: false,
@@ -115,7 +118,7 @@ fn a_successor_whose_clock_becomes_slow_is_replaced() {
             ..AppliedLeases::default()
         },
     }));
-    harness.advance(500);
+    harness.advance(TICK);
     let successors: Vec<_> = harness.prepares.iter().map(|(node, _)| *node).collect();
     assert!(matches!(successors[..], [next] if next != first));
 }
@@ -124,11 +127,11 @@ fn a_successor_whose_clock_becomes_slow_is_replaced() {
 fn a_late_request_does_not_deny_the_next_lease_of_the_same_holder() {
     let mut harness = Harness::with_leases(1);
     let earlier = Lease {
-        start: at(1),
+        start: at(ms(1)),
         ..harness.lease(0)
     };
     resign(&mut harness, &earlier);
-    advance(&mut harness, 500);
+    advance(&mut harness, TICK);
     assert!(harness.lease(0).prolongable);
 }
 
@@ -139,14 +142,14 @@ fn a_draining_node_keeps_its_lease_until_a_successor_is_ready_and_if_there_is_no
     harness.input(Input::Draining(
         (1..=3).map(|number| node(number).name).collect(),
     ));
-    advance(&mut harness, 10_000);
+    advance(&mut harness, ms(10_000));
     assert_eq!(harness.driver.kept_by(&holder), [group(0)]);
     harness.input(Input::Draining([holder.clone()].into_iter().collect()));
-    advance(&mut harness, 2_000);
+    advance(&mut harness, ms(2_000));
     assert!(harness.lease(0).prolongable && harness.driver.kept_by(&holder).is_empty());
     harness.get_ready();
     assert!(!harness.lease(0).prolongable && !harness.driver.holds_no_lease(&holder));
-    advance(&mut harness, 6_000);
+    advance(&mut harness, ms(6_000));
     assert!(harness.driver.holds_no_lease(&holder));
 }
 
@@ -174,7 +177,7 @@ fn misplaced_leases_are_prolonged_and_not_prepared_until_their_wave() {
     let mut harness = with_misplaced_leases();
     let mut waves = Vec::new();
     for _ in 0..40 {
-        advance(&mut harness, 500);
+        advance(&mut harness, TICK);
         if !harness.prepares.is_empty() {
             waves.push(prepared_count(&harness));
         }
@@ -182,7 +185,7 @@ fn misplaced_leases_are_prolonged_and_not_prepared_until_their_wave() {
         let leases = harness.leases();
         let unrenewed = leases
             .iter()
-            .filter(|lease| lease.expiration < at(harness.time + 2_500));
+            .filter(|lease| lease.expiration < at(harness.time + ms(2_500)));
         assert!(unrenewed.count() <= 4);
     }
     assert_eq!(waves, [4, 4, 2]);
@@ -193,6 +196,6 @@ fn misplaced_leases_are_prolonged_and_not_prepared_until_their_wave() {
 fn misplaced_leases_of_a_node_that_goes_down_do_not_wait_for_their_wave() {
     let mut harness = with_misplaced_leases();
     harness.input(Input::Topology(Box::new(Topology::new([node(2), node(3)]))));
-    advance(&mut harness, 500);
+    advance(&mut harness, TICK);
     assert_eq!(prepared_count(&harness), 10);
 }

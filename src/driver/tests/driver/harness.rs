@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_driver::messages::{ClockReadings, DriverEvent, Input, Output, RequestId};
 use leasehold_driver::placement::{PlacementConfig, PlacementDriver};
@@ -12,6 +13,7 @@ use leasehold_format::model::lease::{
     AppliedLeases, GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, NodeReport, Prepare,
     Ready,
 };
+use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime};
 use leasehold_format::model::topology::{Assignment, Assignments, Topology};
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::settings::ClusterSettings;
@@ -21,12 +23,19 @@ use leasehold_metadata::records::request::{
     BatchWrite, Epoch, StoreContents, StoreReply, StoreRequest,
 };
 
-/// The tick at which a driver that has started on an empty store grants the first leases, milliseconds since [`START`].
+/// The tick at which a driver that has started on an empty store grants the first leases, counted from [`START`].
 /// Before that it waits for lost leases, for the lease interval and twice the maximum skew.
-pub(crate) const FIRST_GRANT: u64 = 6_500;
+pub(crate) const FIRST_GRANT: Duration = ms(6_500);
 
-/// Time of the clock when a test starts, milliseconds.
-pub(crate) const START: u64 = 1_700_000_000_000;
+/// Cluster time when a test starts.
+pub(crate) const START: ClusterTime = ClusterTime::from_millis(1_700_000_000_000);
+
+/// The time between two ticks.
+pub(crate) const TICK: Duration = ms(500);
+
+pub(crate) const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
 
 /// The default settings, for a cluster of three nodes with several drivers.
 pub(crate) fn default_config() -> PlacementConfig {
@@ -37,10 +46,10 @@ pub(crate) fn default_config() -> PlacementConfig {
         balance: settings.balance,
         limits: FixedLimits::default(),
         retention: RetentionConfig::default(),
-        detection_ms: settings.failures.detection_ms,
+        detection: settings.failures.detection,
         nodes: 3,
         has_other_drivers: true,
-        earlier_lease_ms: None,
+        earlier_lease: None,
     }
 }
 
@@ -72,8 +81,8 @@ pub(crate) fn on_all_nodes() -> Assignment {
     Assignment::stable((1..=3).map(|number| node(number).name))
 }
 
-pub(crate) fn at(milliseconds: u64) -> HybridTimestamp {
-    HybridTimestamp::new(START + milliseconds, 0).unwrap()
+pub(crate) fn at(since_start: Duration) -> HybridTimestamp {
+    HybridTimestamp::from_time(START + since_start)
 }
 
 /// Executes the requests of drivers.
@@ -89,8 +98,8 @@ pub(crate) struct Harness {
     config: PlacementConfig,
     format: StorageFormat,
     pub store: FakeStore,
-    /// Milliseconds since [`START`].
-    pub time: u64,
+    /// Time since [`START`].
+    pub time: Duration,
     pub offers: Vec<(NodeId, LeaseGranted)>,
     pub prepares: Vec<(NodeId, Prepare)>,
     pub events: Vec<DriverEvent>,
@@ -121,7 +130,7 @@ impl Harness {
             config,
             format,
             store: FakeStore::default(),
-            time: 0,
+            time: Duration::ZERO,
             offers: Vec::new(),
             prepares: Vec::new(),
             events: Vec::new(),
@@ -134,7 +143,7 @@ impl Harness {
     /// One group, and an open offer for its lease.
     pub(crate) fn with_offer() -> Self {
         let mut harness = Self::new(1).started();
-        harness.advance(500);
+        harness.advance(TICK);
         harness
     }
 
@@ -154,8 +163,8 @@ impl Harness {
     /// Starts the driver on the empty store, and lets its wait for lost leases pass until [`FIRST_GRANT`] is the next tick.
     pub(crate) fn started(mut self) -> Self {
         self.input(Input::Start);
-        while self.time + 500 < FIRST_GRANT {
-            self.advance(500);
+        while self.time + TICK < FIRST_GRANT {
+            self.advance(TICK);
             for number in 1..=3 {
                 self.report_leases(node(number).id, AppliedLeases::default());
             }
@@ -166,9 +175,9 @@ impl Harness {
 
     /// Lets two ticks pass, in which the groups get their leases and the nodes accept them.
     pub(crate) fn publish_leases(&mut self) {
-        self.advance(500);
+        self.advance(TICK);
         self.accept_offers();
-        self.advance(500);
+        self.advance(TICK);
         assert!(self.leases().iter().all(|lease| lease.accepted));
     }
 
@@ -184,7 +193,7 @@ impl Harness {
     pub(crate) fn now(&self) -> ClockReadings {
         ClockReadings {
             physical: START + self.time,
-            monotonic: self.time,
+            monotonic: LocalTime::ZERO + self.time,
         }
     }
 
@@ -213,17 +222,17 @@ impl Harness {
     }
 
     /// Lets time pass, with a tick every 500 ms. Nodes report that they have received their open offers.
-    pub(crate) fn advance(&mut self, milliseconds: u64) {
-        for _ in 0..milliseconds / 500 {
+    pub(crate) fn advance(&mut self, duration: Duration) {
+        for _ in 0..duration.millis() / TICK.millis() {
             self.report_offers();
-            self.advance_unreachable(500);
+            self.advance_unreachable(TICK);
         }
     }
 
     /// Lets time pass while nodes receive no offers.
-    pub(crate) fn advance_unreachable(&mut self, milliseconds: u64) {
-        for _ in 0..milliseconds / 500 {
-            self.time += 500;
+    pub(crate) fn advance_unreachable(&mut self, duration: Duration) {
+        for _ in 0..duration.millis() / TICK.millis() {
+            self.time += TICK;
             self.input(Input::Tick);
         }
     }
@@ -274,7 +283,7 @@ impl Harness {
     /// Sends the driver a report of a node with valid leases.
     pub(crate) fn report(&mut self, node: NodeId, done_until: Option<HybridTimestamp>) {
         let leases = AppliedLeases {
-            expiration: Some(at(self.time + 2_500)),
+            expiration: Some(at(self.time + ms(2_500))),
             ..AppliedLeases::default()
         };
         self.send_report(node, done_until, leases);

@@ -1,26 +1,29 @@
 //! Nodes with wrong clocks, flapping nodes and unreachable nodes get no new leases.
 
 use leasehold_driver::messages::{DriverEvent, Input};
+use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::{
     AppliedLeases, GrantDecision, LeaseGranted, LeaseGrantedResponse, NodeReport,
 };
+use leasehold_format::model::time::SignedDuration;
 use leasehold_format::model::topology::{Assignment, Topology};
 
-use crate::harness::{Harness, at, group, node};
+use crate::harness::{Harness, START, TICK, at, group, ms, node};
 
 /// Sends a report of a node whose clock is ahead by `ahead_ms`.
 fn report_clock(harness: &mut Harness, number: u64, ahead_ms: i64) {
-    let shown = harness.time.checked_add_signed(ahead_ms).unwrap();
+    let shown =
+        HybridTimestamp::from_time(START + harness.time + SignedDuration::from_millis(ahead_ms));
     harness.input(Input::NodeReport(NodeReport {
         done_until: None,
         node: node(number).id,
-        sent: at(shown),
+        sent: shown,
         last_driver_time: Some(at(harness.time)),
         last_offer_time: None,
         is_leaving: false,
         pause: None,
         leases: AppliedLeases {
-            expiration: Some(at(shown + 2_500)),
+            expiration: Some(shown.plus(ms(2_500))),
             ..AppliedLeases::default()
         },
     }));
@@ -34,7 +37,7 @@ fn run_seconds(harness: &mut Harness, seconds: u64, ahead_ms: i64) {
         report_clock(harness, 1, ahead_ms);
         report_clock(harness, 2, 0);
         report_clock(harness, 3, 0);
-        harness.advance(1_000);
+        harness.advance(ms(1_000));
     }
 }
 
@@ -70,7 +73,7 @@ fn reports_that_cross_the_first_renewal_after_a_gap_stall_no_node() {
             }));
             report_clock(&mut harness, 2, 0);
             report_clock(&mut harness, 3, 0);
-            harness.advance(500);
+            harness.advance(TICK);
         }
         assert_eq!(harness.events.iter().any(is_stalled), expected);
     }
@@ -85,12 +88,14 @@ fn acceptance_from_a_node_with_a_wrong_clock_counts_as_declined() {
         start: offer.start,
         node: holder,
         decision: GrantDecision::Accepted,
-        sent: at(harness.time + 501),
+        sent: at(harness.time + ms(501)),
     }]));
-    let wrong =
-        |event: &DriverEvent| matches!(event, DriverEvent::WrongClock { ahead_ms: 501, .. });
+    let wrong = |event: &DriverEvent| match event {
+        DriverEvent::WrongClock { ahead, .. } => *ahead == SignedDuration::from_millis(501),
+        _ => false,
+    };
     assert!(harness.events.iter().any(wrong));
-    harness.advance(500);
+    harness.advance(TICK);
     let next = harness.lease(0);
     assert_ne!(next.holder_id, holder);
     assert!(next.start > offer.start);
@@ -164,7 +169,7 @@ fn no_lease_moves_if_all_clocks_are_ahead_of_the_driver() {
     let before = harness.leases().iter().map(|lease| lease.start).max();
     for _ in 0..20 {
         (1..=3).for_each(|number| report_clock(&mut harness, number, 2_000));
-        harness.advance(1_000);
+        harness.advance(ms(1_000));
     }
     assert_eq!(
         harness.leases().iter().map(|lease| lease.start).max(),
@@ -216,7 +221,7 @@ fn flapping_node_is_the_last_choice_until_it_is_stable() {
     run_seconds(&mut harness, 1, 0);
     set_topology(&mut harness, &[1, 2, 3]);
     harness.input(Input::Assignments(vec![(group(90), Some(only))]));
-    harness.advance(500);
+    harness.advance(TICK);
     assert_eq!(
         harness.lease(90).holder_id,
         node(1).id,
@@ -234,7 +239,7 @@ fn offer_to_an_unreachable_node_moves_to_another_after_5_seconds() {
     let mut advance = |ticks| {
         for _ in 0..ticks {
             harness.offers.truncate(1);
-            harness.advance(500);
+            harness.advance(TICK);
         }
         harness.lease(0)
     };
@@ -253,10 +258,10 @@ fn unreachable_node_keeps_its_offer_if_it_has_the_only_replica() {
     let before = harness.lease(0);
     let only = Assignment::stable([before.holder_name.clone()]);
     harness.input(Input::Assignments(vec![(group(0), Some(only))]));
-    harness.advance_unreachable(60_000);
+    harness.advance_unreachable(ms(60_000));
     assert_eq!(harness.lease(0), before);
     harness.accept_offers();
-    harness.advance(500);
+    harness.advance(TICK);
     assert!(harness.lease(0).accepted);
 }
 
@@ -264,8 +269,8 @@ fn unreachable_node_keeps_its_offer_if_it_has_the_only_replica() {
 fn driver_pause_does_not_make_nodes_unreachable() {
     let mut harness = Harness::with_offer();
     let before = harness.lease(0);
-    harness.time += 60_000;
-    harness.advance_unreachable(4_500);
+    harness.time += ms(60_000);
+    harness.advance_unreachable(ms(4_500));
     assert_eq!(harness.lease(0), before);
 }
 
@@ -274,10 +279,10 @@ fn unreachable_node_does_not_delay_other_leases() {
     let mut harness = Harness::with_offer();
     let only = Assignment::stable([harness.lease(0).holder_name]);
     harness.input(Input::Assignments(vec![(group(0), Some(only))]));
-    harness.advance_unreachable(10_000);
+    harness.advance_unreachable(ms(10_000));
     harness.offers.clear();
     harness.create_groups(1..2);
-    harness.advance_unreachable(500);
+    harness.advance_unreachable(TICK);
     let of_new = |(_, offer): &(_, LeaseGranted)| offer.group == group(1);
     let (holder, offer) = harness
         .offers
@@ -299,7 +304,7 @@ fn holder_whose_service_is_down_keeps_its_lease_when_all_other_clocks_become_slo
             let is_holder = node(number).id == before.holder_id;
             report_clock(&mut harness, number, if is_holder { 0 } else { -2_000 });
         }
-        harness.advance(500);
+        harness.advance(TICK);
     }
     let after = harness.lease(0);
     assert!(after.start == before.start && after.expiration > before.expiration);

@@ -6,13 +6,13 @@ use leasehold_driver::placement::PlacementDriver;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 
-use crate::harness::{Harness, at, default_config};
+use crate::harness::{Harness, TICK, at, default_config, ms};
 
 #[test]
 fn driver_becomes_active_at_once_on_an_empty_store() {
     let mut harness = Harness::new(1);
     harness.input(Input::Start);
-    harness.advance(500);
+    harness.advance(TICK);
     assert!(matches!(harness.driver.role(), Role::Active));
 }
 
@@ -21,10 +21,10 @@ fn driver_becomes_active_only_when_its_owner_allows_it() {
     let mut harness = Harness::new(1);
     harness.driver = PlacementDriver::new(default_config(), StorageFormat::default());
     harness.input(Input::Start);
-    harness.advance(10_000);
+    harness.advance(ms(10_000));
     assert_eq!(harness.driver.role(), Role::Standby);
     harness.driver.set_may_take_over(true);
-    harness.advance(500);
+    harness.advance(TICK);
     assert_eq!(harness.driver.role(), Role::Active);
 }
 
@@ -37,17 +37,17 @@ fn standby_with_an_epoch_from_before_a_restore_takes_over_without_a_second_delay
         epoch: Some(standby.store.stored.epoch.revision + 1_000),
         heartbeat: None,
     });
-    standby.advance(1500);
+    standby.advance(ms(1500));
     assert_eq!(standby.driver.role(), Role::Active);
 }
 
 #[test]
 fn standby_takes_over_after_1500_ms_without_a_heartbeat_and_keeps_the_leases() {
     let mut first = Harness::with_leases(5);
-    first.advance(2000);
+    first.advance(ms(2000));
     let mut second = first.standby();
     for _ in 0..10 {
-        second.advance(500);
+        second.advance(TICK);
         second.input(Input::Observed {
             reached_nodes: None,
             waits: None,
@@ -58,14 +58,14 @@ fn standby_takes_over_after_1500_ms_without_a_heartbeat_and_keeps_the_leases() {
     }
     let mut second = first.standby();
     let before = second.leases();
-    second.advance(1000);
+    second.advance(ms(1000));
     assert!(matches!(second.driver.role(), Role::Standby));
-    second.advance(500);
+    second.advance(TICK);
     assert!(matches!(second.driver.role(), Role::Active));
-    second.advance(1000);
+    second.advance(ms(1000));
     for (old, new) in before.iter().zip(second.leases()) {
         assert_eq!(new.start, old.start);
-        assert_eq!(new.expiration, at(second.time).plus_millis(5000));
+        assert_eq!(new.expiration, at(second.time).plus(ms(5000)));
     }
 }
 
@@ -73,11 +73,11 @@ fn standby_takes_over_after_1500_ms_without_a_heartbeat_and_keeps_the_leases() {
 fn replaced_driver_cannot_write_and_steps_down() {
     let mut first = Harness::with_leases(1);
     let mut second = first.standby();
-    second.advance(1500);
+    second.advance(ms(1500));
     assert!(matches!(second.driver.role(), Role::Active));
     first.store = second.store.clone();
     first.store.writes.clear();
-    first.advance(1000);
+    first.advance(ms(1000));
     assert!(
         first.store.writes.is_empty(),
         "the epoch belongs to the other driver"
@@ -88,9 +88,9 @@ fn replaced_driver_cannot_write_and_steps_down() {
 #[test]
 fn new_driver_repeats_the_offers_of_unaccepted_leases() {
     let mut first = Harness::new(3).started();
-    first.advance(500);
+    first.advance(TICK);
     let mut second = first.standby();
-    second.advance(1500);
+    second.advance(ms(1500));
     let starts = |offers: &[(_, leasehold_format::model::lease::LeaseGranted)]| {
         offers
             .iter()
@@ -111,9 +111,9 @@ fn only_one_of_two_standbys_takes_over() {
     let first = Harness::with_leases(1);
     let mut a = first.standby();
     let mut b = first.standby();
-    a.advance(1500);
+    a.advance(ms(1500));
     b.store = a.store.clone();
-    b.advance(1500);
+    b.advance(ms(1500));
     assert!(matches!(b.driver.role(), Role::Standby));
 }
 
@@ -123,7 +123,7 @@ fn heartbeats_are_sent_at_ticks_without_a_batch_write() {
     harness.held_requests = Some(Vec::new());
     let mut counts = (0, 0);
     for _ in 0..50 {
-        harness.advance(500);
+        harness.advance(TICK);
         for (id, request) in harness.held_requests.replace(Vec::new()).unwrap() {
             match request {
                 StoreRequest::Heartbeat { .. } => counts.0 += 1,
@@ -139,9 +139,9 @@ fn heartbeats_are_sent_at_ticks_without_a_batch_write() {
 #[test]
 fn driver_becomes_active_if_the_watch_reports_its_epoch_before_the_reply() {
     let mut standby = Harness::with_leases(1).standby();
-    standby.advance(1000);
+    standby.advance(ms(1000));
     standby.held_requests = Some(Vec::new());
-    standby.advance(500);
+    standby.advance(TICK);
     let mut held = standby.held_requests.take().unwrap().into_iter();
     let takeover = held.find(|(_, request)| matches!(request, StoreRequest::TakeEpoch { .. }));
     let (id, request) = takeover.expect("a takeover");
@@ -164,7 +164,7 @@ fn driver_becomes_active_if_only_its_repeated_epoch_request_conflicts() {
     let (id, read) = harness.held_requests.take().unwrap().remove(0);
     harness.held_requests = Some(Vec::new());
     harness.execute(id, read);
-    harness.advance(500);
+    harness.advance(TICK);
     let copies = harness.held_requests.take().unwrap();
     let replies: Vec<_> = copies
         .into_iter()
@@ -188,7 +188,7 @@ fn driver_becomes_active_if_only_its_repeated_epoch_request_conflicts() {
 fn replaced_driver_reports_no_groups_without_candidate() {
     let mut harness = Harness::with_leases(1);
     harness.input(Input::Topology(Box::default()));
-    harness.advance(15_000);
+    harness.advance(ms(15_000));
     assert_eq!(harness.driver.groups_without_candidate(), 1);
     harness.input(Input::Observed {
         reached_nodes: None,

@@ -6,7 +6,8 @@ use leasehold_format::model::topology::Topology;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 
 use crate::harness::{
-    FIRST_GRANT, Harness, at, default_config, group, node, restarted, single_driver_config,
+    FIRST_GRANT, Harness, TICK, at, default_config, group, ms, node, restarted,
+    single_driver_config,
 };
 
 /// A format in which a test writes both snapshots and deltas.
@@ -22,18 +23,18 @@ fn lease_is_granted_accepted_published_and_prolonged() {
     let mut harness = Harness::new(1).started();
     assert!(harness.leases().is_empty());
 
-    harness.advance(500);
+    harness.advance(TICK);
     let granted = harness.lease(0);
     assert!(!granted.accepted && granted.prolongable);
     assert_eq!(
-        granted.expiration.physical(),
-        granted.start.physical() + 120_000
+        granted.expiration.time(),
+        granted.start.time() + ms(120_000)
     );
     let (holder, offer) = harness.offers[0].clone();
     assert_eq!((holder, offer.start), (granted.holder_id, granted.start));
     assert!(!offer.force);
 
-    harness.time += 20;
+    harness.time += ms(20);
     harness.answer(&offer, holder, GrantDecision::Accepted);
     let published = harness.lease(0);
     assert!(
@@ -41,28 +42,28 @@ fn lease_is_granted_accepted_published_and_prolonged() {
         "published at once, because no other offer is open"
     );
     assert_eq!(published.start, granted.start);
-    assert_eq!(published.expiration, at(FIRST_GRANT).plus_millis(5000));
+    assert_eq!(published.expiration, at(FIRST_GRANT).plus(ms(5000)));
 
-    harness.time -= 20;
-    harness.advance(2000);
+    harness.time -= ms(20);
+    harness.advance(ms(2000));
     assert_eq!(harness.lease(0), published, "not due yet");
-    harness.advance(500);
+    harness.advance(TICK);
     let prolonged = harness.lease(0);
     assert_eq!(prolonged.start, published.start);
     assert_eq!(
         prolonged.expiration,
-        at(FIRST_GRANT + 2500).plus_millis(5000)
+        at(FIRST_GRANT + ms(2500)).plus(ms(5000))
     );
 }
 
 #[test]
 fn accepted_lease_is_published_at_the_next_tick_if_other_offers_are_open() {
     let mut harness = Harness::new(2).started();
-    harness.advance(500);
+    harness.advance(TICK);
     let (holder, offer) = harness.offers.remove(0);
     harness.answer(&offer, holder, GrantDecision::Accepted);
     assert!(!harness.lease(0).accepted);
-    harness.advance(500);
+    harness.advance(TICK);
     assert!(harness.lease(0).accepted && !harness.lease(1).accepted);
 }
 
@@ -71,27 +72,24 @@ fn accepted_lease_is_published_at_the_next_tick_if_other_offers_are_open() {
 fn lease_accepted_after_a_driver_pause_is_published_at_the_next_tick() {
     let mut harness =
         Harness::with_config(1, single_driver_config(), StorageFormat::default()).started();
-    harness.advance(500);
-    harness.time += 20_000;
+    harness.advance(TICK);
+    harness.time += ms(20_000);
     harness.accept_offers();
     assert!(!harness.lease(0).accepted);
-    harness.advance(500);
-    assert_eq!(
-        harness.lease(0).expiration,
-        at(harness.time).plus_millis(5000)
-    );
+    harness.advance(TICK);
+    assert_eq!(harness.lease(0).expiration, at(harness.time).plus(ms(5000)));
 }
 
 #[test]
 fn steady_leases_are_renewed_with_one_write_every_2500_ms_that_shares_the_rows() {
     let mut harness = Harness::with_leases(100);
-    harness.advance(2500);
+    harness.advance(ms(2500));
     harness.store.writes.clear();
-    harness.advance(25_000);
+    harness.advance(ms(25_000));
     let writes = &harness.store.writes;
     assert_eq!(writes.len(), 10);
     for pair in writes.windows(2) {
-        assert_eq!(pair[1].time.physical() - pair[0].time.physical(), 2500);
+        assert_eq!(pair[1].time.time() - pair[0].time.time(), ms(2500));
         assert!(pair[1].batch.shares_rows_with(&pair[0].batch));
         assert_eq!(pair[1].cause.to_string(), "renewal");
     }
@@ -100,11 +98,11 @@ fn steady_leases_are_renewed_with_one_write_every_2500_ms_that_shares_the_rows()
 #[test]
 fn leases_accepted_at_different_times_get_a_common_expiration() {
     let mut harness = Harness::new(2).started();
-    harness.advance(500);
+    harness.advance(TICK);
     let offers = std::mem::take(&mut harness.offers);
     for (node, offer) in &offers {
         harness.answer(offer, *node, GrantDecision::Accepted);
-        harness.advance(500);
+        harness.advance(TICK);
     }
     assert_eq!(harness.lease(0).expiration, harness.lease(1).expiration);
 }
@@ -121,19 +119,19 @@ fn denied_lease_expires_unprolonged_and_moves_to_the_proposed_candidate() {
         holder: before.holder_id,
         candidate: Some(candidate.name.clone()),
     }));
-    harness.advance(500);
+    harness.advance(TICK);
     let denied = harness.lease(0);
     assert!(denied.accepted && !denied.prolongable);
     assert_eq!(denied.expiration, before.expiration);
 
-    harness.advance(4000);
+    harness.advance(ms(4000));
     assert_eq!(harness.lease(0), denied, "not prolonged with the others");
     assert!(harness.lease(1).expiration > denied.expiration);
     harness.offers.clear();
-    harness.advance(1000);
+    harness.advance(ms(1000));
     let next = harness.lease(0);
     assert_eq!(next.holder_name, candidate.name);
-    assert_eq!(next.start, denied.expiration.plus_millis(501));
+    assert_eq!(next.start, denied.expiration.plus(ms(501)));
     let (_, offer) = harness.offers[0].clone();
     assert!(offer.force, "the named candidate must accept");
     assert_eq!(offer.predecessor_expiration, Some(denied.expiration));
@@ -151,7 +149,7 @@ fn stop_request_from_another_node_is_rejected() {
         holder,
         candidate: None,
     }));
-    harness.advance(500);
+    harness.advance(TICK);
     assert_eq!(harness.lease(0), before);
 }
 
@@ -167,12 +165,12 @@ fn restarted_holder_gets_a_new_lease_after_its_old_one_expired() {
     let again = restarted(number, 1);
     let nodes = (1..=3).map(|n| if n == number { again.clone() } else { node(n) });
     harness.input(Input::Topology(Box::new(Topology::new(nodes))));
-    harness.advance(4500);
+    harness.advance(ms(4500));
     assert_eq!(harness.lease(0), before, "neither prolonged nor replaced");
-    harness.advance(500);
+    harness.advance(TICK);
     let next = harness.lease(0);
     assert_eq!(next.holder_id, again.id);
-    assert_eq!(next.start, before.expiration.plus_millis(501));
+    assert_eq!(next.start, before.expiration.plus(ms(501)));
 }
 
 #[test]
@@ -181,19 +179,19 @@ fn lease_of_a_node_that_left_moves_to_another_replica_after_expiration() {
     let before = harness.lease(0);
     let others = (1..=3).map(node).filter(|n| n.id != before.holder_id);
     harness.input(Input::Topology(Box::new(Topology::new(others))));
-    harness.advance(6000);
+    harness.advance(ms(6000));
     let next = harness.lease(0);
     assert_ne!(next.holder_id, before.holder_id);
-    assert!(next.start.after(before.expiration, 500));
+    assert!(next.start.after(before.expiration, ms(500)));
 }
 
 #[test]
 fn lease_of_a_dropped_group_is_removed_when_it_expires() {
     let mut harness = Harness::with_leases(2);
     harness.input(Input::Assignments(vec![(group(0), None)]));
-    harness.advance(5000);
+    harness.advance(ms(5000));
     assert_eq!(harness.leases().len(), 2);
-    harness.advance(500);
+    harness.advance(TICK);
     assert_eq!(harness.leases().len(), 1);
     assert_eq!(harness.lease(1).group, group(1));
 }
@@ -202,9 +200,9 @@ fn lease_of_a_dropped_group_is_removed_when_it_expires() {
 fn groups_without_candidates_are_counted_and_lose_their_leases() {
     let mut harness = Harness::with_leases(3);
     harness.input(Input::Topology(Box::default()));
-    harness.advance(6000);
+    harness.advance(ms(6000));
     assert!(harness.leases().is_empty());
-    harness.advance(500);
+    harness.advance(TICK);
     assert_eq!(harness.driver.groups_without_candidate(), 3);
 }
 
@@ -214,9 +212,9 @@ fn leases_that_expired_during_a_driver_pause_are_granted_again_to_their_holders(
     for (config, wait_ms) in [(single_driver_config(), 0), (default_config(), 6_500)] {
         let mut harness = Harness::with_leases_and_config(3, config);
         let before = harness.leases();
-        harness.time += 60_000;
+        harness.time += ms(60_000);
         harness.offers.clear();
-        harness.advance(wait_ms + 500);
+        harness.advance(ms(wait_ms + 500));
         for (old, new) in before.iter().zip(harness.leases()) {
             assert!(!new.accepted);
             assert_eq!(new.holder_id, old.holder_id, "the holder is proposed again");
@@ -231,7 +229,7 @@ fn naive_size_is_updated_with_each_write() {
     harness.publish_leases();
     harness.input(Input::Topology(Box::new(Topology::new([node(1), node(2)]))));
     harness.input(Input::Assignments(vec![(group(3), None)]));
-    harness.advance(10_000);
+    harness.advance(ms(10_000));
     for write in &harness.store.writes {
         let size = leasehold_format::codec::naive_size(&write.batch) as u64;
         assert_eq!(write.naive_bytes, size);
@@ -245,6 +243,6 @@ fn new_group_is_granted_at_the_next_tick() {
     harness.accept_offers();
     assert!(harness.lease(0).accepted);
     assert_eq!(harness.leases().len(), 1);
-    harness.advance(500);
+    harness.advance(TICK);
     assert_eq!(harness.leases().len(), 2);
 }

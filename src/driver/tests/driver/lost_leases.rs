@@ -1,5 +1,7 @@
 //! The wait for lost leases: a driver publishes no lease while nodes may hold leases that it does not know.
 
+use std::time::Duration;
+
 use leasehold_driver::messages::{DriverEvent, Input, WaitReason};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::lease::{AppliedLeases, Lease, StopProlongation};
@@ -8,13 +10,15 @@ use leasehold_metadata::catalog::settings::BalancePolicy;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::catalog::timings::Waits;
 
-use crate::harness::{Harness, START, at, default_config, group, node, single_driver_config};
+use crate::harness::{
+    Harness, START, TICK, at, default_config, group, ms, node, single_driver_config,
+};
 
 /// The lease interval and twice the maximum skew. A lost lease has expired on every clock when more time than this has passed.
-const EXPIRY_MS: u64 = 6_000;
+const EXPIRY: Duration = ms(6_000);
 
-/// The first tick after [`EXPIRY_MS`].
-const WHOLE_WAIT_MS: u64 = EXPIRY_MS + 500;
+/// The first tick after [`EXPIRY`].
+const WHOLE_WAIT: Duration = EXPIRY.saturating_add(TICK);
 
 const ALL_NODES: &[u64] = &[1, 2, 3];
 
@@ -30,7 +34,7 @@ fn applied_leases(harness: &Harness) -> AppliedLeases {
 
 /// Runs one tick. All nodes then accept their offers and report. Only the `confirming` ones name the last batch.
 fn run_tick(harness: &mut Harness, confirming: &[u64]) {
-    harness.advance_unreachable(500);
+    harness.advance_unreachable(TICK);
     harness.accept_offers();
     for number in ALL_NODES {
         if confirming.contains(number) {
@@ -48,11 +52,11 @@ fn is_published(harness: &Harness, partition: i64) -> bool {
         .is_some_and(|row| row.is_accepted())
 }
 
-/// Runs ticks until a group has an accepted lease. Returns the time that this took, milliseconds.
-fn run_until_published(harness: &mut Harness, partition: i64, confirming: &[u64]) -> u64 {
+/// Runs ticks until a group has an accepted lease. Returns the time that this took.
+fn run_until_published(harness: &mut Harness, partition: i64, confirming: &[u64]) -> Duration {
     let since = harness.time;
     while !is_published(harness, partition) {
-        assert!(harness.time < since + 60_000, "the wait does not end");
+        assert!(harness.time < since + ms(60_000), "the wait does not end");
         run_tick(harness, confirming);
     }
     harness.time - since
@@ -61,7 +65,7 @@ fn run_until_published(harness: &mut Harness, partition: i64, confirming: &[u64]
 /// A standby that has just become active.
 fn take_over(first: &Harness) -> Harness {
     let mut second = first.standby();
-    second.advance(1_500);
+    second.advance(ms(1_500));
     assert!(second.driver.role().is_active());
     second
 }
@@ -71,7 +75,7 @@ fn take_over(first: &Harness) -> Harness {
 fn after_short_pause() -> (Harness, Lease) {
     let mut harness = Harness::with_leases(3);
     let old = deny_lease(&mut harness, 0);
-    while at(harness.time + 1_500) < old.expiration {
+    while at(harness.time + ms(1_500)) < old.expiration {
         run_tick(&mut harness, ALL_NODES);
     }
     pause(&mut harness, &[]);
@@ -80,7 +84,7 @@ fn after_short_pause() -> (Harness, Lease) {
 
 /// Runs a tick that comes the takeover time after the previous one.
 fn pause(harness: &mut Harness, confirming: &[u64]) {
-    harness.time += 1_000;
+    harness.time += ms(1_000);
     run_tick(harness, confirming);
 }
 
@@ -106,11 +110,8 @@ fn driver_on_an_empty_store_publishes_no_lease_until_lost_ones_have_expired() {
     for config in [default_config(), single_driver_config()] {
         let mut harness = Harness::with_config(1, config, StorageFormat::default());
         harness.input(Input::Start);
-        assert_eq!(
-            run_until_published(&mut harness, 0, ALL_NODES),
-            WHOLE_WAIT_MS
-        );
-        assert!(harness.lease(0).start > at(EXPIRY_MS));
+        assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), WHOLE_WAIT);
+        assert!(harness.lease(0).start > at(EXPIRY));
         let is_wait = |event: &&DriverEvent| matches!(event, DriverEvent::WaitingForLostLeases(_));
         assert_eq!(harness.events.iter().filter(is_wait).count(), 1);
     }
@@ -121,10 +122,7 @@ fn after_a_takeover_leases_are_prolonged_and_confirmations_do_not_shorten_the_wa
     let mut harness = take_over(&Harness::with_leases(3));
     let before = harness.leases();
     harness.create_groups(3..4);
-    assert_eq!(
-        run_until_published(&mut harness, 3, ALL_NODES),
-        WHOLE_WAIT_MS
-    );
+    assert_eq!(run_until_published(&mut harness, 3, ALL_NODES), WHOLE_WAIT);
     for (old, new) in before.iter().zip(harness.leases()) {
         assert_eq!(new.start, old.start);
         assert!(new.expiration > at(harness.time));
@@ -135,11 +133,8 @@ fn after_a_takeover_leases_are_prolonged_and_confirmations_do_not_shorten_the_wa
 fn lease_that_was_offered_before_a_takeover_is_granted_again_after_the_wait() {
     let mut harness = take_over(&Harness::with_offer());
     let taken_over_at = harness.time;
-    assert_eq!(
-        run_until_published(&mut harness, 0, ALL_NODES),
-        WHOLE_WAIT_MS
-    );
-    assert!(harness.lease(0).start > at(taken_over_at + EXPIRY_MS));
+    assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), WHOLE_WAIT);
+    assert!(harness.lease(0).start > at(taken_over_at + EXPIRY));
 }
 
 #[test]
@@ -147,7 +142,7 @@ fn lease_is_not_handed_over_during_the_wait() {
     let mut harness = take_over(&Harness::with_leases(1));
     let taken_over_at = harness.time;
     let old = deny_lease(&mut harness, 0);
-    while harness.time < taken_over_at + EXPIRY_MS {
+    while harness.time < taken_over_at + EXPIRY {
         run_tick(&mut harness, ALL_NODES);
         harness.get_ready();
         if old.expiration <= at(harness.time) {
@@ -157,7 +152,7 @@ fn lease_is_not_handed_over_during_the_wait() {
     }
     run_tick(&mut harness, ALL_NODES);
     let new = harness.lease(0);
-    assert!(new.accepted && new.start > at(taken_over_at + EXPIRY_MS));
+    assert!(new.accepted && new.start > at(taken_over_at + EXPIRY));
 }
 
 #[test]
@@ -175,11 +170,8 @@ fn after_a_restore_of_the_store_no_lease_is_published_until_lost_ones_have_expir
             assert!(at(harness.time) < lost.expiration, "the loss is not found");
             run_tick(&mut harness, ALL_NODES);
         }
-        assert_eq!(
-            run_until_published(&mut harness, 3, ALL_NODES),
-            WHOLE_WAIT_MS
-        );
-        assert!(harness.lease(3).start.after(lost.expiration, 500));
+        assert_eq!(run_until_published(&mut harness, 3, ALL_NODES), WHOLE_WAIT);
+        assert!(harness.lease(3).start.after(lost.expiration, ms(500)));
     }
 }
 
@@ -187,34 +179,34 @@ fn after_a_restore_of_the_store_no_lease_is_published_until_lost_ones_have_expir
 fn lost_lease_that_a_node_reports_prolongs_the_wait() {
     let mut harness = Harness::new(1);
     harness.input(Input::Start);
-    let held_until = at(20_000);
+    let held_until = at(ms(20_000));
     let leases = AppliedLeases {
-        batch_time: Some(at(0)),
+        batch_time: Some(at(ms(0))),
         expiration: None,
         held_until: Some(held_until),
     };
     harness.report_leases(node(1).id, leases);
-    assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), 21_000);
-    assert!(harness.lease(0).start.after(held_until, 500));
+    assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), ms(21_000));
+    assert!(harness.lease(0).start.after(held_until, ms(500)));
 }
 
 #[test]
 fn longer_leases_of_another_driver_or_an_earlier_generation_prolong_the_wait() {
     let mut harness = Harness::new(1);
     harness.store.stored.waits = Some(Waits {
-        lease_interval_ms: 20_000,
-        max_skew_ms: 500,
-        takeover_ms: 1_500,
+        lease_interval: ms(20_000),
+        max_skew: ms(500),
+        takeover: ms(1_500),
     });
     harness.input(Input::Start);
-    assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), 21_500);
+    assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), ms(21_500));
 
     // The maximum skew of an earlier generation may have been a quarter of its lease interval.
     let mut config = default_config();
-    config.earlier_lease_ms = Some(20_000);
+    config.earlier_lease = Some(ms(20_000));
     let mut harness = Harness::with_config(1, config, StorageFormat::default());
     harness.input(Input::Start);
-    assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), 26_500);
+    assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), ms(26_500));
 }
 
 #[test]
@@ -244,11 +236,11 @@ fn after_a_short_pause_a_holder_that_does_not_confirm_costs_one_whole_wait() {
                 pause(&mut harness, &[]);
             }
         }
-        while harness.time < paused_until + WHOLE_WAIT_MS {
+        while harness.time < paused_until + WHOLE_WAIT {
             assert_eq!(harness.lease(0).start, old.start);
             run_tick(&mut harness, &other_nodes(&old));
         }
-        assert!(harness.lease(0).start > at(paused_until + EXPIRY_MS));
+        assert!(harness.lease(0).start > at(paused_until + EXPIRY));
     }
 }
 
@@ -256,7 +248,7 @@ fn after_a_short_pause_a_holder_that_does_not_confirm_costs_one_whole_wait() {
 fn short_pause_does_not_delay_a_new_table() {
     let (mut harness, _) = after_short_pause();
     harness.create_groups(3..4);
-    assert_eq!(run_until_published(&mut harness, 3, &[]), 500);
+    assert_eq!(run_until_published(&mut harness, 3, &[]), ms(500));
 }
 
 #[test]
@@ -269,7 +261,7 @@ fn short_pause_does_not_change_the_wait_after_a_takeover() {
     }
     pause(&mut harness, ALL_NODES);
     run_until_published(&mut harness, 3, ALL_NODES);
-    assert_eq!(harness.time, taken_over_at + WHOLE_WAIT_MS);
+    assert_eq!(harness.time, taken_over_at + WHOLE_WAIT);
 }
 
 #[test]
@@ -280,13 +272,13 @@ fn only_an_own_batch_that_is_later_than_all_lost_ones_counts_as_a_confirmation()
     run_tick(&mut harness, &[]);
     let too_early = applied_leases(&harness).batch_time;
     assert_eq!(
-        too_early.map(HybridTimestamp::physical),
+        too_early.map(HybridTimestamp::time),
         Some(START + harness.time)
     );
     for _ in 0..4 {
         run_tick(&mut harness, &other_nodes(&old));
     }
-    let of_another_driver = Some(at(harness.time - 100));
+    let of_another_driver = Some(at(harness.time - ms(100)));
     for batch_time in [too_early, of_another_driver] {
         let leases = AppliedLeases {
             batch_time,
@@ -301,7 +293,7 @@ fn only_an_own_batch_that_is_later_than_all_lost_ones_counts_as_a_confirmation()
 #[test]
 fn lost_lease_that_a_node_reports_after_a_short_pause_is_awaited() {
     let (mut harness, old) = after_short_pause();
-    let held_until = at(harness.time + 10_000);
+    let held_until = at(harness.time + ms(10_000));
     let leases = AppliedLeases {
         held_until: Some(held_until),
         ..applied_leases(&harness)
@@ -311,30 +303,27 @@ fn lost_lease_that_a_node_reports_after_a_short_pause_is_awaited() {
         run_tick(&mut harness, ALL_NODES);
     }
     let new = harness.lease(0);
-    assert!(new.accepted && new.start.after(held_until, 500));
+    assert!(new.accepted && new.start.after(held_until, ms(500)));
 }
 
 #[test]
 fn after_a_long_pause_confirmations_do_not_shorten_the_wait() {
     let mut harness = Harness::with_offer();
-    harness.time += 20_000;
+    harness.time += ms(20_000);
     harness.accept_offers();
     run_tick(&mut harness, ALL_NODES);
     let began_at = harness.time;
-    assert_eq!(
-        run_until_published(&mut harness, 0, ALL_NODES),
-        WHOLE_WAIT_MS
-    );
-    assert!(harness.lease(0).start > at(began_at + EXPIRY_MS));
+    assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), WHOLE_WAIT);
+    assert!(harness.lease(0).start > at(began_at + EXPIRY));
 }
 
 #[test]
 fn first_batch_stores_the_waits() {
     let harness = Harness::with_leases(1);
     let waits = Waits {
-        lease_interval_ms: 5_000,
-        max_skew_ms: 500,
-        takeover_ms: 1_500,
+        lease_interval: ms(5_000),
+        max_skew: ms(500),
+        takeover: ms(1_500),
     };
     assert_eq!(harness.store.writes[0].waits, Some(waits));
 }
@@ -346,6 +335,6 @@ fn driver_of_the_model_ignite_3_does_not_wait_and_stores_no_waits() {
     config.balance.by = BalancePolicy::Off;
     let mut harness = Harness::with_config(1, config, StorageFormat::default());
     harness.input(Input::Start);
-    assert_eq!(run_until_published(&mut harness, 0, &[]), 1_000);
+    assert_eq!(run_until_published(&mut harness, 0, &[]), ms(1_000));
     assert_eq!(harness.store.stored.waits, None);
 }

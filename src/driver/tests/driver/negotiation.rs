@@ -4,19 +4,19 @@ use leasehold_driver::messages::Input;
 use leasehold_format::model::lease::GrantDecision;
 use leasehold_format::model::topology::Topology;
 
-use crate::harness::{Harness, node};
+use crate::harness::{Harness, TICK, ms, node};
 
 #[test]
 fn offer_is_repeated_at_each_tick_until_the_candidate_answers() {
     let mut harness = Harness::with_offer();
     let first = harness.offers[0].1.clone();
-    harness.advance(1500);
+    harness.advance(ms(1500));
     assert_eq!(harness.offers.len(), 4);
     for (_, offer) in &harness.offers {
         assert_eq!((offer.group, offer.start), (first.group, first.start));
     }
     harness.accept_offers();
-    harness.advance(1500);
+    harness.advance(ms(1500));
     assert!(harness.offers.is_empty());
 }
 
@@ -26,7 +26,7 @@ fn redirect_sends_a_new_offer_to_the_named_leader() {
     let (holder, offer) = harness.offers.remove(0);
     let leader = (1..=3).map(node).find(|n| n.id != holder).unwrap();
     harness.answer(&offer, holder, GrantDecision::Redirect(leader.name.clone()));
-    harness.advance(500);
+    harness.advance(TICK);
     let (next, second) = harness.offers.last().unwrap().clone();
     assert_eq!(next, leader.id);
     assert!(second.start > offer.start);
@@ -38,7 +38,7 @@ fn redirect_to_a_node_that_is_no_candidate_forces_the_first_node() {
     let mut harness = Harness::with_offer();
     let (holder, offer) = harness.offers.remove(0);
     harness.answer(&offer, holder, GrantDecision::Redirect("node9".into()));
-    harness.advance(500);
+    harness.advance(TICK);
     let (next, second) = harness.offers.last().unwrap().clone();
     assert_eq!(next, holder, "the named leader is no candidate");
     assert!(second.force);
@@ -54,7 +54,7 @@ fn nodes_that_redirect_to_each_other_get_a_forced_offer() {
         }
         let other = (1..=2).map(node).find(|n| n.id != holder).unwrap();
         harness.answer(&offer, holder, GrantDecision::Redirect(other.name));
-        harness.advance(500);
+        harness.advance(TICK);
     }
     assert!(harness.offers.last().unwrap().1.force);
 }
@@ -68,7 +68,7 @@ fn answers_for_another_start_or_from_another_node_are_ignored() {
     harness.answer(&stale, holder, GrantDecision::Accepted);
     let other = (1..=3).map(node).find(|n| n.id != holder).unwrap();
     harness.answer(&offer, other.id, GrantDecision::Accepted);
-    harness.advance(1000);
+    harness.advance(ms(1000));
     assert!(!harness.lease(0).accepted);
 }
 
@@ -78,7 +78,7 @@ fn negotiation_is_cancelled_when_the_candidate_leaves() {
     let before = harness.lease(0);
     let others = (1..=3).map(node).filter(|n| n.id != before.holder_id);
     harness.input(Input::Topology(Box::new(Topology::new(others))));
-    harness.advance(500);
+    harness.advance(TICK);
     let next = harness.lease(0);
     assert_ne!(next.holder_id, before.holder_id);
     assert!(next.start > before.start);
@@ -88,8 +88,8 @@ fn negotiation_is_cancelled_when_the_candidate_leaves() {
 fn unanswered_offer_is_replaced_at_its_expiration() {
     let mut harness = Harness::with_offer();
     let before = harness.lease(0);
-    harness.advance(119_500);
+    harness.advance(ms(119_500));
     assert_eq!(harness.lease(0), before);
-    harness.advance(500);
+    harness.advance(TICK);
     assert!(harness.lease(0).start > before.start);
 }

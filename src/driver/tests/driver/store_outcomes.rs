@@ -7,7 +7,7 @@ use leasehold_format::model::lease::{GrantDecision, StopProlongation};
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::records::request::{RecordKind, StoreReply, StoreRequest};
 
-use crate::harness::{FIRST_GRANT, Harness, at, group};
+use crate::harness::{FIRST_GRANT, Harness, TICK, at, group, ms};
 
 /// Returns the held batch write. Later requests are executed.
 fn take_held_write(harness: &mut Harness) -> (u64, StoreRequest) {
@@ -20,7 +20,7 @@ fn take_held_write(harness: &mut Harness) -> (u64, StoreRequest) {
 fn with_held_write(partitions: i64) -> (Harness, u64, StoreRequest) {
     let mut harness = Harness::new(partitions).started();
     harness.held_requests = Some(Vec::new());
-    harness.advance(500);
+    harness.advance(TICK);
     let (id, request) = take_held_write(&mut harness);
     (harness, id, request)
 }
@@ -36,9 +36,9 @@ fn leases_are_offered_only_after_the_batch_is_stored() {
 #[test]
 fn write_without_a_reply_is_repeated_and_no_other_write_starts() {
     let mut harness = Harness::with_leases(1);
-    harness.advance(1500);
+    harness.advance(ms(1500));
     harness.held_requests = Some(Vec::new());
-    harness.advance(2000);
+    harness.advance(ms(2000));
     let held = harness.held_requests.take().unwrap();
     let writes = held.into_iter();
     let writes = writes.filter(|(_, request)| matches!(request, StoreRequest::Write(_)));
@@ -68,7 +68,7 @@ fn driver_adopts_the_stored_batch_after_a_conflict_and_grants_again() {
         "the negotiations of the failed write are dropped"
     );
     assert!(harness.events.contains(&DriverEvent::WriteConflict));
-    harness.advance(500);
+    harness.advance(TICK);
     assert_eq!(harness.leases().len(), 2);
     assert_eq!(harness.offers.len(), 2);
 }
@@ -93,7 +93,7 @@ fn driver_recognizes_its_write_after_a_lost_acknowledgement() {
     let (holder, offer) = harness.offers[0].clone();
     assert_eq!(offer.start, harness.lease(0).start);
     harness.answer(&offer, holder, GrantDecision::Accepted);
-    harness.advance(500);
+    harness.advance(TICK);
     assert!(harness.lease(0).accepted);
 }
 
@@ -108,7 +108,7 @@ fn lost_write_is_repeated_at_once_and_then_at_each_tick() {
             .count()
     };
     // The back-off has grown to 2 s.
-    harness.advance(1500);
+    harness.advance(ms(1500));
     take_copies(&mut harness);
     for copies in [1, 0, 0] {
         harness.input(Input::Reply(id, StoreReply::Unknown("lost".into())));
@@ -116,7 +116,7 @@ fn lost_write_is_repeated_at_once_and_then_at_each_tick() {
     }
     assert!(harness.offers.is_empty(), "no lease is stored");
     harness.held_requests = None;
-    harness.advance(500);
+    harness.advance(TICK);
     assert_eq!(harness.leases().len(), 1);
 }
 
@@ -131,11 +131,11 @@ fn stop_request_is_kept_if_its_write_is_refused() {
         holder: lease.holder_id,
         candidate: None,
     }));
-    harness.advance(500);
+    harness.advance(TICK);
     let (id, _) = take_held_write(&mut harness);
     harness.input(Input::Reply(id, StoreReply::Unavailable("full".to_owned())));
     harness.held_requests = None;
-    harness.advance(500);
+    harness.advance(TICK);
     assert!(!harness.lease(0).prolongable);
 }
 
@@ -150,13 +150,13 @@ fn stop_request_is_rejected_if_its_write_conflicts() {
         holder: lease.holder_id,
         candidate: None,
     }));
-    harness.advance(500);
+    harness.advance(TICK);
     let (id, _) = take_held_write(&mut harness);
     let conflict = StoreReply::Conflict(harness.store.stored.clone().into());
     harness.input(Input::Reply(id, conflict));
     harness.held_requests = None;
-    harness.advance(500);
-    harness.advance(500);
+    harness.advance(TICK);
+    harness.advance(TICK);
     assert!(harness.lease(0).prolongable);
 }
 
@@ -166,7 +166,7 @@ fn failed_writes_are_repeated_with_a_bounded_back_off() {
     harness.held_requests = Some(Vec::new());
     let mut attempts = 0;
     for _ in 0..40 {
-        harness.advance(500);
+        harness.advance(TICK);
         for (id, request) in harness.held_requests.replace(Vec::new()).unwrap() {
             let reply = match request {
                 StoreRequest::Write(_) => {
@@ -181,7 +181,7 @@ fn failed_writes_are_repeated_with_a_bounded_back_off() {
     assert!((15..=40).contains(&attempts), "{attempts}");
     harness.held_requests = None;
     // The next attempt is at most two ticks away, and the wait for lost leases follows it.
-    harness.advance(1_000 + 6_500);
+    harness.advance(ms(1_000 + 6_500));
     assert!(
         harness.lease(0).expiration > at(harness.time),
         "it recovers"
@@ -206,7 +206,7 @@ fn with_unreadable_store(reads: usize) -> Harness {
 #[test]
 fn driver_halts_and_overwrites_nothing_after_four_unreadable_replies() {
     let mut harness = with_unreadable_store(4);
-    harness.advance(10_000);
+    harness.advance(ms(10_000));
     assert!(harness.store.writes.is_empty());
     assert_eq!(harness.store.revision, 0);
     assert!(
@@ -226,7 +226,7 @@ fn driver_repeats_an_unreadable_read_three_times() {
 #[test]
 fn negotiations_of_leases_that_are_no_longer_stored_end() {
     let mut harness = Harness::new(2).started();
-    harness.advance(500);
+    harness.advance(TICK);
     assert_eq!(harness.driver.negotiation_count(), 2);
     harness.held_requests = Some(Vec::new());
     harness.accept_offers();
@@ -238,7 +238,7 @@ fn negotiations_of_leases_that_are_no_longer_stored_end() {
     let conflict = StoreReply::Conflict(harness.store.stored.clone().into());
     harness.input(Input::Reply(id, conflict));
     assert_eq!(harness.driver.negotiation_count(), 0);
-    harness.advance(500);
+    harness.advance(TICK);
     assert!(
         harness.leases().iter().all(|lease| !lease.accepted),
         "new leases are granted"
@@ -256,11 +256,11 @@ fn format_that_is_set_during_a_write_gets_a_snapshot_of_its_own() {
     };
     harness.held_requests = Some(Vec::new());
     harness.input(set(Format::CompactV2));
-    harness.advance(500);
+    harness.advance(TICK);
     let (id, request) = take_held_write(&mut harness);
     harness.input(set(Format::Naive));
     harness.execute(id, request);
-    harness.advance(500);
+    harness.advance(TICK);
     let last = harness.store.writes.last().unwrap();
     assert_eq!(last.format, Format::Naive);
     assert_eq!(last.record_kind, RecordKind::Snapshot);

@@ -11,6 +11,7 @@ use hyper_rustls::{
     DefaultServerNameResolver, FixedServerNameResolver, HttpsConnector, ResolveServerName,
 };
 use hyper_util::client::legacy::connect::HttpConnector;
+use leasehold_format::model::time::WallTime;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::client::WantsClientCert;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
@@ -28,15 +29,15 @@ use x509_cert::der::oid::ObjectIdentifier;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::{DirectoryString, GeneralName};
 
-use crate::clock::wall_clock;
+use crate::clock::certificate_clock;
 use crate::reload::{CredentialsError, Reloaded};
 use crate::tls::types::{CertificateValidity, ClientCertificate, Stream, TlsError, TlsFiles};
 
-/// The log warns in the last fifth of a certificate's lifetime, but at most for this number of seconds.
-const MAX_WARNING_PERIOD: u64 = 30 * 24 * 3600;
+/// The log warns in the last fifth of a certificate's lifetime, but at most for this time.
+const MAX_WARNING_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Seconds between two warnings about the same certificate.
-const WARNING_INTERVAL: u64 = 3600;
+/// Time between two warnings about the same certificate.
+const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Opens the connections of an HTTP client.
 pub type Connector = HttpsConnector<HttpConnector>;
@@ -64,7 +65,7 @@ impl Tls {
         let configs = Reloaded::load(
             paths,
             move |contents| Configs::parse(&files, contents, client_cert_auth).map(Arc::new),
-            move |configs| warnings.update(&configs.validities, wall_clock() / 1_000_000),
+            move |configs| warnings.update(&configs.validities, certificate_clock()),
         );
         Ok(Self {
             configs: Some(configs.map_err(|error| TlsError::File(error.path, error.reason))?),
@@ -220,26 +221,25 @@ impl Configs {
 
 /// The last warning about each file: the expiry, whether it had passed, and the time of the warning.
 #[derive(Default)]
-struct ExpiryWarnings(BTreeMap<PathBuf, ((u64, bool), u64)>);
+struct ExpiryWarnings(BTreeMap<PathBuf, ((WallTime, bool), WallTime)>);
 
 impl ExpiryWarnings {
-    /// Logs the warnings that are due at `now`, seconds since the Unix epoch.
-    fn update(&mut self, validities: &[CertificateValidity], now: u64) {
+    /// Logs the warnings that are due at `now`.
+    fn update(&mut self, validities: &[CertificateValidity], now: WallTime) {
         for CertificateValidity { file, from, until } in validities {
-            let period = (until.saturating_sub(*from) / 5).min(MAX_WARNING_PERIOD);
+            let period = ((*until - *from) / 5).min(MAX_WARNING_PERIOD);
             let state = (*until, now > *until);
             let is_logged = self
                 .0
                 .get(file)
-                .is_some_and(|(logged, at)| *logged == state && now < at + WARNING_INTERVAL);
+                .is_some_and(|(logged, at)| *logged == state && now < *at + WARNING_INTERVAL);
             if now + period < *until || is_logged {
                 continue;
             }
             self.0.insert(file.clone(), (state, now));
             let file = file.display();
             match until
-                .checked_sub(now)
-                .map(Duration::from_secs)
+                .checked_duration_since(now)
                 .map(humantime::format_duration)
             {
                 Some(left) => warn!(%file, "a certificate expires in {left}: replace the file"),
@@ -254,8 +254,8 @@ impl ExpiryWarnings {
 fn validity(file: &Path, certificate: &CertificateDer) -> Option<CertificateValidity> {
     let certificate = Certificate::from_der(certificate).ok()?;
     let validity = certificate.tbs_certificate().validity();
-    let [from, until] =
-        [validity.not_before, validity.not_after].map(|time| time.to_unix_duration().as_secs());
+    let [from, until] = [validity.not_before, validity.not_after]
+        .map(|time| WallTime::ZERO + time.to_unix_duration());
     Some(CertificateValidity {
         file: file.to_owned(),
         from,

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use leasehold_format::model::time::WallTime;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -33,19 +34,19 @@ pub struct ClientCertificate {
     pub names: Vec<String>,
     /// The organizations (`O`) of its subject.
     pub organizations: Vec<String>,
-    /// The earliest expiry of it and the other certificates of its chain, seconds since the Unix epoch.
-    pub expires_at: Option<u64>,
+    /// The earliest expiry of it and the other certificates of its chain.
+    pub expires_at: Option<WallTime>,
 }
 
-/// When the certificates of a file are valid, seconds since the Unix epoch.
+/// When the certificates of a file are valid.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CertificateValidity {
     /// The file.
     pub file: PathBuf,
     /// The begin.
-    pub from: u64,
+    pub from: WallTime,
     /// The expiry.
-    pub until: u64,
+    pub until: WallTime,
 }
 
 /// A connection, with or without TLS. With TLS, written bytes may stay in a buffer until it is flushed.

@@ -3,12 +3,15 @@
 //! Their layout is the same in all protocol versions. Newer releases may append fields, which older ones
 //! ignore.
 
+use std::time::Duration;
+
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::Reader;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
 use leasehold_format::model::ids::{AvailabilityZone, Incarnation, NodeId};
 use leasehold_format::model::lease::{AppliedLeases, NodeReport, Pause};
+use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime, SignedDuration};
 
 use crate::compression::CompressionLevel;
 use crate::message::fields::{
@@ -43,8 +46,8 @@ pub struct Hello {
     pub versions: VersionRange,
     /// The cluster that it follows, if it has one yet.
     pub cluster: Option<ClusterIdentity>,
-    /// Time since its start, microseconds.
-    pub age: u64,
+    /// Time since its start.
+    pub age: Duration,
     /// `HOST:PORT` of its HTTP server, if it has one.
     pub address: Option<String>,
     /// Where clients reach its service.
@@ -59,7 +62,7 @@ impl Hello {
         put_id(out, self.node.id);
         put_text(out, &self.node.name);
         put_text(out, &self.host);
-        put_u64(out, self.age);
+        put_u64(out, self.age.micros());
         out.push(self.cluster.is_some().into());
         if let Some(cluster) = self.cluster {
             put_cluster(out, cluster);
@@ -88,7 +91,7 @@ impl Hello {
                 name: read_plain_name(reader, "name")?.into(),
             },
             host: read_plain_name(reader, "host")?.to_owned(),
-            age: reader.u64("age")?,
+            age: Duration::from_micros(reader.u64("age")?),
             cluster: match reader.u8("cluster")? {
                 0 => None,
                 _ => Some(read_cluster(reader)?),
@@ -119,14 +122,14 @@ pub struct Welcome {
     pub version: Version,
     /// Whether the driver and the node run on the same machine.
     pub local: bool,
-    /// Maximum difference between two clocks of the cluster, milliseconds.
-    pub max_skew_ms: u64,
-    /// Maximum time that a simulated replica takes to catch up before it accepts a lease, milliseconds.
-    pub catch_up_ms: u64,
-    /// Interval between heartbeats of each side, milliseconds.
-    pub heartbeat_ms: u64,
-    /// Duration of a lease, milliseconds.
-    pub lease_interval_ms: u64,
+    /// Maximum difference between two clocks of the cluster.
+    pub max_skew: Duration,
+    /// Maximum time that a simulated replica takes to catch up before it accepts a lease.
+    pub catch_up: Duration,
+    /// Interval between heartbeats of each side.
+    pub heartbeat: Duration,
+    /// Duration of a lease.
+    pub lease_interval: Duration,
     /// Compression that the node is to use.
     pub compression: CompressionLevel,
     /// The driver's cluster.
@@ -136,10 +139,14 @@ pub struct Welcome {
 impl Welcome {
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&[self.version, self.local.into()]);
-        for number in [self.max_skew_ms, self.catch_up_ms, self.heartbeat_ms] {
-            put_u64(out, number);
+        for duration in [
+            self.max_skew,
+            self.catch_up,
+            self.heartbeat,
+            self.lease_interval,
+        ] {
+            put_u64(out, duration.millis());
         }
-        put_u64(out, self.lease_interval_ms);
         out.push(self.compression as u8);
         put_cluster(out, self.cluster);
     }
@@ -149,10 +156,10 @@ impl Welcome {
         Ok(Self {
             version: reader.u8("version")?,
             local: reader.u8("local")? != 0,
-            max_skew_ms: reader.u64("maximum skew")?,
-            catch_up_ms: reader.u64("catch-up time")?,
-            heartbeat_ms: reader.u64("heartbeat interval")?,
-            lease_interval_ms: reader.u64("lease interval")?,
+            max_skew: Duration::from_millis(reader.u64("maximum skew")?),
+            catch_up: Duration::from_millis(reader.u64("catch-up time")?),
+            heartbeat: Duration::from_millis(reader.u64("heartbeat interval")?),
+            lease_interval: Duration::from_millis(reader.u64("lease interval")?),
             // A newer release may name a level that this one does not have.
             compression: CompressionLevel::ALL
                 .get(usize::from(reader.u8("compression")?))
@@ -180,12 +187,12 @@ fn read_cluster(reader: &mut Reader<'_>) -> Result<ClusterIdentity, DecodeError>
 /// the cluster time was read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Heartbeat {
-    /// The node's monotonic clock when it requested the time, microseconds; 0 if the driver sends a
+    /// The node's monotonic clock when it requested the time; `None` if the driver sends a
     /// heartbeat without a request.
-    pub requested_at: u64,
-    /// Cluster time, microseconds since the Unix epoch. A node returns the latest time that it has
+    pub requested_at: Option<LocalTime>,
+    /// Cluster time. A node returns the latest time that it has
     /// received, which shows the driver that the node reads its packets.
-    pub time: u64,
+    pub time: ClusterTime,
     /// The state of the node. `None` from a driver.
     pub status: Option<HeartbeatStatus>,
 }
@@ -203,11 +210,11 @@ pub struct HeartbeatStatus {
     pub leases: AppliedLeases,
     /// Number of groups that the node serves.
     pub served: u64,
-    /// The driver's clock minus that of the node's machine, milliseconds. Of all possible values, the nearest to 0.
-    pub ahead_of_machine_ms: i64,
-    /// The driver's clock minus the clock on which the node's leases expire, milliseconds. `None` if the node has no valid
+    /// The driver's clock minus that of the node's machine. Of all possible values, the nearest to 0.
+    pub ahead_of_machine: SignedDuration,
+    /// The driver's clock minus the clock on which the node's leases expire. `None` if the node has no valid
     /// batch.
-    pub ahead_of_cluster_ms: Option<i64>,
+    pub ahead_of_cluster: Option<SignedDuration>,
     /// As in [`NodeReport`].
     pub pause: Option<Pause>,
     /// As in [`NodeReport`]. It is sent from protocol version 2 on.
@@ -249,14 +256,15 @@ impl HeartbeatStatus {
         }
         put_u64(out, self.served);
         for offset in [
-            self.ahead_of_machine_ms,
-            self.ahead_of_cluster_ms.unwrap_or(NO_OFFSET),
+            self.ahead_of_machine.millis(),
+            self.ahead_of_cluster
+                .map_or(NO_OFFSET, SignedDuration::millis),
         ] {
             put_u64(out, offset.cast_unsigned());
         }
         if self.pause.is_some() || self.done_until.is_some() || self.is_service_down {
-            put_u64(out, self.pause.map_or(0, |pause| pause.duration_ms));
-            put_u64(out, self.pause.map_or(0, |pause| pause.ended_ms_ago));
+            put_u64(out, self.pause.map_or(0, |pause| pause.duration.millis()));
+            put_u64(out, self.pause.map_or(0, |pause| pause.ended_ago.millis()));
         }
         if self.done_until.is_some() || self.is_service_down {
             put_optional_timestamp(out, self.done_until);
@@ -278,16 +286,19 @@ impl HeartbeatStatus {
                 held_until: read_optional_timestamp(reader, "held until")?,
             },
             served: reader.u64("served groups")?,
-            ahead_of_machine_ms: reader.u64("offset to the machine")?.cast_signed(),
-            ahead_of_cluster_ms: Some(reader.u64("offset to the cluster")?.cast_signed())
-                .filter(|offset| *offset != NO_OFFSET),
+            ahead_of_machine: SignedDuration::from_millis(
+                reader.u64("offset to the machine")?.cast_signed(),
+            ),
+            ahead_of_cluster: Some(reader.u64("offset to the cluster")?.cast_signed())
+                .filter(|offset| *offset != NO_OFFSET)
+                .map(SignedDuration::from_millis),
             pause: match reader.rest().len() {
                 ..16 => None,
                 _ => Some(Pause {
-                    duration_ms: reader.u64("duration of the pause")?,
-                    ended_ms_ago: reader.u64("end of the pause")?,
+                    duration: Duration::from_millis(reader.u64("duration of the pause")?),
+                    ended_ago: Duration::from_millis(reader.u64("end of the pause")?),
                 })
-                .filter(|pause| pause.duration_ms > 0),
+                .filter(|pause| !pause.duration.is_zero()),
             },
             done_until: None,
             is_service_down: false,
@@ -304,8 +315,8 @@ impl HeartbeatStatus {
 
 impl Heartbeat {
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
-        put_u64(out, self.requested_at);
-        put_u64(out, self.time);
+        put_u64(out, self.requested_at.map_or(0, LocalTime::micros));
+        put_u64(out, self.time.micros());
         put_u64(out, RESERVED);
         if let Some(status) = &self.status {
             status.write(out);
@@ -318,8 +329,8 @@ impl Heartbeat {
         let time = reader.u64("time")?;
         reader.u64("reserved field")?;
         Ok(Self {
-            requested_at,
-            time,
+            requested_at: (requested_at > 0).then_some(LocalTime::from_micros(requested_at)),
+            time: ClusterTime::from_micros(time),
             status: match reader.rest() {
                 [] => None,
                 _ => Some(HeartbeatStatus::read(reader)?),
@@ -375,7 +386,7 @@ mod tests {
         let mut hello = Hello {
             service_address: None,
             availability_zone: None,
-            age: 1,
+            age: Duration::from_secs(1),
             cluster: Some(ClusterIdentity::default()),
             node: Incarnation {
                 id: NodeId::from_halves(1, 2),

@@ -1,5 +1,7 @@
 //! The fields at the end of `welcome` and `beat` packets.
 
+use std::time::Duration;
+
 use leasehold_exchange::compression::{Compression, CompressionLevel};
 use leasehold_exchange::config::ConnectionConfig;
 use leasehold_exchange::connection::CloseReason;
@@ -7,6 +9,7 @@ use leasehold_exchange::message::{HeartbeatStatus, NodeMessage};
 use leasehold_exchange::node_connection::NodeEvent;
 use leasehold_exchange::packet::{PacketKind, encode_packet};
 use leasehold_format::model::lease::{AppliedLeases, Pause};
+use leasehold_format::model::time::SignedDuration;
 use leasehold_test_util::golden::golden_file;
 
 use crate::harness::{CONNECTION, Harness, at, offer_answer};
@@ -27,8 +30,8 @@ fn status() -> HeartbeatStatus {
             held_until: Some(at(4_000)),
         },
         served: 25,
-        ahead_of_machine_ms: -2,
-        ahead_of_cluster_ms: None,
+        ahead_of_machine: SignedDuration::from_millis(-2),
+        ahead_of_cluster: None,
         pause: None,
     }
 }
@@ -39,7 +42,7 @@ fn handshake() -> Harness {
     harness.driver.reconfigure(
         harness.now,
         ConnectionConfig {
-            lease_interval_ms: 5_000,
+            lease_interval: Duration::from_millis(5_000),
             ..harness.driver.config().clone()
         },
     );
@@ -60,7 +63,7 @@ fn fields_equal_the_golden_file_and_are_delivered() {
     let [NodeEvent::Welcome(welcome), .., NodeEvent::Time(_)] = &harness.node_events[..] else {
         panic!("{:?}", harness.node_events);
     };
-    assert_eq!(welcome.lease_interval_ms, 5_000);
+    assert_eq!(welcome.lease_interval, Duration::from_secs(5));
     let Some(NodeMessage::Heartbeat(heartbeat)) = harness.node_messages.last() else {
         panic!("{:?}", harness.node_messages);
     };
@@ -108,10 +111,10 @@ fn body_may_end_only_before_an_appended_field() {
 #[test]
 fn pause_is_appended_to_the_status() {
     let mut harness = Harness::new(1);
-    let (duration_ms, ended_ms_ago) = (1_200, 3);
+    let (duration_ms, ended_ago_ms) = (1_200, 3);
     let pause = Some(Pause {
-        duration_ms,
-        ended_ms_ago,
+        duration: Duration::from_millis(duration_ms),
+        ended_ago: Duration::from_millis(ended_ago_ms),
     });
     harness
         .node
@@ -136,7 +139,7 @@ fn node_compresses_as_the_driver_does() {
     for (level, method) in CompressionLevel::ALL.into_iter().zip(Compression::ALL) {
         let mut harness = Harness::new(2);
         let mut config = harness.driver.config().clone();
-        config.lease_interval_ms = 5_000;
+        config.lease_interval = Duration::from_secs(5);
         config.batching.compression = level;
         harness.driver.reconfigure(harness.now, config);
         harness.deliver_packets();

@@ -1,5 +1,7 @@
 //! A driver endpoint and a node connection in one process, connected without a network.
 
+use std::time::Duration;
+
 use leasehold_exchange::compression::CompressionLevel;
 use leasehold_exchange::config::{BatchingConfig, ConnectionConfig};
 use leasehold_exchange::driver_connection::StoredLeases;
@@ -15,11 +17,12 @@ use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
 use leasehold_format::model::lease::{
     GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse, StopProlongation,
 };
+use leasehold_format::model::time::{ClusterTime, LocalTime};
 
 /// The driver's id of the connection to the node.
 pub(crate) const CONNECTION: u64 = 1;
 
-const START_US: u64 = 1_000_000;
+const START: LocalTime = LocalTime::from_millis(1_000);
 
 pub(crate) fn at(physical: u64) -> HybridTimestamp {
     HybridTimestamp::new(physical, 0).unwrap()
@@ -99,8 +102,7 @@ pub(crate) fn stop_prolongation(partition: i64) -> StopProlongation {
 }
 
 pub(crate) struct Harness {
-    /// Microseconds.
-    pub now: u64,
+    pub now: LocalTime,
     pub driver: Endpoint,
     pub node: NodeConnection,
     /// All delivered packets. `Sent` means sent by the driver.
@@ -133,17 +135,17 @@ impl Harness {
                 compression: CompressionLevel::High,
                 ..BatchingConfig::default()
             },
-            max_skew_ms: 500,
-            lease_interval_ms: 5_000,
-            catch_up_ms: 20,
-            heartbeat_ms: 250,
+            max_skew: Duration::from_millis(500),
+            lease_interval: Duration::from_millis(5_000),
+            catch_up: Duration::from_millis(20),
+            heartbeat: Duration::from_millis(250),
         });
         driver.set_active(true);
-        driver.add_connection(START_US, CONNECTION);
+        driver.add_connection(START, CONNECTION);
         let hello = Hello {
             service_address: None,
             availability_zone: None,
-            age: 1_000,
+            age: Duration::from_micros(1_000),
             cluster: None,
             node,
             host: "there".into(),
@@ -151,9 +153,14 @@ impl Harness {
             address: Some("10.0.0.1:7118".into()),
         };
         Self {
-            now: START_US,
+            now: START,
             driver,
-            node: NodeConnection::new(START_US, hello, &BatchingConfig::default(), 1_000),
+            node: NodeConnection::new(
+                START,
+                hello,
+                &BatchingConfig::default(),
+                Duration::from_secs(1),
+            ),
             packets: Vec::new(),
             node_events: Vec::new(),
             node_messages: Vec::new(),
@@ -163,6 +170,7 @@ impl Harness {
     /// Delivers packets in both directions until none is left.
     pub(crate) fn deliver_packets(&mut self) {
         let now = self.now;
+        let time = ClusterTime::from_micros(7 * now.micros());
         loop {
             let mut idle = true;
             while let Some(bytes) = self.node.poll_transmit(now) {
@@ -171,7 +179,7 @@ impl Harness {
                 self.packets.push((Direction::Received, bytes));
                 idle = false;
             }
-            while let Some(bytes) = self.driver.poll_transmit(now, 7 * now, CONNECTION) {
+            while let Some(bytes) = self.driver.poll_transmit(now, time, CONNECTION) {
                 self.node.receive(now, &bytes, &mut self.node_events);
                 self.packets.push((Direction::Sent, bytes));
                 idle = false;
@@ -184,12 +192,16 @@ impl Harness {
 
     pub(crate) fn discard_packets(&mut self) {
         while self.node.poll_transmit(self.now).is_some() {}
-        while self.driver.poll_transmit(self.now, 0, CONNECTION).is_some() {}
+        while self
+            .driver
+            .poll_transmit(self.now, ClusterTime::ZERO, CONNECTION)
+            .is_some()
+        {}
     }
 
     pub(crate) fn run_for_ms(&mut self, milliseconds: u64) {
         for _ in 0..milliseconds {
-            self.now += 1_000;
+            self.now += Duration::from_millis(1);
             self.deliver_packets();
         }
     }

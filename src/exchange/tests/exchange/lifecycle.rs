@@ -1,11 +1,14 @@
 //! Connections: handshake, messages, replacement, time-outs and closing.
 
+use std::time::Duration;
+
 use leasehold_exchange::connection::CloseReason;
 use leasehold_exchange::message::NodeMessage;
 use leasehold_exchange::node_connection::NodeEvent;
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::Incarnation;
+use leasehold_format::model::time::ClusterTime;
 
 use crate::harness::{
     CONNECTION, Harness, incarnation, leases, offer, offer_answer, stop_prolongation,
@@ -133,7 +136,11 @@ fn replaced_process_does_not_replace_its_successor() {
                 .driver
                 .receive(harness.now, id, &bytes, &mut Vec::new());
         }
-        while harness.driver.poll_transmit(harness.now, 0, id).is_some() {}
+        while harness
+            .driver
+            .poll_transmit(harness.now, ClusterTime::ZERO, id)
+            .is_some()
+        {}
     };
     connect(successor, 2);
     connect(incarnation(1), 3);
@@ -152,7 +159,7 @@ fn idle_connection_times_out_on_both_sides() {
         ),
         (None, None)
     );
-    let later = harness.now + 5_000_000;
+    let later = harness.now + Duration::from_secs(5);
     harness.driver.check_timeouts(later, CONNECTION);
     assert!(matches!(
         harness.driver.close_reason(CONNECTION),

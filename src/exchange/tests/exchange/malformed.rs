@@ -5,6 +5,7 @@ use leasehold_exchange::message::NodeMessage;
 use leasehold_exchange::node_connection::NodeEvent;
 use leasehold_exchange::packet::{PacketKind, encode_packet};
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::time::ClusterTime;
 use proptest::prelude::*;
 
 use crate::harness::{
@@ -48,7 +49,9 @@ fn packet_with_a_flipped_bit_closes_the_connection() {
                 harness.node_messages.clear();
                 receive_on_both_sides(&mut harness, &damaged);
                 // After a message with a reason, the node would not connect again.
-                let sent = harness.driver.poll_transmit(harness.now, 0, CONNECTION);
+                let sent = harness
+                    .driver
+                    .poll_transmit(harness.now, ClusterTime::ZERO, CONNECTION);
                 assert_eq!(sent, None);
                 assert!(is_protocol_error(harness.node.close_reason()));
                 assert!(is_protocol_error(harness.driver.close_reason(CONNECTION)));

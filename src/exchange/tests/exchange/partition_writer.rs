@@ -1,6 +1,7 @@
 //! The hash-partition writer, with simulated nodes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use leasehold_exchange::chunk::{Chunk, ChunkReply, MAX_CHUNK_BYTES};
 use leasehold_exchange::compression::CompressionLevel;
@@ -10,26 +11,31 @@ use leasehold_exchange::partition_writer::{
 };
 use leasehold_format::model::ids::ObjectId;
 use leasehold_format::model::random::SplitMix64;
+use leasehold_format::model::time::LocalTime;
 
 use crate::chunks::remote;
 
 const TABLE: ObjectId = ObjectId::table(1);
 
 /// Node N has version N.
-fn set_holders(writer: &mut PartitionWriter, now: u64, holders: &[Option<usize>]) {
+fn at_ms(millis: u64) -> LocalTime {
+    LocalTime::from_millis(millis)
+}
+
+fn set_holders(writer: &mut PartitionWriter, now_ms: u64, holders: &[Option<usize>]) {
     let encodings = (0..3).map(|version| remote(version, CompressionLevel::Fast));
-    writer.set_routes(now, encodings, [(TABLE, holders.to_vec())]);
+    writer.set_routes(at_ms(now_ms), encodings, [(TABLE, holders.to_vec())]);
 }
 
 fn writer(min_rows: usize, holders: &[Option<usize>]) -> PartitionWriter {
-    let mut writer = PartitionWriter::new(min_rows, 30_000);
+    let mut writer = PartitionWriter::new(min_rows, Duration::from_secs(30));
     set_holders(&mut writer, 0, holders);
     writer
 }
 
 /// Lets the nodes count all rows that are due. Returns the rows of each chunk.
-fn serve(writer: &mut PartitionWriter, now: u64, is_input_done: bool) -> Vec<usize> {
-    let chunks = writer.poll_chunks(now, is_input_done).into_iter();
+fn serve(writer: &mut PartitionWriter, now_ms: u64, is_input_done: bool) -> Vec<usize> {
+    let chunks = writer.poll_chunks(at_ms(now_ms), is_input_done).into_iter();
     let rows = chunks.map(
         |Outgoing {
              node,
@@ -38,7 +44,11 @@ fn serve(writer: &mut PartitionWriter, now: u64, is_input_done: bool) -> Vec<usi
          }| {
             assert!(encoded.bytes.len() <= MAX_CHUNK_BYTES);
             Chunk::decode(&encoded.bytes, SUPPORTED_VERSIONS).unwrap();
-            writer.on_delivery(now, node, Delivery::Replied(ChunkReply::new(rows, vec![])));
+            writer.on_delivery(
+                at_ms(now_ms),
+                node,
+                Delivery::Replied(ChunkReply::new(rows, vec![])),
+            );
             rows
         },
     );
@@ -65,21 +75,21 @@ fn no_row_is_lost_or_counted_twice_under_faults() {
         let mut writer = writer(1 + below(40), &holders);
         let (mut in_flight, mut counted, mut unknown) =
             (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        for now in 0..30_000 {
+        for now_ms in 0..30_000 {
             let read = writer.counts().read;
             if read == ROWS && writer.is_empty() {
                 break;
             }
-            in_flight.extend(writer.poll_chunks(now, read == ROWS));
+            in_flight.extend(writer.poll_chunks(at_ms(now_ms), read == ROWS));
             match below(20) {
                 0 => holders[below(7)] = Some(below(4)).filter(|node| *node < 3),
-                1 => set_holders(&mut writer, now, &holders),
+                1 => set_holders(&mut writer, now_ms, &holders),
 
                 2..6 if !in_flight.is_empty() => {
                     let Outgoing { node, encoded, .. } =
                         in_flight.swap_remove(below(in_flight.len()));
                     if below(8) == 0 {
-                        writer.on_delivery(now, node, Delivery::Failed);
+                        writer.on_delivery(at_ms(now_ms), node, Delivery::Failed);
                         continue;
                     }
                     let (chunk, _) = Chunk::decode(&encoded.bytes, SUPPORTED_VERSIONS).unwrap();
@@ -98,9 +108,11 @@ fn no_row_is_lost_or_counted_twice_under_faults() {
                         unknown.extend(chunk.rows().map(|row| row.cost));
                         delivery = Delivery::Unknown;
                     }
-                    writer.on_delivery(now, node, delivery);
+                    writer.on_delivery(at_ms(now_ms), node, delivery);
                 }
-                _ if read < ROWS => writer.push(now, TABLE, &read.to_string(), read).unwrap(),
+                _ if read < ROWS => writer
+                    .push(at_ms(now_ms), TABLE, &read.to_string(), read)
+                    .unwrap(),
                 _ => {}
             }
         }
@@ -117,9 +129,9 @@ fn no_row_is_lost_or_counted_twice_under_faults() {
 #[test]
 fn chunk_is_sent_when_it_is_complete_or_a_second_old() {
     let mut writer = writer(3, &[Some(1)]);
-    (0..4).for_each(|_| writer.push(0, TABLE, "a", 1).unwrap());
+    (0..4).for_each(|_| writer.push(at_ms(0), TABLE, "a", 1).unwrap());
     assert_eq!(
-        [0, 999, 1_000].map(|now| serve(&mut writer, now, false)),
+        [0, 999, 1_000].map(|now_ms| serve(&mut writer, now_ms, false)),
         [vec![3], vec![], vec![1]]
     );
 }
@@ -127,7 +139,7 @@ fn chunk_is_sent_when_it_is_complete_or_a_second_old() {
 #[test]
 fn rows_wait_for_a_partition_only_once_in_each_outage() {
     let mut writer = writer(1, &[None]);
-    for (now, holder, refused) in [
+    for (now_ms, holder, refused) in [
         (0, None, 0),
         (29_999, None, 0),
         (30_000, None, 3),
@@ -135,21 +147,21 @@ fn rows_wait_for_a_partition_only_once_in_each_outage() {
         (40_000, Some(1), 4),
         (50_000, None, 4),
     ] {
-        set_holders(&mut writer, now, &[holder]);
-        writer.push(now, TABLE, "a", 1).unwrap();
-        serve(&mut writer, now, false);
-        assert_eq!(writer.counts().refused, refused, "{now}");
+        set_holders(&mut writer, now_ms, &[holder]);
+        writer.push(at_ms(now_ms), TABLE, "a", 1).unwrap();
+        serve(&mut writer, now_ms, false);
+        assert_eq!(writer.counts().refused, refused, "{now_ms}");
     }
 }
 
 #[test]
 fn rows_of_a_dropped_table_are_refused_and_those_of_an_unknown_one_are_errors() {
     let (mut writer, other) = (writer(1, &[Some(1)]), ObjectId::table(2));
-    writer.set_routes(0, [], []);
+    writer.set_routes(at_ms(0), [], []);
     writer.stop_waiting();
-    writer.push(0, TABLE, "a", 1).unwrap();
+    writer.push(at_ms(0), TABLE, "a", 1).unwrap();
     assert_eq!(
-        writer.push(0, other, "a", 1),
+        writer.push(at_ms(0), other, "a", 1),
         Err(RowError::UnknownTable(other))
     );
     assert_eq!((writer.counts().read, writer.counts().refused), (1, 1));
@@ -160,8 +172,8 @@ fn queues_and_chunks_are_bounded_in_bytes() {
     let key = "\u{1}".repeat(MAX_KEY_BYTES);
     for node in [0, 2] {
         let mut writer = writer(8192, &[Some(node)]);
-        assert!(writer.push(0, TABLE, &format!("{key}a"), 1).is_err());
-        (0..256).for_each(|_| writer.push(0, TABLE, &key, 1).unwrap());
+        assert!(writer.push(at_ms(0), TABLE, &format!("{key}a"), 1).is_err());
+        (0..256).for_each(|_| writer.push(at_ms(0), TABLE, &key, 1).unwrap());
         assert!(writer.is_full());
         while !serve(&mut writer, 0, true).is_empty() {}
         assert!(!writer.is_full());
@@ -178,10 +190,10 @@ fn inconsistent_reply_leaves_the_rows_unknown() {
         (0, vec![0, 1, 2]),
     ] {
         let mut writer = writer(2, &[Some(1)]);
-        (0..2).for_each(|_| writer.push(0, TABLE, "a", 1).unwrap());
-        writer.poll_chunks(0, false);
+        (0..2).for_each(|_| writer.push(at_ms(0), TABLE, "a", 1).unwrap());
+        writer.poll_chunks(at_ms(0), false);
         writer.on_delivery(
-            0,
+            at_ms(0),
             1,
             Delivery::Replied(ChunkReply {
                 served,
@@ -198,28 +210,32 @@ fn tables_are_found_with_gaps_between_their_ids() {
     let tables =
         ["table/-3", "table/1", "table/2", "table/9", "zone/-2"].map(|id| id.parse().unwrap());
     let mut writer = writer(100, &[Some(1)]);
-    writer.set_routes(0, [], tables.map(|table| (table, vec![Some(1)])));
+    writer.set_routes(at_ms(0), [], tables.map(|table| (table, vec![Some(1)])));
     assert!(
         tables
             .iter()
-            .all(|table| writer.push(0, *table, "a", 1).is_ok())
+            .all(|table| writer.push(at_ms(0), *table, "a", 1).is_ok())
     );
     assert!(
         [-4, -2, 3, 10]
             .iter()
-            .all(|id| writer.push(0, ObjectId::table(*id), "a", 1).is_err())
+            .all(|id| writer.push(at_ms(0), ObjectId::table(*id), "a", 1).is_err())
     );
 }
 
 #[test]
 fn refused_rows_are_sent_again_with_a_back_off() {
     let (mut writer, mut attempts) = (writer(1, &[Some(1)]), Vec::new());
-    writer.push(0, TABLE, "a", 1).unwrap();
-    for now in (0..=30_000).step_by(100) {
-        set_holders(&mut writer, now, &[Some(1)]);
-        if !writer.poll_chunks(now, true).is_empty() {
-            attempts.push(now / 100);
-            writer.on_delivery(now, 1, Delivery::Replied(ChunkReply::new(1, vec![0])));
+    writer.push(at_ms(0), TABLE, "a", 1).unwrap();
+    for now_ms in (0..=30_000).step_by(100) {
+        set_holders(&mut writer, now_ms, &[Some(1)]);
+        if !writer.poll_chunks(at_ms(now_ms), true).is_empty() {
+            attempts.push(now_ms / 100);
+            writer.on_delivery(
+                at_ms(now_ms),
+                1,
+                Delivery::Replied(ChunkReply::new(1, vec![0])),
+            );
         }
     }
     assert_eq!(

@@ -11,6 +11,7 @@ use crate::model::ids::{GroupId, NodeId};
 use crate::model::lease::Lease;
 use crate::model::row::Row;
 use crate::model::rows::RowPair;
+use crate::model::time::ClusterTime;
 
 /// One stored revision of the leases. It is decoded once and shared by all watchers.
 #[derive(Clone, Debug)]
@@ -238,10 +239,14 @@ pub fn earliest_prolonged_expiration(
     prolonged.map(|row| row.expiration(common)).min()
 }
 
-/// Number of leases that the new batch prolongs although they had expired at `time` (milliseconds).
+/// Number of leases that the new batch prolongs although they had expired at `time`.
 #[doc(hidden)]
-pub fn count_prolonged_after_expiry(old: &LeaseBatch, new: &LeaseBatch, time: u64) -> usize {
-    let expired = old.accepted_expiring(|expiration| expiration.physical() <= time);
+pub fn count_prolonged_after_expiry(
+    old: &LeaseBatch,
+    new: &LeaseBatch,
+    time: ClusterTime,
+) -> usize {
+    let expired = old.accepted_expiring(|expiration| expiration.time() <= time);
     expired
         .filter(|row| is_prolonged(row, old.common_expiration(), new))
         .count()

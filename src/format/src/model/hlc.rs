@@ -2,9 +2,12 @@
 
 use std::fmt;
 use std::num::NonZeroU64;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+use crate::model::time::{ClusterTime, DurationExt, MILLISECOND};
 
 /// Largest physical part of a timestamp, in milliseconds: 2^47 − 1.
 pub const MAX_PHYSICAL: u64 = (1 << 47) - 1;
@@ -20,13 +23,15 @@ const LOGICAL_BITS: u32 = 16;
 /// # Examples
 ///
 /// ```
+/// use std::time::Duration;
+///
 /// use leasehold_format::HybridTimestamp;
 ///
 /// let expiration = HybridTimestamp::new(1_700_000_000_000, 0)?;
-/// let now = expiration.plus_millis(300);
+/// let now = expiration.plus(Duration::from_millis(300));
 /// assert!(expiration < now);
 /// // If clocks can differ by 500 ms, the expiration has not yet passed on all of them.
-/// assert!(!expiration.before(now, 500));
+/// assert!(!expiration.before(now, Duration::from_millis(500)));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -81,10 +86,23 @@ impl HybridTimestamp {
         self.0.get() >> LOGICAL_BITS
     }
 
-    /// The first millisecond at which a clock shows at least this timestamp.
+    /// The timestamp of a cluster time, rounded down to a millisecond and limited to the valid range.
     #[inline]
-    pub const fn ceiling_ms(self) -> u64 {
-        self.physical() + (self.logical() > 0) as u64
+    pub const fn from_time(time: ClusterTime) -> Self {
+        from_physical(time.millis())
+    }
+
+    /// The physical part as a time. Dropping the logical part rounds down, so an expiration has not passed before this time.
+    #[inline]
+    pub const fn time(self) -> ClusterTime {
+        ClusterTime::from_millis(self.physical())
+    }
+
+    /// The first time at which a clock shows at least this timestamp. A logical part rounds up to the next millisecond, so an
+    /// expiration has passed at this time.
+    #[inline]
+    pub const fn reached_at(self) -> ClusterTime {
+        ClusterTime::from_millis(self.physical() + (self.logical() > 0) as u64)
     }
 
     /// Logical part.
@@ -106,19 +124,35 @@ impl HybridTimestamp {
     #[must_use]
     #[inline]
     pub const fn plus_millis(self, milliseconds: u64) -> Self {
-        wall(self.physical().saturating_add(milliseconds))
+        from_physical(self.physical().saturating_add(milliseconds))
     }
 
-    /// Whether this is earlier than `other` on all clocks, if they differ by at most `max_skew`
-    /// milliseconds.
+    /// Adds the whole milliseconds of a duration, like [`plus_millis`](Self::plus_millis).
+    #[must_use]
     #[inline]
-    pub const fn before(self, other: Self, max_skew: u64) -> bool {
-        self.physical().saturating_add(max_skew) < other.physical()
+    pub fn plus(self, duration: Duration) -> Self {
+        self.plus_millis(duration.millis())
+    }
+
+    /// The time from which this timestamp has passed on all clocks, if they differ by at most `max_skew`.
+    ///
+    /// The result is one millisecond later than the sum, because the addition drops the logical part, and because clocks are
+    /// rounded down when they are read.
+    #[must_use]
+    #[inline]
+    pub fn passed_on_all_clocks(self, max_skew: Duration) -> Self {
+        self.plus(max_skew).plus(MILLISECOND)
+    }
+
+    /// Whether this is earlier than `other` on all clocks, if they differ by at most `max_skew`.
+    #[inline]
+    pub fn before(self, other: Self, max_skew: Duration) -> bool {
+        self.time() + max_skew < other.time()
     }
 
     /// Whether this is later than `other` on all clocks; see [`before`](Self::before).
     #[inline]
-    pub const fn after(self, other: Self, max_skew: u64) -> bool {
+    pub fn after(self, other: Self, max_skew: Duration) -> bool {
         other.before(self, max_skew)
     }
 }
@@ -178,18 +212,17 @@ pub enum TimestampError {
 /// The hybrid logical clock of a node or driver. It never goes back, even if the physical clock
 /// does.
 ///
-/// Callers pass the physical clock as an argument, in milliseconds.
+/// Callers pass the physical clock as an argument, which is their reading of cluster time.
 #[derive(Debug, Clone)]
 #[doc(hidden)]
 pub struct HybridClock {
     last: Option<HybridTimestamp>,
-    max_skew: u64,
+    max_skew: Duration,
 }
 
 impl HybridClock {
-    /// A clock that has issued no timestamp. `max_skew` is the maximum difference between physical clocks of the cluster,
-    /// in milliseconds.
-    pub const fn new(max_skew: u64) -> Self {
+    /// A clock that has issued no timestamp. `max_skew` is the maximum difference between physical clocks of the cluster.
+    pub const fn new(max_skew: Duration) -> Self {
         Self {
             last: None,
             max_skew,
@@ -198,17 +231,17 @@ impl HybridClock {
 
     /// Changes the maximum skew.
     #[inline]
-    pub fn set_max_skew(&mut self, max_skew: u64) {
+    pub fn set_max_skew(&mut self, max_skew: Duration) {
         self.max_skew = max_skew;
     }
 
     /// Issues a timestamp: `max(physical, last + 1)`.
     #[inline]
-    pub fn now(&mut self, physical: u64) -> HybridTimestamp {
-        let wall = wall(physical);
+    pub fn now(&mut self, physical: ClusterTime) -> HybridTimestamp {
+        let reading = HybridTimestamp::from_time(physical);
         let issued = match self.last {
-            Some(last) if last >= wall => last.tick(),
-            _ => wall,
+            Some(last) if last >= reading => last.tick(),
+            _ => reading,
         };
         self.last = Some(issued);
         issued
@@ -216,16 +249,16 @@ impl HybridClock {
 
     /// A lower bound of what [`now`](Self::now) would return. Issues no timestamp.
     #[inline]
-    pub fn peek(&self, physical: u64) -> HybridTimestamp {
-        let wall = wall(physical);
-        self.last.map_or(wall, |last| last.max(wall))
+    pub fn peek(&self, physical: ClusterTime) -> HybridTimestamp {
+        let reading = HybridTimestamp::from_time(physical);
+        self.last.map_or(reading, |last| last.max(reading))
     }
 
     /// Moves the clock forward to a timestamp from another process. Returns false, without a
     /// change, if the timestamp is ahead of the own physical clock by more than the maximum skew.
     #[must_use]
-    pub fn observe(&mut self, physical: u64, received: HybridTimestamp) -> bool {
-        let is_valid = received.physical() <= physical.saturating_add(self.max_skew);
+    pub fn observe(&mut self, physical: ClusterTime, received: HybridTimestamp) -> bool {
+        let is_valid = received.time() <= physical + self.max_skew;
         if is_valid {
             self.restore(received);
         }
@@ -241,7 +274,8 @@ impl HybridClock {
 }
 
 /// The timestamp of a physical time, clamped to the valid range.
-const fn wall(physical: u64) -> HybridTimestamp {
+#[inline]
+const fn from_physical(physical: u64) -> HybridTimestamp {
     let physical = if physical > MAX_PHYSICAL {
         MAX_PHYSICAL
     } else {
@@ -253,6 +287,8 @@ const fn wall(physical: u64) -> HybridTimestamp {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const SKEW: Duration = Duration::from_millis(500);
 
     fn at(physical: u64, logical: u16) -> HybridTimestamp {
         HybridTimestamp::new(physical, logical).unwrap()
@@ -281,29 +317,30 @@ mod tests {
     #[test]
     fn times_within_the_skew_are_not_ordered() {
         let (a, b) = (at(1000, 5), at(1500, 0));
-        assert!(!a.before(b, 500));
-        assert!(a.before(at(1501, 0), 500));
-        assert!(!b.after(a, 500));
-        assert!(at(1501, 0).after(a, 500));
+        assert!(!a.before(b, SKEW));
+        assert!(a.before(at(1501, 0), SKEW));
+        assert!(!b.after(a, SKEW));
+        assert!(at(1501, 0).after(a, SKEW));
+        assert_eq!(a.passed_on_all_clocks(SKEW), at(1501, 0));
     }
 
     #[test]
     fn clock_never_goes_back() {
-        let mut clock = HybridClock::new(500);
-        assert_eq!(clock.now(1000), at(1000, 0));
-        assert_eq!(clock.now(1000), at(1000, 1));
-        assert_eq!(clock.now(400), at(1000, 2));
-        assert_eq!(clock.now(1001), at(1001, 0));
+        let mut clock = HybridClock::new(SKEW);
+        assert_eq!(clock.now(ClusterTime::from_millis(1000)), at(1000, 0));
+        assert_eq!(clock.now(ClusterTime::from_millis(1000)), at(1000, 1));
+        assert_eq!(clock.now(ClusterTime::from_millis(400)), at(1000, 2));
+        assert_eq!(clock.now(ClusterTime::from_millis(1001)), at(1001, 0));
     }
 
     #[test]
     fn observe_rejects_more_than_the_skew() {
-        let mut clock = HybridClock::new(500);
-        assert!(clock.observe(1000, at(1500, 3)));
-        assert_eq!(clock.now(1000), at(1500, 4));
-        assert!(!clock.observe(1000, at(1501, 0)));
-        assert_eq!(clock.now(1000), at(1500, 5));
+        let mut clock = HybridClock::new(SKEW);
+        assert!(clock.observe(ClusterTime::from_millis(1000), at(1500, 3)));
+        assert_eq!(clock.now(ClusterTime::from_millis(1000)), at(1500, 4));
+        assert!(!clock.observe(ClusterTime::from_millis(1000), at(1501, 0)));
+        assert_eq!(clock.now(ClusterTime::from_millis(1000)), at(1500, 5));
         clock.restore(at(9000, 0));
-        assert_eq!(clock.now(1000), at(9000, 1));
+        assert_eq!(clock.now(ClusterTime::from_millis(1000)), at(9000, 1));
     }
 }

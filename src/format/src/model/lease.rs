@@ -2,11 +2,13 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, Incarnation, NodeId, NodeName};
+use crate::model::time::{ClusterTime, DurationExt, as_millis};
 
 /// The right of one node to serve a partition until the expiration.
 ///
@@ -93,8 +95,8 @@ pub enum LeaseState {
 }
 
 impl LeaseState {
-    /// Returns the state of a lease at a time, milliseconds since the Unix epoch.
-    pub fn at(lease: &Lease, time: u64) -> Self {
+    /// Returns the state of a lease at a time.
+    pub fn at(lease: &Lease, time: ClusterTime) -> Self {
         Self::of(lease.expiration, lease.accepted, lease.prolongable, time)
     }
 
@@ -102,9 +104,9 @@ impl LeaseState {
         expiration: HybridTimestamp,
         accepted: bool,
         prolongable: bool,
-        time: u64,
+        time: ClusterTime,
     ) -> Self {
-        if expiration.physical() <= time {
+        if expiration.time() <= time {
             Self::Expired
         } else if !accepted {
             Self::Waiting
@@ -244,10 +246,12 @@ pub struct NodeReport {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct Pause {
-    /// The duration of the pause, milliseconds.
-    pub duration_ms: u64,
-    /// Time from the end of the pause until the report, milliseconds.
-    pub ended_ms_ago: u64,
+    /// The duration of the pause.
+    #[serde(rename = "duration_ms", with = "as_millis")]
+    pub duration: Duration,
+    /// Time from the end of the pause until the report.
+    #[serde(rename = "ended_ms_ago", with = "as_millis")]
+    pub ended_ago: Duration,
 }
 
 /// The leases that a node has applied, as part of a [`NodeReport`].
@@ -273,11 +277,11 @@ impl AppliedLeases {
     pub fn valid_until(
         &self,
         stored: HybridTimestamp,
-        lease_interval_ms: u64,
+        lease_interval: Duration,
     ) -> Option<HybridTimestamp> {
         match (self.expiration?, self.batch_time) {
             (expiration, Some(time)) if expiration != stored => {
-                Some(expiration.min(time.plus_millis(lease_interval_ms)))
+                Some(expiration.min(time.plus(lease_interval)))
             }
             (expiration, _) => Some(expiration),
         }
@@ -310,14 +314,21 @@ impl StopProlongation {
     }
 }
 
-/// Length of a load window, in milliseconds of cluster time.
+/// Length of a load window, in cluster time.
 #[doc(hidden)]
-pub const WINDOW_MS: u64 = 10_000;
+pub const WINDOW: Duration = Duration::from_secs(10);
 
 /// Number of the load window that contains a time. Windows are counted from the Unix epoch.
 #[doc(hidden)]
-pub const fn window_at(milliseconds: u64) -> u64 {
-    milliseconds / WINDOW_MS
+#[inline]
+pub fn window_at(time: ClusterTime) -> u64 {
+    time.micros() / WINDOW.micros()
+}
+
+/// The start of the load window with this number.
+#[doc(hidden)]
+pub fn window_start(window: u64) -> ClusterTime {
+    ClusterTime::ZERO + WINDOW.times(window)
 }
 
 /// The cost of all requests that a node served in one window, by group.

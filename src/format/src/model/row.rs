@@ -4,6 +4,7 @@ use crate::model::dictionary::{Dictionary, DictionaryBuilder};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::lease::{Lease, LeaseId, LeaseState};
+use crate::model::time::ClusterTime;
 
 /// One lease of a [`LeaseBatch`](crate::LeaseBatch).
 ///
@@ -236,10 +237,9 @@ impl Row {
         self.expiration.unwrap_or(common)
     }
 
-    /// The lease's state at a time, milliseconds since the Unix epoch, given the batch's common
-    /// expiration.
+    /// The lease's state at a time, given the batch's common expiration.
     #[inline]
-    pub fn state_at(&self, common: HybridTimestamp, time: u64) -> LeaseState {
+    pub fn state_at(&self, common: HybridTimestamp, time: ClusterTime) -> LeaseState {
         let expiration = self.expiration(common);
         LeaseState::of(expiration, self.is_accepted(), self.is_prolongable(), time)
     }

@@ -4,6 +4,8 @@
 //! [`TrackerEvent::Expired`] for every lease that has ended, then [`TrackerEvent::Elected`] for
 //! every lease that has begun. So a group never seems to have two primaries.
 
+use std::time::Duration;
+
 use crate::injected::inject;
 use crate::model::batch::LeaseBatch;
 use crate::model::diff::LeaseChange;
@@ -76,7 +78,7 @@ pub enum Primary {
 /// in ms.
 pub fn primary(
     batch: &LeaseBatch,
-    max_skew: u64,
+    max_skew: Duration,
     safe_time: Option<HybridTimestamp>,
     group: GroupId,
     at: HybridTimestamp,
@@ -98,7 +100,7 @@ pub fn primary(
 /// Unlike [`primary`] this promises nothing: the node itself decides whether it serves.
 pub fn route(batch: &LeaseBatch, group: GroupId, at: HybridTimestamp) -> Option<&NodeName> {
     inject!(RouteByPrimary, {
-        let max_skew = crate::model::time::DEFAULT_MAX_SKEW_MS;
+        let max_skew = crate::model::time::DEFAULT_MAX_SKEW;
         if primary(batch, max_skew, None, group, at) == Primary::Unknown {
             return None;
         }
@@ -170,7 +172,15 @@ mod tests {
     fn primary_respects_skew_and_safe_time() {
         let accepted = lease(10, 5_000, true);
         let batch = LeaseBatch::from_leases([&accepted]).unwrap();
-        let primary_at = |safe_time, at| primary(&batch, 500, safe_time, accepted.group, ts(at));
+        let primary_at = |safe_time, at| {
+            primary(
+                &batch,
+                Duration::from_millis(500),
+                safe_time,
+                accepted.group,
+                ts(at),
+            )
+        };
         assert_eq!(primary_at(None, 4_499), Primary::Held(accepted.clone()));
         assert_eq!(primary_at(Some(ts(4_499)), 4_500), Primary::Unknown);
         assert_eq!(primary_at(Some(ts(4_500)), 4_500), Primary::NotHeld);

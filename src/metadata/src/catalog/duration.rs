@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use leasehold_format::model::time::DurationExt;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serializer};
 
@@ -19,20 +20,20 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, SettingError> {
     })
 }
 
-/// Parses a duration into whole milliseconds.
-pub fn parse_millis(text: &str) -> Result<u64, SettingError> {
+/// Parses a duration that must be a whole number of milliseconds.
+pub fn parse_millis(text: &str) -> Result<Duration, SettingError> {
     match parse_micros(text)? {
-        micros if micros % 1_000 == 0 => Ok(micros / 1_000),
+        time if time.floor_millis() == time => Ok(time),
         _ => Err(SettingError(format!(
             "`{text}` is not a whole number of milliseconds"
         ))),
     }
 }
 
-/// Parses a duration into microseconds. It is limited, so that sums of such times don't overflow.
-pub(crate) fn parse_micros(text: &str) -> Result<u64, SettingError> {
+/// Parses a duration and rounds it down to a microsecond. It is limited, so that sums of such times don't overflow.
+pub(crate) fn parse_micros(text: &str) -> Result<Duration, SettingError> {
     match parse_duration(text)? {
-        time if time <= MAX_DURATION => Ok(time.as_micros() as u64),
+        time if time <= MAX_DURATION => Ok(time.floor_micros()),
         _ => Err(SettingError(format!(
             "`{text}` is longer than {}",
             duration_text(MAX_DURATION)
@@ -57,16 +58,6 @@ pub fn duration_text(time: Duration) -> String {
         Some((unit, size)) => format!("{}{unit}", nanos / size),
         None => format!("{nanos}ns"),
     }
-}
-
-/// [`duration_text`] of milliseconds.
-pub fn millis_text(millis: u64) -> String {
-    duration_text(Duration::from_millis(millis))
-}
-
-/// [`duration_text`] of microseconds.
-pub fn micros_text(micros: u64) -> String {
-    duration_text(Duration::from_micros(micros))
 }
 
 /// Durations as text, for example `2500ms` or `10m`.

@@ -1,24 +1,27 @@
 //! [`IgniteCluster`]: what an import knows of a cluster of Apache Ignite 3 besides its leases, replicas and settings.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::time::{DurationExt, as_millis};
 use serde::{Deserialize, Serialize};
 
-/// A Raft follower begins an election if its timer expires after this time without a leader, milliseconds. This and the
+/// A Raft follower begins an election if its timer expires after this time without a leader. This and the
 /// next two are defaults of `NodeOptions` and `RaftOptions`, which Ignite's configuration can't change.
-const ELECTION_TIMEOUT_MS: u64 = 1_200;
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_200);
 
 /// The timer repeats after a random time from the election time-out up to this one.
-const MAX_ELECTION_TIMER_MS: u64 = ELECTION_TIMEOUT_MS + 1_000;
+const MAX_ELECTION_TIMER: Duration = ELECTION_TIMEOUT.saturating_add(Duration::from_secs(1));
 
-const RAFT_HEARTBEAT_MS: u64 = ELECTION_TIMEOUT_MS / 10;
+/// A tenth of the election time-out.
+const RAFT_HEARTBEAT: Duration = Duration::from_millis(120);
 
-/// Median time of an election with three voters, milliseconds.
-pub(super) const MEDIAN_ELECTION_MS: u64 = 1_500;
+/// Median time of an election with three voters.
+pub(super) const MEDIAN_ELECTION: Duration = Duration::from_millis(1_500);
 
-/// The longest `detection` of a simulation, milliseconds.
-const MAX_SIMULATED_MS: u64 = 600_000;
+/// The longest `detection` of a simulation.
+const MAX_SIMULATED: Duration = Duration::from_secs(600);
 
 /// What Ignite's REST API shows of a cluster. The default stands for a cluster of which this is not known.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -39,38 +42,42 @@ impl IgniteCluster {
     }
 }
 
-/// Timers of Ignite's configuration, in milliseconds. The defaults are those of Ignite 3.1.0.
+/// Timers of Ignite's configuration. The defaults are those of Ignite 3.1.0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct IgniteTimers {
     /// `network.membership.failurePingIntervalMillis`.
-    pub ping_interval_ms: u32,
+    #[serde(rename = "ping_interval_ms", with = "as_millis")]
+    pub ping_interval: Duration,
     /// `network.membership.scaleCube.membershipSuspicionMultiplier`, a number of ping intervals.
     pub suspicion_multiplier: u32,
     /// `raft.responseTimeoutMillis`.
-    pub raft_response_timeout_ms: u32,
+    #[serde(rename = "raft_response_timeout_ms", with = "as_millis")]
+    pub raft_response_timeout: Duration,
     /// `raft.retryDelayMillis`.
-    pub raft_retry_delay_ms: u32,
+    #[serde(rename = "raft_retry_delay_ms", with = "as_millis")]
+    pub raft_retry_delay: Duration,
     /// `replication.rpcTimeoutMillis`.
-    pub rpc_timeout_ms: u64,
+    #[serde(rename = "rpc_timeout_ms", with = "as_millis")]
+    pub rpc_timeout: Duration,
 }
 
 impl Default for IgniteTimers {
     fn default() -> Self {
         Self {
-            ping_interval_ms: 2_000,
+            ping_interval: Duration::from_secs(2),
             suspicion_multiplier: 5,
-            raft_response_timeout_ms: 3_000,
-            raft_retry_delay_ms: 200,
-            rpc_timeout_ms: 60_000,
+            raft_response_timeout: Duration::from_secs(3),
+            raft_retry_delay: Duration::from_millis(200),
+            rpc_timeout: Duration::from_secs(60),
         }
     }
 }
 
 impl IgniteTimers {
-    /// The median time in which the membership protocol removes a dead node, milliseconds: the wait for the next ping,
+    /// The median time in which the membership protocol removes a dead node: the wait for the next ping,
     /// its time-out, and the time for which the node is suspected.
-    pub fn detection_ms(&self, nodes: u32) -> u64 {
-        u64::from(self.ping_interval_ms).saturating_mul(self.half_intervals(nodes)) / 2
+    pub fn detection(&self, nodes: u32) -> Duration {
+        (self.ping_interval.times(self.half_intervals(nodes)) / 2).floor_millis()
     }
 
     /// The median time in which a dead node is removed, as a number of half ping intervals.
@@ -79,49 +86,51 @@ impl IgniteTimers {
         3 + 2 * u64::from(self.suspicion_multiplier) * bits
     }
 
-    /// The shortest and the longest time from a crash until the node has left the topology, milliseconds. A median that
-    /// differs from [`detection_ms`](Self::detection_ms) stands for another ping interval.
+    /// The shortest and the longest time from a crash until the node has left the topology. A median that
+    /// differs from [`detection`](Self::detection) stands for another ping interval.
     ///
     /// In each interval each node pings one other node, in a shuffled order (ScaleCube's `FailureDetectorImpl`). The
     /// longest time has the wait for the first ping that 95 % of crashes do not exceed.
-    pub fn detection_range_ms(&self, nodes: u32, median_ms: u64) -> [u64; 2] {
-        let ping_ms = 2 * median_ms / self.half_intervals(nodes);
+    pub fn detection_range(&self, nodes: u32, median: Duration) -> [Duration; 2] {
+        let ping = Duration::from_millis(2 * median.millis() / self.half_intervals(nodes));
         let pings = match nodes {
             ..=2 => 1,
             3..=4 => 2,
             _ => 3,
         };
-        let shortest = median_ms - ping_ms / 2;
+        let shortest = median - (ping / 2).floor_millis();
         [
             shortest,
-            (shortest + pings * ping_ms).max(self.stop_range_ms()[1]),
+            (shortest + pings * ping).max(self.stop_range()[1]),
         ]
     }
 
-    /// The shortest and the longest time from a planned stop until the node has left the topology, milliseconds. If the
+    /// The shortest and the longest time from a planned stop until the node has left the topology. If the
     /// node leads the membership group, an election timer must expire, and a request to the old leader must time out and be
     /// repeated.
-    pub fn stop_range_ms(&self) -> [u64; 2] {
-        let retry_ms =
-            u64::from(self.raft_response_timeout_ms) + u64::from(self.raft_retry_delay_ms);
-        [0, (MAX_ELECTION_TIMER_MS + retry_ms).min(MAX_SIMULATED_MS)]
+    pub fn stop_range(&self) -> [Duration; 2] {
+        let retry = self.raft_response_timeout + self.raft_retry_delay;
+        [
+            Duration::ZERO,
+            (MAX_ELECTION_TIMER + retry).min(MAX_SIMULATED),
+        ]
     }
 
-    /// The longest time from the end of a pause until the node answers, milliseconds: a heartbeat names the new leader of
+    /// The longest time from the end of a pause until the node answers: a heartbeat names the new leader of
     /// its group, and a request is repeated.
-    pub fn resume_ms(&self) -> u64 {
-        (RAFT_HEARTBEAT_MS + u64::from(self.raft_retry_delay_ms)).min(MAX_SIMULATED_MS)
+    pub fn resume(&self) -> Duration {
+        (RAFT_HEARTBEAT + self.raft_retry_delay).min(MAX_SIMULATED)
     }
 }
 
-/// The shortest and the longest time of an election with this median, milliseconds. The leader fails just before a
+/// The shortest and the longest time of an election with this median. The leader fails just before a
 /// heartbeat, or the timers of all followers expire just before the time-out. A split vote is not included.
-pub fn election_range_ms(median_ms: u64) -> [u64; 2] {
+pub fn election_range(median: Duration) -> [Duration; 2] {
     [
-        ELECTION_TIMEOUT_MS - RAFT_HEARTBEAT_MS,
-        ELECTION_TIMEOUT_MS + MAX_ELECTION_TIMER_MS,
+        ELECTION_TIMEOUT - RAFT_HEARTBEAT,
+        ELECTION_TIMEOUT + MAX_ELECTION_TIMER,
     ]
-    .map(|millis| millis * median_ms / MEDIAN_ELECTION_MS)
+    .map(|time| Duration::from_millis(time.millis() * median.millis() / MEDIAN_ELECTION.millis()))
 }
 
 #[cfg(test)]
@@ -144,12 +153,15 @@ mod tests {
         let timers = IgniteTimers::default();
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         for nodes in [2, 3, 4, 5, 12, 100] {
-            let [shortest, longest] = timers.detection_range_ms(nodes, timers.detection_ms(nodes));
-            let intervals = (longest - shortest) as f64 / f64::from(timers.ping_interval_ms);
+            let [shortest, longest] = timers.detection_range(nodes, timers.detection(nodes));
+            let intervals = (longest - shortest).div_duration_f64(timers.ping_interval);
             let late = (0..10_000)
                 .filter(|_| (1..nodes).all(|_| draw_wait(nodes - 1, &mut rng) > intervals));
             assert!(late.count() < 550, "{nodes} nodes");
         }
-        assert_eq!(timers.detection_range_ms(3, 23_000), [22_000, 26_000]);
+        assert_eq!(
+            timers.detection_range(3, Duration::from_secs(23)),
+            [22, 26].map(Duration::from_secs)
+        );
     }
 }

@@ -1,5 +1,7 @@
 //! [`FixedLimits`]: the limits that are the same in every real cluster, and that a simulation can lower.
 
+use std::time::Duration;
+
 use leasehold_exchange::message::MAX_ROWS_PER_PACKET;
 
 use crate::settings;
@@ -18,10 +20,12 @@ settings! {
         offers_in_flight: usize = 25_000 => key("offers-in-flight", Number, Check).range(4, 25_000);
         /// Maximum number of leases that move at a time, for a drain, for even shares, or because replicas have moved.
         wave_moves: usize = 25_000 => key("wave-moves", Number, Check).range(1, 25_000);
-        /// Interval at which the active driver deletes expired history, milliseconds.
-        cleanup_interval_ms: u64 = 60_000 => key("cleanup-interval", Millis, Check).range(1_000, 60_000);
-        /// The size records of this duration are packed together, and later merged together, milliseconds.
-        pack_period_ms: u64 = 600_000 => key("pack-period", Millis, Check).range(1_000, 600_000);
+        /// Interval at which the active driver deletes expired history.
+        #[millis = "cleanup_interval_ms"]
+        cleanup_interval: Duration = Duration::from_secs(60) => key("cleanup-interval", Millis, Check).range(1_000, 60_000);
+        /// The size records of this duration are packed together, and later merged together.
+        #[millis = "pack_period_ms"]
+        pack_period: Duration = Duration::from_secs(600) => key("pack-period", Millis, Check).range(1_000, 600_000);
         /// Maximum number of size records that one transaction packs. It deletes their keys, and stores allow 4,096 operations.
         packed_rows: usize = 2_000 => key("packed-rows", Number, Check).range(1, 2_000);
         /// Maximum number of packs that one transaction writes, and that it merges. Each bucket needs a condition, and etcd

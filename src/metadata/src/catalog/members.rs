@@ -15,9 +15,11 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use leasehold_exchange::message::{NAME_RULES, is_name};
 use leasehold_format::model::ids::{AvailabilityZone, GroupId, NodeName};
+use leasehold_format::model::time::as_millis;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::command::{AdminError, NodeCommand};
@@ -86,9 +88,10 @@ struct Entry {
     /// How often the node has joined.
     joins: u32,
     presence: Presence,
-    /// For how long the node has been down while a driver was active, milliseconds. It lags behind that driver's count.
+    /// For how long the node has been down while a driver was active. It lags behind that driver's count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    down_ms: Option<u64>,
+    #[serde(rename = "down_ms", with = "as_millis")]
+    down: Option<Duration>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     availability_zone: Option<AvailabilityZone>,
     /// How often the three fields above have changed. It orders the entries of two records.
@@ -227,19 +230,19 @@ impl MemberStates {
         }
     }
 
-    /// The stored time for which a node has been down, milliseconds.
+    /// The stored time for which a node has been down.
     #[inline]
-    pub fn down_ms(&self, name: &str) -> u64 {
+    pub fn downtime(&self, name: &str) -> Duration {
         self.nodes
             .get(name)
-            .and_then(|entry| entry.down_ms)
-            .unwrap_or(0)
+            .and_then(|entry| entry.down)
+            .unwrap_or_default()
     }
 
-    /// Sets for how long a node has been down, milliseconds. 0 means that it is up.
-    pub fn set_down_ms(&mut self, name: &str, down_ms: u64) {
+    /// Sets for how long a node has been down. Zero means that it is up.
+    pub fn set_downtime(&mut self, name: &str, down: Duration) {
         if let Some(entry) = self.nodes.get_mut(name) {
-            entry.down_ms = Some(down_ms).filter(|millis| *millis > 0);
+            entry.down = Some(down).filter(|down| !down.is_zero());
             entry.count_change();
         }
     }
@@ -273,7 +276,7 @@ impl MemberStates {
         let entry = self.nodes.entry(name.clone()).or_default();
         if is_new {
             entry.joins = entry.joins.saturating_add(1);
-            entry.down_ms = None;
+            entry.down = None;
         }
         entry.set_presence(Presence::Present);
         if entry.state == MemberState::Joining {
@@ -296,7 +299,7 @@ impl MemberStates {
         }
         if let Some(entry) = self.nodes.get_mut(name) {
             entry.set_presence(Presence::Forgotten);
-            entry.down_ms = None;
+            entry.down = None;
         }
     }
 
@@ -329,7 +332,7 @@ impl MemberStates {
                 .or_insert_with(|| other.clone());
             if (own.joins, own.changes) < (other.joins, other.changes) {
                 own.presence = other.presence;
-                own.down_ms = other.down_ms;
+                own.down = other.down;
                 own.availability_zone.clone_from(&other.availability_zone);
                 own.changes = other.changes;
             }

@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_format::model::ids::{GroupId, GroupKind, NodeName};
+use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
 
 use crate::catalog::command::{AdminError, CommandId, NodeCommand, RecordChange};
@@ -35,7 +36,7 @@ use crate::catalog::record::ClusterRecord;
 use crate::catalog::settings::ClusterSettings;
 use crate::catalog::storage_policy::RetentionConfig;
 use crate::catalog::tables::Tables;
-use crate::catalog::timings::{Waits, earlier_generation_wait_ms};
+use crate::catalog::timings::{Waits, earlier_generation_wait};
 
 /// A record with what follows from it: its encoding, its parsed settings, and the replicas of its groups.
 #[derive(PartialEq, Debug)]
@@ -116,27 +117,25 @@ impl Catalog {
         &self.settings
     }
 
-    /// How long the next active driver waits for the leases of an earlier generation, milliseconds. `None` if one has done so.
-    pub fn earlier_generation_wait_ms(&self) -> Option<u64> {
+    /// How long the next active driver waits for the leases of an earlier generation. `None` if one has done so.
+    pub fn earlier_generation_wait(&self) -> Option<Duration> {
         let timings = self.settings.timings;
-        let wait_ms =
-            earlier_generation_wait_ms(self.record.earlier_lease_ms?, timings.max_skew_ms);
-        Some(wait_ms.max(Waits::of(timings).expiry_ms()))
+        let wait = earlier_generation_wait(self.record.earlier_lease?, timings.max_skew);
+        Some(wait.max(Waits::of(timings).expiry()))
     }
 
     /// How long history is kept.
     pub fn retention(&self) -> RetentionConfig {
-        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let store = &self.settings.store;
         let batches = if self.record.settings.keeps_history() {
             Duration::MAX
         } else {
-            store.retain
+            store.retain.floor_millis()
         };
         RetentionConfig {
-            batches_ms: millis(batches),
-            sizes_ms: millis(store.retain_sizes),
-            cleanup_interval_ms: self.record.limits.cleanup_interval_ms,
+            batches,
+            sizes: store.retain_sizes.floor_millis(),
+            cleanup_interval: self.record.limits.cleanup_interval,
         }
     }
 
@@ -356,7 +355,7 @@ impl Catalog {
 #[cfg(test)]
 mod tests {
     use leasehold_format::model::ids::GroupKind;
-    use leasehold_format::model::time::DEFAULT_MAX_SKEW_MS;
+    use leasehold_format::model::time::{DEFAULT_MAX_SKEW, WallTime};
 
     use super::*;
     use crate::catalog::record::{ClusterKind, RecordVersion};
@@ -379,7 +378,7 @@ mod tests {
             .settings
             .chosen
             .insert("model".to_owned(), "leasehold".into());
-        record.settings.lowest_max_skew_ms = DEFAULT_MAX_SKEW_MS;
+        record.settings.lowest_max_skew = DEFAULT_MAX_SKEW;
         Catalog::new(record)
     }
 
@@ -540,7 +539,7 @@ mod tests {
             [&first, &drained].map(|catalog| with_state(catalog, "new", MemberState::Member));
         assert_eq!(drained.record().merge(joined.record()), *both.record());
         assert_eq!(joined.record().merge(drained.record()), *both.record());
-        recreated.begin_generation(0, None);
+        recreated.begin_generation(WallTime::ZERO, None);
         for known in [first.record(), drained.record()] {
             assert_eq!(known.merge(&recreated), recreated);
             assert_eq!(recreated.merge(known), recreated);
@@ -550,9 +549,9 @@ mod tests {
     #[test]
     fn new_generation_keeps_the_unfinished_wait_of_the_previous_one() {
         let mut record = catalog().record().clone();
-        record.begin_generation(0, Some(60_000));
-        record.begin_generation(0, Some(5_000));
-        assert_eq!(record.earlier_lease_ms, Some(60_000));
+        record.begin_generation(WallTime::ZERO, Some(Duration::from_secs(60)));
+        record.begin_generation(WallTime::ZERO, Some(Duration::from_secs(5)));
+        assert_eq!(record.earlier_lease, Some(Duration::from_secs(60)));
     }
 
     #[test]
@@ -560,7 +559,7 @@ mod tests {
         let changes: [fn(&mut ClusterRecord); 4] = [
             |record| record.replicas = 0,
             |record| record.history.clear(),
-            |record| record.earlier_lease_ms = Some(u64::MAX),
+            |record| record.earlier_lease = Some(Duration::MAX),
             |record| record.members.set(&"".into(), MemberState::Member),
         ];
         for change in changes {

@@ -3,11 +3,12 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::ids::{GroupId, GroupKind};
-use leasehold_format::model::time::MAX_LEASE_INTERVAL_MS;
+use leasehold_format::model::time::{MAX_LEASE_INTERVAL, WallTime, as_millis};
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
 use leasehold_injected_bugs::inject;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -44,10 +45,11 @@ pub struct ClusterRecord {
     pub tables: Tables,
     /// The nodes.
     pub members: MemberStates,
-    /// While nodes may hold leases of an earlier generation: the longest lease interval that those can have, milliseconds. The
+    /// While nodes may hold leases of an earlier generation: the longest lease interval that those can have. The
     /// active driver lowers it while it waits for them, so that the next one waits only for the rest, and then removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub earlier_lease_ms: Option<u64>,
+    #[serde(rename = "earlier_lease_ms", with = "as_millis")]
+    pub earlier_lease: Option<Duration>,
     /// Whether this is a restored copy with a new id, on which no real driver has started yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unused_copy: bool,
@@ -108,23 +110,24 @@ impl ClusterRecord {
         parts.is_some_and(|(field, rest)| field == checksum_field(rest))
     }
 
-    /// Makes this the record of a cluster that is brought back at a time, milliseconds since the Unix epoch. The cluster has had no
-    /// lease interval above `longest_lease_ms` since this record was stored. Without it, any valid one is assumed.
-    pub fn begin_generation(&mut self, time_ms: u64, longest_lease_ms: Option<u64>) {
-        self.identity.generation = time_ms.max(self.identity.generation.saturating_add(1));
+    /// Makes this the record of a cluster that is brought back at a time. The cluster has had no
+    /// lease interval above `longest_lease` since this record was stored. Without it, any valid one is assumed.
+    pub fn begin_generation(&mut self, time: WallTime, longest_lease: Option<Duration>) {
+        self.identity.generation = time
+            .millis()
+            .max(self.identity.generation.saturating_add(1));
         self.is_unused_copy = false;
         // The generation before may not have finished its own wait.
-        let lease_ms = longest_lease_ms.unwrap_or(MAX_LEASE_INTERVAL_MS);
-        self.earlier_lease_ms = self.earlier_lease_ms.max(Some(lease_ms));
-        inject!(EarlierGenerationIgnored, self.earlier_lease_ms = None);
+        let lease = longest_lease.unwrap_or(MAX_LEASE_INTERVAL);
+        self.earlier_lease = self.earlier_lease.max(Some(lease));
+        inject!(EarlierGenerationIgnored, self.earlier_lease = None);
     }
 
     /// Whether real nodes may hold leases of this cluster. A simulation must then not change its store: the next driver would take a
     /// wait that has passed in simulated time for one that has passed for those nodes.
     pub fn may_have_real_leases(&self) -> bool {
         let has_real_nodes = self.kind == ClusterKind::Real && !self.members.names().is_empty();
-        let has_earlier_generation =
-            self.identity.is_initialized() && self.earlier_lease_ms.is_some();
+        let has_earlier_generation = self.identity.is_initialized() && self.earlier_lease.is_some();
         (has_real_nodes && !self.is_unused_copy) || has_earlier_generation
     }
 
@@ -163,7 +166,7 @@ impl ClusterRecord {
                 "it has the operations of a scenario".to_owned(),
             ));
         }
-        if self.earlier_lease_ms > Some(MAX_LEASE_INTERVAL_MS) {
+        if self.earlier_lease > Some(MAX_LEASE_INTERVAL) {
             return Err(InvalidRecord("`earlier_lease_ms` is not valid".to_owned()));
         }
         if !self.limits.are_default() {
@@ -220,7 +223,7 @@ impl ClusterRecord {
             (stored.clone(), self)
         };
         merged.tables.last_id = merged.tables.last_id.max(other.tables.last_id);
-        merged.earlier_lease_ms = merged.earlier_lease_ms.min(other.earlier_lease_ms);
+        merged.earlier_lease = merged.earlier_lease.min(other.earlier_lease);
         let mut members = merged.members.clone();
         members.merge(&other.members, self.version() == stored.version());
         merged.set_members(members);

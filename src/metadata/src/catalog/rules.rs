@@ -13,7 +13,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::ignite::{IgniteTimers, MEDIAN_ELECTION_MS};
+use crate::catalog::ignite::{IgniteTimers, MEDIAN_ELECTION};
 use crate::catalog::storage_policy::{RetentionConfig, StorageFormat};
 use crate::catalog::timings::Timings;
 
@@ -107,23 +107,24 @@ impl Rules {
         misreads_many_ids: true,
     };
 
-    /// Time before its expiration from which a lease is not served, milliseconds.
-    pub const fn early_stop_ms(self, timings: &Timings) -> u64 {
+    /// Time before its expiration from which a lease is not served.
+    pub const fn early_stop(self, timings: &Timings) -> Duration {
         if self.stops_serving_early {
-            timings.max_skew_ms
+            timings.max_skew
         } else {
-            0
+            Duration::ZERO
         }
     }
 
     /// The time from which a lease can't be prolonged. The ledger applies it, and the checker verifies it.
-    pub const fn prolongable_until(
+    #[inline]
+    pub fn prolongable_until(
         self,
         expiration: HybridTimestamp,
-        max_skew_ms: u64,
+        max_skew: Duration,
     ) -> HybridTimestamp {
         if self.prolongs_within_skew {
-            expiration.plus_millis(max_skew_ms)
+            expiration.plus(max_skew)
         } else {
             expiration
         }
@@ -166,10 +167,10 @@ pub struct ConfigurationKeys {
 /// The settings whose defaults depend on the model.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Defaults {
-    /// Time until a node that is down leaves the topology, milliseconds.
-    pub detection_ms: u64,
-    /// Time until a group that lost its leader has a new one, milliseconds.
-    pub election_ms: u64,
+    /// Time until a node that is down leaves the topology.
+    pub detection: Duration,
+    /// Time until a group that lost its leader has a new one.
+    pub election: Duration,
     /// Number of placement drivers.
     pub drivers: u32,
     /// How batches are stored.
@@ -239,19 +240,19 @@ impl Model {
     pub fn defaults(self, nodes: u32) -> Defaults {
         match self {
             Self::Leasehold => Defaults {
-                detection_ms: 1_000,
-                election_ms: 500,
+                detection: Duration::from_secs(1),
+                election: Duration::from_millis(500),
                 drivers: 1,
                 storage: StorageFormat::default(),
-                retain: Duration::from_millis(RetentionConfig::default().batches_ms),
+                retain: RetentionConfig::default().batches,
                 assumes_equal_clocks: false,
                 // The limits of etcd.
                 max_request_bytes: Some(1_536 << 10),
                 quota_bytes: Some(2 << 30),
             },
             Self::Ignite3 => Defaults {
-                detection_ms: IgniteTimers::default().detection_ms(nodes),
-                election_ms: MEDIAN_ELECTION_MS,
+                detection: IgniteTimers::default().detection(nodes),
+                election: MEDIAN_ELECTION,
                 drivers: if nodes >= 5 { 5 } else { nodes.clamp(1, 3) },
                 storage: StorageFormat {
                     format: Format::CompactV1,
@@ -274,7 +275,7 @@ mod tests {
     #[test]
     fn ignite_detects_failures_later_in_larger_clusters() {
         let seconds =
-            [3, 5, 12, 20].map(|nodes| Model::Ignite3.defaults(nodes).detection_ms / 1_000);
+            [3, 5, 12, 20].map(|nodes| Model::Ignite3.defaults(nodes).detection.as_secs());
         assert_eq!(seconds, [23, 33, 43, 53]);
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold_format::codec::Format;
+use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND, as_micros, as_millis};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value, json};
@@ -53,10 +54,12 @@ impl ClusterSettings {
             .collect()
     }
 
-    /// Interval between the heartbeats of a connection, milliseconds. A node confirms each renewal well before the previous one expires.
-    pub fn connection_heartbeat_ms(&self) -> u64 {
-        let interval_ms = (self.failures.detection_ms / 4).min(self.timings.lease_interval_ms / 4);
-        interval_ms.clamp(1, 1_000)
+    /// Interval between the heartbeats of a connection. A node confirms each renewal well before the previous one expires.
+    pub fn connection_heartbeat(&self) -> Duration {
+        let interval = (self.failures.detection / 4).min(self.timings.lease_interval / 4);
+        interval
+            .floor_millis()
+            .clamp(MILLISECOND, Duration::from_secs(1))
     }
 
     /// Checks the settings for a cluster with this number of zones.
@@ -84,7 +87,7 @@ impl ClusterSettings {
         self.timings
             .validate_with(rules.restricts_timings)
             .map_err(|error| SettingError(error.to_string()))?;
-        if self.failures.replace_after_ms.is_some() && !rules.hands_over_leases {
+        if self.failures.replace_after.is_some() && !rules.hands_over_leases {
             return Err(SettingError(
                 "replace-after needs --model leasehold: with ignite-3 it is `never`".to_owned(),
             ));
@@ -102,10 +105,12 @@ pub struct StoredSettings {
     pub defaults: Map<String, Value>,
     /// The settings of an imported cluster that the import has not found.
     pub assumed: Map<String, Value>,
-    /// The lowest `max-skew` so far, milliseconds. Successive leases are at least this far apart.
-    pub lowest_max_skew_ms: u64,
-    /// Cluster time at which the stored scenario of `leasehold run` has started, microseconds; 0 without one.
-    pub operations_from: u64,
+    /// The lowest `max-skew` so far. Successive leases are at least this far apart.
+    #[serde(rename = "lowest_max_skew_ms", with = "as_millis")]
+    pub lowest_max_skew: Duration,
+    /// Cluster time at which the stored scenario of `leasehold run` has started. It is zero without one.
+    #[serde(with = "as_micros")]
+    pub operations_from: ClusterTime,
 }
 
 impl StoredSettings {
@@ -138,9 +143,7 @@ impl StoredSettings {
             self.assumed.remove(name);
             self.chosen.insert(name.clone(), value.clone());
         }
-        self.lowest_max_skew_ms = self
-            .lowest_max_skew_ms
-            .min(self.parse()?.timings.max_skew_ms);
+        self.lowest_max_skew = self.lowest_max_skew.min(self.parse()?.timings.max_skew);
         Ok(())
     }
 }
@@ -237,27 +240,32 @@ impl Layout {
 }
 
 settings! {
-    /// Times that follow a failure, in milliseconds.
+    /// Times that follow a failure.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Failures in "failures" {
         /// How long a node must be silent before the driver considers it down. With --model ignite-3, the default
         /// depends on --nodes and is at least 23s.
-        detection_ms: u64 = 1_000 => key("detection", Millis, Cluster).range(0, 600_000);
+        #[millis = "detection_ms"]
+        detection: Duration = Duration::from_secs(1) => key("detection", Millis, Cluster).range(0, 600_000);
         /// How long a node may be down before other nodes get its replicas. The cluster then forgets the node. The
         /// value `never` turns this off, and is the only value for --model ignite-3.
-        replace_after_ms: Option<u64> = Some(300_000)
+        #[millis = "replace_after_ms"]
+        replace_after: Option<Duration> = Some(Duration::from_secs(300))
             => key("replace-after", MillisOrNever, Cluster).range(1_000, 86_400_000);
         /// Time until a node that has started joins the topology.
-        join_ms: u64 = 100 => key("join", Millis, StoredWorld).range(0, 600_000);
+        #[millis = "join_ms"]
+        join: Duration = Duration::from_millis(100) => key("join", Millis, StoredWorld).range(0, 600_000);
         /// Time until the replicas of a partition have elected a new leader.
-        election_ms: u64 = 500 => key("election", Millis, StoredWorld).range(0, 600_000);
+        #[millis = "election_ms"]
+        election: Duration = Duration::from_millis(500) => key("election", Millis, StoredWorld).range(0, 600_000);
         /// Maximum time that a simulated replica needs to catch up before it accepts a lease.
-        catch_up_ms: u64 = 20 => key("catch-up", Millis, StoredWorld).range(0, 600_000);
+        #[millis = "catch_up_ms"]
+        catch_up: Duration = Duration::from_millis(20) => key("catch-up", Millis, StoredWorld).range(0, 600_000);
     }
 }
 
 settings! {
-    /// Configuration of balancing. All numbers but `cooldown_ms` apply only to balancing by load. "Load" is the cost of requests in a window of 10 seconds.
+    /// Configuration of balancing. All numbers but `cooldown` apply only to balancing by load. "Load" is the cost of requests in a window of 10 seconds.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct BalanceConfig in "balance" {
         /// How leases are balanced between the nodes. With count, all nodes get about the same number of leases.
@@ -270,13 +278,14 @@ settings! {
         begin_percent: u32 = 10 => key("balance-begin-percent", Number, Cluster);
         /// Leases stop moving when no node's load is more than this percentage above the average.
         end_percent: u32 = 3 => key("balance-end-percent", Number, Cluster);
-        /// A lease that is younger than this does not move for load, and is the last to move for count. In
-        /// milliseconds.
-        cooldown_ms: u64 = 60_000 => key("balance-cooldown", Millis, Cluster);
+        /// A lease that is younger than this does not move for load, and is the last to move for count.
+        #[millis = "cooldown_ms"]
+        cooldown: Duration = Duration::from_secs(60) => key("balance-cooldown", Millis, Cluster);
         /// No lease moves while the average load is below this cost: differences may be random.
         min_load: u64 = 1_000 => key("balance-min-load", Number, Cluster);
-        /// No lease moves for balance while store calls take longer than this: its partition would wait as long. Milliseconds.
-        max_latency_ms: u64 = 200 => key("balance-max-latency", Millis, Cluster).range(1, 600_000);
+        /// No lease moves for balance while store calls take longer than this: its partition would wait as long.
+        #[millis = "max_latency_ms"]
+        max_latency: Duration = Duration::from_millis(200) => key("balance-max-latency", Millis, Cluster).range(1, 600_000);
     }
 }
 

@@ -1,6 +1,9 @@
 //! Storage policy: the format of stored batches, and how long history is kept.
 
+use std::time::Duration;
+
 use leasehold_format::codec::Format;
+use leasehold_format::model::time::ClusterTime;
 
 use crate::catalog::limits::FixedLimits;
 
@@ -34,45 +37,45 @@ impl StorageFormat {
     }
 }
 
-/// How long history is kept, in milliseconds of cluster time.
+/// How long history is kept, in cluster time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RetentionConfig {
     /// Batches that a later one has replaced.
-    pub batches_ms: u64,
+    pub batches: Duration,
     /// Single size records, before they are merged. They are kept at least as long as their batches.
-    pub sizes_ms: u64,
+    pub sizes: Duration,
     /// Interval at which expired history is deleted.
-    pub cleanup_interval_ms: u64,
+    pub cleanup_interval: Duration,
 }
 
 impl Default for RetentionConfig {
     /// 10 minutes for batches, 1 day for size records.
     fn default() -> Self {
         Self {
-            batches_ms: 10 * 60 * 1000,
-            sizes_ms: 24 * 60 * 60 * 1000,
-            cleanup_interval_ms: FixedLimits::default().cleanup_interval_ms,
+            batches: Duration::from_secs(10 * 60),
+            sizes: Duration::from_secs(24 * 60 * 60),
+            cleanup_interval: FixedLimits::default().cleanup_interval,
         }
     }
 }
 
-/// Decides when history expires. Times are milliseconds since the Unix epoch.
+/// Decides when history expires.
 #[derive(Debug)]
 pub struct Retention {
     /// For how long history is kept.
     pub config: RetentionConfig,
-    next_check: u64,
+    next_check: ClusterTime,
 }
 
 /// History that has expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ExpiredHistory {
     /// The batches that were replaced before this time.
-    pub batches: u64,
+    pub batches: ClusterTime,
     /// The size records written before this time are packed.
-    pub size_keys: u64,
+    pub size_keys: ClusterTime,
     /// The size records written before this time are merged.
-    pub sizes: Option<u64>,
+    pub sizes: Option<ClusterTime>,
 }
 
 impl Retention {
@@ -80,23 +83,24 @@ impl Retention {
     pub const fn new(config: RetentionConfig) -> Self {
         Self {
             config,
-            next_check: 0,
+            next_check: ClusterTime::ZERO,
         }
     }
 
     /// Returns the history that has expired, once in each cleanup interval.
-    pub fn take_expired(&mut self, time: u64) -> Option<ExpiredHistory> {
+    pub fn take_expired(&mut self, time: ClusterTime) -> Option<ExpiredHistory> {
         if time < self.next_check {
             return None;
         }
-        let interval_ms = self.config.cleanup_interval_ms;
-        self.next_check = time + interval_ms;
+        let interval = self.config.cleanup_interval;
+        self.next_check = time + interval;
         // The revision of a batch is found by its size record, also to delete it at the next check.
-        let rows_ms = self.config.batches_ms.saturating_add(interval_ms);
+        let rows = self.config.batches.saturating_add(interval);
+        let sizes = self.config.sizes.max(rows);
         Some(ExpiredHistory {
-            batches: time.saturating_sub(self.config.batches_ms),
-            size_keys: time.saturating_sub(rows_ms),
-            sizes: time.checked_sub(self.config.sizes_ms.max(rows_ms)),
+            batches: time - self.config.batches,
+            size_keys: time - rows,
+            sizes: (time - ClusterTime::ZERO >= sizes).then(|| time - sizes),
         })
     }
 }
@@ -107,18 +111,22 @@ mod tests {
 
     #[test]
     fn size_records_are_kept_longer_than_their_batches() {
-        for (sizes_ms, expected) in [(500_000, 500_000), (0, 840_000)] {
+        let at_ms = ClusterTime::from_millis;
+        for (sizes, expected) in [
+            (Duration::from_secs(500), at_ms(500_000)),
+            (Duration::ZERO, at_ms(840_000)),
+        ] {
             let mut retention = Retention::new(RetentionConfig {
-                batches_ms: 100_000,
-                sizes_ms,
-                cleanup_interval_ms: 60_000,
+                batches: Duration::from_secs(100),
+                sizes,
+                cleanup_interval: Duration::from_secs(60),
             });
-            let expired = retention.take_expired(1_000_000).unwrap();
-            assert_eq!(expired.batches, 900_000);
-            assert_eq!(expired.size_keys, 840_000);
+            let expired = retention.take_expired(at_ms(1_000_000)).unwrap();
+            assert_eq!(expired.batches, at_ms(900_000));
+            assert_eq!(expired.size_keys, at_ms(840_000));
             assert_eq!(expired.sizes, Some(expected));
-            assert_eq!(retention.take_expired(1_059_999), None);
-            assert!(retention.take_expired(1_060_000).is_some());
+            assert_eq!(retention.take_expired(at_ms(1_059_999)), None);
+            assert!(retention.take_expired(at_ms(1_060_000)).is_some());
         }
     }
 }

@@ -1,136 +1,155 @@
 //! Timings of the lease protocol and the constraints between them.
 
+use std::time::Duration;
+
 use leasehold_format::model::time::{
-    DEFAULT_MAX_SKEW_MS, MAX_LEASE_INTERVAL_MS, MIN_LEASE_INTERVAL_MS, SHORT_LEASE_MS, scaled,
+    DEFAULT_MAX_SKEW, DurationExt, MAX_LEASE_INTERVAL, MILLISECOND, MIN_LEASE_INTERVAL,
+    SHORT_LEASE, SignedDuration, scaled,
 };
 use thiserror::Error;
 
-use crate::catalog::duration::millis_text as text;
+use crate::catalog::duration::duration_text as text;
 use crate::settings;
 
-/// The highest maximum skew that works with the longest lease interval and the default tick, milliseconds.
-const MAX_SKEW_MS: u64 = (MAX_LEASE_INTERVAL_MS - 2_000) / 4;
+/// The highest maximum skew that works with the longest lease interval and the default tick.
+const MAX_SKEW: Duration = Duration::from_millis(29_500);
 
 settings! {
-    /// Timings of the lease protocol, in milliseconds.
+    /// Timings of the lease protocol.
     ///
     /// # Examples
     ///
     /// ```
     /// # use leasehold_metadata::catalog::timings as leasehold;
+    /// use std::time::Duration;
+    ///
     /// use leasehold::Timings;
     ///
     /// // Leases of 2 s, for clocks that differ by at most 100 ms.
-    /// let timings = Timings::default().with_lease_interval(2_000, 100);
+    /// let timings = Timings::default().with_lease_interval(Duration::from_secs(2), Duration::from_millis(100));
     /// timings.validate()?;
-    /// assert_eq!(timings.renewal_interval_ms(), 1_000);
+    /// assert_eq!(timings.renewal_interval(), Duration::from_secs(1));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Timings in "timings" {
         /// Lifetime of a lease, renewed at half this interval. To renew the leases every second, use 2s together with
         /// --max-skew 150ms.
-        lease_interval_ms: u64 = 5_000 => key("lease-interval", Millis, Cluster);
+        #[millis = "lease_interval_ms"]
+        lease_interval: Duration = Duration::from_secs(5) => key("lease-interval", Millis, Cluster);
         /// Interval at which the driver checks all leases.
-        tick_ms: u64 = 500 => key("tick", Millis, Cluster);
+        #[millis = "tick_ms"]
+        tick: Duration = Duration::from_millis(500) => key("tick", Millis, Cluster);
         /// Maximum time between granting a lease and accepting it.
-        acceptance_limit_ms: u64 = 120_000 => key("acceptance-limit", Millis, Cluster);
+        #[millis = "acceptance_limit_ms"]
+        acceptance_limit: Duration = Duration::from_secs(120) => key("acceptance-limit", Millis, Cluster);
         /// Maximum clock skew. No two clocks of the cluster may differ by more.
-        max_skew_ms: u64 = DEFAULT_MAX_SKEW_MS => key("max-skew", Millis, Cluster);
+        #[millis = "max_skew_ms"]
+        max_skew: Duration = DEFAULT_MAX_SKEW => key("max-skew", Millis, Cluster);
         /// Interval of the active driver's heartbeats, if other drivers may use the store.
-        heartbeat_ms: u64 = 500 => key("heartbeat", Millis, Cluster);
+        #[millis = "heartbeat_ms"]
+        heartbeat: Duration = Duration::from_millis(500) => key("heartbeat", Millis, Cluster);
         /// Time without a heartbeat after which a standby driver takes over.
-        takeover_ms: u64 = 1_500 => key("takeover", Millis, Cluster);
+        #[millis = "takeover_ms"]
+        takeover: Duration = Duration::from_millis(1_500) => key("takeover", Millis, Cluster);
         /// Interval at which an idle store sends its safe time to watchers. They have received all
         /// changes up to that time.
-        safe_time_ms: u64 = 250 => key("safe-time", Millis, StoredWorld);
+        #[millis = "safe_time_ms"]
+        safe_time: Duration = Duration::from_millis(250) => key("safe-time", Millis, StoredWorld);
     }
 }
 
 impl Timings {
-    /// A fixed time, scaled to the lease interval.
+    /// A fixed time, scaled to the lease interval and rounded up to a millisecond.
     #[inline]
-    pub fn scaled(&self, time: u64) -> u64 {
-        scaled(time, self.lease_interval_ms)
+    pub fn scaled(&self, time: Duration) -> Duration {
+        scaled(time, self.lease_interval).ceil_millis()
     }
 
-    /// The driver prolongs leases that expire within this time: half the lease interval.
+    /// The driver prolongs leases that expire within this time: half the lease interval, rounded down to a millisecond.
     #[inline]
-    pub const fn due_within_ms(&self) -> u64 {
-        self.lease_interval_ms / 2
+    pub fn due_within(&self) -> Duration {
+        (self.lease_interval / 2).floor_millis()
     }
 
     /// Time between two renewals of steady leases: until the first tick at which they are due.
-    pub const fn renewal_interval_ms(&self) -> u64 {
-        let wait = self.lease_interval_ms - self.due_within_ms();
-        wait.next_multiple_of(self.tick_ms)
+    #[inline]
+    pub fn renewal_interval(&self) -> Duration {
+        let wait = self.lease_interval - self.due_within();
+        wait.next_multiple_of(self.tick)
     }
 
     /// Longest time between two heartbeats of the active driver. Without other drivers, those in its renewals suffice.
     #[inline]
-    pub fn heartbeat_interval_ms(&self, has_other_drivers: bool) -> u64 {
+    pub fn heartbeat_interval(&self, has_other_drivers: bool) -> Duration {
         if has_other_drivers {
-            self.heartbeat_ms
+            self.heartbeat
         } else {
-            self.heartbeat_ms
-                .max(self.renewal_interval_ms() + self.tick_ms)
+            self.heartbeat.max(self.renewal_interval() + self.tick)
         }
     }
 
     /// Sets the lease interval and the maximum clock skew. Shortens ticks, heartbeats and the takeover
     /// time if they are too long for that interval. The result is valid if the interval is at least
-    /// [`min_lease_interval_ms`](Self::min_lease_interval_ms).
+    /// [`min_lease_interval`](Self::min_lease_interval).
     #[must_use]
-    pub fn with_lease_interval(self, lease_interval_ms: u64, max_skew_ms: u64) -> Self {
-        let max_tick_ms = lease_interval_ms / 10;
-        let tick_ms = self.tick_ms.min(max_tick_ms);
-        let max_takeover_ms =
-            (lease_interval_ms / 2).saturating_sub(tick_ms.saturating_add(max_skew_ms));
+    pub fn with_lease_interval(self, lease_interval: Duration, max_skew: Duration) -> Self {
+        let max_tick = (lease_interval / 10).floor_millis();
+        let tick = self.tick.min(max_tick);
+        let max_takeover = (lease_interval / 2)
+            .floor_millis()
+            .saturating_sub(tick.saturating_add(max_skew));
         Self {
-            lease_interval_ms,
-            max_skew_ms,
-            tick_ms,
-            heartbeat_ms: self.heartbeat_ms.min(max_tick_ms),
-            takeover_ms: self.takeover_ms.min(max_takeover_ms),
-            safe_time_ms: self.safe_time_ms.min(lease_interval_ms / 8),
+            lease_interval,
+            max_skew,
+            tick,
+            heartbeat: self.heartbeat.min(max_tick),
+            takeover: self.takeover.min(max_takeover),
+            safe_time: self.safe_time.min((lease_interval / 8).floor_millis()),
             ..self
         }
     }
 
     /// A lease interval that is long enough for a maximum clock skew.
-    pub fn min_lease_interval_ms(max_skew_ms: u64) -> u64 {
+    pub fn min_lease_interval(max_skew: Duration) -> Duration {
         // The second one is for ticks of 500 ms, which a longer interval does not make longer.
-        let short = max_skew_ms.saturating_mul(5).saturating_add(1_250);
-        let long = max_skew_ms.saturating_mul(4).saturating_add(2_000);
+        let short = max_skew
+            .saturating_mul(5)
+            .saturating_add(Duration::from_millis(1_250));
+        let long = max_skew
+            .saturating_mul(4)
+            .saturating_add(Duration::from_secs(2));
         // Below 2 s the allowance for the store is a quarter of the interval.
-        let scaled = max_skew_ms.saturating_mul(40).div_ceil(3);
-        if scaled < SHORT_LEASE_MS {
-            scaled.next_multiple_of(20).max(MIN_LEASE_INTERVAL_MS)
+        let scaled = (max_skew.saturating_mul(40) / 3).ceil_millis();
+        if scaled < SHORT_LEASE {
+            scaled
+                .next_multiple_of(Duration::from_millis(20))
+                .max(MIN_LEASE_INTERVAL)
         } else {
             short.min(long)
         }
     }
 
-    /// **The margin of a renewal**: the time from when it is stored until the first holder may stop serving,
-    /// microseconds. Negative if it is too late.
+    /// **The margin of a renewal**: the time from when it is stored until the first holder may stop serving.
+    /// Negative if it is too late.
     ///
-    /// `until_expiration_us` is the time from storing to the old expiration. A holder's clock may be ahead by the maximum
-    /// skew, and the holder may stop `early_stop_ms` before that.
+    /// `until_expiration` is the time from storing to the old expiration. A holder's clock may be ahead by the maximum
+    /// skew, and the holder may stop `early_stop` before that.
     #[doc(hidden)]
-    pub fn margin_us(&self, until_expiration_us: i64, early_stop_ms: u64) -> i64 {
-        let early_ms = self.max_skew_ms.saturating_add(early_stop_ms);
-        until_expiration_us.saturating_sub_unsigned(early_ms.saturating_mul(1_000))
+    pub fn margin(&self, until_expiration: SignedDuration, early_stop: Duration) -> SignedDuration {
+        until_expiration - self.max_skew - early_stop
     }
 
     /// A node is unreachable if none of its reports has arrived for this long. Nodes send one at least every second.
     #[inline]
-    pub fn unreachable_after_ms(&self) -> u64 {
-        self.lease_interval_ms.max(self.scaled(5_000))
+    pub fn unreachable_after(&self) -> Duration {
+        self.lease_interval.max(self.scaled(Duration::from_secs(5)))
     }
 
-    /// Time after which a driver that can't read or store the leases stops its heartbeats, milliseconds.
-    pub const fn stuck_after_ms(&self) -> u64 {
-        2 * self.lease_interval_ms
+    /// Time after which a driver that can't read or store the leases stops its heartbeats.
+    #[inline]
+    pub fn stuck_after(&self) -> Duration {
+        2 * self.lease_interval
     }
 
     /// Checks the constraints. The error contains the violated formula.
@@ -143,13 +162,13 @@ impl Timings {
     #[doc(hidden)]
     pub fn validate_with(&self, is_restricted: bool) -> Result<(), TimingsError> {
         let Self {
-            lease_interval_ms: interval,
-            tick_ms: tick,
-            acceptance_limit_ms: acceptance_limit,
-            max_skew_ms: skew,
-            heartbeat_ms: heartbeat,
-            takeover_ms: takeover,
-            safe_time_ms: safe_time,
+            lease_interval: interval,
+            tick,
+            acceptance_limit,
+            max_skew: skew,
+            heartbeat,
+            takeover,
+            safe_time,
         } = *self;
         let check = |is_valid: bool, error: String| {
             if is_valid {
@@ -159,9 +178,9 @@ impl Timings {
             }
         };
         let (shortest, longest) = if is_restricted {
-            (MIN_LEASE_INTERVAL_MS, MAX_LEASE_INTERVAL_MS)
+            (MIN_LEASE_INTERVAL, MAX_LEASE_INTERVAL)
         } else {
-            (SHORT_LEASE_MS, MAX_LEASE_INTERVAL_MS)
+            (SHORT_LEASE, MAX_LEASE_INTERVAL)
         };
         let given = format!("lease-interval = {}", text(interval));
         check(
@@ -184,18 +203,19 @@ impl Timings {
             ("safe-time", safe_time),
             ("max-skew", skew),
         ] {
-            check(value > 0, format!("{name} must be at least 1ms"))?;
+            check(value >= MILLISECOND, format!("{name} must be at least 1ms"))?;
         }
         check(
-            (5_000..=3_600_000).contains(&acceptance_limit),
+            (Duration::from_secs(5)..=Duration::from_secs(3_600)).contains(&acceptance_limit),
             format!(
                 "acceptance-limit = {} must be at least 5s and at most 1h",
                 text(acceptance_limit)
             ),
         )?;
+        let half = (interval / 2).floor_millis();
         // A node accepts a lease when the previous one has expired on every clock, and its own clock may be slow.
         check(
-            acceptance_limit > skew.saturating_mul(2) || skew >= interval / 2,
+            acceptance_limit > skew.saturating_mul(2) || skew >= half,
             format!(
                 "acceptance-limit = {} must be above 2 x max-skew = {}: otherwise no node may accept a lease in time",
                 text(acceptance_limit),
@@ -212,10 +232,10 @@ impl Timings {
         )?;
         if !is_restricted {
             check(
-                tick.max(skew) < interval / 2,
+                tick.max(skew) < half,
                 format!(
                     "tick and max-skew must be below {}, half of {given}",
-                    text(interval / 2)
+                    text(half)
                 ),
             )?;
             check(
@@ -226,17 +246,17 @@ impl Timings {
         // The other timings follow these two, so a formula would name values that the user has not set.
         let given_skew = format!("max-skew = {}", text(skew));
         let check = |is_valid, formula| {
-            let error = match Self::min_lease_interval_ms(skew) {
+            let error = match Self::min_lease_interval(skew) {
                 min if min <= interval || !is_restricted => formula,
                 min if min > longest => format!(
                     "{given_skew} must be at most {}, even with the longest lease-interval",
-                    text(MAX_SKEW_MS)
+                    text(MAX_SKEW)
                 ),
                 min => format!("{given} must be at least {} with {given_skew}", text(min)),
             };
             check(is_valid, error)
         };
-        let allowance = self.scaled(500);
+        let allowance = self.scaled(Duration::from_millis(500));
         let min = tick
             .saturating_add(skew.saturating_mul(2))
             .saturating_add(allowance)
@@ -250,7 +270,6 @@ impl Timings {
             ),
         )?;
         let sum = takeover.saturating_add(tick).saturating_add(skew);
-        let half = interval / 2;
         check(
             sum <= half || !is_restricted,
             format!(
@@ -272,15 +291,15 @@ impl Timings {
     }
 }
 
-/// The timings on which safety depends, milliseconds. Drivers store them, because their settings can differ.
+/// The timings on which safety depends. Drivers store them, because their settings can differ.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Waits {
     /// No valid lease is longer.
-    pub lease_interval_ms: u64,
+    pub lease_interval: Duration,
     /// No valid lease was given for a larger skew.
-    pub max_skew_ms: u64,
+    pub max_skew: Duration,
     /// The active driver relies on not being replaced within this time after a heartbeat.
-    pub takeover_ms: u64,
+    pub takeover: Duration,
 }
 
 impl Waits {
@@ -288,9 +307,9 @@ impl Waits {
     #[inline]
     pub const fn of(timings: Timings) -> Self {
         Self {
-            lease_interval_ms: timings.lease_interval_ms,
-            max_skew_ms: timings.max_skew_ms,
-            takeover_ms: timings.takeover_ms,
+            lease_interval: timings.lease_interval,
+            max_skew: timings.max_skew,
+            takeover: timings.takeover,
         }
     }
 
@@ -298,30 +317,43 @@ impl Waits {
     #[must_use]
     #[inline]
     pub fn max(self, other: Option<Self>) -> Self {
-        let other = other.unwrap_or_default();
+        let Some(other) = other else {
+            return self;
+        };
         Self {
-            lease_interval_ms: self.lease_interval_ms.max(other.lease_interval_ms),
-            max_skew_ms: self.max_skew_ms.max(other.max_skew_ms),
-            takeover_ms: self.takeover_ms.max(other.takeover_ms),
+            lease_interval: self.lease_interval.max(other.lease_interval),
+            max_skew: self.max_skew.max(other.max_skew),
+            takeover: self.takeover.max(other.takeover),
         }
     }
 
     /// After this time, each lease that was stored before it has expired on every clock.
-    pub const fn expiry_ms(self) -> u64 {
-        self.lease_interval_ms + 2 * self.max_skew_ms + 1
+    ///
+    /// The skew counts twice: the clock that set the expiration may be ahead, and the holder's clock may be behind. The extra
+    /// millisecond is needed because clocks are rounded down when they are read, so a measured wait can be up to a
+    /// millisecond longer than the real one.
+    #[inline]
+    pub fn expiry(self) -> Duration {
+        self.lease_interval + 2 * self.max_skew + MILLISECOND
     }
 }
 
-/// The time after which the leases of an earlier generation have expired on every clock, milliseconds. `lease_ms` is their longest
+/// The time after which the leases of an earlier generation have expired on every clock. `lease` is their longest
 /// lease interval. Their maximum skew is not known, but was below a quarter of that.
-pub const fn earlier_generation_wait_ms(lease_ms: u64, max_skew_ms: u64) -> u64 {
-    lease_ms + lease_ms / 4 + 2 * max_skew_ms + 1
+///
+/// The quarter can be rounded down, because that skew was a whole number of milliseconds. As in [`Waits::expiry`], the extra
+/// millisecond makes up for clock readings that are rounded down.
+pub fn earlier_generation_wait(lease: Duration, max_skew: Duration) -> Duration {
+    lease + (lease / 4).floor_millis() + 2 * max_skew + MILLISECOND
 }
 
-/// The lease interval for which [`earlier_generation_wait_ms`] is the rest of a wait that has lasted for `waited_ms`, or
-/// slightly more. `lease_ms` is the interval with which that wait began.
-pub const fn earlier_lease_left_ms(lease_ms: u64, waited_ms: u64) -> u64 {
-    lease_ms.saturating_sub(waited_ms / 5 * 4)
+/// The lease interval for which [`earlier_generation_wait`] is the rest of a wait that has lasted for `waited`, or
+/// slightly more. `lease` is the interval with which that wait began.
+///
+/// The wait contains five quarters of the interval, so only four fifths of `waited` are subtracted. The fifth is rounded down to
+/// a millisecond, so that the result can be stored exactly and the rest of the wait is never too short.
+pub fn earlier_lease_left(lease: Duration, waited: Duration) -> Duration {
+    lease.saturating_sub((waited / 5).floor_millis() * 4)
 }
 
 /// A violated constraint between timings.
@@ -338,7 +370,7 @@ mod tests {
         let timings = Timings::default();
         assert_eq!(timings.validate(), Ok(()));
         let later = Timings {
-            takeover_ms: 1_501,
+            takeover: Duration::from_millis(1_501),
             ..timings
         };
         assert!(later.validate().is_err());
@@ -347,39 +379,46 @@ mod tests {
     #[test]
     fn other_timings_follow_the_lease_interval() {
         let default = Timings::default();
-        assert_eq!(default.with_lease_interval(5_000, 500), default);
-        assert_eq!(default.renewal_interval_ms(), 2_500);
-        for skew in [1, 50, 150, 151, 500, 749, 750, 751, 5_000, 20_000] {
-            let min = Timings::min_lease_interval_ms(skew);
-            for interval in [min, min + 1, min + 999, 120_000] {
+        assert_eq!(
+            default.with_lease_interval(Duration::from_secs(5), Duration::from_millis(500)),
+            default
+        );
+        assert_eq!(default.renewal_interval(), Duration::from_millis(2_500));
+        for skew in [1, 50, 150, 151, 500, 749, 750, 751, 5_000, 20_000].map(Duration::from_millis)
+        {
+            let min = Timings::min_lease_interval(skew);
+            for interval in [
+                min,
+                min + MILLISECOND,
+                min + Duration::from_millis(999),
+                Duration::from_secs(120),
+            ] {
                 let timings = default.with_lease_interval(interval, skew);
                 assert_eq!(timings.validate(), Ok(()), "{timings:?}");
             }
         }
-        assert_eq!(
-            Timings::min_lease_interval_ms(MAX_SKEW_MS),
-            MAX_LEASE_INTERVAL_MS
-        );
-        let short = default.with_lease_interval(3_000, 100);
-        let times = (short.tick_ms, short.heartbeat_ms, short.takeover_ms);
-        assert_eq!(times, (300, 300, 1_100));
+        assert_eq!(Timings::min_lease_interval(MAX_SKEW), MAX_LEASE_INTERVAL);
+        let short = default.with_lease_interval(Duration::from_secs(3), Duration::from_millis(100));
+        let times = [short.tick, short.heartbeat, short.takeover];
+        assert_eq!(times, [300, 300, 1_100].map(Duration::from_millis));
     }
 
     #[test]
     fn acceptance_limit_is_at_least_the_lease_interval() {
-        let with = |acceptance_limit_ms| Timings {
-            acceptance_limit_ms,
-            ..Timings::default().with_lease_interval(20_000, 500)
+        let with = |acceptance_limit| Timings {
+            acceptance_limit,
+            ..Timings::default()
+                .with_lease_interval(Duration::from_secs(20), Duration::from_millis(500))
         };
-        assert_eq!(with(20_000).validate(), Ok(()));
-        assert!(with(19_999).validate().is_err());
-        assert_eq!(with(5_000).validate_with(false), Ok(()));
+        assert_eq!(with(Duration::from_secs(20)).validate(), Ok(()));
+        assert!(with(Duration::from_millis(19_999)).validate().is_err());
+        assert_eq!(with(Duration::from_secs(5)).validate_with(false), Ok(()));
     }
 
     #[test]
     fn error_contains_the_formula() {
         let timings = Timings {
-            lease_interval_ms: 3_999,
+            lease_interval: Duration::from_millis(3_999),
             ..Timings::default()
         };
         let message = timings.validate().unwrap_err().to_string();

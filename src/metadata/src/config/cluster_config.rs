@@ -80,13 +80,13 @@ impl ClusterConfig {
         config.cluster.nodes = nodes;
         config.cluster.replicas = config.cluster.replicas.min(nodes);
         config.cluster.drivers = defaults.drivers;
-        config.failures.detection_ms = defaults.detection_ms;
-        config.failures.election_ms = defaults.election_ms;
+        config.failures.detection = defaults.detection;
+        config.failures.election = defaults.election;
         config.store.format = defaults.storage.format;
         config.store.retain = defaults.retain;
         if !model.rules().hands_over_leases {
             config.balance.by = BalancePolicy::Off;
-            config.failures.replace_after_ms = None;
+            config.failures.replace_after = None;
         }
         if defaults.storage.snapshot_every == 1 {
             config.store.layout = Layout::Full;

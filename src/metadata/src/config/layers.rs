@@ -1,9 +1,10 @@
 //! [`Settings`]: values with their origins, in layers over the defaults of a model.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::codec::Format;
-use leasehold_format::model::time::SHORT_LEASE_MS;
+use leasehold_format::model::time::SHORT_LEASE;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -212,12 +213,12 @@ impl Settings {
         if !model.rules().restricts_timings {
             return;
         }
-        let fitted = timings.with_lease_interval(timings.lease_interval_ms, timings.max_skew_ms);
+        let fitted = timings.with_lease_interval(timings.lease_interval, timings.max_skew);
         for (name, value, fitted) in [
-            ("tick", &mut timings.tick_ms, fitted.tick_ms),
-            ("heartbeat", &mut timings.heartbeat_ms, fitted.heartbeat_ms),
-            ("takeover", &mut timings.takeover_ms, fitted.takeover_ms),
-            ("safe-time", &mut timings.safe_time_ms, fitted.safe_time_ms),
+            ("tick", &mut timings.tick, fitted.tick),
+            ("heartbeat", &mut timings.heartbeat, fitted.heartbeat),
+            ("takeover", &mut timings.takeover, fitted.takeover),
+            ("safe-time", &mut timings.safe_time, fitted.safe_time),
         ] {
             if self.origin(name) < self.origin("lease-interval").max(self.origin("max-skew")) {
                 *value = fitted;
@@ -225,30 +226,29 @@ impl Settings {
         }
         let usual = Failures::default();
         for (name, value, usual) in [
-            ("detection", &mut failures.detection_ms, usual.detection_ms),
-            ("join", &mut failures.join_ms, usual.join_ms),
-            ("election", &mut failures.election_ms, usual.election_ms),
-            ("catch-up", &mut failures.catch_up_ms, usual.catch_up_ms),
+            ("detection", &mut failures.detection, usual.detection),
+            ("join", &mut failures.join, usual.join),
+            ("election", &mut failures.election, usual.election),
+            ("catch-up", &mut failures.catch_up, usual.catch_up),
         ] {
             *value = self.fit_to_short_leases(name, *value, usual, timings);
         }
     }
 
-    /// The time of a setting, milliseconds. If a later layer has set a short lease interval, it is at most the `usual_ms` of
+    /// The time of a setting. If a later layer has set a short lease interval, it is at most the `usual` time of
     /// that setting, scaled to the interval.
     pub fn fit_to_short_leases(
         &self,
         name: &str,
-        time_ms: u64,
-        usual_ms: u64,
+        time: Duration,
+        usual: Duration,
         timings: &Timings,
-    ) -> u64 {
-        if timings.lease_interval_ms < SHORT_LEASE_MS
-            && self.origin(name) < self.origin("lease-interval")
+    ) -> Duration {
+        if timings.lease_interval < SHORT_LEASE && self.origin(name) < self.origin("lease-interval")
         {
-            timings.scaled(usual_ms).min(time_ms)
+            timings.scaled(usual).min(time)
         } else {
-            time_ms
+            time
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The sections of a configuration that the drivers don't share: the size of a cluster, and the exchange of a process.
 
+use std::time::Duration;
+
 use leasehold_exchange::compression::CompressionLevel;
 use leasehold_exchange::config::BatchingConfig;
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
@@ -78,8 +80,9 @@ settings! {
         min_rows: i64 = BatchingConfig::default().min_rows => key("exchange-min-rows", Number, Process);
         /// A packet is sent when this number of bytes is pending; −1 leaves it to the writer.
         min_bytes: i64 = BatchingConfig::default().min_bytes => key("exchange-min-bytes", Size, Process);
-        /// Pending rows are sent after this time at the latest, milliseconds.
-        flush_ms: u64 = BatchingConfig::default().flush_ms => key("exchange-flush", Millis, Process);
+        /// Pending rows are sent after this time at the latest.
+        #[millis = "flush_ms"]
+        flush: Duration = BatchingConfig::default().flush => key("exchange-flush", Millis, Process);
         /// Maximum number of bytes in flight to one node.
         queue_bytes: u64 = BatchingConfig::default().queue_bytes => key("exchange-queue", Size, Process);
         /// Oldest packet version that drivers support.
@@ -104,7 +107,7 @@ impl Exchange {
             compression: self.compression,
             min_rows: self.min_rows,
             min_bytes: self.min_bytes,
-            flush_ms: self.flush_ms,
+            flush: self.flush,
             queue_bytes: self.queue_bytes,
             ..BatchingConfig::default()
         }

@@ -18,7 +18,7 @@ pub fn to_stored(
 ) -> StoredSettings {
     let fields = json!(config);
     let mut stored = StoredSettings {
-        lowest_max_skew_ms: config.timings.max_skew_ms,
+        lowest_max_skew: config.timings.max_skew,
         ..StoredSettings::default()
     };
     for key in ClusterConfig::keys() {

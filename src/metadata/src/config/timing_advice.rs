@@ -1,21 +1,21 @@
 //! [`Settings::check_timings`]: refuses timings that don't work, and names values that do.
 
 use std::fmt::Write;
+use std::time::Duration;
 
 use leasehold_format::model::time::{
-    DEFAULT_MAX_SKEW_MS, MAX_LEASE_INTERVAL_MS, MICROS_PER_MILLI, MIN_LEASE_INTERVAL_MS,
-    SHORT_LEASE_MS,
+    DEFAULT_MAX_SKEW, DurationExt, MAX_LEASE_INTERVAL, MILLISECOND, MIN_LEASE_INTERVAL, SHORT_LEASE,
 };
 use serde_json::json;
 
-use crate::catalog::duration::millis_text;
+use crate::catalog::duration::duration_text;
 use crate::catalog::error::SettingError;
 use crate::catalog::setting::{Key, check_ranges};
 use crate::catalog::timings::Timings;
 use crate::config::{ClusterConfig, Origin, Settings};
 
-/// Shortest detection time of a driver process, milliseconds.
-const MIN_PROCESS_DETECTION_MS: u64 = 100;
+/// Shortest detection time of a driver process.
+const MIN_PROCESS_DETECTION: Duration = Duration::from_millis(100);
 
 /// The times that have a flag. All others can only be set in a file.
 const FLAGS: [&str; 4] = ["lease-interval", "max-skew", "detection", "replace-after"];
@@ -28,24 +28,24 @@ const MAX_REASON_WIDTH: usize = 73;
 pub struct Surroundings {
     /// Whether drivers and nodes are real processes.
     pub is_real: bool,
-    /// The difference between the longest and the shortest delay of a simulated message, microseconds.
-    pub delay_range_us: u64,
-    /// The difference between the clocks that `max-skew` must cover, milliseconds.
-    pub clock_skew_ms: u64,
+    /// The difference between the longest and the shortest delay of a simulated message.
+    pub delay_range: Duration,
+    /// The difference between the clocks that `max-skew` must cover.
+    pub clock_skew: Duration,
 }
 
 impl Surroundings {
     /// Real processes, whose network and clocks are unknown.
     pub const REAL: Self = Self {
         is_real: true,
-        delay_range_us: 0,
-        clock_skew_ms: 0,
+        delay_range: Duration::ZERO,
+        clock_skew: Duration::ZERO,
     };
 
-    /// A takeover time must be above this, or a standby could miss the heartbeats without a fault. Milliseconds.
-    fn heartbeat_gap_ms(self, timings: &Timings) -> u64 {
-        let interval_ms = timings.heartbeat_ms.next_multiple_of(timings.tick_ms);
-        interval_ms + 2 * self.delay_range_us / MICROS_PER_MILLI
+    /// A takeover time must be above this, or a standby could miss the heartbeats without a fault.
+    fn heartbeat_gap(self, timings: &Timings) -> Duration {
+        let interval = timings.heartbeat.next_multiple_of(timings.tick);
+        interval + (2 * self.delay_range).floor_millis()
     }
 }
 
@@ -61,22 +61,23 @@ impl ClusterConfig {
         let timings = &self.timings;
         check_ranges(Self::keys().filter(|key| key.is_millis()), self)?;
         self.cluster_settings().validate_timings()?;
-        let gap_ms = surroundings.heartbeat_gap_ms(timings);
-        let reason = if self.needs_heartbeats_in_time() && timings.takeover_ms <= gap_ms {
+        let gap = surroundings.heartbeat_gap(timings);
+        let reason = if self.needs_heartbeats_in_time() && timings.takeover <= gap {
             format!(
                 "takeover = {} must be above {}: with this heartbeat and network-delay, drivers would replace each other",
-                millis_text(timings.takeover_ms),
-                millis_text(gap_ms)
+                duration_text(timings.takeover),
+                duration_text(gap)
             )
-        } else if surroundings.is_real && self.failures.detection_ms < MIN_PROCESS_DETECTION_MS {
+        } else if surroundings.is_real && self.failures.detection < MIN_PROCESS_DETECTION {
             format!(
-                "`detection` must be at least {MIN_PROCESS_DETECTION_MS}ms for real processes: their heartbeats can be that late"
+                "`detection` must be at least {} for real processes: their heartbeats can be that late",
+                duration_text(MIN_PROCESS_DETECTION)
             )
-        } else if timings.max_skew_ms < surroundings.clock_skew_ms {
+        } else if timings.max_skew < surroundings.clock_skew {
             format!(
                 "clock-skew = {} must be at most max-skew = {}: otherwise two nodes can serve the same partition",
-                millis_text(surroundings.clock_skew_ms),
-                millis_text(timings.max_skew_ms)
+                duration_text(surroundings.clock_skew),
+                duration_text(timings.max_skew)
             )
         } else {
             return Ok(());
@@ -89,26 +90,28 @@ impl ClusterConfig {
         self.cluster.drivers > 1 && self.model.rules().restricts_timings
     }
 
-    /// This configuration with a lease interval and a maximum skew, milliseconds, and with other times that suit them. `None` if
+    /// This configuration with a lease interval and a maximum skew, and with other times that suit them. `None` if
     /// the two don't work together.
     fn with_timings(
         &self,
-        interval_ms: u64,
-        skew_ms: u64,
+        interval: Duration,
+        skew: Duration,
         surroundings: Surroundings,
     ) -> Option<Self> {
         let rules = self.model.rules();
         let mut timings = Timings {
-            lease_interval_ms: interval_ms,
-            max_skew_ms: skew_ms,
+            lease_interval: interval,
+            max_skew: skew,
             ..Timings::default()
         };
         if rules.restricts_timings {
-            timings = timings.with_lease_interval(interval_ms, skew_ms);
+            timings = timings.with_lease_interval(interval, skew);
         }
         if self.needs_heartbeats_in_time() {
-            let min_ms = surroundings.heartbeat_gap_ms(&timings) + 1;
-            timings.takeover_ms = timings.takeover_ms.max(min_ms.next_multiple_of(10));
+            let min = surroundings.heartbeat_gap(&timings) + MILLISECOND;
+            timings.takeover = timings
+                .takeover
+                .max(min.next_multiple_of(Duration::from_millis(10)));
         }
         timings.validate_with(rules.restricts_timings).ok()?;
 
@@ -122,10 +125,10 @@ impl ClusterConfig {
         let mut config: Self = serde_json::from_value(fields).ok()?;
         let failures = &mut config.failures;
         if surroundings.is_real {
-            failures.detection_ms = failures.detection_ms.max(MIN_PROCESS_DETECTION_MS);
+            failures.detection = failures.detection.max(MIN_PROCESS_DETECTION);
         }
         if !rules.hands_over_leases {
-            failures.replace_after_ms = None;
+            failures.replace_after = None;
         }
         Some(config)
     }
@@ -172,51 +175,45 @@ impl Advisor<'_> {
     /// interval, as far as they exist.
     fn alternatives(&self) -> Vec<Vec<Change>> {
         let timings = &self.config.timings;
-        let shortest_ms = if self.config.model.rules().restricts_timings {
-            MIN_LEASE_INTERVAL_MS
+        let shortest = if self.config.model.rules().restricts_timings {
+            MIN_LEASE_INTERVAL
         } else {
-            SHORT_LEASE_MS
+            SHORT_LEASE
         };
-        let interval_ms = timings
-            .lease_interval_ms
-            .clamp(shortest_ms, MAX_LEASE_INTERVAL_MS);
-        let min_skew_ms = self.surroundings.clock_skew_ms;
-        let skew_ms = match timings.max_skew_ms {
-            0 => DEFAULT_MAX_SKEW_MS.max(min_skew_ms),
-            given => given.max(min_skew_ms),
+        let interval = timings.lease_interval.clamp(shortest, MAX_LEASE_INTERVAL);
+        let min_skew = self.surroundings.clock_skew;
+        let skew = match timings.max_skew {
+            Duration::ZERO => DEFAULT_MAX_SKEW.max(min_skew),
+            given => given.max(min_skew),
         };
-        if let Some(changes) = self.propose(interval_ms, skew_ms) {
+        if let Some(changes) = self.propose(interval, skew) {
             return vec![changes];
         }
 
-        let with_lower_skew = |interval_ms| {
-            let lower = round_times().rev().filter(|lower| *lower < skew_ms);
+        let with_lower_skew = |interval| {
+            let lower = round_times().rev().filter(|lower| *lower < skew);
             lower
-                .map(|lower| lower.max(min_skew_ms))
-                .find_map(|lower| self.propose(interval_ms, lower))
+                .map(|lower| lower.max(min_skew))
+                .find_map(|lower| self.propose(interval, lower))
         };
         let mut longer: Vec<_> = round_times().collect();
-        longer.push(Timings::min_lease_interval_ms(skew_ms));
-        longer.retain(|longer| (interval_ms..=MAX_LEASE_INTERVAL_MS).contains(longer));
+        longer.push(Timings::min_lease_interval(skew));
+        longer.retain(|longer| (interval..=MAX_LEASE_INTERVAL).contains(longer));
         longer.sort_unstable();
 
-        let mut alternatives = Vec::from_iter(with_lower_skew(interval_ms));
-        alternatives.extend(
-            longer
-                .iter()
-                .find_map(|longer| self.propose(*longer, skew_ms)),
-        );
+        let mut alternatives = Vec::from_iter(with_lower_skew(interval));
+        alternatives.extend(longer.iter().find_map(|longer| self.propose(*longer, skew)));
         if alternatives.is_empty() {
             alternatives.extend(longer.into_iter().find_map(with_lower_skew));
         }
         alternatives
     }
 
-    /// The changes for this lease interval and maximum skew, milliseconds, with as few other changes as possible.
-    fn propose(&self, interval_ms: u64, skew_ms: u64) -> Option<Vec<Change>> {
+    /// The changes for this lease interval and maximum skew, with as few other changes as possible.
+    fn propose(&self, interval: Duration, skew: Duration) -> Option<Vec<Change>> {
         let target = self
             .config
-            .with_timings(interval_ms, skew_ms, self.surroundings)?;
+            .with_timings(interval, skew, self.surroundings)?;
         let target = json!(target);
         let change = |key: &'static Key| (key.name, key.text(&target));
         let (mut changes, others): (Vec<_>, Vec<_>) = ClusterConfig::keys()
@@ -224,7 +221,7 @@ impl Advisor<'_> {
             .map(change)
             .partition(|(name, _)| ["lease-interval", "max-skew"].contains(name));
         let timings = &self.config.timings;
-        if timings.lease_interval_ms == interval_ms && timings.max_skew_ms == skew_ms {
+        if timings.lease_interval == interval && timings.max_skew == skew {
             changes.clear();
         }
         if self.accepts(&changes) {
@@ -265,15 +262,16 @@ impl Advisor<'_> {
     }
 }
 
-/// Times that are easy to type, ascending from 1 ms to the longest lease interval, in milliseconds.
-fn round_times() -> impl DoubleEndedIterator<Item = u64> {
+/// Times that are easy to type, ascending from 1 ms to the longest lease interval.
+fn round_times() -> impl DoubleEndedIterator<Item = Duration> {
     let multiples = [1, 10, 100, 1_000]
         .into_iter()
         .flat_map(|factor| [10, 15, 20, 25, 30, 40, 50, 60, 75].map(|time| time * factor));
     [1, 2, 5]
         .into_iter()
         .chain(multiples)
-        .chain([90_000, MAX_LEASE_INTERVAL_MS])
+        .map(Duration::from_millis)
+        .chain([Duration::from_secs(90), MAX_LEASE_INTERVAL])
 }
 
 /// The flags on one line, and a line for each setting of a file.
@@ -350,10 +348,10 @@ mod tests {
             for key in ClusterConfig::keys().filter(|key| key.is_millis()) {
                 let is_flag = FLAGS.contains(&key.name);
                 if random.below(if is_flag { 2 } else { 8 }) == 0 {
-                    let time = TIMES_MS[random.below(14) as usize];
+                    let time = Duration::from_millis(TIMES_MS[random.below(14) as usize]);
                     let origins = [Origin::Stored, Origin::File, Origin::Config, Origin::Flag];
                     let origin = origins[random.below(3 + u64::from(is_flag)) as usize];
-                    settings.set(key.name, millis_text(time), origin);
+                    settings.set(key.name, duration_text(time), origin);
                 }
             }
             settings.set("drivers", 1 + random.below(2), Origin::Flag);
@@ -362,8 +360,9 @@ mod tests {
             }
             let surroundings = Surroundings {
                 is_real: random.below(3) == 0,
-                delay_range_us: [0, 1_800, 900_000, 15_000_000][random.below(4) as usize],
-                clock_skew_ms: [0, 0, 333, 4_000][random.below(4) as usize],
+                delay_range: [0, 1_800, 900_000, 15_000_000].map(Duration::from_micros)
+                    [random.below(4) as usize],
+                clock_skew: [0, 0, 333, 4_000].map(Duration::from_millis)[random.below(4) as usize],
             };
             let Err(SettingError(error)) = settings.check_timings(surroundings) else {
                 continue;

@@ -1,8 +1,9 @@
 //! [`Diagnosis`]: why groups were lost, and the steps of the timeline that show it. It has no say in when they were lost.
 
 use leasehold_format::model::ids::Incarnation;
+use leasehold_format::model::time::ClusterTime;
 
-use crate::catalog::duration::millis_text;
+use crate::catalog::duration::duration_text;
 use crate::catalog::rules::Model;
 use crate::outages::evidence::{DriverState, Evidence};
 use crate::outages::lapses::Lapse;
@@ -44,7 +45,7 @@ pub(super) struct Diagnosis {
     /// The node that held the leases, if it is known.
     pub holder: Option<Incarnation>,
     /// From this time on the groups were certainly not served.
-    pub lapsed_at: u64,
+    pub lapsed_at: ClusterTime,
     /// Whether the groups may have been lost earlier than the driver can tell.
     pub at_least: bool,
     pub steps: Vec<OutageStep>,
@@ -52,7 +53,12 @@ pub(super) struct Diagnosis {
 
 impl Evidence {
     /// Explains why groups were lost at `from`.
-    pub(super) fn diagnose(&self, symptom: Symptom<'_>, from: u64, now: u64) -> Diagnosis {
+    pub(super) fn diagnose(
+        &self,
+        symptom: Symptom<'_>,
+        from: ClusterTime,
+        now: ClusterTime,
+    ) -> Diagnosis {
         let mut steps = Vec::new();
         let mut add_step =
             |kind, text: &str, setting| steps.push(self.step(from, kind, text, setting));
@@ -106,7 +112,7 @@ impl Evidence {
 
     /// If no batch was stored when the renewal was due, the cause is whatever has kept the driver from that for the longest
     /// time. Otherwise the cause is the holder.
-    fn diagnose_lapse(&self, lapse: &Lapse, from: u64, now: u64) -> Diagnosis {
+    fn diagnose_lapse(&self, lapse: &Lapse, from: ClusterTime, now: ClusterTime) -> Diagnosis {
         let mut steps = vec![self.step(
             lapse.renewed_at,
             StepKind::LastRenewal,
@@ -154,8 +160,8 @@ impl Evidence {
     /// What has kept the driver from renewing leases with this expiration.
     pub(super) fn blame_driver(
         &self,
-        expiration: u64,
-        now: u64,
+        expiration: ClusterTime,
+        now: ClusterTime,
         steps: &mut Vec<OutageStep>,
     ) -> OutageCause {
         let due = self.due_at(expiration);
@@ -173,7 +179,7 @@ impl Evidence {
             matches!(state, DriverState::Inactive | DriverState::Paused)
         });
         // A standby waits for the takeover time before it sends the store a request.
-        if for_store + self.timings.takeover_ms.min(for_store) < without_driver {
+        if for_store + self.timings.takeover.min(for_store) < without_driver {
             OutageCause::NoDriver
         } else if self.is_store_unavailable(due, now) {
             OutageCause::StoreUnavailable
@@ -182,10 +188,15 @@ impl Evidence {
         }
     }
 
-    fn blame_holder(&self, lapse: &Lapse, from: u64, steps: &mut Vec<OutageStep>) -> OutageCause {
+    fn blame_holder(
+        &self,
+        lapse: &Lapse,
+        from: ClusterTime,
+        steps: &mut Vec<OutageStep>,
+    ) -> OutageCause {
         let node = self.node(lapse.holder.id);
         let name = &lapse.holder.name;
-        let recent = |time: Option<u64>| time.filter(|time| *time >= lapse.renewed_at);
+        let recent = |time: Option<ClusterTime>| time.filter(|time| *time >= lapse.renewed_at);
         let left_at = node.absence(lapse.renewed_at);
         let mut add_step = |time, kind, text: String, setting| {
             steps.push(self.step(time, kind, text, setting));
@@ -236,7 +247,7 @@ impl Evidence {
         }
     }
 
-    pub(super) fn activation_step(&self, time: u64) -> OutageStep {
+    pub(super) fn activation_step(&self, time: ClusterTime) -> OutageStep {
         let text = "a driver became active";
         self.step(
             time,
@@ -249,13 +260,13 @@ impl Evidence {
     /// A step of a timeline.
     pub(super) fn step(
         &self,
-        time_ms: u64,
+        time: ClusterTime,
         step: StepKind,
         text: impl Into<String>,
         setting: Option<StepSetting>,
     ) -> OutageStep {
         OutageStep {
-            time_ms,
+            time,
             step,
             text: text.into(),
             setting: setting.and_then(|setting| self.describe(setting)),
@@ -267,23 +278,23 @@ impl Evidence {
         let timings = &self.timings;
         let ignite = Model::Ignite3.configuration_keys();
         let (name, value, ignite) = match setting {
-            StepSetting::Detection => ("detection", self.detection_ms, ignite.detection),
+            StepSetting::Detection => ("detection", self.detection, ignite.detection),
             StepSetting::LeaseInterval => {
-                let value = Some(timings.lease_interval_ms);
+                let value = Some(timings.lease_interval);
                 ("lease-interval", value, ignite.rest_of_lease)
             }
-            StepSetting::MaxSkew => ("max-skew", Some(timings.max_skew_ms), ignite.skew),
-            StepSetting::Takeover => ("takeover", Some(timings.takeover_ms), &[][..]),
-            StepSetting::Tick => ("tick", Some(timings.tick_ms), ignite.negotiation),
+            StepSetting::MaxSkew => ("max-skew", Some(timings.max_skew), ignite.skew),
+            StepSetting::Takeover => ("takeover", Some(timings.takeover), &[][..]),
+            StepSetting::Tick => ("tick", Some(timings.tick), ignite.negotiation),
             StepSetting::CatchUp => ("catch-up", None, &[][..]),
             StepSetting::AcceptanceLimit => {
-                let value = Some(timings.acceptance_limit_ms);
+                let value = Some(timings.acceptance_limit);
                 ("acceptance-limit", value, ignite.lost_offer)
             }
         };
         match value {
             _ if self.is_dump => ignite.first().map(|name| (*name).to_owned()),
-            Some(value) => Some(format!("{name} = {}", millis_text(value))),
+            Some(value) => Some(format!("{name} = {}", duration_text(value))),
             None => Some(name.to_owned()),
         }
     }

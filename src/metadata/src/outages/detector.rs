@@ -4,29 +4,31 @@
 //! that never had a lease are in no outage, unless their driver fails before they get one.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId};
 use leasehold_format::model::lease::{NodeReport, Pause};
 use leasehold_format::model::row::Row;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_format::model::topology::{Assignments, Topology};
 
 use crate::catalog::rules::{Model, Rules};
 use crate::catalog::timings::Timings;
 use crate::outages::causes::Symptom;
-use crate::outages::evidence::{Evidence, MAX_REPORT_INTERVAL_MS};
+use crate::outages::evidence::{Evidence, MAX_REPORT_INTERVAL};
 use crate::outages::gaps::{Gaps, SpanId};
 use crate::outages::lapses::{GroupState, Groups, Lapse, WatchedLeases, latest_expirations};
 use crate::outages::log::{OutageLog, StoredOutages};
 use crate::outages::outage::OutageRecord;
 use crate::outages::recovery::OpenOutage;
 
-/// What a node reports counts only if it is at least this long after its last outage, milliseconds. Its clock can differ
+/// What a node reports counts only if it is at least this long after its last outage. Its clock can differ
 /// from the driver's, and the batch that has ended the outage needs time to reach it. It shrinks with short leases.
-const MIN_REPORTED_MS: u64 = 500;
+const MIN_REPORTED: Duration = Duration::from_millis(500);
 
-/// Finds outages in stored batches and in the observations of a driver. Times are cluster time in milliseconds.
+/// Finds outages in stored batches and in the observations of a driver.
 #[derive(Debug)]
 pub struct OutageDetector {
     /// The observations. A driver adds to them in any role.
@@ -38,11 +40,11 @@ pub struct OutageDetector {
     /// The description of each open span of the gaps.
     open: BTreeMap<SpanId, OpenOutage>,
     /// If the store has lost the last renewals: the latest expiration that a node has reported.
-    lost_until: Option<u64>,
+    lost_until: Option<ClusterTime>,
     /// The groups whose accepted lease the store has lost. Their holders stop serving at the next batch.
     undone: Vec<GroupId>,
     /// The latest end of an outage that another driver has recorded. What nodes report about earlier times is ignored.
-    recorded_until: u64,
+    recorded_until: ClusterTime,
 }
 
 impl OutageDetector {
@@ -56,7 +58,7 @@ impl OutageDetector {
             open: BTreeMap::new(),
             lost_until: None,
             undone: Vec::new(),
-            recorded_until: 0,
+            recorded_until: ClusterTime::ZERO,
         }
     }
 
@@ -70,7 +72,13 @@ impl OutageDetector {
 
     // The two transitions
 
-    fn lost(&mut self, groups: &[GroupId], at: u64, symptom: Symptom<'_>, now: u64) {
+    fn lost(
+        &mut self,
+        groups: &[GroupId],
+        at: ClusterTime,
+        symptom: Symptom<'_>,
+        now: ClusterTime,
+    ) {
         let diagnosis = self.evidence.diagnose(symptom, at, now);
         let similar: Vec<_> = self
             .open
@@ -88,7 +96,7 @@ impl OutageDetector {
         }
     }
 
-    fn served(&mut self, groups: &[GroupId], at: u64) {
+    fn served(&mut self, groups: &[GroupId], at: ClusterTime) {
         if !groups.is_empty() {
             self.gaps.served(groups, at);
             self.leases.on_gaps_changed();
@@ -96,7 +104,7 @@ impl OutageDetector {
     }
 
     /// Passes the outages to the log, and closes those in which no group waits.
-    fn publish(&mut self, now: u64) {
+    fn publish(&mut self, now: ClusterTime) {
         self.open.retain(|id, outage| {
             let Some(span) = self.gaps.span(*id) else {
                 return false;
@@ -114,13 +122,13 @@ impl OutageDetector {
     // Observations
 
     /// Records a change of the nodes that are up.
-    pub fn record_topology(&mut self, old: &Topology, new: &Topology, now: u64) {
+    pub fn record_topology(&mut self, old: &Topology, new: &Topology, now: ClusterTime) {
         self.evidence.record_topology(old, new, now);
         self.recheck();
     }
 
     /// Records the begin of a term. Expired leases may be stale now, so their renewal ends no outage before the holder reports.
-    pub fn record_term(&mut self, now: u64) {
+    pub fn record_term(&mut self, now: ClusterTime) {
         for (holder, expiration) in latest_expirations(self.leases.batch()) {
             if expiration <= now && self.evidence.node(holder).reported_at.is_some() {
                 let node = self.evidence.node_mut(holder);
@@ -131,12 +139,12 @@ impl OutageDetector {
     }
 
     /// Records that a node does not serve the lease of a group, because it is stale.
-    pub fn record_stale(&mut self, group: GroupId, holder: NodeId, now: u64) {
+    pub fn record_stale(&mut self, group: GroupId, holder: NodeId, now: ClusterTime) {
         self.leases.record_stale(group, holder, now);
     }
 
     /// Records that a node has accepted the new lease of a group.
-    pub fn record_acceptance(&mut self, group: GroupId, now: u64) {
+    pub fn record_acceptance(&mut self, group: GroupId, now: ClusterTime) {
         if let Some(id) = self.gaps.waits_in(group)
             && let Some(outage) = self.open.get_mut(&id)
         {
@@ -145,7 +153,7 @@ impl OutageDetector {
     }
 
     /// Records that new leases wait, because nodes may hold leases that the driver does not know.
-    pub fn record_wait(&mut self, now: u64) {
+    pub fn record_wait(&mut self, now: ClusterTime) {
         for outage in self.open.values_mut() {
             outage.record_wait(&self.evidence, now);
         }
@@ -161,9 +169,9 @@ impl OutageDetector {
     // Reports of nodes
 
     /// Records a node's report. `groups` is `None` unless the driver is active.
-    pub fn on_report(&mut self, report: &NodeReport, now: u64, groups: Option<Groups<'_>>) {
+    pub fn on_report(&mut self, report: &NodeReport, now: ClusterTime, groups: Option<Groups<'_>>) {
         // Times on a fast clock are moved back to the driver's.
-        let sent = report.sent.physical().min(now);
+        let sent = report.sent.time().min(now);
         let (Some(previous), Some(groups)) =
             (self.evidence.record_report(report, sent, now), groups)
         else {
@@ -175,28 +183,30 @@ impl OutageDetector {
         }
         let node = self.evidence.node(id);
         let recorded_until = node.paused_until.max(self.recorded_until);
-        let min_ms = self.evidence.timings.scaled(MIN_REPORTED_MS);
-        let time = report.sent.physical();
-        let early_stop = self.evidence.early_stop_ms();
+        let min_reported = self.evidence.timings.scaled(MIN_REPORTED);
+        let time = report.sent.time();
+        let early_stop = self.evidence.early_stop();
         let stored = self.leases.batch().common_expiration();
         let timings = &self.evidence.timings;
-        let valid_until = report.leases.valid_until(stored, timings.lease_interval_ms);
+        let valid_until = report.leases.valid_until(stored, timings.lease_interval);
         let expired_for =
-            valid_until.and_then(|until| (time + early_stop).checked_sub(until.physical()));
+            valid_until.and_then(|until| (time + early_stop).checked_duration_since(until.time()));
         // Leases that no batch has renewed expire first on the clock that is ahead. That is no fault of its node.
-        let ahead_ms = u64::from(valid_until >= Some(stored)) * timings.max_skew_ms;
-        let is_renewed = stored.physical() > now + early_stop + ahead_ms;
-        let is_new =
-            !node.has_missed_renewal && sent >= recorded_until.max(node.served_again_at) + min_ms;
+        let ahead = if valid_until >= Some(stored) {
+            timings.max_skew
+        } else {
+            Duration::ZERO
+        };
+        let is_renewed = stored.time() > now + early_stop + ahead;
+        let is_new = !node.has_missed_renewal
+            && sent >= recorded_until.max(node.served_again_at) + min_reported;
         // A delayed report ends no gap if its leases have expired on the way.
-        let is_current = sent >= node.stale_at + min_ms / 2
-            && valid_until.is_none_or(|until| until.physical() > now);
+        let is_current = sent >= node.stale_at + (min_reported / 2).floor_millis()
+            && valid_until.is_none_or(|until| until.time() > now);
         match expired_for {
             Some(expired_for) if is_renewed && is_new => {
                 // A clock that has stepped shows a time that has not passed.
-                let from = sent
-                    .saturating_sub(expired_for)
-                    .max(previous.max(recorded_until));
+                let from = (sent - expired_for).max(previous.max(recorded_until));
                 let is_missed = |row: &Row| {
                     row.own_expiration()
                         .is_none_or(|own| Some(own) > valid_until)
@@ -211,26 +221,27 @@ impl OutageDetector {
                 self.evidence.node_mut(id).has_missed_renewal = false;
                 self.recheck();
                 // After a silence, the node has probably served only since its connection is back.
-                let expired_at = previous.max(sent.saturating_sub(MAX_REPORT_INTERVAL_MS));
-                self.find_served(expired_at.midpoint(sent), now, groups);
+                let expired_at = previous.max(sent - MAX_REPORT_INTERVAL);
+                let midpoint = expired_at + (sent - expired_at) / 2;
+                self.find_served(midpoint.floor_millis(), now, groups);
             }
             _ => {}
         }
     }
 
-    fn on_pause(&mut self, id: NodeId, pause: Pause, sent: u64, groups: Groups<'_>) {
-        let to = sent.saturating_sub(pause.ended_ms_ago);
-        let latest_start = to.saturating_sub(self.evidence.timings.scaled(MIN_REPORTED_MS));
+    fn on_pause(&mut self, id: NodeId, pause: Pause, sent: ClusterTime, groups: Groups<'_>) {
+        let to = sent - pause.ended_ago;
+        let latest_start = to - self.evidence.timings.scaled(MIN_REPORTED);
         let node = self.evidence.node_mut(id);
         let recorded_until = node.paused_until.max(self.recorded_until);
-        let from = to.saturating_sub(pause.duration_ms).max(recorded_until);
+        let from = (to - pause.duration).max(recorded_until);
         if from > latest_start {
             return;
         }
         node.paused_until = to;
         // The node can have got further leases since the pause.
         let was_held = |row: &Row| {
-            row.start().physical() < to && self.gaps.served_since(row.group()) <= Some(latest_start)
+            row.start().time() < to && self.gaps.served_since(row.group()) <= Some(latest_start)
         };
         if let Some((holder, held)) = self.served_by(id, was_held, groups) {
             self.lost(&held, from, Symptom::Paused(&holder), sent);
@@ -241,7 +252,7 @@ impl OutageDetector {
 
     /// Finds the holders that are still in the topology, but have stopped confirming renewals. The driver prolongs their
     /// leases if no other replica can take them, so these don't expire in the store.
-    fn find_silent(&mut self, now: u64, groups: Groups<'_>) {
+    fn find_silent(&mut self, now: ClusterTime, groups: Groups<'_>) {
         if !self.evidence.rules.tracks_node_health {
             return;
         }
@@ -274,19 +285,17 @@ impl OutageDetector {
     // Changes of the driver's role
 
     /// The driver has become active. It keeps its own outages if it was not [deactivated](Self::deactivate) since the last call.
-    pub fn activate(&mut self, stored: StoredOutages, now: u64) {
+    pub fn activate(&mut self, stored: StoredOutages, now: ClusterTime) {
         self.evidence.activated_at = Some(now);
-        self.recorded_until = stored.progress.end_ms;
+        self.recorded_until = stored.progress.end;
         self.reconcile(stored, now);
     }
 
     /// Takes the stored outages. Those that the store has lost are written again, and unknown open ones are continued.
-    pub fn reconcile(&mut self, stored: StoredOutages, now: u64) {
+    pub fn reconcile(&mut self, stored: StoredOutages, now: ClusterTime) {
         // A group that several outages list can only be waiting in the newest.
         for record in self.log.reconcile(stored).into_iter().rev() {
-            let id = self
-                .gaps
-                .resume(record.groups.clone(), record.outage.from_ms);
+            let id = self.gaps.resume(record.groups.clone(), record.outage.from);
             let mut outage = OpenOutage::resume(record, &self.evidence, now);
             self.log.put(&mut outage.record, now);
             self.open.insert(id, outage);
@@ -304,13 +313,13 @@ impl OutageDetector {
 
     /// Takes leases that do not follow the previous ones: those that the driver has read from the store. `written_at` is the
     /// time of their batch, if the store has it.
-    pub fn load(&mut self, batch: &LeaseBatch, written_at: Option<u64>, now: u64) {
+    pub fn load(&mut self, batch: &LeaseBatch, written_at: Option<ClusterTime>, now: ClusterTime) {
         let is_undone = |old: &&Row| {
             batch
                 .get(old.group())
                 .is_none_or(|new| !new.is_accepted() && new.start() <= old.start())
         };
-        let is_valid = |expiration: HybridTimestamp| expiration.physical() > now;
+        let is_valid = |expiration: HybridTimestamp| expiration.time() > now;
         self.undone = self
             .leases
             .batch()
@@ -318,15 +327,14 @@ impl OutageDetector {
             .filter(is_undone)
             .map(Row::group)
             .collect();
-        let stored = batch.expirations().max().map(HybridTimestamp::physical);
+        let stored = batch.expirations().max().map(HybridTimestamp::time);
         let timings = self.evidence.timings;
-        let renewed_by =
-            (stored.unwrap_or(0) + timings.tick_ms).saturating_sub(timings.lease_interval_ms);
+        let renewed_by = stored.unwrap_or_default() + timings.tick - timings.lease_interval;
         self.leases
             .set_batch(batch, written_at.unwrap_or(renewed_by));
         // Nodes that know later expirations have received batches that the store has lost.
         let is_known = self.evidence.has_just_lost_writes(now);
-        let is_lost = |reported: &u64| match stored {
+        let is_lost = |reported: &ClusterTime| match stored {
             Some(stored) => stored < now.min(*reported),
             None => is_known || *reported > now,
         };
@@ -337,7 +345,7 @@ impl OutageDetector {
     /// Opens an outage of the groups whose new lease the previous driver has not published. That driver may have ended
     /// before it stored their outage, or while their move was still on time. Call it after the first [`load`](Self::load)
     /// of an active driver.
-    pub fn record_inherited_outage(&mut self, assignments: &Assignments, now: u64) {
+    pub fn record_inherited_outage(&mut self, assignments: &Assignments, now: ClusterTime) {
         // The store may have lost the batch that has published these leases.
         if self.lost_until.is_some() || self.evidence.has_just_lost_writes(now) {
             return;
@@ -348,7 +356,7 @@ impl OutageDetector {
         for row in batch.rows().iter().filter(|row| !row.is_accepted()) {
             if assignments.contains_key(&row.group()) && self.gaps.is_served(row.group()) {
                 groups.push(row.group());
-                from = from.min(row.start().physical());
+                from = from.min(row.start().time());
             }
         }
         let has_offers = !groups.is_empty();
@@ -378,7 +386,7 @@ impl OutageDetector {
 
     /// Records that the cluster had an earlier generation. If the store has none of its leases, all groups are in an outage, also
     /// if no node has reported such a lease yet. Call it after [`load`](Self::load).
-    pub fn record_earlier_generation(&mut self, now: u64) {
+    pub fn record_earlier_generation(&mut self, now: ClusterTime) {
         if self.leases.batch().is_empty() {
             self.lost_until = self.evidence.reported_expiration().or(Some(now));
         }
@@ -387,7 +395,13 @@ impl OutageDetector {
     // Batches and ticks
 
     /// Takes a batch that was written at `written_at`, and is known to be stored at `now`.
-    pub fn on_batch(&mut self, batch: &LeaseBatch, written_at: u64, now: u64, groups: Groups<'_>) {
+    pub fn on_batch(
+        &mut self,
+        batch: &LeaseBatch,
+        written_at: ClusterTime,
+        now: ClusterTime,
+        groups: Groups<'_>,
+    ) {
         self.end_lost_leases(now, groups);
         if !self.undone.is_empty() {
             let mut undone = std::mem::take(&mut self.undone);
@@ -398,7 +412,7 @@ impl OutageDetector {
         if let Some(until) = self.leases.lost_renewal_before(written_at, &self.evidence) {
             // The nodes now drop the leases of the lost batches. These can include tables that this driver has never granted.
             let is_valid = |row: &Row| {
-                row.is_accepted() && row.expiration(batch.common_expiration()).physical() > now
+                row.is_accepted() && row.expiration(batch.common_expiration()).time() > now
             };
             let assigned = groups.assignments.keys().copied();
             let dropped: Vec<_> = assigned
@@ -420,7 +434,7 @@ impl OutageDetector {
     }
 
     /// Finds the outages that have begun or ended by now.
-    pub fn update(&mut self, now: u64, groups: Groups<'_>) {
+    pub fn update(&mut self, now: ClusterTime, groups: Groups<'_>) {
         match self.lost_until {
             Some(until) if until <= now => self.end_lost_leases(now, groups),
             Some(_) => {}
@@ -434,14 +448,14 @@ impl OutageDetector {
     }
 
     /// If the nodes hold leases that the store has lost, all groups are lost when these expire, or at the next batch.
-    fn end_lost_leases(&mut self, now: u64, groups: Groups<'_>) {
+    fn end_lost_leases(&mut self, now: ClusterTime, groups: Groups<'_>) {
         if let Some(until) = self.lost_until.take() {
             let all: Vec<_> = groups.assignments.keys().copied().collect();
             self.lost(&all, until.min(now), Symptom::LostWrites, now);
         }
     }
 
-    fn find_expired(&mut self, now: u64, groups: Groups<'_>) {
+    fn find_expired(&mut self, now: ClusterTime, groups: Groups<'_>) {
         let expired = self
             .leases
             .find_expired(&self.gaps, &self.evidence, now, groups);
@@ -452,21 +466,21 @@ impl OutageDetector {
         }
     }
 
-    fn on_lapse(&mut self, lapse: &Lapse, held: &[GroupId], now: u64) {
+    fn on_lapse(&mut self, lapse: &Lapse, held: &[GroupId], now: ClusterTime) {
         // A node can get leases after its crash, until that is detected. Other nodes have served those groups meanwhile.
         let rows = held
             .iter()
             .filter_map(|group| self.leases.batch().get(*group));
         let granted_at = rows
-            .map(|row| row.start().physical())
-            .fold(lapse.at, u64::min);
+            .map(|row| row.start().time())
+            .fold(lapse.at, ClusterTime::min);
         let from = lapse.stopped_at(&self.evidence, now).max(granted_at);
         self.lost(held, from, Symptom::Lapsed(lapse), now);
     }
 
     /// Ends the gaps of the groups that have a valid lease `now`, and publishes all changes. A report can show that
     /// the gaps have ended earlier, at `served_at`.
-    fn find_served(&mut self, served_at: u64, now: u64, groups: Groups<'_>) {
+    fn find_served(&mut self, served_at: ClusterTime, now: ClusterTime, groups: Groups<'_>) {
         if self.open.is_empty() {
             return;
         }
@@ -512,14 +526,14 @@ impl OutageDetector {
         timings: Timings,
         rules: Rules,
         batch: &LeaseBatch,
-        now: u64,
+        now: ClusterTime,
     ) -> Option<OutageRecord> {
         let assignments = &Assignments::new();
         let state = &|_| GroupState::Other;
         let mut detector = Self::new(timings);
         detector.evidence.rules = rules;
-        detector.leases.set_batch(batch, 0);
-        let time = now.saturating_sub(2 * timings.tick_ms);
+        detector.leases.set_batch(batch, ClusterTime::ZERO);
+        let time = now - 2 * timings.tick;
         detector.find_expired(time, Groups { assignments, state });
         detector.publish(time);
         let records = detector.open.into_values().map(|outage| outage.record);

@@ -1,11 +1,11 @@
 //! [`Evidence`]: what a driver has observed of the nodes, the store and itself.
-//!
-//! All times are cluster time in milliseconds since the Unix epoch.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use leasehold_format::model::ids::{NodeId, NodeName};
 use leasehold_format::model::lease::{AppliedLeases, NodeReport};
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::inject;
 
@@ -15,11 +15,11 @@ use crate::catalog::timings::Timings;
 /// Maximum number of changes of the driver's state that are kept.
 const MAX_STATES: usize = 64;
 
-/// A node that is not up is forgotten after this time, milliseconds.
-const FORGET_NODE_MS: u64 = 600_000;
+/// A node that is not up is forgotten after this time.
+const FORGET_NODE_AFTER: Duration = Duration::from_secs(600);
 
-/// Nodes report at least this often, milliseconds.
-pub(super) const MAX_REPORT_INTERVAL_MS: u64 = 1_000;
+/// Nodes report at least this often.
+pub(super) const MAX_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a driver does at a tick, as far as that can explain a missing renewal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,13 +46,13 @@ impl DriverState {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct NodeEvidence {
     /// When it sent its last report.
-    pub reported_at: Option<u64>,
+    pub reported_at: Option<ClusterTime>,
     /// When it last named the batch that it has applied.
-    heard_at: Option<u64>,
+    heard_at: Option<ClusterTime>,
     /// Time between its last two reports.
-    pub report_interval: u64,
+    pub report_interval: Duration,
     /// How old its last report has lately been when the next one arrived. It follows a rise at once, and a fall slowly.
-    usual_report_age: u64,
+    usual_report_age: Duration,
     /// The newest batch that the node has reported.
     pub applied: Option<AppliedBatch>,
     /// Whether it has reported a batch with leases, or leases that its batch lacks.
@@ -63,65 +63,65 @@ pub(super) struct NodeEvidence {
     pub service_down: Option<ServiceDowntime>,
     /// Whether it is in the topology.
     pub is_up: bool,
-    left_at: Option<u64>,
+    left_at: Option<ClusterTime>,
     /// When another incarnation took its place.
-    pub replaced_at: Option<u64>,
+    pub replaced_at: Option<ClusterTime>,
     /// When its clock was last found wrong.
-    pub wrong_clock_at: Option<u64>,
+    pub wrong_clock_at: Option<ClusterTime>,
     /// When the driver last found it stalled.
-    pub stalled_at: Option<u64>,
+    pub stalled_at: Option<ClusterTime>,
     /// Whether its leases count as expired until its next report, even if the stored ones are valid.
     pub has_missed_renewal: bool,
     /// When its leases may have become stale. Its first reports can arrive before its requests for new ones.
-    pub stale_at: u64,
+    pub stale_at: ClusterTime,
     /// The end of the last pause that was handled. A node repeats a pause in its reports for some seconds.
-    pub paused_until: u64,
+    pub paused_until: ClusterTime,
     /// Its Done: it has outlived the leases that expire until this time.
-    pub done_until: Option<u64>,
+    pub done_until: Option<ClusterTime>,
     /// When a batch last gave it leases of groups in an outage. Its reports lack them until that batch has arrived.
-    pub served_again_at: u64,
+    pub served_again_at: ClusterTime,
 }
 
 impl NodeEvidence {
     /// Whether the node has failed or restarted since its last report, or its next report is overdue.
-    pub(super) fn has_stopped_reporting(&self, now: u64) -> bool {
+    pub(super) fn has_stopped_reporting(&self, now: ClusterTime) -> bool {
         let is_gone =
             self.replaced_at.is_some() || (!self.is_leaving && self.left_at > self.reported_at);
-        let max_age = self.usual_report_age * 5 / 4;
+        let max_age = (self.usual_report_age * 5 / 4).floor_millis();
         is_gone || self.reported_at.is_some_and(|time| time + max_age < now)
     }
 
     /// When the node left the topology, if it is still away or has left since `since`.
-    pub(super) fn absence(&self, since: u64) -> Option<u64> {
+    pub(super) fn absence(&self, since: ClusterTime) -> Option<ClusterTime> {
         self.left_at.filter(|time| !self.is_up || *time >= since)
     }
 
     /// When the service of a node that has stayed in the topology went down, if it was down at any time since `since`.
-    pub(super) fn service_failure(&self, since: u64) -> Option<u64> {
+    pub(super) fn service_failure(&self, since: ClusterTime) -> Option<ClusterTime> {
         let down = self.service_down?;
         let is_recent = down.to.is_none_or(|to| to >= since);
         (is_recent && self.absence(since).is_none()).then_some(down.from.max(since))
     }
 }
 
-/// A period in which a node's service was down. Times are in milliseconds.
+/// A period in which a node's service was down.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ServiceDowntime {
-    pub from: u64,
+    pub from: ClusterTime,
     /// `None` while it lasts.
-    pub to: Option<u64>,
+    pub to: Option<ClusterTime>,
 }
 
-/// A batch that a node has applied. Times are in milliseconds.
+/// A batch that a node has applied.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct AppliedBatch {
-    pub time: u64,
-    pub expiration: u64,
+    pub time: ClusterTime,
+    pub expiration: ClusterTime,
     /// The time of the earliest reported batch from which each later one was written before the leases had expired.
-    pub renewed_since: u64,
+    pub renewed_since: ClusterTime,
 }
 
-/// The observations of one driver, or those that a dump allows. Times are cluster time in milliseconds.
+/// The observations of one driver, or those that a dump allows.
 #[derive(Debug)]
 pub struct Evidence {
     /// The timings by which leases are judged.
@@ -129,17 +129,17 @@ pub struct Evidence {
     /// The rules of the cluster's model.
     pub rules: Rules,
     /// Time until a silent node leaves the topology, if that is known.
-    pub detection_ms: Option<u64>,
+    pub detection: Option<Duration>,
     /// Whether the batches are those of a dump. Nothing is known of the nodes then.
     pub(super) is_dump: bool,
     /// When the store was last found to have lost writes.
-    pub(super) writes_lost_at: Option<u64>,
-    pub(super) activated_at: Option<u64>,
+    pub(super) writes_lost_at: Option<ClusterTime>,
+    pub(super) activated_at: Option<ClusterTime>,
     nodes: BTreeMap<NodeId, NodeEvidence>,
     /// The last id of each name that has left the topology.
     absent: BTreeMap<NodeName, NodeId>,
     /// Each state lasts from its time until that of the next one.
-    states: VecDeque<(u64, DriverState)>,
+    states: VecDeque<(ClusterTime, DriverState)>,
 }
 
 impl Evidence {
@@ -147,13 +147,13 @@ impl Evidence {
         Self {
             timings,
             rules: Rules::default(),
-            detection_ms: None,
+            detection: None,
             is_dump: false,
             writes_lost_at: None,
             activated_at: None,
             nodes: BTreeMap::new(),
             absent: BTreeMap::new(),
-            states: VecDeque::from([(0, DriverState::Inactive)]),
+            states: VecDeque::from([(ClusterTime::ZERO, DriverState::Inactive)]),
         }
     }
 
@@ -167,9 +167,9 @@ impl Evidence {
 
     /// The last batch that each node has reported, unless its expiration is that of offers, which is far in the future.
     pub(super) fn reported_renewals(&self) -> impl Iterator<Item = AppliedBatch> {
-        let max_ms = 2 * self.timings.lease_interval_ms;
+        let max_validity = 2 * self.timings.lease_interval;
         let applied = self.nodes.values().filter_map(|node| node.applied);
-        applied.filter(move |batch| batch.expiration < batch.time + max_ms)
+        applied.filter(move |batch| batch.expiration < batch.time + max_validity)
     }
 
     /// Whether the reports show that the cluster has had leases. A batch alone does not show that, because a driver sends the
@@ -179,7 +179,7 @@ impl Evidence {
     }
 
     /// The latest expiration that any node has reported.
-    pub(super) fn reported_expiration(&self) -> Option<u64> {
+    pub(super) fn reported_expiration(&self) -> Option<ClusterTime> {
         // A batch without any lease has no expiration, and has ended the leases of its nodes.
         self.reported_renewals()
             .map(|batch| batch.expiration.max(batch.time))
@@ -188,9 +188,9 @@ impl Evidence {
 
     /// The nodes that are up, and have sent no report for so long that they count as unreachable. With each, the time from which it
     /// has no confirmed lease. Nodes with a missed renewal are left out.
-    pub(super) fn silent_nodes(&self, now: u64) -> Vec<(NodeId, u64)> {
-        let silent_ms = self.timings.unreachable_after_ms() + MAX_REPORT_INTERVAL_MS;
-        inject!(SilentTooEarly, let silent_ms = MAX_REPORT_INTERVAL_MS);
+    pub(super) fn silent_nodes(&self, now: ClusterTime) -> Vec<(NodeId, ClusterTime)> {
+        let max_silence = self.timings.unreachable_after() + MAX_REPORT_INTERVAL;
+        inject!(SilentTooEarly, let max_silence = MAX_REPORT_INTERVAL);
         let silent = self.nodes.iter().filter_map(|(id, node)| {
             let reported_at = node
                 .reported_at
@@ -198,8 +198,8 @@ impl Evidence {
             let applied = node.applied?;
             let confirmed_until = applied
                 .expiration
-                .min(applied.time + self.timings.lease_interval_ms);
-            let is_silent = now > reported_at + silent_ms;
+                .min(applied.time + self.timings.lease_interval);
+            let is_silent = now > reported_at + max_silence;
             is_silent.then_some((*id, confirmed_until))
         });
         silent.collect()
@@ -209,41 +209,45 @@ impl Evidence {
     pub(super) fn record_report(
         &mut self,
         report: &NodeReport,
-        sent: u64,
-        now: u64,
-    ) -> Option<u64> {
+        sent: ClusterTime,
+        now: ClusterTime,
+    ) -> Option<ClusterTime> {
         let node = self.node_mut(report.node);
         let previous = node.reported_at.unwrap_or(sent);
-        node.report_interval = sent.checked_sub(previous)?.min(MAX_REPORT_INTERVAL_MS);
-        let age = now.saturating_sub(previous).min(2 * MAX_REPORT_INTERVAL_MS);
-        node.usual_report_age = age.max(node.usual_report_age * 7 / 8);
+        node.report_interval = sent
+            .checked_duration_since(previous)?
+            .min(MAX_REPORT_INTERVAL);
+        let age = (now - previous).min(2 * MAX_REPORT_INTERVAL);
+        node.usual_report_age = age.max((node.usual_report_age * 7 / 8).floor_millis());
         node.reported_at = Some(sent);
         node.is_leaving |= report.is_leaving;
-        node.done_until = report.done_until.map(|until| until.physical());
+        node.done_until = report.done_until.map(|until| until.time());
         self.record_applied(report.node, &report.leases, now);
         Some(previous)
     }
 
     /// Records the batch that a node has applied. That needs no clock, so it is known before the node's first report counts.
-    pub fn record_applied(&mut self, node: NodeId, leases: &AppliedLeases, now: u64) {
+    pub fn record_applied(&mut self, node: NodeId, leases: &AppliedLeases, now: ClusterTime) {
         let node = self.node_mut(node);
         node.heard_at = Some(now);
         node.knows_leases |= leases.held_until.is_some()
-            || leases.expiration.is_some_and(|until| until.physical() > 0);
+            || leases
+                .expiration
+                .is_some_and(|until| until.time() > ClusterTime::ZERO);
         let applied = leases.batch_time.zip(leases.expiration);
         node.applied = applied.map(|(time, until)| AppliedBatch {
-            time: time.physical(),
-            expiration: until.physical(),
+            time: time.time(),
+            expiration: until.time(),
             renewed_since: match node.applied {
-                Some(last) if (last.time..=last.expiration).contains(&time.physical()) => {
+                Some(last) if (last.time..=last.expiration).contains(&time.time()) => {
                     last.renewed_since
                 }
-                _ => time.physical(),
+                _ => time.time(),
             },
         });
     }
 
-    pub(super) fn record_topology(&mut self, old: &Topology, new: &Topology, now: u64) {
+    pub(super) fn record_topology(&mut self, old: &Topology, new: &Topology, now: ClusterTime) {
         for node in old.nodes().filter(|node| new.is_leaving(node)) {
             self.node_mut(node.id).is_leaving = true;
         }
@@ -263,19 +267,19 @@ impl Evidence {
             }
             self.node_mut(node.id).is_up = true;
         }
-        let oldest = Some(now.saturating_sub(FORGET_NODE_MS));
+        let oldest = Some(now - FORGET_NODE_AFTER);
         self.nodes
             .retain(|_, node| node.is_up || node.left_at.max(node.heard_at) >= oldest);
         self.absent.retain(|_, id| self.nodes.contains_key(id));
     }
 
     /// Records that the clock of a node is wrong.
-    pub fn record_wrong_clock(&mut self, node: NodeId, now: u64) {
+    pub fn record_wrong_clock(&mut self, node: NodeId, now: ClusterTime) {
         self.node_mut(node).wrong_clock_at = Some(now);
     }
 
     /// Records that the service of a node is down, or healthy again.
-    pub fn record_service(&mut self, node: NodeId, is_down: bool, now: u64) {
+    pub fn record_service(&mut self, node: NodeId, is_down: bool, now: ClusterTime) {
         let period = &mut self.node_mut(node).service_down;
         if is_down {
             *period = Some(ServiceDowntime {
@@ -288,17 +292,17 @@ impl Evidence {
     }
 
     /// Records that a node is stalled.
-    pub fn record_stalled(&mut self, node: NodeId, now: u64) {
+    pub fn record_stalled(&mut self, node: NodeId, now: ClusterTime) {
         self.node_mut(node).stalled_at = Some(now);
     }
 
     /// Records that the store has lost writes.
-    pub fn record_lost_writes(&mut self, now: u64) {
+    pub fn record_lost_writes(&mut self, now: ClusterTime) {
         self.writes_lost_at = Some(now);
     }
 
     /// Records the driver's state from a time on.
-    pub fn record_state(&mut self, state: DriverState, from: u64) {
+    pub fn record_state(&mut self, state: DriverState, from: ClusterTime) {
         // The clock may have been set back.
         let last = self.states.back().copied();
         let from = last.map_or(from, |(since, _)| from.max(since));
@@ -313,9 +317,9 @@ impl Evidence {
     /// The periods of the driver's states that overlap the time from `since` until `now`.
     pub(super) fn states(
         &self,
-        since: u64,
-        now: u64,
-    ) -> impl Iterator<Item = (DriverState, u64, u64)> {
+        since: ClusterTime,
+        now: ClusterTime,
+    ) -> impl Iterator<Item = (DriverState, ClusterTime, ClusterTime)> {
         let ends = self.states.iter().skip(1).map(|(from, _)| *from);
         let periods = self.states.iter().zip(ends.chain([now]));
         let periods = periods.map(|(&(from, state), to)| (state, from, to));
@@ -323,46 +327,43 @@ impl Evidence {
     }
 
     /// Whether the store has refused a write since a time, or has not answered for a lease interval.
-    pub(super) fn is_store_unavailable(&self, since: u64, now: u64) -> bool {
+    pub(super) fn is_store_unavailable(&self, since: ClusterTime, now: ClusterTime) -> bool {
         self.states(since, now).any(|(state, from, to)| {
-            let is_long = to.saturating_sub(from) > self.timings.lease_interval_ms;
+            let is_long = to - from > self.timings.lease_interval;
             state == DriverState::RefusedByStore || (state.is_due_to_store() && is_long)
         })
     }
 
     /// Whether the driver was unable to renew leases for a quarter of the time in which their renewal was due.
-    pub(super) fn was_driver_hindered(&self, expiration: u64, now: u64) -> bool {
-        let hindered_ms =
-            self.time_since_due(expiration, now, |state| state != DriverState::Working);
-        4 * hindered_ms >= self.timings.due_within_ms()
+    pub(super) fn was_driver_hindered(&self, expiration: ClusterTime, now: ClusterTime) -> bool {
+        let hindered = self.time_since_due(expiration, now, |state| state != DriverState::Working);
+        4 * hindered >= self.timings.due_within()
     }
 
     /// When the renewal of leases with this expiration was due.
-    pub(super) fn due_at(&self, expiration: u64) -> u64 {
-        expiration.saturating_sub(self.timings.due_within_ms())
+    pub(super) fn due_at(&self, expiration: ClusterTime) -> ClusterTime {
+        expiration - self.timings.due_within()
     }
 
     /// How long the driver was in the matching states since the renewal of leases with this expiration was due.
     pub(super) fn time_since_due(
         &self,
-        expiration: u64,
-        now: u64,
+        expiration: ClusterTime,
+        now: ClusterTime,
         matches: impl Fn(DriverState) -> bool,
-    ) -> u64 {
+    ) -> Duration {
         let due = self.due_at(expiration);
         let periods = self.states(due, now).filter(|(state, ..)| matches(*state));
-        periods
-            .map(|(_, from, to)| to.saturating_sub(from.max(due)))
-            .sum()
+        periods.map(|(_, from, to)| to - from.max(due)).sum()
     }
 
-    pub(super) fn has_just_lost_writes(&self, now: u64) -> bool {
+    pub(super) fn has_just_lost_writes(&self, now: ClusterTime) -> bool {
         self.writes_lost_at
-            .is_some_and(|at| at + self.timings.lease_interval_ms > now)
+            .is_some_and(|at| at + self.timings.lease_interval > now)
     }
 
     /// How long before the expiration a node stops serving.
-    pub(super) fn early_stop_ms(&self) -> u64 {
-        self.rules.early_stop_ms(&self.timings)
+    pub(super) fn early_stop(&self) -> Duration {
+        self.rules.early_stop(&self.timings)
     }
 }

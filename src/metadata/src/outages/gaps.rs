@@ -8,13 +8,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::time::ClusterTime;
 
-/// A gap is remembered for at least this long after its end, milliseconds.
-const REMEMBERED_MS: u64 = 600_000;
+/// A gap is remembered for at least this long after its end.
+const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 
 /// Identifies a [`Span`]. Ids ascend, and are not stored.
 pub(super) type SpanId = u64;
@@ -24,23 +26,23 @@ pub(super) type SpanId = u64;
 struct Gap {
     span: SpanId,
     /// When the group was first lost in that span.
-    from: u64,
+    from: ClusterTime,
     /// `None` while the group is not served.
-    to: Option<u64>,
+    to: Option<ClusterTime>,
 }
 
 /// The groups and the times of one outage.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Span {
     /// The first start of its gaps.
-    pub from: u64,
+    pub from: ClusterTime,
     /// The last end of its gaps so far.
-    pub served_at: Option<u64>,
+    pub served_at: Option<ClusterTime>,
     pub groups: Arc<GroupSet>,
     /// The groups that are still not served.
     pub waiting: GroupSet,
     /// The last end of a gap that one of its groups had in another span. `from` never moves before it.
-    not_before: u64,
+    not_before: ClusterTime,
 }
 
 /// The state of each group. A group that has long been served takes no memory and no time.
@@ -50,9 +52,9 @@ pub(super) struct Gaps {
     open: BTreeMap<SpanId, Span>,
     next_id: SpanId,
     /// The last end of a forgotten gap.
-    forgotten_until: u64,
+    forgotten_until: ClusterTime,
     /// When old gaps were last forgotten.
-    swept_at: u64,
+    swept_at: ClusterTime,
 }
 
 impl Gaps {
@@ -67,7 +69,7 @@ impl Gaps {
     }
 
     /// The earliest start of a group's next gap. `None` if the group is not served.
-    pub(super) fn served_since(&self, group: GroupId) -> Option<u64> {
+    pub(super) fn served_since(&self, group: GroupId) -> Option<ClusterTime> {
         self.last
             .get(&group)
             .map_or(Some(self.forgotten_until), |gap| gap.to)
@@ -81,7 +83,12 @@ impl Gaps {
     ///
     /// A gap joins the first of the `similar` spans that it can join without making that span overlap an earlier gap of one of
     /// its groups. Otherwise it gets a new span.
-    pub(super) fn lost(&mut self, groups: &[GroupId], at: u64, similar: &[SpanId]) -> Vec<SpanId> {
+    pub(super) fn lost(
+        &mut self,
+        groups: &[GroupId],
+        at: ClusterTime,
+        similar: &[SpanId],
+    ) -> Vec<SpanId> {
         let mut by_previous_gap = BTreeMap::<_, Vec<_>>::new();
         for &group in groups {
             if let Some(since) = self.served_since(group) {
@@ -116,7 +123,7 @@ impl Gaps {
     }
 
     /// Ends the gap of each of the groups that has one. The ends within a span never go back.
-    pub(super) fn served(&mut self, groups: &[GroupId], at: u64) {
+    pub(super) fn served(&mut self, groups: &[GroupId], at: ClusterTime) {
         for group in groups {
             if let Some(gap) = self.last.get_mut(group)
                 && let Some(span) = self.open.get_mut(&gap.span)
@@ -129,7 +136,7 @@ impl Gaps {
     }
 
     /// Continues an outage that another driver has stored. Its groups are lost, unless they wait in another span.
-    pub(super) fn resume(&mut self, groups: Arc<GroupSet>, from: u64) -> SpanId {
+    pub(super) fn resume(&mut self, groups: Arc<GroupSet>, from: ClusterTime) -> SpanId {
         let lost: Vec<_> = groups
             .iter()
             .filter(|group| self.is_served(*group))
@@ -185,14 +192,14 @@ impl Gaps {
         }
     }
 
-    /// Frees the memory of gaps that have ended long ago. It reads the gaps only once in [`REMEMBERED_MS`].
-    pub(super) fn forget_old(&mut self, now: u64) {
-        if now < self.swept_at + REMEMBERED_MS {
+    /// Frees the memory of gaps that have ended long ago. It reads the gaps only once in [`REMEMBERED_FOR`].
+    pub(super) fn forget_old(&mut self, now: ClusterTime) {
+        if now < self.swept_at + REMEMBERED_FOR {
             return;
         }
         self.swept_at = now;
         self.last.retain(|_, gap| match gap.to {
-            Some(to) if to + REMEMBERED_MS <= now => {
+            Some(to) if to + REMEMBERED_FOR <= now => {
                 self.forgotten_until = self.forgotten_until.max(to);
                 false
             }
@@ -207,7 +214,7 @@ impl Gaps {
         id
     }
 
-    fn join(&mut self, id: SpanId, groups: &[GroupId], from: u64) {
+    fn join(&mut self, id: SpanId, groups: &[GroupId], from: ClusterTime) {
         let Some(span) = self.open.get_mut(&id) else {
             return;
         };
@@ -224,7 +231,7 @@ impl Gaps {
             if gap.span == id {
                 gap.to = None;
             } else {
-                span.not_before = span.not_before.max(gap.to.unwrap_or(0));
+                span.not_before = span.not_before.max(gap.to.unwrap_or_default());
                 *gap = new;
             }
         }
@@ -240,7 +247,7 @@ mod tests {
     use self::Event::{Lost, LostAlike, Served, Split};
     use super::*;
 
-    /// Each event has a bit for each of its groups, and most have a time.
+    /// Each event has a bit for each of its groups, and most have a time in milliseconds.
     #[derive(Clone, Copy, Debug)]
     enum Event {
         Lost(u8, u64),
@@ -263,10 +270,11 @@ mod tests {
 
     fn apply(gaps: &mut Gaps, event: Event) -> Vec<Closed> {
         let open: Vec<_> = gaps.open.keys().copied().collect();
+        let at_ms = ClusterTime::from_millis;
         match event {
-            Lost(bits, at) => drop(gaps.lost(&groups(bits), at, &[])),
-            LostAlike(bits, at) => drop(gaps.lost(&groups(bits), at, &open)),
-            Served(bits, at) => gaps.served(&groups(bits), at),
+            Lost(bits, at) => drop(gaps.lost(&groups(bits), at_ms(at), &[])),
+            LostAlike(bits, at) => drop(gaps.lost(&groups(bits), at_ms(at), &open)),
+            Served(bits, at) => gaps.served(&groups(bits), at_ms(at)),
             Split(bits) => {
                 if let Some(&id) = open.first() {
                     let mut moved = groups(bits);
@@ -280,7 +288,11 @@ mod tests {
             if span.waiting.is_empty() {
                 gaps.close(id);
                 let bits = span.groups.iter().map(|group| 1u8 << group.partition());
-                closed.push((bits.sum(), span.from, span.served_at.unwrap()));
+                closed.push((
+                    bits.sum(),
+                    span.from.millis(),
+                    span.served_at.unwrap().millis(),
+                ));
             }
         }
         closed
@@ -372,7 +384,7 @@ mod tests {
         let mut gaps = Gaps::default();
         apply(&mut gaps, Lost(1, 1));
         apply(&mut gaps, Served(1, 7));
-        gaps.forget_old(7 + REMEMBERED_MS);
+        gaps.forget_old(ClusterTime::from_millis(7) + REMEMBERED_FOR);
         assert!(gaps.last.is_empty());
         apply(&mut gaps, Lost(1, 4));
         assert_eq!(apply(&mut gaps, Served(1, 9)), [(1, 7, 9)]);

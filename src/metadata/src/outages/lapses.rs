@@ -9,9 +9,10 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId};
 use leasehold_format::model::row::Row;
+use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
 use leasehold_format::model::topology::Assignments;
 
-use crate::outages::evidence::{Evidence, MAX_REPORT_INTERVAL_MS};
+use crate::outages::evidence::{Evidence, MAX_REPORT_INTERVAL};
 use crate::outages::gaps::Gaps;
 
 /// Why a group has no valid lease.
@@ -46,9 +47,9 @@ impl Groups<'_> {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Lapse {
     /// From this time on it is certainly not served.
-    pub at: u64,
-    pub expiration: u64,
-    pub renewed_at: u64,
+    pub at: ClusterTime,
+    pub expiration: ClusterTime,
+    pub renewed_at: ClusterTime,
     pub holder: Incarnation,
     /// Whether its holder has given it up, or has no replica any more.
     pub is_moved: bool,
@@ -62,13 +63,13 @@ impl Lapse {
     }
 
     /// Whether the driver and the store have worked. Otherwise missing reports say nothing about the holder.
-    pub(super) fn concerns_holder(&self, evidence: &Evidence, now: u64) -> bool {
+    pub(super) fn concerns_holder(&self, evidence: &Evidence, now: ClusterTime) -> bool {
         !self.follows_lost_writes(evidence)
             && (self.is_left_out || !evidence.was_driver_hindered(self.expiration, now))
     }
 
     /// The last report of a holder that was to lose the lease, unless that report shows that the holder has outlived the lease.
-    fn last_sign_of_life(&self, evidence: &Evidence) -> Option<u64> {
+    fn last_sign_of_life(&self, evidence: &Evidence) -> Option<ClusterTime> {
         let node = evidence.node(self.holder.id);
         let is_ending = self.is_moved || !node.is_up || node.absence(self.renewed_at).is_some();
         let is_done = node.done_until >= Some(self.expiration);
@@ -77,16 +78,16 @@ impl Lapse {
     }
 
     /// Whether the holder's next report may still be on its way. That report would show that it has served until the end.
-    pub(super) fn awaits_report(&self, evidence: &Evidence, now: u64) -> bool {
+    pub(super) fn awaits_report(&self, evidence: &Evidence, now: ClusterTime) -> bool {
         let node = evidence.node(self.holder.id);
-        let is_recent = |time: u64| now < time + node.report_interval + MAX_REPORT_INTERVAL_MS;
+        let is_recent = |time: ClusterTime| now < time + node.report_interval + MAX_REPORT_INTERVAL;
         (node.is_up || node.is_leaving)
             && self.last_sign_of_life(evidence).is_some_and(is_recent)
             && self.concerns_holder(evidence, now)
     }
 
     /// **Estimates when the holder stopped serving.**
-    pub(super) fn stopped_at(&self, evidence: &Evidence, now: u64) -> u64 {
+    pub(super) fn stopped_at(&self, evidence: &Evidence, now: ClusterTime) -> ClusterTime {
         if !self.concerns_holder(evidence, now) {
             return self.at;
         }
@@ -97,14 +98,14 @@ impl Lapse {
             && node.has_stopped_reporting(now)
         {
             // It has stopped before its next report was due.
-            time + node.report_interval / 2
+            time + (node.report_interval / 2).floor_millis()
         } else if let Some(left_at) = node.absence(self.renewed_at)
             && node.reported_at.is_none()
             && !node.is_leaving
         {
             // Without a report, it was silent at least for the detection time before it left.
-            let silent_ms = evidence.detection_ms.filter(|_| node.replaced_at.is_none());
-            left_at.saturating_sub(silent_ms.unwrap_or(0))
+            let silent = evidence.detection.filter(|_| node.replaced_at.is_none());
+            left_at - silent.unwrap_or_default()
         } else {
             self.at
         };
@@ -117,7 +118,7 @@ impl Lapse {
 pub(super) struct WatchedLeases {
     batch: LeaseBatch,
     /// The batch was written at this time, or before.
-    written_at: u64,
+    written_at: ClusterTime,
     /// `None` if they must be found again.
     expirations: Option<ServedExpirations>,
     stale: GroupMap<StaleLease>,
@@ -127,7 +128,7 @@ pub(super) struct WatchedLeases {
 #[derive(Clone, Copy, Debug)]
 struct StaleLease {
     start: HybridTimestamp,
-    reported_at: u64,
+    reported_at: ClusterTime,
 }
 
 /// The expirations of the accepted leases that are in no outage.
@@ -136,7 +137,7 @@ struct ServedExpirations {
     /// Whether any of these leases has the common expiration.
     has_common: bool,
     /// The earliest of their own expirations.
-    first_own: Option<u64>,
+    first_own: Option<ClusterTime>,
 }
 
 impl WatchedLeases {
@@ -144,7 +145,7 @@ impl WatchedLeases {
         &self.batch
     }
 
-    pub(super) fn set_batch(&mut self, batch: &LeaseBatch, written_at: u64) {
+    pub(super) fn set_batch(&mut self, batch: &LeaseBatch, written_at: ClusterTime) {
         if !self.batch.shares_rows_with(batch) {
             self.expirations = None;
             self.stale.retain(|group, stale| {
@@ -162,7 +163,7 @@ impl WatchedLeases {
         self.expirations = None;
     }
 
-    pub(super) fn record_stale(&mut self, group: GroupId, holder: NodeId, now: u64) {
+    pub(super) fn record_stale(&mut self, group: GroupId, holder: NodeId, now: ClusterTime) {
         if let Some(row) = self.batch.get(group)
             && row.is_accepted()
             && self.batch.holder_id(row) == holder
@@ -176,11 +177,11 @@ impl WatchedLeases {
 
     /// The expiration of a lease. Its holder knows a later one if it has batches that this driver has not seen stored,
     /// and that were written in time to renew the lease.
-    pub(super) fn expiration(&self, row: &Row, evidence: &Evidence) -> u64 {
+    pub(super) fn expiration(&self, row: &Row, evidence: &Evidence) -> ClusterTime {
         if let Some(stale) = self.stale.get(&row.group()) {
             return stale.reported_at;
         }
-        let stored = row.expiration(self.batch.common_expiration()).physical();
+        let stored = row.expiration(self.batch.common_expiration()).time();
         let applied = || evidence.node(self.batch.holder_id(row)).applied;
         match row.own_expiration().is_none().then(applied).flatten() {
             Some(batch) if batch.time > self.written_at && batch.renewed_since <= stored => {
@@ -193,10 +194,10 @@ impl WatchedLeases {
     /// The expiration of a renewal that nodes have got between this batch and the next stored one. The store has lost that renewal.
     pub(super) fn lost_renewal_before(
         &self,
-        next_written_at: u64,
+        next_written_at: ClusterTime,
         evidence: &Evidence,
-    ) -> Option<u64> {
-        let between = self.written_at + 1..next_written_at;
+    ) -> Option<ClusterTime> {
+        let between = self.written_at + MILLISECOND..next_written_at;
         let unseen = evidence
             .reported_renewals()
             .filter(|batch| between.contains(&batch.time));
@@ -205,7 +206,7 @@ impl WatchedLeases {
             .batch
             .expirations()
             .fold(self.batch.common_expiration(), Ord::max)
-            .physical();
+            .time();
         (reported > stored).then_some(reported)
     }
 
@@ -221,7 +222,7 @@ impl WatchedLeases {
     }
 
     /// The first stored expiration of a group that counts as served.
-    fn first_expiration(&mut self, gaps: &Gaps) -> Option<u64> {
+    fn first_expiration(&mut self, gaps: &Gaps) -> Option<ClusterTime> {
         let common = self.batch.common_expiration();
         let expirations = self.expirations.unwrap_or_else(|| {
             let own = self.served_rows(gaps, |expiration| expiration != common);
@@ -231,11 +232,11 @@ impl WatchedLeases {
                 first_own: own
                     .filter_map(Row::own_expiration)
                     .min()
-                    .map(HybridTimestamp::physical),
+                    .map(HybridTimestamp::time),
             }
         });
         self.expirations = Some(expirations);
-        let common = expirations.has_common.then_some(common.physical());
+        let common = expirations.has_common.then_some(common.time());
         common.into_iter().chain(expirations.first_own).min()
     }
 
@@ -244,17 +245,17 @@ impl WatchedLeases {
         &mut self,
         gaps: &Gaps,
         evidence: &Evidence,
-        now: u64,
+        now: ClusterTime,
         groups: Groups<'_>,
     ) -> BTreeMap<Lapse, Vec<GroupId>> {
-        let horizon = now + evidence.early_stop_ms();
+        let horizon = now + evidence.early_stop();
         let has_expired = self
             .first_expiration(gaps)
             .is_some_and(|first| first < horizon);
         let stale = self.stale.keys().filter(|group| gaps.is_served(**group));
         let mut rows: Vec<_> = stale.filter_map(|group| self.batch.get(*group)).collect();
         if has_expired {
-            let expired = self.served_rows(gaps, |stored| stored.physical() < horizon);
+            let expired = self.served_rows(gaps, |stored| stored.time() < horizon);
             rows.extend(expired.filter(|row| self.expiration(row, evidence) < horizon));
         }
         self.group_by_lapse(rows, evidence, now, groups)
@@ -266,7 +267,7 @@ impl WatchedLeases {
         next: &LeaseBatch,
         gaps: &Gaps,
         evidence: &Evidence,
-        now: u64,
+        now: ClusterTime,
         groups: Groups<'_>,
     ) -> BTreeMap<Lapse, Vec<GroupId>> {
         let pairs = self
@@ -284,7 +285,7 @@ impl WatchedLeases {
         &self,
         mut rows: Vec<&Row>,
         evidence: &Evidence,
-        now: u64,
+        now: ClusterTime,
         groups: Groups<'_>,
     ) -> BTreeMap<Lapse, Vec<GroupId>> {
         rows.retain(|row| groups.exists(row.group()));
@@ -312,11 +313,11 @@ impl WatchedLeases {
         for ((.., is_given_up), (row, groups)) in similar {
             let holder = self.batch.lease(row).holder();
             let expiration = self.expiration(row, evidence);
-            let stored = row.expiration(self.batch.common_expiration()).physical();
+            let stored = row.expiration(self.batch.common_expiration()).time();
             let lapse = Lapse {
-                at: expiration.saturating_sub(evidence.early_stop_ms()).min(now),
+                at: (expiration - evidence.early_stop()).min(now),
                 expiration,
-                renewed_at: expiration.saturating_sub(evidence.timings.lease_interval_ms),
+                renewed_at: expiration - evidence.timings.lease_interval,
                 is_moved: is_given_up || latest.get(&holder.id) > Some(&stored),
                 is_left_out: last > Some(&stored),
                 holder,
@@ -328,15 +329,15 @@ impl WatchedLeases {
 }
 
 /// The latest expiration of an accepted lease of each holder.
-pub(super) fn latest_expirations(batch: &LeaseBatch) -> BTreeMap<NodeId, u64> {
+pub(super) fn latest_expirations(batch: &LeaseBatch) -> BTreeMap<NodeId, ClusterTime> {
     let common = batch.common_expiration();
     let on_common = batch
         .holders_on_common()
-        .map(|(holder, _)| (holder, common.physical()));
+        .map(|(holder, _)| (holder, common.time()));
     let own = batch.own_expirations();
-    let mut latest = BTreeMap::<_, u64>::new();
+    let mut latest = BTreeMap::<_, ClusterTime>::new();
     for (holder, expiration) in
-        on_common.chain(own.map(|(id, expiration, _)| (id, expiration.physical())))
+        on_common.chain(own.map(|(id, expiration, _)| (id, expiration.time())))
     {
         let known = latest.entry(holder).or_default();
         *known = expiration.max(*known);

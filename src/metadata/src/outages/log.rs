@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::outages::outage::{MAX_PLANNED_MOVE_MS, OutageProgress, OutageRecord, StepKind};
+use leasehold_format::model::time::ClusterTime;
+
+use crate::outages::outage::{MAX_PLANNED_MOVE, OutageProgress, OutageRecord, StepKind};
 
 /// Maximum number of ended outages that wait to be stored. The oldest one is dropped.
 const MAX_UNSTORED: usize = 1_024;
@@ -58,17 +60,17 @@ struct Entry {
 
 impl Entry {
     fn has_ended(&self) -> bool {
-        self.record.outage.to_ms.is_some()
+        self.record.outage.to.is_some()
     }
 }
 
 impl OutageLog {
     /// Takes the present state of an outage, and gives it a number if it has none. A planned move is left out until it is late.
-    pub(super) fn put(&mut self, record: &mut OutageRecord, now: u64) {
+    pub(super) fn put(&mut self, record: &mut OutageRecord, now: ClusterTime) {
         let is_planned = record.is_planned();
         let outage = &mut record.outage;
         if outage.number == 0 {
-            if is_planned && outage.duration_ms(now) <= MAX_PLANNED_MOVE_MS {
+            if is_planned && outage.duration(now) <= MAX_PLANNED_MOVE {
                 return;
             }
             self.progress.number = self.progress.number.saturating_add(1);
@@ -82,8 +84,8 @@ impl OutageLog {
             return;
         }
         let record = Arc::new(record.clone());
-        match record.outage.to_ms {
-            Some(to) => self.progress.end_ms = self.progress.end_ms.max(to),
+        match record.outage.to {
+            Some(to) => self.progress.end = self.progress.end.max(to),
             None => self.open_changes.push(record.clone()),
         }
         self.entries.insert(
@@ -106,7 +108,7 @@ impl OutageLog {
         let StoredOutages { progress, mut open } = stored;
         self.stored_version = progress.version;
         self.progress.version = self.progress.version.max(progress.version);
-        self.progress.end_ms = self.progress.end_ms.max(progress.end_ms);
+        self.progress.end = self.progress.end.max(progress.end);
         let numbers = open.iter().map(|record| record.outage.number);
         self.progress.number = numbers.fold(self.progress.number.max(progress.number), u64::max);
         for entry in self.entries.values_mut() {
@@ -126,8 +128,8 @@ impl OutageLog {
         std::mem::take(&mut self.open_changes)
     }
 
-    /// The write of the oldest outage that the store lacks. Call it only while no such write is pending. `time_ms` is cluster time.
-    pub fn next_write(&mut self, time_ms: u64) -> Option<OutageWrite> {
+    /// The write of the oldest outage that the store lacks. Call it only while no such write is pending.
+    pub fn next_write(&mut self, time: ClusterTime) -> Option<OutageWrite> {
         let entry = self
             .entries
             .values()
@@ -136,7 +138,7 @@ impl OutageLog {
         Some(OutageWrite {
             previous_version: self.stored_version,
             record: entry.record.clone(),
-            progress: self.progress(time_ms),
+            progress: self.progress(time),
         })
     }
 
@@ -167,10 +169,10 @@ impl OutageLog {
         (!self.entries.is_empty()).then_some(self.stored_version)
     }
 
-    /// What to store with an outage at this cluster time, in milliseconds.
-    pub fn progress(&self, time_ms: u64) -> OutageProgress {
+    /// What to store with an outage at this time.
+    pub fn progress(&self, time: ClusterTime) -> OutageProgress {
         OutageProgress {
-            time_ms,
+            time,
             ..self.progress
         }
     }
@@ -190,15 +192,19 @@ mod tests {
     /// Stores all that is due. Returns the number of each outage, and whether its end is new.
     fn flush(log: &mut OutageLog) -> Vec<(u64, bool)> {
         let mut written = Vec::new();
-        while let Some(write) = log.next_write(0) {
+        while let Some(write) = log.next_write(at_ms(0)) {
             written.push((write.record.outage.number, log.on_stored(&write)));
         }
         written
     }
 
+    fn at_ms(millis: u64) -> ClusterTime {
+        ClusterTime::from_millis(millis)
+    }
+
     fn ended() -> OutageRecord {
         let mut record = OutageRecord::new(OutageCause::NodeLost);
-        record.outage.to_ms = Some(5);
+        record.outage.to = Some(at_ms(5));
         record
     }
 
@@ -207,7 +213,7 @@ mod tests {
         let mut log = OutageLog::default();
         let mut record = OutageRecord::new(OutageCause::LeaseMoved);
         for (now, writes) in [(1_000, 0), (1_001, 1), (2_000, 0)] {
-            log.put(&mut record, now);
+            log.put(&mut record, at_ms(now));
             assert_eq!(flush(&mut log).len(), writes, "{now}");
         }
     }
@@ -216,10 +222,10 @@ mod tests {
     fn outage_that_ends_during_its_write_is_written_again() {
         let mut log = OutageLog::default();
         let mut record = OutageRecord::new(OutageCause::NodeLost);
-        log.put(&mut record, 0);
-        let write = log.next_write(0).unwrap();
-        record.outage.to_ms = Some(5);
-        log.put(&mut record, 5);
+        log.put(&mut record, at_ms(0));
+        let write = log.next_write(at_ms(0)).unwrap();
+        record.outage.to = Some(at_ms(5));
+        log.put(&mut record, at_ms(5));
         assert!(!log.on_stored(&write));
         assert_eq!(flush(&mut log), [(1, true)]);
     }
@@ -229,7 +235,7 @@ mod tests {
         for kept in 0..=3 {
             let mut log = OutageLog::default();
             for _ in 0..3 {
-                log.put(&mut ended(), 5);
+                log.put(&mut ended(), at_ms(5));
             }
             flush(&mut log);
             let mut stored = StoredOutages::default();
@@ -243,9 +249,9 @@ mod tests {
     #[test]
     fn memory_is_bounded_and_keeps_open_outages() {
         let mut log = OutageLog::default();
-        log.put(&mut OutageRecord::new(OutageCause::NoReplica), 0);
+        log.put(&mut OutageRecord::new(OutageCause::NoReplica), at_ms(0));
         for _ in 0..2 * MAX_UNSTORED {
-            log.put(&mut ended(), 5);
+            log.put(&mut ended(), at_ms(5));
         }
         assert_eq!(flush(&mut log).len(), MAX_UNSTORED);
         assert_eq!(log.entries.len(), MAX_REMEMBERED + 1);

@@ -10,7 +10,7 @@
 //! * `causes` and `recovery` give an outage its cause and its timeline. They never change its start or its end.
 //! * [`OutageLog`] numbers the outages, and keeps the [stored ones](crate::records::outages) in line with its memory.
 //!
-//! All times are cluster time in milliseconds since the Unix epoch.
+//! All times are whole milliseconds, so that an outage is the same in memory and in the store.
 
 mod causes;
 mod detector;
@@ -26,5 +26,5 @@ pub use crate::outages::evidence::{DriverState, Evidence};
 pub use crate::outages::lapses::{GroupState, Groups};
 pub use crate::outages::log::{OutageLog, OutageWrite, StoredOutages};
 pub use crate::outages::outage::{
-    MAX_PLANNED_MOVE_MS, Outage, OutageCause, OutageProgress, OutageRecord, OutageStep,
+    MAX_PLANNED_MOVE, Outage, OutageCause, OutageProgress, OutageRecord, OutageStep,
 };

@@ -2,13 +2,15 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::time::{ClusterTime, as_millis};
 use serde::{Deserialize, Serialize};
 
-/// A planned move of leases is an outage only if it takes longer than this, milliseconds.
-pub const MAX_PLANNED_MOVE_MS: u64 = 1_000;
+/// A planned move of leases is an outage only if it takes longer than this.
+pub const MAX_PLANNED_MOVE: Duration = Duration::from_secs(1);
 
 /// A time during which partitions that had been served were not served. An outage has one cause. Times are cluster
 /// time in milliseconds since the Unix epoch.
@@ -18,9 +20,13 @@ pub struct Outage {
     /// Outages are numbered from 1, in the order of their detection.
     pub number: u64,
     /// When the first partition stopped being served.
-    pub from_ms: u64,
+    #[serde(rename = "from_ms", with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "u64"))]
+    pub from: ClusterTime,
     /// When the last partition was served again, or was dropped. Null while the outage lasts.
-    pub to_ms: Option<u64>,
+    #[serde(rename = "to_ms", default, with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "Option<u64>", !default))]
+    pub to: Option<ClusterTime>,
     /// Number of partitions that were not served for some time.
     pub partitions: u64,
     /// Number of partitions that are still not served. It is 0 after the outage has ended.
@@ -35,9 +41,9 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// Its duration in milliseconds; until `now` if it still lasts.
-    pub fn duration_ms(&self, now: u64) -> u64 {
-        self.to_ms.unwrap_or(now).saturating_sub(self.from_ms)
+    /// Its duration; until `now` if it still lasts.
+    pub fn duration(&self, now: ClusterTime) -> Duration {
+        self.to.unwrap_or(now) - self.from
     }
 }
 
@@ -149,7 +155,9 @@ pub enum StepKind {
 )]
 pub struct OutageStep {
     /// Cluster time, milliseconds since the Unix epoch.
-    pub time_ms: u64,
+    #[serde(rename = "time_ms", with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "u64"))]
+    pub time: ClusterTime,
     /// What happened.
     pub step: StepKind,
     /// The same in words.
@@ -181,8 +189,8 @@ impl OutageRecord {
         Self {
             outage: Outage {
                 number: 0,
-                from_ms: 0,
-                to_ms: None,
+                from: ClusterTime::ZERO,
+                to: None,
                 partitions: 0,
                 unserved: 0,
                 nodes: Vec::new(),
@@ -248,9 +256,9 @@ impl OutageRecord {
     }
 
     /// The time of a step, if the timeline has it.
-    pub(super) fn time_of(&self, kind: StepKind) -> Option<u64> {
+    pub(super) fn time_of(&self, kind: StepKind) -> Option<ClusterTime> {
         let mut steps = self.timeline.iter();
-        Some(steps.find(|step| step.step == kind)?.time_ms)
+        Some(steps.find(|step| step.step == kind)?.time)
     }
 
     /// Adds a step, unless the timeline has one of its kind.
@@ -258,21 +266,21 @@ impl OutageRecord {
         if self.time_of(step.step).is_none() {
             let index = self
                 .timeline
-                .partition_point(|other| other.time_ms <= step.time_ms);
+                .partition_point(|other| other.time <= step.time);
             self.timeline.insert(index, step);
         }
     }
 }
 
-/// How far the recording of outages has got. Times are milliseconds since the Unix epoch.
+/// How far the recording of outages has got.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct OutageProgress {
     /// The highest number of an outage.
     pub number: u64,
     /// The latest end of an outage.
-    pub end_ms: u64,
+    pub end: ClusterTime,
     /// Cluster time when an outage was last stored. A simulated cluster continues after it.
-    pub time_ms: u64,
+    pub time: ClusterTime,
     /// The version of the stored log. Each write of a driver raises it.
     pub version: u64,
 }

@@ -1,8 +1,10 @@
 //! [`OpenOutage`]: the cause and the timeline of an outage, while its groups get new leases.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
+use leasehold_format::model::time::ClusterTime;
 
 use crate::outages::causes::{Diagnosis, StepSetting};
 use crate::outages::evidence::Evidence;
@@ -20,7 +22,7 @@ pub(super) struct Recovery {
     /// The groups of which no replica is up.
     stranded: usize,
     /// The start of the latest offer.
-    offered_at: Option<u64>,
+    offered_at: Option<ClusterTime>,
     obstacle: Option<OutageCause>,
     /// A lost holder that has got an offer under a new id.
     restarted: Option<NodeName>,
@@ -36,7 +38,7 @@ pub(super) struct OpenOutage {
     /// The holders that its groups had.
     holders: BTreeSet<NodeId>,
     /// When the last of its groups lost its server.
-    last_lapse: u64,
+    last_lapse: ClusterTime,
     obstacle: Option<Obstacle>,
 }
 
@@ -44,7 +46,7 @@ pub(super) struct OpenOutage {
 #[derive(Clone, Copy, Debug)]
 struct Obstacle {
     cause: OutageCause,
-    since: u64,
+    since: ClusterTime,
 }
 
 impl OpenOutage {
@@ -54,14 +56,14 @@ impl OpenOutage {
             holders: BTreeSet::new(),
             last_lapse: record
                 .time_of(StepKind::LeaseExpired)
-                .unwrap_or(record.outage.from_ms),
+                .unwrap_or(record.outage.from),
             obstacle: None,
             record,
         }
     }
 
     /// Continues a stored outage. If it was stored while no driver was active, its cause is found now.
-    pub(super) fn resume(record: OutageRecord, evidence: &Evidence, now: u64) -> Self {
+    pub(super) fn resume(record: OutageRecord, evidence: &Evidence, now: ClusterTime) -> Self {
         let mut outage = Self::new(record);
         let record = &mut outage.record;
         let mut steps = Vec::new();
@@ -80,8 +82,8 @@ impl OpenOutage {
     pub(super) fn is_similar(&self, diagnosis: &Diagnosis, evidence: &Evidence) -> bool {
         let max_distance = match diagnosis.cause {
             // Each planned move has its own time limit.
-            OutageCause::LeaseMoved => 0,
-            _ => evidence.timings.lease_interval_ms,
+            OutageCause::LeaseMoved => Duration::ZERO,
+            _ => evidence.timings.lease_interval,
         };
         let cause = self.record.outage.cause;
         // `revise_cause` is about to give such an outage the new cause.
@@ -145,18 +147,18 @@ impl OpenOutage {
         span: &Span,
         leases: &WatchedLeases,
         evidence: &Evidence,
-        now: u64,
+        now: ClusterTime,
         groups: Groups<'_>,
     ) -> Recovery {
         let mut found = Recovery::default();
-        let horizon = now + evidence.early_stop_ms();
+        let horizon = now + evidence.early_stop();
         let outage = &self.record.outage;
         let is_node_lost = outage.cause == OutageCause::NodeLost && !self.holders.is_empty();
         for group in span.waiting.iter() {
             if let Some(row) = leases.batch().get(group) {
                 let (id, name) = leases.batch().dictionary().node(row.holder());
                 if !row.is_accepted() {
-                    found.offered_at = found.offered_at.max(Some(row.start().physical()));
+                    found.offered_at = found.offered_at.max(Some(row.start().time()));
                 } else if leases.expiration(row, evidence) > horizon
                     && !evidence.node(id).has_missed_renewal
                 {
@@ -189,7 +191,7 @@ impl OpenOutage {
         found: &Recovery,
         span: &Span,
         evidence: &Evidence,
-        now: u64,
+        now: ClusterTime,
     ) {
         let unserved = span.waiting.len() - found.ended.len();
         self.is_idle = found.stranded == unserved;
@@ -212,7 +214,7 @@ impl OpenOutage {
             add_step(now, StepKind::NodeRestarted, &text, None);
         }
         if let (Some(expiration), None) = (expired_at, first_offer) {
-            let time = expiration + evidence.timings.max_skew_ms;
+            let time = expiration + evidence.timings.max_skew;
             // A prepared successor gets no offer.
             let has_successor = !found.new_holders.is_subset(&self.holders);
             if found.offered_at.is_some() || (has_successor && now >= time) {
@@ -227,7 +229,7 @@ impl OpenOutage {
                 let setting = Some(StepSetting::Tick);
                 add_step(start.max(now), StepKind::Offered, text, setting);
             }
-            (Some(start), Some(first)) if start > first + evidence.timings.lease_interval_ms => {
+            (Some(start), Some(first)) if start > first + evidence.timings.lease_interval => {
                 let setting = is_unanswered.then_some(StepSetting::AcceptanceLimit);
                 add_step(now, StepKind::OfferedAgain, "leases offered again", setting);
             }
@@ -242,7 +244,7 @@ impl OpenOutage {
         }
     }
 
-    pub(super) fn record_acceptance(&mut self, evidence: &Evidence, now: u64) {
+    pub(super) fn record_acceptance(&mut self, evidence: &Evidence, now: ClusterTime) {
         if self.record.time_of(StepKind::Accepted).is_none() {
             let text = "first node caught up and accepted";
             let step = evidence.step(now, StepKind::Accepted, text, Some(StepSetting::CatchUp));
@@ -250,7 +252,7 @@ impl OpenOutage {
         }
     }
 
-    pub(super) fn record_wait(&mut self, evidence: &Evidence, now: u64) {
+    pub(super) fn record_wait(&mut self, evidence: &Evidence, now: ClusterTime) {
         let text = "new leases waited until any lost ones had expired";
         let setting = Some(StepSetting::LeaseInterval);
         let step = evidence.step(now, StepKind::WaitForLostLeases, text, setting);
@@ -258,9 +260,9 @@ impl OpenOutage {
     }
 
     /// Changes the cause if something else has made the outage long.
-    pub(super) fn revise_cause(&mut self, span: &Span, evidence: &Evidence, now: u64) {
+    pub(super) fn revise_cause(&mut self, span: &Span, evidence: &Evidence, now: ClusterTime) {
         let outage = &mut self.record.outage;
-        let is_long = |since: u64| now > since + evidence.timings.lease_interval_ms;
+        let is_long = |since: ClusterTime| now > since + evidence.timings.lease_interval;
         outage.cause = match (outage.cause, self.obstacle) {
             (OutageCause::StoreSlow, _) if evidence.is_store_unavailable(span.from, now) => {
                 OutageCause::StoreUnavailable
@@ -271,17 +273,17 @@ impl OpenOutage {
     }
 
     /// Copies the times and the groups of the span into the record. The outage ends if no group waits.
-    pub(super) fn follow(&mut self, span: &Span, evidence: &Evidence, now: u64) {
+    pub(super) fn follow(&mut self, span: &Span, evidence: &Evidence, now: ClusterTime) {
         let record = &mut self.record;
         record.is_imported |= evidence.is_dump;
         record.groups = span.groups.clone();
-        record.outage.from_ms = span.from;
+        record.outage.from = span.from;
         record.outage.partitions = span.groups.len() as u64;
         record.outage.unserved = span.waiting.len() as u64;
         if span.waiting.is_empty() {
             let to = span.served_at.unwrap_or(now).max(span.from);
-            record.outage.to_ms = Some(to);
-            record.timeline.retain(|step| step.time_ms <= to);
+            record.outage.to = Some(to);
+            record.timeline.retain(|step| step.time <= to);
             let text = "all partitions served again";
             record.add_step(evidence.step(to, StepKind::Served, text, None));
         }

@@ -6,11 +6,12 @@
 use leasehold_format::codec::{Format, naive_row_size, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::GroupKind;
+use leasehold_format::model::time::DurationExt;
 use leasehold_metastorage::store::{MAX_VALUE_BYTES, Metastorage};
 use thiserror::Error;
 
 use crate::catalog::Catalog;
-use crate::catalog::duration::millis_text;
+use crate::catalog::duration::duration_text;
 use crate::catalog::error::SettingError;
 use crate::catalog::record::ClusterKind;
 use crate::catalog::storage_policy::StorageFormat;
@@ -180,8 +181,9 @@ fn lowest_limit(deployment: &Deployment, catalog: &Catalog) -> Limit {
         let batches = catalog
             .record()
             .limits
-            .cleanup_interval_ms
-            .div_ceil(settings.timings.renewal_interval_ms());
+            .cleanup_interval
+            .millis()
+            .div_ceil(settings.timings.renewal_interval().millis());
         limit.lower_to(
             groups_in(quota_bytes / 3 / batches, storage, catalog),
             format!(
@@ -191,24 +193,24 @@ fn lowest_limit(deployment: &Deployment, catalog: &Catalog) -> Limit {
     }
     // Simulated time waits for a busy driver.
     if deployment.is_real {
-        let interval_ms = settings.timings.lease_interval_ms;
+        let interval = settings.timings.lease_interval;
         let too_late = format!(
             "a driver would renew leases of {} too late",
-            millis_text(interval_ms)
+            duration_text(interval)
         );
         limit.lower_to(
             MAX_GROUPS_OF_PROCESS,
             "a driver would answer its nodes too late: use fewer partitions".to_owned(),
         );
         limit.lower_to(
-            MAX_GROUPS_PER_MS * interval_ms,
+            MAX_GROUPS_PER_MS * interval.millis(),
             format!(
                 "{too_late}: a longer --lease-interval allows up to {}",
                 count(MAX_GROUPS_OF_PROCESS)
             ),
         );
         limit.lower_to(
-            groups_in(MAX_BYTES_PER_MS * interval_ms, storage, catalog),
+            groups_in(MAX_BYTES_PER_MS * interval.millis(), storage, catalog),
             format!("{too_late} in the format {format}: use --format columnar"),
         );
     }

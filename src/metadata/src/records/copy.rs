@@ -3,6 +3,7 @@
 //! Deltas and size records depend on their revisions. So the leases become one snapshot, and the rows are merged into their buckets.
 //! The cluster record is written last: until then, drivers wait.
 
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metastorage::store::{
     Bytes, Condition, Metastorage, Op, Range, Reason, ReasonKind, StoreError, Transaction,
 };
@@ -128,8 +129,12 @@ pub fn copy_cluster(
         )?;
     }
 
-    while let Some(merge) = merge_transaction(source, u64::MAX, u64::MAX, &FixedLimits::default())?
-    {
+    while let Some(merge) = merge_transaction(
+        source,
+        ClusterTime::MAX,
+        ClusterTime::MAX,
+        &FixedLimits::default(),
+    )? {
         source.invoke(merge)?;
     }
     let (mut puts, mut bytes) = (Vec::new(), 0);

@@ -3,17 +3,19 @@
 //! The rules also hold if batches between are missing, so unreadable ones can be skipped.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::row::Row;
+use leasehold_format::model::time::DurationExt;
 
 /// Checks stored batches in the order of their revisions.
 #[derive(Debug)]
 pub(crate) struct HistoryChecker {
-    max_skew: u64,
+    max_skew: Duration,
     last: LeaseBatch,
     /// Whether a denied lease of `last` has the common expiration, so that a renewal would prolong it.
     is_common_denied: bool,
@@ -38,8 +40,7 @@ struct HeldUntil {
 }
 
 impl HistoryChecker {
-    /// `max_skew` in milliseconds.
-    pub(crate) fn new(max_skew: u64) -> Self {
+    pub(crate) fn new(max_skew: Duration) -> Self {
         Self {
             max_skew,
             last: LeaseBatch::default(),
@@ -103,7 +104,7 @@ impl HistoryChecker {
                 violations.push(format!(
                     "{group}: the accepted lease with start {start} begins within {} ms of {until}, \
                      the expiration of an earlier accepted lease whose holder was not done (if the cluster had a lower skew, set --max-skew)",
-                    self.max_skew
+                    self.max_skew.millis()
                 ));
             }
         }
@@ -204,7 +205,7 @@ mod tests {
 
     /// Checks batches of at most one lease. Returns the violations of the last one.
     fn check_last(batches: &[Option<Lease>]) -> Vec<String> {
-        let mut checker = HistoryChecker::new(500);
+        let mut checker = HistoryChecker::new(Duration::from_millis(500));
         let mut violations = Vec::new();
         for lease in batches {
             assert_eq!(violations, [""; 0]);

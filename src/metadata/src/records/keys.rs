@@ -1,12 +1,13 @@
 //! Keys of the stored leases, the values of the small ones, and errors of stored values.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::codec::format::EncodeError;
 use leasehold_format::codec::record::RecordFormatError;
-use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
+use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::NodeId;
-use leasehold_format::model::time::MAX_LEASE_INTERVAL_MS;
+use leasehold_format::model::time::{ClusterTime, DurationExt, MAX_LEASE_INTERVAL};
 use leasehold_metastorage::store::{Bytes, Entry, Range, Revision};
 use thiserror::Error;
 
@@ -67,9 +68,9 @@ pub(super) fn size_pack_key(time: HybridTimestamp) -> Bytes {
     time_key(SIZE_PACK_PREFIX, time).into()
 }
 
-/// Returns the key of the bucket that begins at this time, milliseconds since the Unix epoch.
-pub(super) fn size_bucket_key(start: u64) -> Bytes {
-    time_key(SIZE_BUCKET_PREFIX, first_timestamp(start)).into()
+/// Returns the key of the bucket that begins at this time.
+pub(super) fn size_bucket_key(start: ClusterTime) -> Bytes {
+    time_key(SIZE_BUCKET_PREFIX, HybridTimestamp::from_time(start)).into()
 }
 
 fn time_key(prefix: &[u8], time: HybridTimestamp) -> Vec<u8> {
@@ -89,14 +90,9 @@ fn numbered_key(prefix: &[u8], number: u64, min_digits: u32) -> Vec<u8> {
     key
 }
 
-/// The first timestamp of a millisecond.
-fn first_timestamp(time: u64) -> HybridTimestamp {
-    HybridTimestamp::new(time.min(MAX_PHYSICAL), 0).unwrap_or(HybridTimestamp::MIN)
-}
-
-/// Returns the time in the key of a size record or a bucket, milliseconds since the Unix epoch.
-pub(super) fn time_in_key(prefix: &[u8], key: &[u8]) -> Option<u64> {
-    timestamp_in_key(prefix, key).map(HybridTimestamp::physical)
+/// Returns the time in the key of a size record or a bucket.
+pub(super) fn time_in_key(prefix: &[u8], key: &[u8]) -> Option<ClusterTime> {
+    timestamp_in_key(prefix, key).map(HybridTimestamp::time)
 }
 
 /// Returns the time in the key of a size record or a bucket, with its logical part.
@@ -105,12 +101,12 @@ pub(super) fn timestamp_in_key(prefix: &[u8], key: &[u8]) -> Option<HybridTimest
     HybridTimestamp::from_packed(u64::from_str_radix(digits, 16).ok()?).ok()
 }
 
-/// Returns the range of the size records or buckets from `since` until before `until`, milliseconds since the Unix epoch.
-pub(super) fn time_range(prefix: &[u8], since: u64, until: Option<u64>) -> Range {
+/// Returns the range of the size records or buckets from `since` until before `until`.
+pub(super) fn time_range(prefix: &[u8], since: ClusterTime, until: Option<ClusterTime>) -> Range {
     let mut range = Range::prefix(prefix);
-    range.start = time_key(prefix, first_timestamp(since));
+    range.start = time_key(prefix, HybridTimestamp::from_time(since));
     if let Some(until) = until {
-        range.end = Some(time_key(prefix, first_timestamp(until)));
+        range.end = Some(time_key(prefix, HybridTimestamp::from_time(until)));
     }
     range
 }
@@ -202,12 +198,8 @@ pub fn decode_done(entry: &Entry) -> Result<BTreeMap<NodeId, HybridTimestamp>, R
 
 /// Returns the value of [`WAITS_KEY`]: three numbers of 8 bytes, big-endian.
 pub(crate) fn encode_waits(waits: Waits) -> Bytes {
-    let words = [
-        waits.lease_interval_ms,
-        waits.max_skew_ms,
-        waits.takeover_ms,
-    ];
-    with_checksum(words.map(u64::to_be_bytes).as_flattened()).into()
+    let times = [waits.lease_interval, waits.max_skew, waits.takeover];
+    with_checksum(times.map(|time| time.millis().to_be_bytes()).as_flattened()).into()
 }
 
 /// Decodes the value of [`WAITS_KEY`].
@@ -216,13 +208,14 @@ pub(crate) fn encode_waits(waits: Waits) -> Bytes {
 /// If the value is not three times of at most the longest lease interval.
 pub(crate) fn decode_waits(entry: &Entry) -> Result<Waits, RecordError> {
     if let (&[a, b, c], []) = checked("waits", entry)?.as_chunks::<8>()
-        && let [lease_interval_ms, max_skew_ms, takeover_ms] = [a, b, c].map(u64::from_be_bytes)
-        && lease_interval_ms.max(max_skew_ms).max(takeover_ms) <= MAX_LEASE_INTERVAL_MS
+        && let [lease_interval, max_skew, takeover] =
+            [a, b, c].map(u64::from_be_bytes).map(Duration::from_millis)
+        && lease_interval.max(max_skew).max(takeover) <= MAX_LEASE_INTERVAL
     {
         return Ok(Waits {
-            lease_interval_ms,
-            max_skew_ms,
-            takeover_ms,
+            lease_interval,
+            max_skew,
+            takeover,
         });
     }
     let reason = "not three valid times";

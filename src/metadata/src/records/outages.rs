@@ -13,6 +13,7 @@ use leasehold_format::codec::reader::{Reader, invalid, put};
 use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::MAX_PHYSICAL;
 use leasehold_format::model::ids::{GroupId, GroupSelection, NodeName};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metastorage::store::{
     Bytes, Condition, Entry, Metastorage, Op, Range, StoreError, Transaction,
 };
@@ -88,10 +89,10 @@ fn decode(entry: &Entry, with_groups: bool) -> Result<OutageRecord, RecordError>
         let offset = reader.offset();
         let mut record: OutageRecord = serde_json::from_slice(reader.take(length, "document")?)
             .map_err(|error| invalid(offset, "document", error.to_string()))?;
-        let times = record.timeline.iter().map(|step| step.time_ms);
+        let times = record.timeline.iter().map(|step| step.time);
         if times
-            .chain([record.outage.from_ms])
-            .any(|time| time > MAX_PHYSICAL)
+            .chain([record.outage.from])
+            .any(|time| time.millis() > MAX_PHYSICAL)
         {
             return Err(invalid(offset, "document", "a time is out of range"));
         }
@@ -134,14 +135,12 @@ fn decode_progress(entry: &Entry) -> Result<OutageProgress, RecordError> {
         .map(u64::from_be_bytes)
         .collect();
     match numbers[..] {
-        [number, end_ms, time_ms, ..] if end_ms.max(time_ms) <= MAX_PHYSICAL => {
-            Ok(OutageProgress {
-                number,
-                end_ms,
-                time_ms,
-                version: numbers.get(3).copied().unwrap_or(0),
-            })
-        }
+        [number, end, time, ..] if end.max(time) <= MAX_PHYSICAL => Ok(OutageProgress {
+            number,
+            end: ClusterTime::from_millis(end),
+            time: ClusterTime::from_millis(time),
+            version: numbers.get(3).copied().unwrap_or(0),
+        }),
         _ => Err(RecordError::invalid(
             "last outage",
             entry.mod_revision,
@@ -162,8 +161,8 @@ pub(super) fn check(entry: &Entry) -> Result<(), RecordError> {
 fn write_operations(records: &[Arc<OutageRecord>], progress: OutageProgress) -> Vec<Op> {
     let numbers = [
         progress.number,
-        progress.end_ms,
-        progress.time_ms,
+        progress.end.millis(),
+        progress.time.millis(),
         progress.version,
     ];
     let mut operations = vec![Op::Put(
@@ -173,7 +172,7 @@ fn write_operations(records: &[Arc<OutageRecord>], progress: OutageProgress) -> 
     for record in records {
         let [open, ended] =
             [OPEN_PREFIX, ENDED_PREFIX].map(|prefix| key(prefix, record.outage.number));
-        match record.outage.to_ms {
+        match record.outage.to {
             None => operations.push(Op::Put(open, encode(record))),
             Some(_) => operations.extend([Op::Put(ended, encode(record)), Op::Delete(open)]),
         }
@@ -351,13 +350,13 @@ fn rebuild_progress(store: &dyn Metastorage) -> Result<OutageProgress, StoreErro
         .range(&range)?
         .iter()
         .find_map(|entry| decode(entry, false).ok());
-    let (number, end_ms) = last.map_or((0, 0), |record| {
-        (record.outage.number, record.outage.to_ms.unwrap_or(0))
+    let (number, end) = last.map_or((0, ClusterTime::ZERO), |record| {
+        (record.outage.number, record.outage.to.unwrap_or_default())
     });
     Ok(OutageProgress {
         number,
-        end_ms,
-        time_ms: end_ms,
+        end,
+        time: end,
         version: 0,
     })
 }
@@ -377,10 +376,10 @@ pub fn read_stored(store: &dyn Metastorage) -> Result<StoredOutages, StoreError>
 /// Selects outages. The default selects all.
 #[derive(Clone, Debug, Default)]
 pub struct OutageFilter {
-    /// Only those that lasted at this time or later, milliseconds since the Unix epoch.
-    pub since: u64,
+    /// Only those that lasted at this time or later.
+    pub since: ClusterTime,
     /// Only those that began before this time.
-    pub until: Option<u64>,
+    pub until: Option<ClusterTime>,
     /// Only those of leases of this node.
     pub node: Option<NodeName>,
     /// Only those of this table, zone or partition.
@@ -395,8 +394,8 @@ impl OutageFilter {
             let first = record.groups.iter_from(*selection.range().start()).next();
             first.is_some_and(|group| selection.range().contains(&group))
         };
-        outage.to_ms.is_none_or(|to| to >= self.since)
-            && self.until.is_none_or(|until| outage.from_ms < until)
+        outage.to.is_none_or(|to| to >= self.since)
+            && self.until.is_none_or(|until| outage.from < until)
             && self
                 .node
                 .as_ref()
@@ -450,7 +449,7 @@ pub fn list(
     let last = found.keys().next_back().copied().unwrap_or(0);
     let deleted = last.saturating_sub(found.len() as u64);
     let mut outages: Vec<_> = found.into_values().flatten().collect();
-    outages.sort_by_key(|outage| outage.from_ms);
+    outages.sort_by_key(|outage| outage.from);
     Ok(OutageList {
         outages,
         deleted,
@@ -501,8 +500,8 @@ mod tests {
         OutageRecord {
             outage: Outage {
                 number,
-                from_ms: 1_000,
-                to_ms,
+                from: ClusterTime::from_millis(1_000),
+                to: to_ms.map(ClusterTime::from_millis),
                 partitions: groups.len() as u64,
                 nodes: vec!["a".into()],
                 cause: OutageCause::NodeLost,
@@ -593,7 +592,7 @@ mod tests {
         let stored = read_stored(&store).unwrap();
         assert_eq!((stored.progress.version, stored.open.len()), (1, 0));
         let listed = list(&store, &OutageFilter::default(), &[open]).unwrap();
-        assert_eq!(listed.outages[0].to_ms, Some(2_000));
+        assert_eq!(listed.outages[0].to, Some(ClusterTime::from_millis(2_000)));
     }
 
     #[test]
@@ -609,7 +608,7 @@ mod tests {
             })
             .unwrap();
         let progress = read_stored(&store).unwrap().progress;
-        assert_eq!((progress.number, progress.end_ms), (7, 2_000));
+        assert_eq!((progress.number, progress.end.millis()), (7, 2_000));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use leasehold_format::codec::{Format, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metastorage::store::{Bytes, Revision};
 
 use crate::catalog::Catalog;
@@ -65,17 +66,17 @@ pub enum StoreRequest {
     PruneOutages(usize),
     /// Delete the store's history up to a revision.
     Compact(Revision),
-    /// Find the history to compact: that before the last batch before this time, milliseconds since the Unix epoch. Newer
+    /// Find the history to compact: that before the last batch before this time. Newer
     /// history is included if the store has too little space.
-    FindExpired(u64),
+    FindExpired(ClusterTime),
     /// Pack old size records, and merge older ones into buckets.
     MergeSizes {
         /// The driver's epoch. It must be unchanged.
         epoch: Revision,
-        /// Rows of this time and later are not packed, milliseconds since the Unix epoch.
-        pack_before: u64,
+        /// Rows of this time and later are not packed.
+        pack_before: ClusterTime,
         /// Rows of this time and later are not merged. It is not after `pack_before`.
-        merge_before: u64,
+        merge_before: ClusterTime,
         /// How many rows are packed and merged at a time. Boxed, because every event of a simulation is as large as a request.
         limits: Box<FixedLimits>,
     },

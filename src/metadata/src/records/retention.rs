@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use leasehold_format::model::time::ClusterTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
 
@@ -10,14 +11,14 @@ use crate::records::cluster::RECORD_KEY;
 use crate::records::read::ReadError;
 use crate::records::{quota, sizes};
 
-/// The longest time for which a cluster without an active driver keeps others from compacting, milliseconds.
-const MAX_RETAINED_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
+/// The longest time for which a cluster without an active driver keeps others from compacting.
+const MAX_RETAINED: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// The revision to compact if this cluster needs no batch that was replaced before a time, milliseconds since the Unix epoch.
+/// The revision to compact if this cluster needs no batch that was replaced before a time.
 /// It is earlier if another cluster in the store keeps more history, and later if the store is short of space.
 pub(super) fn find_expired(
     store: &dyn Metastorage,
-    before: u64,
+    before: ClusterTime,
 ) -> Result<Option<Revision>, StoreError> {
     let by_size = quota::revision_to_compact(store, store.quota_usage())?;
     let mut by_age = expired_revision(store, before)?;
@@ -33,10 +34,10 @@ pub(super) fn find_expired(
     Ok(by_age.max(by_size))
 }
 
-/// The revision before that of the last batch before a time, milliseconds since the Unix epoch.
+/// The revision before that of the last batch before a time.
 pub(crate) fn expired_revision(
     store: &dyn Metastorage,
-    before: u64,
+    before: ClusterTime,
 ) -> Result<Option<Revision>, StoreError> {
     match sizes::read_last(store, before) {
         Ok(row) => Ok(row.map(|row| row.revision.saturating_sub(1))),
@@ -59,10 +60,8 @@ fn retain_history(
         return Ok(None);
     };
     // If the drivers stop now, all history has expired after the retention time.
-    let valid_ms = catalog.retention().batches_ms.min(MAX_RETAINED_MS)
-        + 2 * catalog.record().limits.cleanup_interval_ms;
+    let valid_for = catalog.retention().batches.min(MAX_RETAINED)
+        + 2 * catalog.record().limits.cleanup_interval;
     let from = expired.unwrap_or(record.create_revision);
-    store
-        .retain_history(from, Duration::from_millis(valid_ms))
-        .map(Some)
+    store.retain_history(from, valid_for).map(Some)
 }

@@ -9,6 +9,7 @@ use leasehold_format::codec::delta::DeltaFrame;
 use leasehold_format::codec::naive_size;
 use leasehold_format::codec::record::decode_record;
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Revision, StoreError, WatchEvent};
 use serde::Serialize;
@@ -67,11 +68,11 @@ pub struct Finding {
 }
 
 /// Reads and checks everything in a store that has no writer. `max_skew` is the minimum time
-/// between successive accepted leases of a group, milliseconds. May block.
+/// between successive accepted leases of a group. May block.
 ///
 /// # Errors
 /// If the store can't be read for another reason than damage.
-pub fn verify(store: &dyn Metastorage, max_skew: u64) -> Result<VerifyReport, StoreError> {
+pub fn verify(store: &dyn Metastorage, max_skew: Duration) -> Result<VerifyReport, StoreError> {
     let mut verifier = Verifier {
         store,
         history_checker: HistoryChecker::new(max_skew),
@@ -448,7 +449,7 @@ impl Verifier<'_> {
         &mut self,
         entry: &Entry,
         last_revision: Revision,
-        merged_until: Option<u64>,
+        merged_until: Option<ClusterTime>,
     ) {
         let row = match SizeRecord::from_entry(entry) {
             Ok(row) => row,
@@ -510,6 +511,7 @@ mod tests {
     use leasehold_format::codec::record::encode_record;
     use leasehold_format::codec::{Format, encode, naive_size};
     use leasehold_format::model::hlc::HybridTimestamp;
+    use leasehold_format::model::time::DEFAULT_MAX_SKEW;
     use leasehold_metastorage::memory::MemoryStore;
     use leasehold_metastorage::store::{Op, Transaction};
 
@@ -540,7 +542,7 @@ mod tests {
     }
 
     fn put_row(row: &SizeRecord) -> Op {
-        let time = HybridTimestamp::new(row.time, 0).unwrap();
+        let time = HybridTimestamp::from_time(row.time);
         Op::Put(size_key(time), row.encode().into())
     }
 
@@ -569,7 +571,7 @@ mod tests {
     }
 
     fn findings(store: &MemoryStore) -> Vec<(Option<Revision>, String)> {
-        let report = verify(store, 500).unwrap();
+        let report = verify(store, DEFAULT_MAX_SKEW).unwrap();
         assert_eq!(report.damaged, report.damage.len() as u64);
         let findings = report.damage.into_iter();
         findings
@@ -583,7 +585,7 @@ mod tests {
         let store = ten_batches();
         for (compacted, batches) in [(0, 10), (7, 3), (10, 1)] {
             store.compact(compacted).unwrap();
-            let report = verify(&store, 500).unwrap();
+            let report = verify(&store, DEFAULT_MAX_SKEW).unwrap();
             assert_eq!((report.batches, report.size_records), (batches, 10));
             assert_eq!(report.damage, []);
         }

@@ -5,6 +5,7 @@ use leasehold_format::codec::record::encode_record;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{
     Bytes, Condition, Entry, Metastorage, Op, Range, Revision, StoreError, Transaction,
@@ -372,8 +373,8 @@ fn replace_record(store: &dyn Metastorage, swap: RecordSwap) -> Result<StoreRepl
 fn merge_sizes(
     store: &dyn Metastorage,
     is_own_epoch: Condition,
-    pack_before: u64,
-    merge_before: u64,
+    pack_before: ClusterTime,
+    merge_before: ClusterTime,
     limits: &FixedLimits,
 ) -> Result<StoreReply, StoreError> {
     let Some(mut transaction) = sizes::merge_transaction(store, pack_before, merge_before, limits)?

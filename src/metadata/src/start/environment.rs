@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use leasehold_format::model::identity::ClusterId;
+use leasehold_format::model::time::WallTime;
 
 /// What the rules of a start need from the machine. The daemon has the real one, and tests have their own.
 pub trait Environment {
-    /// The wall clock, milliseconds since the Unix epoch.
-    fn wall_clock_ms(&self) -> u64;
+    /// The wall clock.
+    fn wall_clock(&self) -> WallTime;
 
     /// A random number that no other process draws.
     fn random(&self) -> u64;

@@ -1,9 +1,12 @@
 //! Creates a cluster of real processes, changes its size, or brings a lost one back.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use leasehold_format::model::identity::ClusterId;
-use leasehold_format::model::time::{MAX_LEASE_INTERVAL_MS, MIN_LEASE_INTERVAL_MS};
+use leasehold_format::model::time::{
+    DurationExt, MAX_LEASE_INTERVAL, MIN_LEASE_INTERVAL, as_millis,
+};
 use leasehold_metastorage::store::{Metastorage, Range};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -16,8 +19,8 @@ use crate::start::environment::Environment;
 use crate::start::error::{Refusal, StartError};
 use crate::start::plan::{RECORD_REPAIR_TIME, Start, StoredRecord};
 
-/// The valid lease intervals, milliseconds.
-pub const LEASE_INTERVALS_MS: RangeInclusive<u64> = MIN_LEASE_INTERVAL_MS..=MAX_LEASE_INTERVAL_MS;
+/// The valid lease intervals.
+pub const LEASE_INTERVALS: RangeInclusive<Duration> = MIN_LEASE_INTERVAL..=MAX_LEASE_INTERVAL;
 
 /// What `leasehold init` does.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -31,7 +34,9 @@ pub struct InitRequest {
     /// Confirms that no driver of that cluster runs. Required with `cluster_id`.
     pub old_drivers_stopped: bool,
     /// With `cluster_id`: the longest lease interval that the lost cluster has had, milliseconds. By default the longest valid one.
-    pub longest_lease_ms: Option<u64>,
+    #[serde(rename = "longest_lease_ms", with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "Option<u64>"))]
+    pub longest_lease: Option<Duration>,
     /// Whether stored tables, replicas and settings may be changed.
     pub change_cluster: bool,
 }
@@ -70,9 +75,10 @@ impl InitRequest {
                     .to_owned(),
             ));
         }
-        if self.longest_lease_ms.is_some_and(|millis| {
-            self.cluster_id.is_none() || !LEASE_INTERVALS_MS.contains(&millis)
-        }) {
+        if self
+            .longest_lease
+            .is_some_and(|lease| self.cluster_id.is_none() || !LEASE_INTERVALS.contains(&lease))
+        {
             return Err(SettingError(
                 "`longest_lease_ms` must be a valid lease interval, and needs `cluster_id`"
                     .to_owned(),
@@ -114,7 +120,10 @@ pub fn initialize(
                 cluster_id: record.identity.id,
                 generation: record.identity.generation,
                 groups: record.tables.group_count(),
-                wait_ms: started.catalog.earlier_generation_wait_ms(),
+                wait_ms: started
+                    .catalog
+                    .earlier_generation_wait()
+                    .map(|wait| wait.millis()),
                 replicas: record.replicas,
                 notes: started.notes,
             });
@@ -145,10 +154,8 @@ fn plan(
     )?;
     start.record.identity.id = id;
     if request.cluster_id.is_some() {
-        let now_ms = environment.wall_clock_ms();
-        start
-            .record
-            .begin_generation(now_ms, request.longest_lease_ms);
+        let now = environment.wall_clock();
+        start.record.begin_generation(now, request.longest_lease);
     }
     Ok(start)
 }

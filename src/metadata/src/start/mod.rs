@@ -21,7 +21,7 @@ mod restore;
 pub use crate::start::driver::{check_restore_finished, find_cluster, plan_driver, start_driver};
 pub use crate::start::environment::Environment;
 pub use crate::start::error::{Refusal, StartError};
-pub use crate::start::init::{InitRequest, Initialized, LEASE_INTERVALS_MS, initialize};
+pub use crate::start::init::{InitRequest, Initialized, LEASE_INTERVALS, initialize};
 pub use crate::start::plan::{Start, Started, StoredLeases};
 pub use crate::start::resize::ClusterMismatch;
 pub use crate::start::restore::{Confirmation, LongestLeaseTooShort, RestorePlan};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::{LeaseUpdate, diff};
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metastorage::store::{Bytes, Metastorage, Revision, StoreError};
 
 use crate::catalog::Catalog;
@@ -46,7 +46,7 @@ pub struct Start {
     /// The record to store, without its new version. It has no scenario, unless the caller sets `operations_from`.
     pub record: ClusterRecord,
     /// The cluster time at which a simulation continues.
-    pub time: Micros,
+    pub time: ClusterTime,
     replaced: StoredRecord,
     leases: StoredLeases,
 }
@@ -107,14 +107,13 @@ impl Start {
         }
         let leases = StoredLeases::read(store)?;
         // An outage can be stored long after the last batch.
-        let outage_ms = outages::read_stored(store)?.progress.time_ms;
-        let outage_time = HybridTimestamp::MIN.plus_millis(outage_ms);
-        let time_ms = match leases.time {
-            Some(time) => time.max(outage_time).physical() + 1,
-            None => environment.wall_clock_ms(),
+        let outage_time = HybridTimestamp::from_time(outages::read_stored(store)?.progress.time);
+        let time = match leases.time {
+            Some(time) => time.max(outage_time).time() + MILLISECOND,
+            None => environment.wall_clock().to_cluster_time().floor_millis(),
         };
         // A driver would drop the size records of an earlier build when it merges them.
-        if let Err(error @ ReadError::Record(_)) = sizes::read_last(store, time_ms) {
+        if let Err(error @ ReadError::Record(_)) = sizes::read_last(store, time) {
             return Err(error.into());
         }
 
@@ -161,15 +160,15 @@ impl Start {
             config,
             notes,
             record,
-            time: time_ms * MICROS_PER_MILLI,
+            time,
             replaced,
             leases,
         })
     }
 
-    /// Takes note of a cluster time that an earlier simulation has reached, microseconds since the Unix epoch. This one does not
+    /// Takes note of a cluster time that an earlier simulation has reached. This one does not
     /// start before it. If no driver has stored a time yet, it starts there, and not at the time of the wall clock.
-    pub fn continue_from(&mut self, time: Micros) {
+    pub fn continue_from(&mut self, time: ClusterTime) {
         self.time = match self.leases.time {
             Some(_) => self.time.max(time),
             None => time,
@@ -191,8 +190,7 @@ impl Start {
         store: &dyn Metastorage,
     ) -> Result<Option<Revision>, StoreError> {
         let retention = Catalog::new(self.record.clone()).retention();
-        let time_ms = self.time / MICROS_PER_MILLI;
-        expired_revision(store, time_ms.saturating_sub(retention.batches_ms))
+        expired_revision(store, self.time.floor_millis() - retention.batches)
     }
 
     /// Stores the record. Returns `None` if another process has changed it since this start was planned. May block.
@@ -214,7 +212,7 @@ impl Start {
         let catalog = Catalog::decode(Catalog::new(record).encoded().clone())
             .map_err(|error| SettingError(error.to_string()))?;
 
-        store.set_lease_interval(self.config.timings.lease_interval_ms);
+        store.set_lease_interval(self.config.timings.lease_interval);
         let replaced = self.replaced.value;
         let is_resumed = replaced.is_some();
         if replaced.as_ref() != Some(catalog.encoded()) {
@@ -296,7 +294,7 @@ fn change_record(
     }
     let old = &record.settings;
     record.settings = StoredSettings {
-        lowest_max_skew_ms: old.lowest_max_skew_ms.min(after.timings.max_skew_ms),
+        lowest_max_skew: old.lowest_max_skew.min(after.timings.max_skew),
         ..stored::to_stored(&after, settings, |name| old.assumed.contains_key(name))
     };
     for change in stored::describe_changes(stored_settings, settings)? {
@@ -320,13 +318,13 @@ fn change_record(
 /// The notes that only the operator of real processes gets when a stored cluster continues with this configuration.
 fn describe_real_changes(old: &Catalog, config: &ClusterConfig) -> Vec<String> {
     let mut notes = Vec::new();
-    if old.record().settings.operations_from != 0 {
+    if old.record().settings.operations_from != ClusterTime::ZERO {
         notes.push("ending the stored scenario: real processes don't run it".to_owned());
     }
     // A lease from a clock that is further ahead also lasts longer.
     let before = old.settings().timings;
-    if config.timings.lease_interval_ms > before.lease_interval_ms
-        || config.timings.max_skew_ms > before.max_skew_ms
+    if config.timings.lease_interval > before.lease_interval
+        || config.timings.max_skew > before.max_skew
     {
         notes.push(LONGER_LEASES_NOTE.to_owned());
     }

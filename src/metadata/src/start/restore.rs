@@ -1,11 +1,13 @@
 //! [`RestorePlan`]: the identity with which the cluster of a backup comes back.
 
+use std::time::Duration;
+
 use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
 use leasehold_metastorage::store::{Metastorage, StoreError};
 use thiserror::Error;
 
 use crate::catalog::Catalog;
-use crate::catalog::duration::millis_text;
+use crate::catalog::duration::duration_text;
 use crate::catalog::record::ClusterKind;
 use crate::records::cluster::swap_record;
 use crate::start::environment::Environment;
@@ -23,14 +25,14 @@ pub enum Confirmation {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error(
     "--longest-lease is {}, but the backup has a lease interval of {}\nGive at least that. Nothing was changed.",
-    millis_text(*given_ms),
-    millis_text(*stored_ms)
+    duration_text(*given),
+    duration_text(*stored)
 )]
 pub struct LongestLeaseTooShort {
-    /// The value of `--longest-lease`, milliseconds.
-    pub given_ms: u64,
-    /// The lease interval of the backup, milliseconds.
-    pub stored_ms: u64,
+    /// The value of `--longest-lease`.
+    pub given: Duration,
+    /// The lease interval of the backup.
+    pub stored: Duration,
 }
 
 /// The record of a backup, and the record that the restored store gets instead.
@@ -45,14 +47,14 @@ impl RestorePlan {
     /// Decides the identity of the restored cluster. A simulated or imported one keeps its record. For a cluster of real
     /// processes, `confirm` is called with its id.
     ///
-    /// `longest_lease_ms` is the longest lease interval that the cluster has had since the backup. Without it, the new
+    /// `longest_lease` is the longest lease interval that the cluster has had since the backup. Without it, the new
     /// generation waits for the longest valid one.
     ///
     /// # Errors
-    /// If `longest_lease_ms` is below the lease interval of the backup, or if `confirm` fails.
+    /// If `longest_lease` is below the lease interval of the backup, or if `confirm` fails.
     pub fn new<E: From<LongestLeaseTooShort>>(
         backup: Catalog,
-        longest_lease_ms: Option<u64>,
+        longest_lease: Option<Duration>,
         environment: &dyn Environment,
         confirm: impl FnOnce(ClusterId) -> Result<Confirmation, E>,
     ) -> Result<Self, E> {
@@ -63,24 +65,20 @@ impl RestorePlan {
                 changed: None,
             });
         }
-        let stored_ms = backup.settings().timings.lease_interval_ms;
-        if let Some(given_ms) = longest_lease_ms.filter(|millis| *millis < stored_ms) {
-            return Err(LongestLeaseTooShort {
-                given_ms,
-                stored_ms,
-            }
-            .into());
+        let stored = backup.settings().timings.lease_interval;
+        if let Some(given) = longest_lease.filter(|given| *given < stored) {
+            return Err(LongestLeaseTooShort { given, stored }.into());
         }
         match confirm(record.identity.id)? {
             Confirmation::DriversStopped => {
-                record.begin_generation(environment.wall_clock_ms(), longest_lease_ms);
+                record.begin_generation(environment.wall_clock(), longest_lease);
             }
             Confirmation::NewClusterId => {
                 record.identity = ClusterIdentity {
                     id: environment.new_cluster_id(),
                     generation: 0,
                 };
-                record.earlier_lease_ms = None;
+                record.earlier_lease = None;
                 record.is_unused_copy = true;
             }
         }

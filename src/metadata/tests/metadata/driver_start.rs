@@ -1,5 +1,8 @@
 //! The rules by which a driver or a simulation starts on a stored cluster.
 
+use std::time::Duration;
+
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::members::MemberStates;
 use leasehold_metadata::config::{Settings, Surroundings};
@@ -94,7 +97,7 @@ fn given_setting_is_added_to_the_record_that_the_store_has_after_the_wait() {
     let started = start_driver(&store, true, &given, None, &environment).unwrap();
     assert_eq!(started.notes, ["changing detection from 1s to 3s"]);
     let settings = *catalog(&store).settings();
-    assert_eq!(settings.failures.detection_ms, 3_000);
+    assert_eq!(settings.failures.detection, Duration::from_secs(3));
     assert_eq!(settings.store.retain.as_secs(), 7_200);
 }
 
@@ -118,8 +121,8 @@ fn driver_keeps_the_wait_of_a_new_generation() {
     let started = start(&store, json!({"retain": "1h"})).unwrap();
     assert!(cluster.wait_ms.is_some());
     assert_eq!(
-        started.catalog.earlier_generation_wait_ms(),
-        cluster.wait_ms
+        started.catalog.earlier_generation_wait(),
+        cluster.wait_ms.map(Duration::from_millis)
     );
 }
 
@@ -157,5 +160,5 @@ fn simulated_cluster_loses_its_nodes_and_its_scenario_when_it_becomes_real() {
     );
     let catalog = catalog(&store);
     assert_eq!(catalog.members().count(), 0);
-    assert_eq!(catalog.record().settings.operations_from, 0);
+    assert_eq!(catalog.record().settings.operations_from, ClusterTime::ZERO);
 }

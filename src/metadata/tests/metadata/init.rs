@@ -1,7 +1,9 @@
 //! The rules of `init`.
 
+use std::time::Duration;
+
 use leasehold_format::model::identity::ClusterId;
-use leasehold_format::model::time::MAX_LEASE_INTERVAL_MS;
+use leasehold_format::model::time::MAX_LEASE_INTERVAL;
 use leasehold_metadata::catalog::record::ClusterKind;
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::copy::COPY_KEY;
@@ -10,7 +12,7 @@ use leasehold_metastorage::memory::MemoryStore;
 use serde_json::json;
 
 use crate::support::{
-    NOW_MS, TestEnvironment, catalog, delete, flags, init, other_id, put, real_cluster, refusal,
+    NOW, TestEnvironment, catalog, delete, flags, init, other_id, put, real_cluster, refusal,
     request, request_for,
 };
 
@@ -65,19 +67,22 @@ fn id_of_another_cluster_is_refused() {
 
 #[test]
 fn lost_cluster_waits_for_the_longest_lease_that_it_may_have_had() {
-    for (longest_lease_ms, assumed_ms) in [(None, MAX_LEASE_INTERVAL_MS), (Some(8_000), 8_000)] {
+    for (longest_lease, assumed) in [
+        (None, MAX_LEASE_INTERVAL),
+        (Some(Duration::from_secs(8)), Duration::from_secs(8)),
+    ] {
         let store = MemoryStore::new();
         let request = InitRequest {
-            longest_lease_ms,
+            longest_lease,
             ..request_for(other_id())
         };
         let cluster = init(&store, &request).unwrap();
         assert_eq!(
             (cluster.cluster_id, cluster.generation),
-            (other_id(), NOW_MS)
+            (other_id(), NOW.millis())
         );
-        assert_eq!(catalog(&store).record().earlier_lease_ms, Some(assumed_ms));
-        assert!(cluster.wait_ms > Some(assumed_ms));
+        assert_eq!(catalog(&store).record().earlier_lease, Some(assumed));
+        assert!(cluster.wait_ms.map(Duration::from_millis) > Some(assumed));
     }
 }
 
@@ -86,7 +91,7 @@ fn next_generation_is_later_and_does_not_shorten_an_unfinished_wait() {
     let store = MemoryStore::new();
     let first = init(&store, &request_for(other_id())).unwrap();
     let request = InitRequest {
-        longest_lease_ms: Some(5_000),
+        longest_lease: Some(Duration::from_secs(5)),
         ..request_for(other_id())
     };
     // The clock has not moved.
@@ -162,11 +167,11 @@ fn invalid_requests_are_usage_errors() {
         ..request_for(other_id())
     };
     let without_id = InitRequest {
-        longest_lease_ms: Some(5_000),
+        longest_lease: Some(Duration::from_secs(5)),
         ..request()
     };
     let too_short = InitRequest {
-        longest_lease_ms: Some(1),
+        longest_lease: Some(Duration::from_millis(1)),
         ..request_for(other_id())
     };
     for (request, reason) in [

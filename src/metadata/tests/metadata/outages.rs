@@ -6,13 +6,18 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
 use leasehold_format::model::lease::{AppliedLeases, Lease, NodeReport};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::topology::{Assignment, Assignments, Topology};
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::outages::OutageCause::{self, NodeLost, NodeStopped, StoreLostWrites};
 use leasehold_metadata::outages::{DriverState, GroupState, Groups, OutageDetector, StoredOutages};
 
+fn time_ms(ms: u64) -> ClusterTime {
+    ClusterTime::from_millis(ms)
+}
+
 fn at(ms: u64) -> HybridTimestamp {
-    HybridTimestamp::MIN.plus_millis(ms)
+    HybridTimestamp::from_time(time_ms(ms))
 }
 
 fn node(number: u64) -> Incarnation {
@@ -43,9 +48,11 @@ impl Driver {
         let replicas = Assignment::stable(nodes.iter().map(|node| node.name.clone()));
         let topology = Topology::new(nodes);
         let mut detector = OutageDetector::new(Timings::default());
-        detector.record_topology(&Topology::default(), &topology, 0);
-        detector.evidence.record_state(DriverState::Working, 0);
-        detector.activate(StoredOutages::default(), 0);
+        detector.record_topology(&Topology::default(), &topology, time_ms(0));
+        detector
+            .evidence
+            .record_state(DriverState::Working, time_ms(0));
+        detector.activate(StoredOutages::default(), time_ms(0));
         Self {
             detector,
             assignments: (1..=2)
@@ -64,12 +71,12 @@ impl Driver {
     }
 
     fn tick(&mut self, now: u64) {
-        self.call(|detector, groups| detector.update(now, groups));
+        self.call(|detector, groups| detector.update(time_ms(now), groups));
     }
 
     fn store(&mut self, now: u64, leases: &[Lease]) {
         let batch = LeaseBatch::from_leases(leases).unwrap();
-        self.call(|detector, groups| detector.on_batch(&batch, now, now, groups));
+        self.call(|detector, groups| detector.on_batch(&batch, time_ms(now), time_ms(now), groups));
     }
 
     /// From `written_at` until `until`, a node reports twice a second that it has the renewal of `written_at`.
@@ -89,20 +96,21 @@ impl Driver {
                 pause: None,
                 done_until: None,
             };
-            self.call(|detector, groups| detector.on_report(&report, now, Some(groups)));
+            self.call(|detector, groups| detector.on_report(&report, time_ms(now), Some(groups)));
         }
     }
 
     fn change_topology(&mut self, now: u64, change: impl FnOnce(&mut Topology)) {
         let old = self.topology.clone();
         change(&mut self.topology);
-        self.detector.record_topology(&old, &self.topology, now);
+        self.detector
+            .record_topology(&old, &self.topology, time_ms(now));
     }
 
     /// The cause, the number of partitions, the start and the end of each outage.
     fn outages(mut self) -> Vec<(OutageCause, u64, u64, Option<u64>)> {
         let mut stored = BTreeMap::new();
-        while let Some(write) = self.detector.log.next_write(0) {
+        while let Some(write) = self.detector.log.next_write(time_ms(0)) {
             self.detector.log.on_stored(&write);
             let outage = &write.record.outage;
             stored.insert(
@@ -110,8 +118,8 @@ impl Driver {
                 (
                     outage.cause,
                     outage.partitions,
-                    outage.from_ms,
-                    outage.to_ms,
+                    outage.from.millis(),
+                    outage.to.map(ClusterTime::millis),
                 ),
             );
         }
@@ -181,7 +189,9 @@ fn missing_batch_shows_lost_writes_and_an_empty_one_does_not() {
     for is_missing in [false, true] {
         let mut driver = Driver::new();
         driver.report(1, 10_000, 16_000);
-        driver.detector.load(&LeaseBatch::default(), None, 16_000);
+        driver
+            .detector
+            .load(&LeaseBatch::default(), None, time_ms(16_000));
         if is_missing {
             driver.detector.record_missing_batch();
         }
@@ -207,10 +217,10 @@ fn a_store_without_a_batch_has_lost_writes_only_if_a_node_knows_leases() {
         let detector = &mut driver.detector;
         detector
             .evidence
-            .record_applied(node(1).id, &leases, 20_000);
-        detector.load(&LeaseBatch::default(), None, 20_000);
+            .record_applied(node(1).id, &leases, time_ms(20_000));
+        detector.load(&LeaseBatch::default(), None, time_ms(20_000));
         detector.record_missing_batch();
-        detector.record_inherited_outage(&driver.assignments, 20_000);
+        detector.record_inherited_outage(&driver.assignments, time_ms(20_000));
         driver.tick(20_500);
         let causes: Vec<_> = driver.outages().iter().map(|(cause, ..)| *cause).collect();
         assert_eq!(causes, [expected]);

@@ -1,6 +1,8 @@
 //! The rules of `restore`. In these tests the store itself stands for the restored backup.
 
-use leasehold_format::model::time::MAX_LEASE_INTERVAL_MS;
+use std::time::Duration;
+
+use leasehold_format::model::time::MAX_LEASE_INTERVAL;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::members::MemberStates;
 use leasehold_metadata::catalog::record::{ClusterKind, ClusterRecord};
@@ -14,33 +16,36 @@ use leasehold_metadata::start::{
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::mvcc::Limits;
 
-use crate::support::{NOW_MS, TestEnvironment, catalog, put, real_cluster};
+use crate::support::{NOW, TestEnvironment, catalog, put, real_cluster};
 
 fn plan(
     store: &MemoryStore,
-    longest_lease_ms: Option<u64>,
+    longest_lease: Option<Duration>,
     confirmation: Confirmation,
 ) -> Result<RestorePlan, LongestLeaseTooShort> {
     let environment = TestEnvironment::default();
     // The cluster in the store has the first id.
     environment.new_cluster_id();
-    RestorePlan::new(catalog(store), longest_lease_ms, &environment, |_| {
+    RestorePlan::new(catalog(store), longest_lease, &environment, |_| {
         Ok(confirmation)
     })
 }
 
 #[test]
 fn real_cluster_comes_back_in_a_new_generation_that_waits() {
-    for (longest_lease_ms, assumed_ms) in [(None, MAX_LEASE_INTERVAL_MS), (Some(5_000), 5_000)] {
+    for (longest_lease, assumed) in [
+        (None, MAX_LEASE_INTERVAL),
+        (Some(Duration::from_secs(5)), Duration::from_secs(5)),
+    ] {
         let (store, id) = real_cluster();
-        let plan = plan(&store, longest_lease_ms, Confirmation::DriversStopped).unwrap();
+        let plan = plan(&store, longest_lease, Confirmation::DriversStopped).unwrap();
         plan.commit(&store).unwrap();
         let record = catalog(&store).record().clone();
         assert_eq!(
             (record.identity.id, record.identity.generation),
-            (id, NOW_MS)
+            (id, NOW.millis())
         );
-        assert_eq!(record.earlier_lease_ms, Some(assumed_ms));
+        assert_eq!(record.earlier_lease, Some(assumed));
         assert_eq!(plan.real_identity(), Some(record.identity));
     }
 }
@@ -48,8 +53,16 @@ fn real_cluster_comes_back_in_a_new_generation_that_waits() {
 #[test]
 fn longest_lease_below_that_of_the_backup_is_refused() {
     let (store, _) = real_cluster();
-    let error = plan(&store, Some(4_999), Confirmation::DriversStopped).unwrap_err();
-    assert_eq!((error.given_ms, error.stored_ms), (4_999, 5_000));
+    let error = plan(
+        &store,
+        Some(Duration::from_millis(4_999)),
+        Confirmation::DriversStopped,
+    )
+    .unwrap_err();
+    assert_eq!(
+        (error.given, error.stored),
+        (Duration::from_millis(4_999), Duration::from_secs(5))
+    );
 }
 
 #[test]
@@ -57,14 +70,14 @@ fn copy_has_a_new_id_and_can_be_simulated_until_a_driver_starts_on_it() {
     let (store, id) = real_cluster();
     let mut record = catalog(&store).record().clone();
     record.members = MemberStates::new(&["a".into()]);
-    record.begin_generation(NOW_MS, None);
+    record.begin_generation(TestEnvironment::default().wall_clock(), None);
     put(&store, RECORD_KEY, Catalog::new(record).encoded());
 
     let plan = plan(&store, None, Confirmation::NewClusterId).unwrap();
     plan.commit(&store).unwrap();
     let copy = catalog(&store);
     assert_ne!(copy.record().identity.id, id);
-    assert_eq!(copy.earlier_generation_wait_ms(), None);
+    assert_eq!(copy.earlier_generation_wait(), None);
     assert!(!copy.record().may_have_real_leases());
 
     let environment = TestEnvironment::default();
@@ -98,7 +111,7 @@ fn copy_into_another_store_has_the_leases_and_the_new_generation() {
     let target = MemoryStore::new();
     copy_cluster(&source, plan.catalog(), &target).unwrap();
     find_cluster(&target).unwrap();
-    assert_eq!(catalog(&target).record().identity.generation, NOW_MS);
+    assert_eq!(catalog(&target).record().identity.generation, NOW.millis());
     assert_eq!(read(&target, None).unwrap().unwrap().batch().len(), 2);
 }
 

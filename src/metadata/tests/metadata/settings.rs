@@ -1,5 +1,7 @@
 //! How given settings combine with the stored ones.
 
+use std::time::Duration;
+
 use leasehold_metadata::config::stored::{continue_with, to_layer};
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_metadata::start::InitRequest;
@@ -52,7 +54,10 @@ fn stored_default_follows_the_lease_interval_but_a_chosen_value_stays() {
     ] {
         let given = flags(json!({"lease-interval": "10s"}));
         let settings = continue_with(&stored(first), &given).unwrap();
-        assert_eq!(settings.to_config().unwrap().timings.tick_ms, tick_ms);
+        assert_eq!(
+            settings.to_config().unwrap().timings.tick,
+            Duration::from_millis(tick_ms)
+        );
     }
 }
 

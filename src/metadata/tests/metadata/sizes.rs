@@ -1,14 +1,15 @@
 //! Size records, their merging into buckets, and reports from both.
 
 use std::sync::Barrier;
+use std::time::Duration;
 
 use leasehold_format::codec::Format;
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::time::{ClusterTime, DEFAULT_MAX_SKEW, DurationExt};
 use leasehold_metadata::records::checksum::with_checksum;
 use leasehold_metadata::records::request::{RecordKind, StoreReply, StoreRequest, WriteCause};
 use leasehold_metadata::records::sizes::{
-    self, BucketWidth, FormatFigures, MERGED_BUCKET_MS, ReportError, SizeReport, SizeSummary,
-    SizeSums,
+    self, BucketWidth, FormatFigures, MERGED_BUCKET, ReportError, SizeReport, SizeSummary, SizeSums,
 };
 use leasehold_metadata::records::verify::verify;
 use leasehold_metadata::records::{
@@ -19,20 +20,26 @@ use leasehold_metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
 use proptest::prelude::*;
 
 /// Midnight.
-const START: u64 = 1_773_964_800_000;
-const MINUTE: u64 = 60_000;
-const HOUR: u64 = 60 * MINUTE;
+const START: ClusterTime = ClusterTime::from_millis(1_773_964_800_000);
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3_600);
 
-fn ts(time: u64) -> HybridTimestamp {
-    HybridTimestamp::new(time, 0).unwrap()
+fn ts(time: ClusterTime) -> HybridTimestamp {
+    HybridTimestamp::from_time(time)
 }
 
-fn row(time: u64, cause: WriteCause, kind: RecordKind, leases: usize, bytes: u64) -> SizeRecord {
+fn row(
+    time: ClusterTime,
+    cause: WriteCause,
+    kind: RecordKind,
+    leases: usize,
+    bytes: u64,
+) -> SizeRecord {
     let record = (kind, Format::CompactV2);
     SizeRecord::new(ts(time), cause, record, leases, bytes, 177 * leases as u64)
 }
 
-fn renewal(time: u64) -> SizeRecord {
+fn renewal(time: ClusterTime) -> SizeRecord {
     let cause = WriteCause {
         renewal: true,
         ..WriteCause::default()
@@ -53,17 +60,17 @@ fn store_of(rows: impl IntoIterator<Item = SizeRecord>) -> MemoryStore {
 }
 
 /// Renewals from [`START`] on, this far apart.
-fn renewals(count: u64, interval_ms: u64) -> MemoryStore {
-    store_of((0..count).map(|index| renewal(START + index * interval_ms)))
+fn renewals(count: u32, interval: Duration) -> MemoryStore {
+    store_of((0..count).map(|index| renewal(START + index * interval)))
 }
 
 /// The first request packs the rows, and the second one merges these packs.
-fn merge(store: &MemoryStore, before: u64) {
+fn merge(store: &MemoryStore, before: ClusterTime) {
     pack_and_merge(store, before, before);
     pack_and_merge(store, before, before);
 }
 
-fn pack_and_merge(store: &MemoryStore, pack_before: u64, merge_before: u64) {
+fn pack_and_merge(store: &MemoryStore, pack_before: ClusterTime, merge_before: ClusterTime) {
     let request = StoreRequest::MergeSizes {
         limits: Box::default(),
         epoch: 0,
@@ -74,22 +81,26 @@ fn pack_and_merge(store: &MemoryStore, pack_before: u64, merge_before: u64) {
     assert!(matches!(reply, StoreReply::Committed(_)), "{reply:?}");
 }
 
-fn report(store: &MemoryStore, by_ms: u64) -> SizeReport {
-    SizeReport::read(store, 0, None, BucketWidth::Millis(by_ms)).unwrap()
+fn report(store: &MemoryStore, by: Duration) -> SizeReport {
+    SizeReport::read(store, ClusterTime::ZERO, None, BucketWidth::Fixed(by)).unwrap()
 }
 
 fn single_rows(store: &MemoryStore) -> Vec<SizeRecord> {
-    sizes::read(store, 0, None, None).unwrap()
+    sizes::read(store, ClusterTime::ZERO, None, None).unwrap()
 }
 
 fn stored_buckets(store: &MemoryStore) -> Vec<Entry> {
     store.range(&Range::prefix(SIZE_BUCKET_PREFIX)).unwrap()
 }
 
+fn time_between(from: ClusterTime, to: ClusterTime) -> impl Strategy<Value = ClusterTime> {
+    (from.millis()..to.millis()).prop_map(ClusterTime::from_millis)
+}
+
 fn arbitrary_rows() -> impl Strategy<Value = Vec<SizeRecord>> {
     let kinds = vec![RecordKind::Full, RecordKind::Snapshot, RecordKind::Delta];
     let values = (
-        1..7 * MINUTE,
+        1..7 * MINUTE.millis(),
         (any::<bool>(), 0..3_u32, 0..3_u32),
         prop::sample::select(kinds),
         0..1_000_usize,
@@ -106,7 +117,7 @@ fn arbitrary_rows() -> impl Strategy<Value = Vec<SizeRecord>> {
                 denied,
                 ..WriteCause::default()
             };
-            time += gap;
+            time += Duration::from_millis(gap);
             let mut row = row(time, cause, kind, leases, bytes);
             let time = (bytes % 3 == 0).then_some(bytes as f64 / 10.0);
             let figures = FormatFigures {
@@ -140,7 +151,7 @@ proptest! {
         prop_assert_eq!(parts.renewals + parts.snapshots + parts.holder_changes + parts.tables + parts.bookkeeping, stored);
         let renewals: Vec<_> = rows.iter().filter(|row| row.is_renewal()).collect();
         let gaps = renewals.windows(2).map(|pair| pair[1].time - pair[0].time);
-        prop_assert_eq!(summary.longest_renewal_gap_ms, gaps.max());
+        prop_assert_eq!(summary.longest_renewal_gap, gaps.max());
         let ends = [summary.first, summary.last].map(|end| Some(end?.leases));
         prop_assert_eq!(ends, [rows.first(), rows.last()].map(|row| Some(row?.leases)));
     }
@@ -148,7 +159,7 @@ proptest! {
     #[test]
     fn merging_changes_no_report(
         rows in arbitrary_rows(),
-        times in prop::collection::vec(START..START + 4 * HOUR, 1..4),
+        times in prop::collection::vec(time_between(START, START + 4 * HOUR), 1..4),
     ) {
         let store = store_of(rows.clone());
         let before = report(&store, HOUR);
@@ -160,11 +171,11 @@ proptest! {
             prop_assert_eq!(merged as usize + single_rows(&store).len(), rows.len());
             prop_assert_eq!(&SizeReport { merged: None, ..after }, &before);
         }
-        for by_ms in [MINUTE, 7 * MINUTE, 15 * MINUTE] {
-            let buckets = report(&store, by_ms).buckets;
-            prop_assert!(buckets.is_sorted_by(|one, next| one.to_ms <= next.from_ms));
+        for by in [MINUTE, 7 * MINUTE, 15 * MINUTE] {
+            let buckets = report(&store, by).buckets;
+            prop_assert!(buckets.is_sorted_by(|one, next| one.to <= next.from));
             for bucket in buckets {
-                let inside = rows.iter().filter(|row| (bucket.from_ms..bucket.to_ms).contains(&row.time));
+                let inside = rows.iter().filter(|row| (bucket.from..bucket.to).contains(&row.time));
                 prop_assert_eq!(bucket.batches, inside.clone().count() as u64);
                 prop_assert_eq!(Some(bucket.largest_bytes), inside.map(|row| row.record_bytes).max());
             }
@@ -174,9 +185,9 @@ proptest! {
     #[test]
     fn packing_changes_no_row_and_no_report(
         rows in arbitrary_rows(),
-        pack_before in START..START + 4 * HOUR,
-        since in START - HOUR..START + 2 * HOUR,
-        length in 1..5 * HOUR,
+        pack_before in time_between(START, START + 4 * HOUR),
+        since in time_between(START - HOUR, START + 2 * HOUR),
+        length in (1..5 * HOUR.millis()).prop_map(Duration::from_millis),
         limit in 1..70_usize,
     ) {
         let store = store_of(rows);
@@ -185,20 +196,20 @@ proptest! {
             single_rows(&store),
             sizes::read(&store, since, until, Some(limit)).unwrap(),
             sizes::read_page(&store, since, until, limit).unwrap(),
-            SizeReport::read(&store, since, until, BucketWidth::Millis(MINUTE)).unwrap(),
+            SizeReport::read(&store, since, until, BucketWidth::Fixed(MINUTE)).unwrap(),
         );
         let before = read();
-        pack_and_merge(&store, pack_before, 0);
+        pack_and_merge(&store, pack_before, ClusterTime::ZERO);
         prop_assert_eq!(read(), before);
     }
 
     #[test]
     fn chosen_width_gives_the_buckets_of_that_width(rows in arbitrary_rows(), count in 1..40_u64) {
         let store = store_of(rows);
-        merge(&store, START + count % 2 * HOUR);
-        let chosen = SizeReport::read(&store, 0, None, BucketWidth::ForCount(count)).unwrap();
+        merge(&store, START + HOUR.times(count % 2));
+        let chosen = SizeReport::read(&store, ClusterTime::ZERO, None, BucketWidth::ForCount(count)).unwrap();
         prop_assert!(chosen.buckets.len() as u64 <= count);
-        prop_assert_eq!(&chosen, &report(&store, chosen.by_ms));
+        prop_assert_eq!(&chosen, &report(&store, chosen.by));
     }
 }
 
@@ -238,23 +249,23 @@ fn rows_of_ten_minutes_become_one_key_but_the_newest_row_keeps_its_key() {
         [Range::prefix(SIZE_PREFIX), Range::prefix(SIZE_PACK_PREFIX)]
             .map(|range| store.range(&range).unwrap().len())
     };
-    pack_and_merge(&store, START + 22 * MINUTE, 0);
+    pack_and_merge(&store, START + 22 * MINUTE, ClusterTime::ZERO);
     assert_eq!(keys(), [5, 2]);
-    pack_and_merge(&store, START + HOUR, 0);
+    pack_and_merge(&store, START + HOUR, ClusterTime::ZERO);
     assert_eq!(keys(), [5, 2]);
 }
 
 #[test]
 fn damaged_pack_is_reported_and_costs_only_its_rows() {
     let store = renewals(25, MINUTE);
-    pack_and_merge(&store, START + 22 * MINUTE, 0);
+    pack_and_merge(&store, START + 22 * MINUTE, ClusterTime::ZERO);
     let pack = store
         .range(&Range::prefix(SIZE_PACK_PREFIX))
         .unwrap()
         .remove(0);
     put(&store, &pack.key, pack.value[1..].to_vec());
     store.compact(store.revision().unwrap()).unwrap();
-    let verified = verify(&store, 500).unwrap();
+    let verified = verify(&store, DEFAULT_MAX_SKEW).unwrap();
     assert_eq!((verified.damaged, verified.size_records), (1, 15));
     assert_eq!(single_rows(&store).len(), 15);
     merge(&store, START + HOUR);
@@ -264,8 +275,8 @@ fn damaged_pack_is_reported_and_costs_only_its_rows() {
 #[test]
 fn repeated_and_concurrent_merges_count_each_row_once() {
     // More rows, and more buckets, than one transaction has.
-    for (count, interval_ms) in [(5_000, 100), (250, MERGED_BUCKET_MS)] {
-        let store = renewals(count, interval_ms);
+    for (count, interval) in [(5_000, Duration::from_millis(100)), (250, MERGED_BUCKET)] {
+        let store = renewals(count, interval);
         let before = report(&store, HOUR);
         let barrier = Barrier::new(3);
         std::thread::scope(|scope| {
@@ -303,11 +314,11 @@ fn range_that_ends_inside_merged_rows_says_what_it_covers() {
     let store = renewals(60, MINUTE);
     merge(&store, START + 35 * MINUTE);
     assert_eq!(single_rows(&store)[0].time, START + 30 * MINUTE);
-    let covered = |since, until| {
+    let covered = |since: u32, until: u32| {
         let (since, until) = (START + since * MINUTE, START + until * MINUTE);
-        let width = BucketWidth::Millis(MINUTE);
+        let width = BucketWidth::Fixed(MINUTE);
         let report = SizeReport::read(&store, since, Some(until), width).unwrap();
-        let minute = |time| (time - START) / MINUTE;
+        let minute = |time: ClusterTime| (time - START).as_secs() / 60;
         let merged = report
             .merged
             .map(|merged| (minute(merged.first_time), minute(merged.last_time)));
@@ -324,21 +335,24 @@ fn too_narrow_and_too_many_buckets_are_refused() {
     let store = MemoryStore::new();
     let value = renewal(START).encode();
     let times: Vec<_> = (0..=sizes::MAX_BUCKETS)
-        .map(|index| START + index * 1_000)
+        .map(|index| START + Duration::from_secs(index))
         .collect();
     for times in times.chunks(4_000) {
-        let put = |time: &u64| Op::Put(size_key(ts(*time)), value.clone().into());
+        let put = |time: &ClusterTime| Op::Put(size_key(ts(*time)), value.clone().into());
         let transaction = Transaction {
             success: times.iter().map(put).collect(),
             ..Transaction::default()
         };
         store.invoke(transaction).unwrap();
     }
-    let read = |by_ms| SizeReport::read(&store, 0, None, BucketWidth::Millis(by_ms));
-    assert!(matches!(read(0), Err(ReportError::TooNarrow)));
-    assert!(matches!(read(1_000), Err(ReportError::TooManyBuckets)));
+    let read = |by| SizeReport::read(&store, ClusterTime::ZERO, None, BucketWidth::Fixed(by));
+    assert!(matches!(read(Duration::ZERO), Err(ReportError::TooNarrow)));
+    assert!(matches!(
+        read(Duration::from_secs(1)),
+        Err(ReportError::TooManyBuckets)
+    ));
     assert_eq!(
-        read(u64::MAX).unwrap().buckets[0].batches,
+        read(Duration::MAX).unwrap().buckets[0].batches,
         times.len() as u64
     );
 }
@@ -349,7 +363,7 @@ fn invalid_values_are_reported_and_do_not_stop_merging() {
     merge(&store, START + 10 * MINUTE);
     // Only the rows stay, which have no batches.
     store.compact(store.revision().unwrap()).unwrap();
-    assert_eq!(verify(&store, 500).unwrap().damage, []);
+    assert_eq!(verify(&store, DEFAULT_MAX_SKEW).unwrap().damage, []);
     let first = stored_buckets(&store).remove(0);
     let later_key = [SIZE_BUCKET_PREFIX, &size_key(ts(START + 10 * MINUTE))[6..]].concat();
     put(&store, &later_key, first.value.to_vec());
@@ -365,7 +379,7 @@ fn invalid_values_are_reported_and_do_not_stop_merging() {
     );
     store.compact(store.revision().unwrap()).unwrap();
 
-    let findings = format!("{:?}", verify(&store, 500).unwrap().damage);
+    let findings = format!("{:?}", verify(&store, DEFAULT_MAX_SKEW).unwrap().damage);
     for expected in [
         "the key has another time",
         "may count twice",
@@ -373,7 +387,7 @@ fn invalid_values_are_reported_and_do_not_stop_merging() {
     ] {
         assert!(findings.contains(expected), "{findings}");
     }
-    let read = || SizeReport::read(&store, 0, None, BucketWidth::ForCount(1));
+    let read = || SizeReport::read(&store, ClusterTime::ZERO, None, BucketWidth::ForCount(1));
     assert_eq!(read().unwrap().summary.rows, 30);
     put(
         &store,
@@ -391,11 +405,11 @@ fn pages_contain_every_row_once() {
     // The rows of millisecond 20 are at another position of the page with each limit, or fill it.
     for (physical, logical) in [(10, 0), (20, 0), (20, 1), (20, 2), (30, 0), (40, 0)] {
         let time = HybridTimestamp::new(physical, logical).unwrap();
-        put(&store, &size_key(time), renewal(physical).encode());
+        put(&store, &size_key(time), renewal(time.time()).encode());
     }
     assert_eq!(store.range(&Range::prefix(SIZE_PREFIX)).unwrap().len(), 6);
     for limit in 1..8 {
-        let (mut rows, mut next) = (Vec::new(), Some(0));
+        let (mut rows, mut next) = (Vec::new(), Some(ClusterTime::ZERO));
         while let Some(since) = next {
             let page = sizes::read_page(&store, since, None, limit).unwrap();
             assert!(!page.0.is_empty());

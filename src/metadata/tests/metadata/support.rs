@@ -8,6 +8,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::ids::{Incarnation, NodeId};
 use leasehold_format::model::lease::Lease;
+use leasehold_format::model::time::{ClusterTime, WallTime};
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::config::{Origin, Settings};
@@ -20,7 +21,7 @@ use leasehold_metastorage::store::{Metastorage, Op, Transaction};
 use serde_json::{Value, json};
 
 /// The wall clock of each test.
-pub const NOW_MS: u64 = 1_800_000_000_000;
+pub const NOW: ClusterTime = ClusterTime::from_millis(1_800_000_000_000);
 
 /// A machine on which no time passes.
 #[derive(Default)]
@@ -32,8 +33,8 @@ pub struct TestEnvironment {
 }
 
 impl Environment for TestEnvironment {
-    fn wall_clock_ms(&self) -> u64 {
-        NOW_MS
+    fn wall_clock(&self) -> WallTime {
+        WallTime::from_micros(NOW.micros())
     }
 
     fn random(&self) -> u64 {
@@ -93,13 +94,13 @@ pub fn real_cluster() -> (MemoryStore, ClusterId) {
         name: "a".into(),
         id: NodeId::from_halves(1, 2),
     };
-    let time = HybridTimestamp::new(NOW_MS, 0).unwrap();
+    let time = HybridTimestamp::from_time(NOW);
     let leases = ["table/1/0", "table/1/1"].map(|group| {
         Lease::new(
             group.parse().unwrap(),
             &holder,
             time,
-            time.plus_millis(5_000),
+            time.plus(Duration::from_secs(5)),
         )
     });
     let batch = LeaseBatch::from_leases(&leases).unwrap();

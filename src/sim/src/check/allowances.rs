@@ -1,6 +1,8 @@
 //! [`Allowances`]: until when the faults so far explain an outage. All times are true time.
 
-use leasehold_format::model::time::Micros;
+use std::time::Duration;
+
+use leasehold_format::model::time::ClusterTime;
 
 use crate::check::budgets::Budgets;
 use crate::check::fault_table::{Effect, Tolerance};
@@ -9,14 +11,14 @@ use crate::check::fault_table::{Effect, Tolerance};
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Allowance {
     /// An outage may start until this time.
-    pub interrupts_until: Micros,
+    pub interrupts_until: ClusterTime,
     /// An outage may last until this time.
-    pub delays_until: Micros,
+    pub delays_until: ClusterTime,
 }
 
 impl Allowance {
     /// Allows outages until a time. It never shortens the allowance.
-    pub(crate) fn extend(&mut self, until: Micros, effect: Effect) {
+    pub(crate) fn extend(&mut self, until: ClusterTime, effect: Effect) {
         self.delays_until = self.delays_until.max(until);
         if effect == Effect::Interrupts {
             self.interrupts_until = self.interrupts_until.max(until);
@@ -32,17 +34,17 @@ pub(crate) struct Allowances {
     /// By the index of a node. Each applies to the partitions that the node serves or has a replica of.
     pub nodes: Vec<Allowance>,
     /// Until this time, the cluster may be recovering from a fault. A further fault then overlaps with it.
-    pub recovering_until: Micros,
+    pub recovering_until: ClusterTime,
     /// If all faults of that recovery hit one node, the index of that node. Otherwise `None`.
     recovering_node: Option<usize>,
     /// Until this time, the first grants, a takeover or a repeated write may be using up the time that is left between a
     /// renewal and the expiration. Any further fault may then interrupt partitions.
-    pub takeover_until: Micros,
+    pub takeover_until: ClusterTime,
 }
 
 impl Allowances {
     /// The allowances of a cluster that starts now and has to grant its first leases.
-    pub(crate) fn at_start(now: Micros, node_count: usize, budgets: &Budgets) -> Self {
+    pub(crate) fn at_start(now: ClusterTime, node_count: usize, budgets: &Budgets) -> Self {
         let mut cluster = Allowance::default();
         cluster.extend(now + budgets.recovery, Effect::Delays);
         let first_grants_end = now + 2 * budgets.grant;
@@ -61,11 +63,11 @@ impl Allowances {
     }
 
     /// The time at which the last allowance ends.
-    pub(crate) fn end(&self) -> Micros {
+    pub(crate) fn end(&self) -> ClusterTime {
         let all = self.nodes.iter().chain([&self.cluster]);
         all.map(|allowance| allowance.delays_until.max(allowance.interrupts_until))
             .max()
-            .unwrap_or(0)
+            .unwrap_or(ClusterTime::ZERO)
     }
 
     /// Opens the allowance for a fault of a node, or of the cluster if `node` is `None`.
@@ -75,7 +77,7 @@ impl Allowances {
     /// the node of that recovery. All faults of drivers and of the store count as those of one node, `None`.
     pub(crate) fn open(
         &mut self,
-        now: Micros,
+        now: ClusterTime,
         node: Option<usize>,
         tolerance: Tolerance,
         budgets: &Budgets,
@@ -108,7 +110,7 @@ impl Allowances {
     }
 
     /// Prolongs the allowances that are still open, because longer timings may be in force from now on.
-    pub(crate) fn prolong(&mut self, now: Micros, budgets: &Budgets) {
+    pub(crate) fn prolong(&mut self, now: ClusterTime, budgets: &Budgets) {
         for allowance in self.nodes.iter_mut().chain([&mut self.cluster]) {
             prolong_if_open(&mut allowance.interrupts_until, now, budgets.last_expiry);
             prolong_if_open(&mut allowance.delays_until, now, budgets.slow_recovery);
@@ -118,7 +120,7 @@ impl Allowances {
 }
 
 /// Moves a deadline that has not passed to at least `budget` from now.
-pub(crate) fn prolong_if_open(deadline: &mut Micros, now: Micros, budget: Micros) {
+pub(crate) fn prolong_if_open(deadline: &mut ClusterTime, now: ClusterTime, budget: Duration) {
     if *deadline >= now {
         *deadline = (now + budget).max(*deadline);
     }

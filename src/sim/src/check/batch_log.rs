@@ -8,7 +8,7 @@ use leasehold_format::codec::record::decode_record;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_set::GroupSet;
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::records::request::BatchWrite;
 use leasehold_metadata::records::{BATCH_KEY, DELTA_PREFIX, SIZE_PREFIX, SizeRecord, is_batch_key};
@@ -23,9 +23,9 @@ use crate::cluster::Cluster;
 pub(crate) struct LoggedBatch {
     pub revision: Revision,
     /// True time of the write.
-    pub stored_at: Micros,
-    /// The writer's clock, milliseconds.
-    pub time: u64,
+    pub stored_at: ClusterTime,
+    /// The writer's clock.
+    pub time: ClusterTime,
     pub leases: u64,
     pub changed: u64,
     pub changed_for_tables: u64,
@@ -221,7 +221,7 @@ impl BatchLog {
         self.unrecorded_bytes = self.unrecorded_bytes.saturating_sub(stored_bytes);
         let naive_bytes = self.naive_bytes(&write.batch).unwrap_or(row.naive_bytes);
         let format = batch.whole.map_or("delta", |whole| whole.format.name());
-        compare(revision, "time", write.time.physical(), row.time)?;
+        compare(revision, "time", write.time.physical(), row.time.millis())?;
         compare(revision, "leases", write.batch.len() as u64, row.leases)?;
         compare(revision, "format", format, &row.format)?;
         compare(
@@ -446,7 +446,7 @@ impl BatchLog {
 impl LoggedBatch {
     /// Takes the numbers of a size record. The caller compares them with the batch.
     fn new(
-        now: Micros,
+        now: ClusterTime,
         record: &Entry,
         row_entry: &Entry,
         row: &SizeRecord,

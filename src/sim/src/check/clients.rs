@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::time::Duration;
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::{LeaseChanges, LeaseUpdate};
@@ -16,7 +17,7 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_format::model::tracker::{Primary, primary, route};
 use leasehold_metastorage::store::Revision;
 use leasehold_node::replica::{self, Replica};
@@ -35,7 +36,7 @@ use crate::transcript::format_time;
 const GROUPS_PER_SAMPLE: usize = 3;
 
 /// Deadlines are converted between clocks, and may be late by this rounding error.
-const ROUNDING: Micros = 10;
+const ROUNDING: Duration = Duration::from_micros(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct ClientCheck {
@@ -68,10 +69,10 @@ struct Register {
     node: usize,
     node_id: NodeId,
     /// True time of the last write.
-    written_at: Micros,
+    written_at: ClusterTime,
     /// End of the longest request under the highest token, or the deadline of its guard if that is earlier. Done does not
     /// end such a request.
-    kept_until: Micros,
+    kept_until: ClusterTime,
 }
 
 /// The latest batch that a node has received.
@@ -82,9 +83,9 @@ struct NodeView {
     batch: LeaseBatch,
     done_until: Option<HybridTimestamp>,
     /// How far the node's time was behind true time when it gave its last guard.
-    lag: Option<Micros>,
+    lag: Option<Duration>,
     /// Group, token and end of each long request that the node has started.
-    requests: Vec<(GroupId, HybridTimestamp, Micros)>,
+    requests: Vec<(GroupId, HybridTimestamp, ClusterTime)>,
     /// The tokens of the node's leases that had expired when a term changed. The store may have lost a successor of such a lease.
     stale_tokens: GroupMap<HybridTimestamp>,
 }
@@ -157,8 +158,7 @@ impl ClientCheck {
         };
         let batch = &view.batch;
         for row in batch.rows() {
-            let expiration =
-                row.expiration(batch.common_expiration()).physical() * MICROS_PER_MILLI;
+            let expiration = row.expiration(batch.common_expiration()).time();
             if row.is_accepted()
                 && Some(batch.holder_id(row)) == view.id
                 && expiration + ROUNDING < cluster.now()
@@ -186,9 +186,9 @@ impl ClientCheck {
 
         let is_next = update.previous_revision == view.revision;
         // If the leases had expired on the node's clock, all of them may become valid again.
-        let physical = cluster.now() / MICROS_PER_MILLI + cluster.first_scenario().clock_bound_ms();
+        let physical = cluster.now() + cluster.first_scenario().clock_bound();
         let common = view.batch.common_expiration();
-        let had_expired = common.physical() <= physical && !view.batch.is_empty();
+        let had_expired = common.time() <= physical && !view.batch.is_empty();
         view.revision = update.revision;
         view.batch = update.batch.clone();
         if !update.changes.is_empty() && !update.changes.is_shared_with(&self.added_changes) {
@@ -245,16 +245,16 @@ impl ClientCheck {
                 if let Some(previous) = previous
                     && let Some(guard) = cluster.request(previous, group)
                 {
-                    self.write(cluster, previous, (group, guard), 0, counts)?;
+                    self.write(cluster, previous, (group, guard), ClusterTime::ZERO, counts)?;
                 }
-                self.write(cluster, node, (group, guard), 0, counts)?;
+                self.write(cluster, node, (group, guard), ClusterTime::ZERO, counts)?;
                 continue;
             }
 
             let mut is_served = false;
             for node in 0..cluster.nodes().len() {
                 if let Some(guard) = cluster.request(node, group) {
-                    self.write(cluster, node, (group, guard), 0, counts)?;
+                    self.write(cluster, node, (group, guard), ClusterTime::ZERO, counts)?;
                     is_served = true;
                 }
             }
@@ -320,7 +320,7 @@ impl ClientCheck {
         cluster: &Cluster,
         index: usize,
         (group, guard): (GroupId, Guard),
-        kept_until: Micros,
+        kept_until: ClusterTime,
         counts: &CheckCounts,
     ) -> CheckResult {
         let (now, Some(id)) = (
@@ -373,7 +373,7 @@ impl ClientCheck {
             view.requests.retain(|(.., end)| *end > cluster.now());
         }
         guards.iter().try_for_each(|&(group, guard)| {
-            let end = guard.deadline.saturating_sub(ROUNDING);
+            let end = guard.deadline - ROUNDING;
             self.write(cluster, index, (group, guard), end, counts)
         })
     }
@@ -401,8 +401,7 @@ impl ClientCheck {
             cluster.nodes().get(old.node).and_then(|node| node.id()) == Some(old.node_id);
         let is_old_guard_valid = is_running && now + ROUNDING < valid_until;
         // A token is the start of its lease, and no clock is behind true time. So it must not be before the last write.
-        let is_early =
-            !self.may_time_lag && guard.token.physical() < old.written_at / MICROS_PER_MILLI;
+        let is_early = !self.may_time_lag && guard.token.time() < old.written_at.floor_millis();
         let (invariant, when, time) = match is_old_guard_valid {
             true if old.node_id != new.node_id => {
                 (Invariant::OneServer, "valid until", valid_until)
@@ -437,22 +436,18 @@ impl ClientCheck {
     /// Checks that a node's time has not gone back since its last guard, by more than it can measure.
     fn check_lag(&mut self, cluster: &Cluster, index: usize, guard: Guard) -> CheckResult {
         let timings = &cluster.first_scenario().timings;
-        let lag = guard
-            .deadline
-            .saturating_sub(guard.expiration.physical() * MICROS_PER_MILLI);
+        let lag = guard.deadline - guard.expiration.time();
         let last = self.node_views.entry(index).or_default().lag.replace(lag);
-        match lag.saturating_sub(last.unwrap_or(lag)) / MICROS_PER_MILLI {
-            back_ms if back_ms > timings.lease_interval_ms + 2 * timings.max_skew_ms => {
-                check_failed(
-                    Invariant::RightTime,
-                    None,
-                    format!(
-                        "{} has not restarted",
-                        cluster.name_of(Process::Node(index))
-                    ),
-                    format!("its time has gone back by {back_ms} ms"),
-                )
-            }
+        match lag.saturating_sub(last.unwrap_or(lag)).floor_millis() {
+            back if back > timings.lease_interval + 2 * timings.max_skew => check_failed(
+                Invariant::RightTime,
+                None,
+                format!(
+                    "{} has not restarted",
+                    cluster.name_of(Process::Node(index))
+                ),
+                format!("its time has gone back by {} ms", back.millis()),
+            ),
             _ => Ok(()),
         }
     }
@@ -476,7 +471,7 @@ impl ClientCheck {
         };
         counts.count(Invariant::FinalDone);
         view.requests.retain(|(.., end)| *end > cluster.now());
-        let is_covered = |(group, token, _): &&(GroupId, HybridTimestamp, Micros)| {
+        let is_covered = |(group, token, _): &&(GroupId, HybridTimestamp, ClusterTime)| {
             replica.batch().get(*group).is_some_and(|row| {
                 row.start() == *token
                     && row.expiration(replica.batch().common_expiration()) <= until
@@ -489,7 +484,7 @@ impl ClientCheck {
             .map(|(group, ..)| *group);
         let second = match group {
             Some(_) => "a request runs under such a lease",
-            None if replica.time(0) < until => {
+            None if replica.time(ClusterTime::ZERO) < until => {
                 "its clock shows less if the machine's clock steps back"
             }
             None => return Ok(()),
@@ -519,8 +514,7 @@ impl ClientCheck {
         let row = view.and_then(|view| Some((&view.batch, view.batch.get(group)?)));
         let deadline = guard.deadline.max(cluster.now());
         let is_valid = row.is_some_and(|(batch, row)| {
-            let expiration =
-                row.expiration(batch.common_expiration()).physical() * MICROS_PER_MILLI;
+            let expiration = row.expiration(batch.common_expiration()).time();
             row.is_accepted()
                 && (batch.holder_id(row), row.start()) == (id, guard.token)
                 && (deadline <= expiration + ROUNDING || self.may_time_lag)
@@ -573,16 +567,15 @@ fn check_primary(cluster: &Cluster, groups: &[GroupId], counts: &CheckCounts) ->
         return Ok(());
     };
     let batch = &stored.update.batch;
-    let skew_ms = cluster.scenario().timings.max_skew_ms;
-    let now_ms = cluster.now() / MICROS_PER_MILLI;
-    let at = HybridTimestamp::MIN.plus_millis(now_ms);
+    let skew = cluster.scenario().timings.max_skew;
+    let now = cluster.now();
+    let at = HybridTimestamp::from_time(now);
     for &group in groups {
         let row = batch.get(group);
         let is_valid = row.is_some_and(|row| {
-            row.is_accepted()
-                && row.expiration(batch.common_expiration()).physical() > now_ms + skew_ms
+            row.is_accepted() && row.expiration(batch.common_expiration()).time() > now + skew
         });
-        let is_named = matches!(primary(batch, skew_ms, None, group, at), Primary::Held(_));
+        let is_named = matches!(primary(batch, skew, None, group, at), Primary::Held(_));
         counts.count(Invariant::PrimaryKept);
         if is_named != is_valid {
             let lease = row.map(|row| batch.lease(row));
@@ -591,8 +584,9 @@ fn check_primary(cluster: &Cluster, groups: &[GroupId], counts: &CheckCounts) ->
                 Invariant::PrimaryKept,
                 Some(group),
                 format!(
-                    "the store has {}, and max-skew is {skew_ms} ms",
-                    describe_lease(lease.as_ref())
+                    "the store has {}, and max-skew is {} ms",
+                    describe_lease(lease.as_ref()),
+                    skew.millis()
                 ),
                 format!("`primary` names {answer} for {}", format_time(at)),
             );
@@ -605,7 +599,7 @@ fn check_primary(cluster: &Cluster, groups: &[GroupId], counts: &CheckCounts) ->
 fn check_start_and_route(
     replica: &Replica,
     group: GroupId,
-    physical: u64,
+    physical: ClusterTime,
     counts: &CheckCounts,
 ) -> CheckResult {
     let batch = replica.batch();

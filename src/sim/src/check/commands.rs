@@ -3,10 +3,11 @@
 //! The check keeps its own tree of versions, from the order in which the store has had them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::ids::{GroupKind, NodeName};
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::command::{
     AdminCommand, AdminError, AdminResult, CommandId, NodeCommand, RecordChange,
 };
@@ -25,7 +26,7 @@ use crate::cluster::Cluster;
 use crate::cluster::event::Event;
 
 /// Time in which a driver must have read the record, in addition to the budget of a recovery.
-const POLL: Micros = 10_000_000;
+const POLL: Duration = Duration::from_secs(10);
 
 /// Number of the latest versions in which a command is looked for.
 const SEARCHED_VERSIONS: usize = 1_000;
@@ -48,7 +49,7 @@ pub(crate) struct CommandCheck {
     /// Whether the store is executing a swap of the record.
     is_swap: bool,
     /// When all drivers last had the stored version, or a command arrived.
-    agreed_at: Micros,
+    agreed_at: ClusterTime,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -210,10 +211,9 @@ impl CommandCheck {
             self.agreed_at = cluster.now();
             return Ok(());
         };
-        if fault_model.quiet_since().map_or(0, |since| {
-            cluster.now().saturating_sub(self.agreed_at.max(since))
-        }) > POLL + fault_model.budgets.recovery
-        {
+        if fault_model.quiet_since().is_some_and(|since| {
+            cluster.now() - self.agreed_at.max(since) > POLL + fault_model.budgets.recovery
+        }) {
             failed(
                 format!("{driver} works, and has version {number} of the record"),
                 "the store has had another version, or none, for longer than a recovery takes",

@@ -3,9 +3,11 @@
 //! Drivers count the downtime only while they are active, and can't tell a node that is down from one that is cut off. So
 //! the check follows two bounds for each node: what drivers must have counted, and what they can have counted.
 
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use std::time::Duration;
+
+use leasehold_format::model::time::{ClusterTime, DurationExt, MICROSECOND};
 use leasehold_metadata::catalog::Catalog;
-use leasehold_metadata::catalog::duration::millis_text;
+use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::catalog::members::MemberState;
 
 use crate::check::fault_model::FaultModel;
@@ -14,35 +16,35 @@ use crate::cluster::Cluster;
 use crate::cluster::process::NodeProcess;
 
 /// Drivers store a downtime in steps of at most this length, or of a twentieth of that downtime.
-const STORED_STEP: Micros = 10_000_000;
+const STORED_STEP: Duration = Duration::from_secs(10);
 
 /// A driver may wait this long for further nodes, after the first one has connected.
-const RECONNECT: Micros = 10_000_000;
+const RECONNECT: Duration = Duration::from_secs(10);
 
 /// The part of the invariant `replicas-kept` that concerns nodes which are down. All times are true time.
 #[derive(Debug, Default)]
 pub(crate) struct DowntimeCheck {
     /// By the index of a node.
     nodes: Vec<Downtime>,
-    updated_at: Micros,
+    updated_at: ClusterTime,
     /// Since when some member has worked with an undisturbed driver.
-    counting_since: Option<Micros>,
+    counting_since: Option<ClusterTime>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Downtime {
     /// The time that the drivers must have counted.
-    at_least: Micros,
+    at_least: Duration,
     /// The time that they can have counted. It is 0 if the active driver must know that the node is up.
-    at_most: Micros,
+    at_most: Duration,
     /// The highest `at_most` so far. A restore can bring it back.
-    highest: Micros,
+    highest: Duration,
     /// From this time on, the active driver must know that the node is up.
-    known_up_at: Micros,
+    known_up_at: ClusterTime,
     /// When the node was last running.
-    up_at: Micros,
+    up_at: ClusterTime,
     /// Since when the active driver must know that the node or its service is down.
-    known_down_since: Option<Micros>,
+    known_down_since: Option<ClusterTime>,
     /// Whether it has announced its end, or its service has been down, since it was last known to be up.
     is_stopping: bool,
     has_ever_stopped: bool,
@@ -52,7 +54,7 @@ impl DowntimeCheck {
     /// Records that a driver may continue from an older cluster record.
     pub(crate) fn on_writes_lost(&mut self) {
         for downtime in &mut self.nodes {
-            downtime.at_least = 0;
+            downtime.at_least = Duration::ZERO;
             downtime.at_most = downtime.highest;
             downtime.is_stopping = downtime.has_ever_stopped;
         }
@@ -102,10 +104,10 @@ impl DowntimeCheck {
                     .max(now + budgets.detection + 4 * budgets.request);
             }
             if now <= downtime.known_up_at {
-                downtime.at_most += elapsed.max(1);
+                downtime.at_most += elapsed.max(MICROSECOND);
                 downtime.highest = downtime.highest.max(downtime.at_most);
             } else {
-                downtime.at_most = 0;
+                downtime.at_most = Duration::ZERO;
                 downtime.is_stopping = false;
             }
             if (node.id().is_none() || faults.is_service_down)
@@ -127,7 +129,7 @@ impl DowntimeCheck {
                     .get(&node.name)
                     .is_some_and(may_hold_leases)
             {
-                downtime.at_least = 0;
+                downtime.at_least = Duration::ZERO;
                 downtime.up_at = now;
             } else if has_stopped_counting {
                 downtime.at_least = downtime.stored_at_least(cluster, fault_model);
@@ -145,7 +147,7 @@ impl DowntimeCheck {
         let limit = replace_after(cluster);
         for (node, downtime) in cluster.nodes().iter().zip(&self.nodes) {
             let name = &node.name;
-            let stored_ms = new.members().down_ms(name);
+            let stored = new.members().downtime(name);
             let is_overdue = limit.is_some_and(|limit| downtime.at_most >= limit);
             let what =
                 match new.members().get(name).filter(|state| {
@@ -170,10 +172,8 @@ impl DowntimeCheck {
                             "it gets its replicas back",
                         );
                     }
-                    _ if stored_ms > old.members().down_ms(name)
-                        && stored_ms * MICROS_PER_MILLI > downtime.at_most =>
-                    {
-                        format!("the cluster record has {}", millis_text(stored_ms))
+                    _ if stored > old.members().downtime(name) && stored > downtime.at_most => {
+                        format!("the cluster record has {}", duration_text(stored))
                     }
                     _ => continue,
                 };
@@ -194,11 +194,13 @@ impl DowntimeCheck {
             .nodes()
             .iter()
             .filter_map(|name| self.nodes.get(cluster.node(name)?.index));
-        let down = members.filter(|downtime| downtime.at_most > 0).count();
+        let down = members
+            .filter(|downtime| !downtime.at_most.is_zero())
+            .count();
         let is_affected = downtime.is_stopping
             || down > catalog.record().replicas as usize
             || cluster.scenario().initial_state.is_some();
-        downtime.at_most > 0
+        !downtime.at_most.is_zero()
             && is_affected
             && catalog.groups().any(|group| {
                 let assignment = catalog.assignment(group);
@@ -217,7 +219,7 @@ impl DowntimeCheck {
                     .iter()
                     .chain(assignment.pending.iter())
                     .filter_map(|replica| of(&replica.name));
-                voters.all(|downtime| downtime.at_most > 0)
+                voters.all(|downtime| !downtime.at_most.is_zero())
                     && all.any(|downtime| downtime.is_stopping)
             })
     }
@@ -235,14 +237,14 @@ impl DowntimeCheck {
             return Ok(());
         }
         for (node, downtime) in cluster.nodes().iter().zip(&self.nodes) {
-            let stored_ms = members.down_ms(&node.name);
-            let stored = || format!("the cluster record has {}", millis_text(stored_ms));
+            let stored = members.downtime(&node.name);
+            let describe_stored = || format!("the cluster record has {}", duration_text(stored));
             let overdue_for = downtime.at_least.saturating_sub(limit).min(counted_for);
             let what = match members.of(&node.name) {
                 MemberState::Member | MemberState::Draining
-                    if downtime.at_most == 0 && stored_ms > 0 =>
+                    if downtime.at_most.is_zero() && !stored.is_zero() =>
                 {
-                    return failed(node, "at most", 0, stored());
+                    return failed(node, "at most", Duration::ZERO, describe_stored());
                 }
                 MemberState::Member | MemberState::Draining
                     if overdue_for > fault_model.record_write_time() =>
@@ -254,11 +256,7 @@ impl DowntimeCheck {
                 {
                     "it is not forgotten".to_owned()
                 }
-                _ if stored_ms * MICROS_PER_MILLI
-                    < downtime.stored_at_least(cluster, fault_model) =>
-                {
-                    stored()
-                }
+                _ if stored < downtime.stored_at_least(cluster, fault_model) => describe_stored(),
                 _ => continue,
             };
             return failed(node, "at least", downtime.at_least, what);
@@ -269,24 +267,26 @@ impl DowntimeCheck {
 
 impl Downtime {
     /// The part of `at_least` that must be in the cluster record, from where the next driver continues.
-    fn stored_at_least(&self, cluster: &Cluster, fault_model: &FaultModel) -> Micros {
-        let limit = replace_after(cluster).unwrap_or(0);
-        let step = STORED_STEP.min(limit / 4).max(self.at_most / 20);
+    fn stored_at_least(&self, cluster: &Cluster, fault_model: &FaultModel) -> Duration {
+        let limit = replace_after(cluster).unwrap_or_default();
+        let step = STORED_STEP
+            .min(limit / 4)
+            .max((self.at_most / 20).floor_micros());
         self.at_least
             .saturating_sub(step + fault_model.record_write_time())
             .min(limit)
     }
 }
 
-fn replace_after(cluster: &Cluster) -> Option<Micros> {
-    Some(cluster.scenario().failures.replace_after_ms? * MICROS_PER_MILLI)
+fn replace_after(cluster: &Cluster) -> Option<Duration> {
+    cluster.scenario().failures.replace_after
 }
 
-fn failed(node: &NodeProcess, bound: &str, downtime: Micros, what: String) -> CheckResult {
+fn failed(node: &NodeProcess, bound: &str, downtime: Duration, what: String) -> CheckResult {
     let first = format!(
         "{} has been down or unreachable for {bound} {}",
         node.name,
-        millis_text(downtime / MICROS_PER_MILLI)
+        duration_text(downtime.floor_millis())
     );
     check_failed(Invariant::ReplicasKept, None, first, what)
 }

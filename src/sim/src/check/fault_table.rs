@@ -2,7 +2,7 @@
 //!
 //! `budgets.rs` has the formula of each budget. docs/SIMULATION.md shows this table with the default values.
 
-use leasehold_format::model::time::Micros;
+use std::time::Duration;
 
 use crate::check::budgets::Budgets;
 
@@ -63,7 +63,7 @@ pub(crate) enum Effect {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Tolerance {
     /// The time after which each partition must be served again. If faults overlap, it is [`Budgets::slow_recovery`] instead.
-    pub budget: Micros,
+    pub budget: Duration,
     pub effect: Effect,
 }
 
@@ -116,7 +116,7 @@ mod tests {
             };
             let row = format!(
                 "| {:.1} s | {interrupts} | `{event:?}` |",
-                budget as f64 / 1e6
+                budget.as_micros() as f64 / 1e6
             );
             assert!(document.contains(&row), "{row}");
         }

@@ -1,7 +1,9 @@
 //! [`Faults`]: which parts of the cluster work, judged only by the faults that were injected.
 
+use std::time::Duration;
+
 use leasehold_exchange::packet::HANDOVER_VERSION;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{DurationExt, SignedDuration};
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_scenario::Process;
 
@@ -28,9 +30,9 @@ use Health::{Blocked, Down, Unreliable, Working};
 pub(crate) struct Faults {
     pub is_store_down: bool,
     /// What faults add to each request of the store.
-    pub store_delay: Micros,
+    pub store_delay: Duration,
     /// The longest delay that faults add to a link that still works.
-    pub link_delay: Micros,
+    pub link_delay: Duration,
     /// Whether a process has a release without handovers.
     pub has_old_release: bool,
     pub drivers: Vec<DriverFaults>,
@@ -57,8 +59,8 @@ pub(crate) struct NodeFaults {
     pub is_service_down: bool,
     /// Whether the node is stopping as planned, has stopped as planned, or was removed.
     pub is_leaving: bool,
-    /// The error that a fault adds to the node's wall clock, microseconds.
-    pub clock_error: i64,
+    /// The error that a fault adds to the node's wall clock.
+    pub clock_error: SignedDuration,
     /// Whether the node's clock is ahead by more than the skew, or has an injected error that not all nodes have.
     pub has_wrong_clock: bool,
 }
@@ -86,21 +88,17 @@ impl Faults {
         let drivers = cluster.drivers();
         let network = cluster.network();
         let store = cluster.store_process();
-        let max_delay =
-            scenario.timings.tick_ms.min(scenario.failures.detection_ms) * MICROS_PER_MILLI / 8;
+        let max_delay = scenario.timings.tick.min(scenario.failures.detection) / 8;
         // The delay from which a link counts as blocked. A driver with a shorter delay still sends some leases before they
         // expire.
-        let blocking_delay = |from| {
-            MICROS_PER_MILLI
-                * match from {
-                    Process::Driver(_) => longest.lease_interval_ms,
-                    _ => longest.lease_interval_ms / 2 + longest.tick_ms,
-                }
+        let blocking_delay = |from| match from {
+            Process::Driver(_) => longest.lease_interval,
+            _ => (longest.lease_interval / 2).floor_millis() + longest.tick,
         };
-        let mut link_delay = 0;
+        let mut link_delay = Duration::ZERO;
         // The health of a link. `is_stream` is true for a connection, which keeps the order of its messages.
         let mut link = |from, to, is_stream: bool| {
-            let (mut health, mut delay, mut jitter) = (Working, 0, 0);
+            let (mut health, mut delay, mut jitter) = (Working, Duration::ZERO, Duration::ZERO);
             for kind in network
                 .effects_on(from, to, now)
                 .chain(network.effects_on(to, from, now))
@@ -134,13 +132,13 @@ impl Faults {
                 .any(|kind| matches!(kind, FaultKind::CutWatch | FaultKind::LagWatch(_)))
         };
         let is_beyond_skew =
-            |ahead: i64| ahead.unsigned_abs() > scenario.timings.max_skew_ms * MICROS_PER_MILLI;
+            |ahead: SignedDuration| ahead.unsigned_abs() > scenario.timings.max_skew;
         let errors = cluster.nodes().iter().map(|node| node.clock.error(now));
-        let first_error = errors.clone().next().unwrap_or(0);
+        let first_error = errors.clone().next().unwrap_or_default();
         let usual_error = if errors.len() > 1 && errors.clone().all(|error| error == first_error) {
             first_error
         } else {
-            0
+            SignedDuration::ZERO
         };
 
         let mut faults = Self {
@@ -150,7 +148,8 @@ impl Faults {
             ..Self::default()
         };
         for (index, driver) in drivers.iter().enumerate() {
-            let has_wrong_clock = driver.clock_error != 0 && driver.clock.error(now) != usual_error;
+            let has_wrong_clock = driver.clock_error != SignedDuration::ZERO
+                && driver.clock.error(now) != usual_error;
             let health = if (driver.running.is_none() && !driver.has_failed)
                 || driver.mailbox.is_paused()
                 || has_wrong_clock

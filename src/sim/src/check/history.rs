@@ -1,6 +1,8 @@
 //! [`HistoryCheck`]: the store keeps its history for the retention time and not much longer, and `verify` judges it rightly.
 
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use std::time::Duration;
+
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::records::verify::verify;
 use leasehold_metadata::records::{SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX};
 use leasehold_metastorage::store::{Bytes, Metastorage, Range, Revision, WatchEvent};
@@ -21,9 +23,9 @@ pub(crate) struct HistoryCheck {
     /// Up to this revision, a driver's request may be about a revision that the store has lost and used again.
     reused_until: Revision,
     /// When a pack of size records was last written.
-    packed_at: Micros,
+    packed_at: ClusterTime,
     /// When a bucket of merged size records was last written.
-    merged_at: Micros,
+    merged_at: ClusterTime,
     /// The revisions at which faults have deleted or damaged values.
     losses: Vec<Loss>,
     /// Whether cluster time may fall behind true time, so that history expires later.
@@ -44,7 +46,7 @@ impl HistoryCheck {
         }
     }
 
-    pub(crate) fn on_revision(&mut self, now: Micros, event: &WatchEvent) {
+    pub(crate) fn on_revision(&mut self, now: ClusterTime, event: &WatchEvent) {
         self.highest_revision = self.highest_revision.max(event.revision);
         for change in event.changes.iter().filter(|change| change.entry.is_some()) {
             if change.key.starts_with(SIZE_PACK_PREFIX) {
@@ -93,7 +95,7 @@ impl HistoryCheck {
             return Ok(());
         };
         counts.count(Invariant::HistoryRetained);
-        if max_age(cluster, batch, fault_model) >= micros(cluster.scenario().store.retain) {
+        if max_age(cluster, batch, fault_model) >= cluster.scenario().store.retain.floor_micros() {
             return Ok(());
         }
         retention_failed(batch, "the history before it is compacted already")
@@ -113,10 +115,8 @@ impl HistoryCheck {
         else {
             return Ok(());
         };
-        let retain = micros(cluster.scenario().store.retain);
-        let expired_until = cluster
-            .now()
-            .saturating_sub(retain.saturating_add(cleanup_time(cluster, fault_model)));
+        let retain = cluster.scenario().store.retain;
+        let expired_until = cluster.now() - retain - cleanup_time(cluster, fault_model);
         let (expired, later) =
             batches.split_at(batches.partition_point(|batch| batch.stored_at < expired_until));
         let Some(batch) = expired.last() else {
@@ -125,7 +125,7 @@ impl HistoryCheck {
         let is_compacted = store.compacted_revision()? + 1 >= batch.revision;
         // A driver finds the revision in a size record. If that one is damaged, it waits for the next cleanup.
         if is_compacted
-            || batch.time * MICROS_PER_MILLI + retain < since + clock_error(cluster, fault_model)
+            || batch.time + retain < since + clock_error(cluster, fault_model)
             || later
                 .iter()
                 .chain([batch])
@@ -152,7 +152,7 @@ impl HistoryCheck {
         intact.sort_by_key(|batch| batch.time);
         let (merged, single) = intact.split_at(size_queries::check(store, &intact)?);
         let settings = &cluster.scenario().store;
-        let retain_sizes = micros(settings.retain_sizes.max(settings.retain));
+        let retain_sizes = settings.retain_sizes.max(settings.retain).floor_micros();
         if let Some(batch) = merged.last()
             && max_age(cluster, batch, fault_model) < retain_sizes
         {
@@ -173,9 +173,7 @@ impl HistoryCheck {
     ) -> CheckResult {
         let scenario = cluster.scenario();
         // One cleanup packs a row, and the next one merges it.
-        let start = cluster
-            .now()
-            .saturating_sub(2 * cleanup_time(cluster, fault_model));
+        let start = cluster.now() - 2 * cleanup_time(cluster, fault_model);
         if self.may_time_lag
             || fault_model
                 .driver_undisturbed_since()
@@ -184,13 +182,14 @@ impl HistoryCheck {
             return Ok(());
         }
         // A pack is due with its last row, and a driver that is behind puts many periods into one.
-        let period = scenario.limits.pack_period_ms * MICROS_PER_MILLI;
-        let pack_after = micros(scenario.store.retain)
-            .saturating_add(scenario.limits.cleanup_interval_ms * MICROS_PER_MILLI);
-        let merge_after = pack_after.max(micros(scenario.store.retain_sizes));
-        let is_due = |batch: &LoggedBatch, after: Micros| {
-            after.saturating_add(batch.stored_at + period) < start
-        };
+        let period = scenario.limits.pack_period;
+        let pack_after = scenario
+            .store
+            .retain
+            .saturating_add(scenario.limits.cleanup_interval);
+        let merge_after = pack_after.max(scenario.store.retain_sizes);
+        let is_due =
+            |batch: &LoggedBatch, after: Duration| batch.stored_at + period + after < start;
         if let Some(batch) = single.get(scenario.limits.packed_rows - 1)
             && is_due(batch, merge_after)
             && self.merged_at < start
@@ -207,10 +206,8 @@ impl HistoryCheck {
                 .find(|batch| batch.revision == key.mod_revision)
         });
         // The newest rows keep their keys until a later batch is stored.
-        let has_later_batch = single.iter().any(|batch| {
-            (start.saturating_sub(micros(scenario.store.retain) / 2)..start)
-                .contains(&batch.stored_at)
-        });
+        let recent = start - scenario.store.retain / 2..start;
+        let has_later_batch = single.iter().any(|batch| recent.contains(&batch.stored_at));
         match oldest {
             Some(batch)
                 if is_due(batch, pack_after) && has_later_batch && self.packed_at < start =>
@@ -229,7 +226,7 @@ impl HistoryCheck {
     ) -> CheckResult {
         let fail =
             |first: &str, second| check_failed(Invariant::StoreVerified, None, first, second);
-        let report = match verify(store, cluster.first_scenario().timings.max_skew_ms) {
+        let report = match verify(store, cluster.first_scenario().timings.max_skew) {
             Ok(report) => report,
             Err(error) => return fail("the store can be read", format!("`verify` fails: {error}")),
         };
@@ -258,19 +255,19 @@ impl HistoryCheck {
 }
 
 /// By how much a driver's clock can be ahead of true time.
-fn clock_error(cluster: &Cluster, fault_model: &FaultModel) -> Micros {
-    (cluster.first_scenario().clock_bound_ms() + fault_model.timings.max_skew_ms) * MICROS_PER_MILLI
+fn clock_error(cluster: &Cluster, fault_model: &FaultModel) -> Duration {
+    cluster.first_scenario().clock_bound() + fault_model.timings.max_skew
 }
 
 /// The age of a batch on the clock that is furthest ahead.
-fn max_age(cluster: &Cluster, batch: &LoggedBatch, fault_model: &FaultModel) -> Micros {
-    (cluster.now() + clock_error(cluster, fault_model))
-        .saturating_sub(batch.time * MICROS_PER_MILLI)
+fn max_age(cluster: &Cluster, batch: &LoggedBatch, fault_model: &FaultModel) -> Duration {
+    cluster.now() + clock_error(cluster, fault_model) - batch.time
 }
 
 /// The time within which a driver without faults completes its next cleanup.
-fn cleanup_time(cluster: &Cluster, fault_model: &FaultModel) -> Micros {
-    (cluster.scenario().limits.cleanup_interval_ms + fault_model.timings.tick_ms) * MICROS_PER_MILLI
+fn cleanup_time(cluster: &Cluster, fault_model: &FaultModel) -> Duration {
+    cluster.scenario().limits.cleanup_interval
+        + fault_model.timings.tick
         + clock_error(cluster, fault_model)
         + 2 * fault_model.budgets.request
 }

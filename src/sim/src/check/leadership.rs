@@ -1,8 +1,10 @@
 //! [`LeadershipCheck`]: checks the takeovers and heartbeats that the store commits.
 
+use std::time::Duration;
+
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metadata::records::request::StoreRequest;
 use leasehold_metastorage::store::Revision;
 use leasehold_scenario::Process;
@@ -42,7 +44,7 @@ pub(crate) struct LeadershipCheck {
     /// The revision and the driver of each takeover that the store has.
     takeovers: Vec<(Revision, usize)>,
     /// True time of the last request.
-    written_at: Option<Micros>,
+    written_at: Option<ClusterTime>,
     /// The latest time in a heartbeat of this epoch.
     heartbeat: Option<HybridTimestamp>,
     /// The latest time of a batch of this epoch. After a restore, a copy of a lost batch can be stored again.
@@ -71,7 +73,7 @@ impl LeadershipCheck {
         cluster: &Cluster,
         (driver, request): (usize, DriverRequest),
         revision: Revision,
-        longest_skew_ms: u64,
+        longest_skew: Duration,
         counts: &CheckCounts,
     ) -> CheckResult {
         let now = cluster.now();
@@ -88,9 +90,7 @@ impl LeadershipCheck {
                 };
                 counts.count(Invariant::HealthyDriverKept);
                 // Drivers measure time in whole milliseconds.
-                if now + MICROS_PER_MILLI
-                    < last + cluster.first_scenario().takeover_ms() * MICROS_PER_MILLI
-                {
+                if now + MILLISECOND < last + cluster.first_scenario().takeover() {
                     let first = format!("a heartbeat was stored at {}", format_true_time(last));
                     return check_failed(
                         Invariant::HealthyDriverKept,
@@ -113,9 +113,7 @@ impl LeadershipCheck {
             (DriverRequest::Batch(time), _) => {
                 counts.count(Invariant::RightTime);
                 let scenario = cluster.first_scenario();
-                if time.physical()
-                    > now / MICROS_PER_MILLI + scenario.clock_bound_ms() + longest_skew_ms
-                {
+                if time.time() > now + scenario.clock_bound() + longest_skew {
                     let first = format!("the true time is {}", format_true_time(now));
                     return check_failed(
                         Invariant::RightTime,

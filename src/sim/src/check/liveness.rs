@@ -4,9 +4,11 @@
 //! repetitions. As long as the leases are renewed in time, a failover, a drain and a new table must finish within one budget.
 //! The idea is that of the liveness mode of TigerBeetle's simulator.
 
+use std::time::Duration;
+
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::ids::GroupId;
-use leasehold_format::model::time::{Micros, micros};
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_scenario::{Action, Operation, Parameter};
 
 use crate::check::availability::{GroupOutage, replicas_of};
@@ -22,9 +24,9 @@ use crate::cluster::event::ClusterEvent;
 #[derive(Debug, Default)]
 pub(crate) struct LivenessCheck {
     /// The longest period of the disturbances that repeat. `None` if there are none.
-    period: Option<Micros>,
+    period: Option<Duration>,
     /// Since when the leases have been renewed in time, and nothing but the disturbance has happened.
-    steady_since: Micros,
+    steady_since: ClusterTime,
     /// Whether a disturbance hits drivers or their links, so that any number of takeovers may be needed.
     are_drivers_disturbed: bool,
     /// Whether a driver has become active since the last event that can explain that.
@@ -62,7 +64,7 @@ impl LivenessCheck {
                 );
                 // Ignite's driver repeats no offer, so it promises no such budget.
                 if cluster.scenario().rules().repeats_offers {
-                    self.period = self.period.max(operation.every.map(micros));
+                    self.period = self.period.max(operation.every);
                 }
             }
             // Requests of clients change nothing in the cluster.
@@ -71,9 +73,9 @@ impl LivenessCheck {
             {
                 let is_lasting = operation.action.takes(Parameter::For);
                 let length = if is_lasting {
-                    micros(operation.duration())
+                    operation.duration()
                 } else {
-                    0
+                    Duration::ZERO
                 };
                 self.restart_at(now + length);
             }
@@ -96,7 +98,7 @@ impl LivenessCheck {
         }
     }
 
-    fn restart_at(&mut self, time: Micros) {
+    fn restart_at(&mut self, time: ClusterTime) {
         if time > self.steady_since {
             self.steady_since = time;
             self.has_takeover = false;
@@ -152,7 +154,7 @@ impl LivenessCheck {
         let waves = 1 + cluster
             .group_count()
             .div_ceil(cluster.scenario().limits.wave_moves as u64);
-        if now <= self.steady_since + waves * budget {
+        if now <= self.steady_since + budget.times(waves) {
             return Ok(());
         }
         for name in cluster.member_states().draining() {

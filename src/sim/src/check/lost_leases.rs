@@ -4,13 +4,14 @@
 //! the times from the replies that reach a driver, and the confirmations from the batches that reach the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use leasehold_driver::messages::RequestId;
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
 use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::request::{BatchWrite, StoreReply, StoreRequest};
@@ -23,16 +24,16 @@ use crate::check::violation::{
 use crate::cluster::Cluster;
 
 /// Drivers store the progress of the wait for an earlier generation in steps of at most this length.
-const STORED_STEP: Micros = 2_000_000;
+const STORED_STEP: Duration = Duration::from_secs(2);
 
-/// All times are true time, unless their type says otherwise.
+/// All times are true time, unless their comment names another clock.
 #[derive(Debug, Default)]
 pub(crate) struct WaitCheck {
     /// By the index of each driver that has sent a heartbeat or become active.
     drivers: BTreeMap<usize, ActiveDriver>,
     has_had_active_driver: bool,
     /// Until this time, leases of an earlier generation may be valid.
-    earlier_generation_until: Micros,
+    earlier_generation_until: ClusterTime,
 }
 
 /// A driver since it has last become active.
@@ -40,37 +41,37 @@ pub(crate) struct WaitCheck {
 struct ActiveDriver {
     generation: u64,
     /// `None` before it becomes active.
-    active_since: Option<Micros>,
+    active_since: Option<ClusterTime>,
     /// The heartbeats and batches that the store has received, and whose reply has not arrived.
     pending: BTreeMap<RequestId, PendingRequest>,
     /// The last batch that has got a final reply. Replies to further copies of it don't count.
     finished_write: RequestId,
     /// When the newest request with a reply was sent.
-    sent_at: Micros,
-    answered_at: Micros,
+    sent_at: ClusterTime,
+    answered_at: ClusterTime,
     /// The last batch that the store has received, and the one before it. After a conflict, both are the stored batch.
     batches: [LeaseBatch; 2],
     /// Until this time, any process may hold leases.
-    unknown_until: Micros,
+    unknown_until: ClusterTime,
     gaps: Vec<Gap>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct PendingRequest {
-    sent_at: Micros,
+    sent_at: ClusterTime,
     is_write: bool,
 }
 
 /// A gap in the store's replies, in which another driver may have prolonged leases.
 #[derive(Debug)]
 struct Gap {
-    ended_at: Micros,
+    ended_at: ClusterTime,
     /// The store had one of these batches during the gap.
     batches: [LeaseBatch; 2],
-    /// The other driver can have prolonged the leases that expire after this time, milliseconds.
-    lost_from_ms: u64,
-    /// The other driver's batches can have times up to this one, milliseconds.
-    lost_until_ms: u64,
+    /// The other driver can have prolonged the leases that expire after this time on the driver's clock.
+    lost_from: ClusterTime,
+    /// The other driver's batches can have times up to this one, on the driver's clock.
+    lost_until: ClusterTime,
     /// The holders that have received no later batch.
     unconfirmed: BTreeSet<NodeId>,
 }
@@ -81,7 +82,7 @@ impl Gap {
         self.batches.iter().all(|batch| {
             batch.get(group).is_some_and(|row| {
                 row.is_accepted()
-                    && row.expiration(batch.common_expiration()).physical() > self.lost_from_ms
+                    && row.expiration(batch.common_expiration()).time() > self.lost_from
                     && self.unconfirmed.contains(&batch.holder_id(row))
             })
         })
@@ -89,9 +90,9 @@ impl Gap {
 }
 
 /// The time after which a lease with the shortest timings of a run has expired on every clock.
-fn expiry(cluster: &Cluster) -> Micros {
+fn expiry(cluster: &Cluster) -> Duration {
     let timings = &cluster.first_scenario().timings;
-    (timings.lease_interval_ms + 2 * timings.max_skew_ms) * MICROS_PER_MILLI
+    timings.lease_interval + 2 * timings.max_skew
 }
 
 impl WaitCheck {
@@ -108,7 +109,11 @@ impl WaitCheck {
             active_since: Some(now),
             sent_at: now,
             answered_at: now,
-            unknown_until: if has_past { now + expiry(cluster) } else { 0 },
+            unknown_until: if has_past {
+                now + expiry(cluster)
+            } else {
+                ClusterTime::ZERO
+            },
             ..ActiveDriver::default()
         };
         self.drivers.insert(index, driver);
@@ -129,8 +134,7 @@ impl WaitCheck {
     pub(crate) fn on_new_generation(&mut self, cluster: &Cluster) {
         self.drivers.clear();
         if self.has_had_active_driver {
-            self.earlier_generation_until =
-                cluster.now() + cluster.longest_lease_ms() * MICROS_PER_MILLI;
+            self.earlier_generation_until = cluster.now() + cluster.longest_lease();
         }
     }
 
@@ -141,16 +145,15 @@ impl WaitCheck {
         stored: &ClusterRecord,
         fault_model: &FaultModel,
     ) -> CheckResult {
-        let (Some(stored_ms), Some(since)) =
-            (stored.earlier_lease_ms, fault_model.generation_wait_since())
+        let (Some(earlier_lease), Some(since)) =
+            (stored.earlier_lease, fault_model.generation_wait_since())
         else {
             return Ok(());
         };
         // The whole wait is a quarter longer than the leases, because their maximum skew is not known.
-        let stored_progress =
-            cluster.longest_lease_ms().saturating_sub(stored_ms) * MICROS_PER_MILLI * 5 / 4;
+        let stored_progress = cluster.longest_lease().saturating_sub(earlier_lease) * 5 / 4;
         // The wait ends with the usual one for lost leases, which each driver makes in full.
-        if stored_ms <= fault_model.timings.lease_interval_ms
+        if earlier_lease <= fault_model.timings.lease_interval
             || cluster.now()
                 <= since + stored_progress + STORED_STEP + fault_model.record_write_time()
         {
@@ -163,7 +166,10 @@ impl WaitCheck {
                 "the driver has waited for an earlier generation since {}",
                 format_true_time(since)
             ),
-            format!("the next driver would still wait for leases of {stored_ms} ms"),
+            format!(
+                "the next driver would still wait for leases of {} ms",
+                earlier_lease.millis()
+            ),
         )
     }
 
@@ -174,7 +180,7 @@ impl WaitCheck {
             .values_mut()
             .flat_map(|driver| &mut driver.gaps)
         {
-            if time.physical() > gap.lost_until_ms {
+            if time.time() > gap.lost_until {
                 gap.unconfirmed.remove(&node);
             }
         }
@@ -218,10 +224,10 @@ impl WaitCheck {
         let is_expected = if request.is_write {
             id > driver.finished_write
         } else {
-            now < request.sent_at + first.lease_interval_ms * MICROS_PER_MILLI / 2
+            now < request.sent_at + first.lease_interval / 2
         };
         // Drivers measure time in whole milliseconds.
-        let takeover = (longest.takeover_ms + 1) * MICROS_PER_MILLI;
+        let takeover = longest.takeover + MILLISECOND;
         let has_gap = now >= driver.answered_at + takeover
             || (is_expected && request.sent_at >= driver.sent_at + takeover);
         let process = &cluster.drivers()[index];
@@ -230,19 +236,21 @@ impl WaitCheck {
             && has_gap
             && cluster.drivers().len() > 1
         {
-            if now >= driver.sent_at + takeover + longest.lease_interval_ms * MICROS_PER_MILLI {
+            if now >= driver.sent_at + takeover + longest.lease_interval {
                 driver.unknown_until = now + expiry(cluster);
             }
-            let time_ms = running.cluster_time(process.clocks(now).physical) / MICROS_PER_MILLI;
-            let since_takeover = now.saturating_sub(driver.sent_at + takeover);
+            let time = running
+                .cluster_time(process.clocks(now).wall_clock)
+                .floor_millis();
+            let since_takeover = now - (driver.sent_at + takeover);
             driver
                 .gaps
                 .retain(|gap| now < gap.ended_at + expiry(cluster));
             driver.gaps.push(Gap {
                 ended_at: now,
                 batches: driver.batches.clone(),
-                lost_from_ms: time_ms.saturating_sub(since_takeover / MICROS_PER_MILLI),
-                lost_until_ms: time_ms + first.max_skew_ms,
+                lost_from: time - since_takeover.floor_millis(),
+                lost_until: time + first.max_skew,
                 unconfirmed: driver.batches.iter().flat_map(holders).collect(),
             });
         }

@@ -1,12 +1,13 @@
 //! [`MessageLog`]: the messages that have reached each process, and the check of answers to offers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::topology::Topology;
 use leasehold_metadata::catalog::members::MemberState;
 use leasehold_node::replica;
@@ -17,12 +18,12 @@ use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::transcript::format_time;
 
-/// How long a topology is kept after the driver has received the next one, microseconds. Requests
+/// How long a topology is kept after the driver has received the next one. Requests
 /// that the driver sent before have arrived by then, or never will.
-const TOPOLOGY_RETENTION: Micros = 600_000_000;
+const TOPOLOGY_RETENTION: Duration = Duration::from_secs(600);
 
-/// How long an offer is kept after its expiration, milliseconds. The clock of its node may be behind.
-const OFFER_RETENTION_MS: u64 = 60_000;
+/// How long an offer is kept after its expiration. The clock of its node may be behind.
+const OFFER_RETENTION: Duration = Duration::from_secs(60);
 
 /// Number of acceptances and of Ready messages that are kept for each group: those with the latest starts. More than one is
 /// needed, because a restored store brings earlier leases back.
@@ -32,7 +33,7 @@ const MAX_ANSWERS: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct MessageLog {
     /// For each driver, its latest topologies and their times of arrival.
-    topologies: BTreeMap<usize, VecDeque<(Micros, Topology)>>,
+    topologies: BTreeMap<usize, VecDeque<(ClusterTime, Topology)>>,
     /// For each node and group, the offers that the node can still accept.
     offers: BTreeMap<(usize, GroupId), Vec<LeaseGranted>>,
     /// For each group, the start and the holder of the latest accepted leases, ascending.
@@ -70,7 +71,7 @@ impl MessageLog {
             ClusterEvent::Topology(index, topology) => {
                 let received = self.topologies.entry(*index).or_default();
                 received.push_back((cluster.now(), topology.clone()));
-                let oldest = cluster.now().saturating_sub(TOPOLOGY_RETENTION);
+                let oldest = cluster.now() - TOPOLOGY_RETENTION;
                 while received.get(1).is_some_and(|(at, _)| *at < oldest) {
                     received.pop_front();
                 }
@@ -106,7 +107,7 @@ impl MessageLog {
 
     fn on_offer(&mut self, node: usize, offer: &LeaseGranted) {
         let offers = self.offers.entry((node, offer.group)).or_default();
-        offers.retain(|known| known.expiration.plus_millis(OFFER_RETENTION_MS) > offer.sent);
+        offers.retain(|known| known.expiration.plus(OFFER_RETENTION) > offer.sent);
         match offers.iter_mut().find(|known| known.start == offer.start) {
             // A driver that has taken over may repeat the offer with a later time than the
             // driver that made it. The earlier time is exact.
@@ -123,7 +124,7 @@ impl MessageLog {
     pub(crate) fn topology_contained(
         &self,
         driver: usize,
-        at: Micros,
+        at: ClusterTime,
         name: &str,
         id: NodeId,
     ) -> bool {
@@ -133,7 +134,7 @@ impl MessageLog {
 
     /// The topologies that a driver may have used at true time `at`: the last one that arrived
     /// before, and those that arrived at this very time.
-    fn topologies_at(&self, driver: usize, at: Micros) -> impl Iterator<Item = &Topology> {
+    fn topologies_at(&self, driver: usize, at: ClusterTime) -> impl Iterator<Item = &Topology> {
         let received = self.topologies.get(&driver).into_iter();
         received.flat_map(move |received| {
             let before = received.partition_point(|(time, _)| *time < at);
@@ -219,9 +220,7 @@ impl MessageLog {
         let expiration = previous.map(|lease| lease.expiration);
         if let Some(until) = expiration.max(offer.predecessor_expiration) {
             counts.count(Invariant::AcceptanceWaits);
-            if answer.sent.physical()
-                <= until.physical() + cluster.first_scenario().timings.max_skew_ms
-            {
+            if answer.sent.time() <= until.time() + cluster.first_scenario().timings.max_skew {
                 let first = match previous.filter(|lease| lease.expiration == until) {
                     Some(lease) => {
                         format!("the previous lease was {}", describe_lease(Some(lease)))

@@ -52,12 +52,12 @@ mod violation;
 mod write_volume;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_driver::messages::{DriverEvent, Input};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_exchange::connection::CloseReason;
 use leasehold_format::model::diff::LeaseUpdate;
-use leasehold_format::model::time::Micros;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::records::request::{BatchWrite, RecordSwap, StoreReply, StoreRequest};
@@ -92,7 +92,7 @@ use crate::cluster::event::{ClusterEvent, Event};
 use crate::observer::Observer;
 
 /// Simulated time of the first [audit](Checker::audit). An audit reads the whole store, so each one doubles that time.
-const FIRST_AUDIT: Micros = 120_000_000;
+const FIRST_AUDIT: Duration = Duration::from_secs(120);
 
 /// What a run has not checked, although a user would expect it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize)]
@@ -166,7 +166,7 @@ pub struct Checker {
     served_count: ServedCountCheck,
     write_volume: WriteVolumeCheck,
     /// Simulated time of the next audit. `None` before the first event.
-    next_audit: Option<Micros>,
+    next_audit: Option<Duration>,
     /// Whether the current event is the periodic one.
     is_sample: bool,
     new_record: Option<NewRecord>,
@@ -250,10 +250,10 @@ impl Checker {
     }
 
     /// Records an error or a panic of the code under test.
-    pub fn fail(&mut self, elapsed_us: Micros, error: &str) {
+    pub fn fail(&mut self, elapsed: Duration, error: &str) {
         self.violation.get_or_insert_with(|| Violation {
             invariant: Invariant::NoFailure,
-            elapsed_us,
+            elapsed,
             group: None,
             first: "the simulation was running".to_owned(),
             second: format!("it failed: {error}"),
@@ -332,7 +332,7 @@ impl Checker {
         {
             self.violation.get_or_insert_with(|| Violation {
                 invariant: failure.invariant,
-                elapsed_us: cluster.now() - cluster.started_at(),
+                elapsed: cluster.now() - cluster.started_at(),
                 group: failure.group,
                 first: failure.first,
                 second: failure.second,
@@ -447,7 +447,7 @@ impl Observer for Checker {
                 cluster,
                 (driver, request),
                 *revision,
-                self.fault_model.timings.max_skew_ms,
+                self.fault_model.timings.max_skew,
                 &self.counts,
             );
             if matches!(request, DriverRequest::Takeover(_)) {
@@ -466,7 +466,7 @@ impl Observer for Checker {
     }
 
     fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
-        self.store_model.longest_skew_ms = self.fault_model.timings.max_skew_ms;
+        self.store_model.longest_skew = self.fault_model.timings.max_skew;
         let result = self
             .store_model
             .on_stored(cluster, update, &self.message_log, &self.counts);

@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::GroupId;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::outages::{OutageCause, OutageRecord};
 use leasehold_metadata::records::LEASE_PREFIX;
 use leasehold_metadata::records::outages::{self, OutageFilter, PRUNE_EVERY};
@@ -25,7 +26,7 @@ use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
 
 /// Shorter outages need not be recorded.
-const MIN_RECORDED: Micros = 1_000_000;
+const MIN_RECORDED: Duration = Duration::from_secs(1);
 
 /// Number of the latest stored outages that a new one is compared with.
 const COMPARED_OUTAGES: usize = 16;
@@ -36,7 +37,7 @@ pub(crate) struct OutageLogCheck {
     /// One of this many groups is followed.
     sample_every: u64,
     /// The lease interval at the start. No later one is shorter.
-    shortest_lease: Micros,
+    shortest_lease: Duration,
     /// The past periods in which each of the followed groups was not served.
     periods: GroupMap<Vec<Period>>,
     /// The periods that the log must list, once its driver has had the time to store them.
@@ -46,17 +47,17 @@ pub(crate) struct OutageLogCheck {
     /// Each version of each outage that the store has written, by the outage's number.
     written: BTreeMap<u64, Vec<WrittenOutage>>,
     /// When a driver has last become active, or the store has lost writes. Outages before that may be lost.
-    recorded_since: Micros,
+    recorded_since: ClusterTime,
     /// When a partition has last got a server, or was dropped.
-    served_at: Micros,
+    served_at: ClusterTime,
     /// When operations ran.
-    operations: Vec<Micros>,
+    operations: Vec<ClusterTime>,
     /// The times in which faults have disturbed the reports of nodes, or have shortly before.
     unreliable_reports: Vec<Period>,
     /// When the store has lost revisions.
-    truncations: Vec<Micros>,
+    truncations: Vec<ClusterTime>,
     /// When a driver has last missed the reply to a batch.
-    unanswered_write_at: Micros,
+    unanswered_write_at: ClusterTime,
     /// Whether a fault may have left the store without leases, and no partition has got a server since.
     may_lack_leases: bool,
     /// Whether the active driver has begun on such a store, and may take the cluster for a new one.
@@ -69,26 +70,26 @@ pub(crate) struct OutageLogCheck {
 
 #[derive(Clone, Copy, Debug)]
 struct Period {
-    from: Micros,
-    to: Micros,
+    from: ClusterTime,
+    to: ClusterTime,
 }
 
 #[derive(Debug)]
 struct WrittenOutage {
     revision: Revision,
-    at: Micros,
+    at: ClusterTime,
     record: Arc<OutageRecord>,
 }
 
 impl Period {
-    fn of(record: &OutageRecord, now: Micros) -> Self {
+    fn of(record: &OutageRecord, now: ClusterTime) -> Self {
         Self {
-            from: record.outage.from_ms * MICROS_PER_MILLI,
-            to: record.outage.to_ms.map_or(now, |to| to * MICROS_PER_MILLI),
+            from: record.outage.from,
+            to: record.outage.to.unwrap_or(now),
         }
     }
 
-    fn is_near(self, other: Self, distance: Micros) -> bool {
+    fn is_near(self, other: Self, distance: Duration) -> bool {
         self.from <= other.to + distance && other.from <= self.to + distance
     }
 }
@@ -110,7 +111,7 @@ impl OutageLogCheck {
             // An odd number selects other partitions in each table.
             sample_every: (cluster.group_count() / MAX_EXHAUSTIVE_LEASES as u64) | 1,
             may_time_lag,
-            shortest_lease: cluster.scenario().timings.lease_interval_ms * MICROS_PER_MILLI,
+            shortest_lease: cluster.scenario().timings.lease_interval,
             ..Self::default()
         }
     }
@@ -132,7 +133,7 @@ impl OutageLogCheck {
                 let knows_of_past = cluster.drivers()[*index]
                     .running
                     .as_ref()
-                    .is_some_and(|driver| driver.catalog().record().earlier_lease_ms.is_some());
+                    .is_some_and(|driver| driver.catalog().record().earlier_lease.is_some());
                 self.may_seem_new = self.may_lack_leases && !knows_of_past;
             }
             ClusterEvent::Driver(_, DriverEvent::WriteUnknown(_)) => self.unanswered_write_at = now,
@@ -209,9 +210,8 @@ impl OutageLogCheck {
 
     /// Whether at most one operation has run during an outage, or within a recovery before it.
     fn has_single_cause(&self, period: Period, fault_model: &FaultModel) -> bool {
-        let count_until = |time: Micros| self.operations.partition_point(|at| *at <= time);
-        count_until(period.to)
-            <= count_until(period.from.saturating_sub(fault_model.budgets.recovery)) + 1
+        let count_until = |time: ClusterTime| self.operations.partition_point(|at| *at <= time);
+        count_until(period.to) <= count_until(period.from - fault_model.budgets.recovery) + 1
     }
 
     /// Whether the recorded times of an outage must be the true ones.
@@ -221,12 +221,12 @@ impl OutageLogCheck {
 
     /// By how much the recorded times of an outage can differ from the true ones. For example, a node with a slow link takes
     /// the driver's clock to be ahead by up to half a lease interval.
-    fn max_shift(&self, period: Period, fault_model: &FaultModel) -> Micros {
+    fn max_shift(&self, period: Period, fault_model: &FaultModel) -> Duration {
         let observation = fault_model.budgets.observation;
         if self.is_exact(period, fault_model) {
             observation
         } else {
-            observation + fault_model.timings.lease_interval_ms * MICROS_PER_MILLI / 2
+            observation + fault_model.timings.lease_interval / 2
         }
     }
 
@@ -249,22 +249,18 @@ impl OutageLogCheck {
             .and_then(|versions| versions.first());
         let noticed_at = first.map_or(recorded.to, |written| written.at);
         let is_long = |period: &Period| {
-            period.is_near(recorded, 0) && period.from + self.shortest_lease / 2 <= noticed_at
+            period.is_near(recorded, Duration::ZERO)
+                && period.from + self.shortest_lease / 2 <= noticed_at
         };
-        let is_near = |at: &Micros| {
-            (recorded
-                .from
-                .saturating_sub(fault_model.budgets.last_expiry)..=noticed_at)
-                .contains(at)
+        let is_near = |at: &ClusterTime| {
+            (recorded.from - fault_model.budgets.last_expiry..=noticed_at).contains(at)
         };
-        let is_within_skew = !record.outage.at_least
-            && recorded.to <= recorded.from + fault_model.timings.max_skew_ms * MICROS_PER_MILLI;
+        let is_within_skew =
+            !record.outage.at_least && recorded.to <= recorded.from + fault_model.timings.max_skew;
         let is_before_next_report = cluster.scenario().world_rules().nodes_watch_store
             && self.unanswered_write_at + self.shortest_lease >= recorded.from
             && recorded.to
-                <= recorded.from
-                    + fault_model.budgets.observation
-                    + fault_model.timings.tick_ms * MICROS_PER_MILLI;
+                <= recorded.from + fault_model.budgets.observation + fault_model.timings.tick;
         is_within_skew
             || is_before_next_report
             || self.unreliable_reports.iter().any(is_long)
@@ -272,7 +268,7 @@ impl OutageLogCheck {
     }
 
     /// Records whether the reports of nodes are disturbed. Call it at the periodic event, and whenever a fault may have started.
-    pub(crate) fn follow_faults(&mut self, now: Micros, fault_model: &FaultModel) {
+    pub(crate) fn follow_faults(&mut self, now: ClusterTime, fault_model: &FaultModel) {
         if !fault_model.are_reports_disturbed() {
             return;
         }
@@ -283,7 +279,7 @@ impl OutageLogCheck {
         }
     }
 
-    fn on_memory_lost(&mut self, now: Micros) {
+    fn on_memory_lost(&mut self, now: ClusterTime) {
         self.recorded_since = now;
         self.expected.clear();
     }
@@ -295,7 +291,7 @@ impl OutageLogCheck {
     }
 
     /// Records that the store has lost all revisions after `kept`.
-    pub(crate) fn truncate(&mut self, now: Micros, kept: Revision) {
+    pub(crate) fn truncate(&mut self, now: ClusterTime, kept: Revision) {
         self.on_memory_lost(now);
         self.truncations.push(now);
         self.may_lack_leases = true;
@@ -338,7 +334,7 @@ impl OutageLogCheck {
                 at: cluster.now(),
                 record: record.clone(),
             });
-        if record.outage.to_ms.is_none() {
+        if record.outage.to.is_none() {
             return Ok(());
         }
         counts.count(Invariant::OutagesRecorded);
@@ -373,7 +369,7 @@ impl OutageLogCheck {
             let period = Period::of(other, now);
             other.outage.number != outage.number
                 && other.outage.cause == outage.cause
-                && other.outage.to_ms.is_some()
+                && other.outage.to.is_some()
                 && other.groups == record.groups
                 && period.to.min(recorded.to)
                     > period.from.max(recorded.from) + MIN_RECORDED.max(budgets.observation)
@@ -512,7 +508,7 @@ impl OutageLogCheck {
             .map(|outage| (outage.number, outage))
             .collect();
         let kept = cluster.scenario().limits.kept_outages;
-        let is_settled = |at: Micros| {
+        let is_settled = |at: ClusterTime| {
             fault_model
                 .undisturbed_since()
                 .is_some_and(|since| cluster.now() > since.max(at) + fault_model.budgets.recovery)
@@ -523,7 +519,7 @@ impl OutageLogCheck {
         for WrittenOutage { record, at, .. } in self.latest().rev() {
             let number = record.outage.number;
             let written = || format!("outage {number} was stored at {}", format_true_time(*at));
-            let is_open = record.outage.to_ms.is_none();
+            let is_open = record.outage.to.is_none();
             match listed.get(&number) {
                 None if is_open || newer < kept => {
                     return fail(written(), "`outages` does not list it");
@@ -571,7 +567,7 @@ impl OutageLogCheck {
 }
 
 /// For how long a driver can take a partition for served while faults keep the reports of its holder away.
-fn max_unnoticed(fault_model: &FaultModel) -> Micros {
+fn max_unnoticed(fault_model: &FaultModel) -> Duration {
     let budgets = &fault_model.budgets;
     budgets.silence + budgets.last_expiry + 2 * budgets.observation
 }

@@ -1,13 +1,14 @@
 //! [`QuietCheck`]: once the faults explain nothing more, drains end, and the cluster changes nothing without a reason.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::{NodeId, ObjectId};
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::catalog::settings::BalancePolicy;
 use leasehold_metadata::records::request::BatchWrite;
 use leasehold_scenario::{Action, Operation, Parameter, Process};
@@ -21,17 +22,17 @@ use crate::check::violation::{
 use crate::cluster::Cluster;
 
 /// No lease may move for even shares to a node for this time after its crash.
-const DISTRUST: Micros = 60_000_000;
+const DISTRUST: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(crate) struct QuietCheck {
     /// Time of the last operation or command.
-    changed_at: Micros,
+    changed_at: ClusterTime,
     /// How often each lease has moved since the last operation or command.
     moves: GroupMap<usize>,
     /// The last crash of each node that all drivers have seen.
-    crashes: BTreeMap<usize, Micros>,
-    moves_checked_at: Micros,
+    crashes: BTreeMap<usize, ClusterTime>,
+    moves_checked_at: ClusterTime,
     /// The last batch whose tables were checked for even shares.
     even_tables: LeaseBatch,
     /// How often each node has stopped. Each stop doubles the time until it gets its share again.
@@ -41,14 +42,14 @@ pub(crate) struct QuietCheck {
 }
 
 impl QuietCheck {
-    pub(crate) fn on_operation(&mut self, now: Micros, operation: &Operation) {
+    pub(crate) fn on_operation(&mut self, now: ClusterTime, operation: &Operation) {
         self.has_unknown_stops |=
             operation.action.is_fault() && operation.action.takes(Parameter::For);
         self.on_change(now);
     }
 
     /// Records that an operation has run, or that a command has taken effect.
-    pub(crate) fn on_change(&mut self, now: Micros) {
+    pub(crate) fn on_change(&mut self, now: ClusterTime) {
         self.changed_at = now;
         self.moves.clear();
     }
@@ -107,7 +108,7 @@ impl QuietCheck {
         &self,
         cluster: &Cluster,
         write: &BatchWrite,
-        sent_at: Micros,
+        sent_at: ClusterTime,
         fault_model: &FaultModel,
         counts: &CheckCounts,
     ) -> CheckResult {
@@ -122,16 +123,13 @@ impl QuietCheck {
             return Ok(());
         }
         counts.count(Invariant::RenewedInTime);
-        let left_ms = old
-            .common_expiration()
-            .physical()
-            .saturating_sub(write.time.physical());
-        let ticks = 1 + u64::from(
+        let left = old.common_expiration().time() - write.time.time();
+        let ticks = 1 + u32::from(
             cluster
                 .scenario()
                 .has_any(&[Action::DriftClock, Action::StepClock]),
         );
-        if left_ms + ticks * timings.tick_ms > timings.lease_interval_ms / 2 {
+        if left + ticks * timings.tick > timings.lease_interval / 2 {
             return Ok(());
         }
         check_failed(
@@ -139,9 +137,9 @@ impl QuietCheck {
             None,
             format!(
                 "a renewal is due {} ms before the expiration",
-                timings.lease_interval_ms / 2
+                (timings.lease_interval / 2).millis()
             ),
-            format!("the driver sent it {left_ms} ms before"),
+            format!("the driver sent it {} ms before", left.millis()),
         )
     }
 
@@ -178,7 +176,7 @@ impl QuietCheck {
             .collect();
         let up = ids.iter().copied().map(share);
         let are_even = up.clone().max() <= up.min().map(|lowest| lowest + 1);
-        let lease_interval = fault_model.timings.lease_interval_ms * MICROS_PER_MILLI;
+        let lease_interval = fault_model.timings.lease_interval;
         let is_settled = quiet_since.is_some_and(|since| now - since > lease_interval);
         for change in update.changes.iter() {
             let (Some(old), Some(new)) = (&change.old, &change.new) else {
@@ -258,15 +256,15 @@ impl QuietCheck {
             budgets.recovery
         };
         // Another wave may have begun just before.
-        let budget = wave
-            * (1 + cluster
-                .group_count()
-                .div_ceil(cluster.scenario().limits.wave_moves as u64));
+        let waves = 1 + cluster
+            .group_count()
+            .div_ceil(cluster.scenario().limits.wave_moves as u64);
+        let budget = wave.times(waves);
         let Some(quiet_since) = fault_model.quiet_since() else {
             return Ok(());
         };
         let since = quiet_since.max(self.changed_at);
-        if now < since.saturating_add(budget) {
+        if now < since + budget {
             return Ok(());
         }
         let can_take = |index: &usize| fault_model.can_take_leases(cluster, *index);
@@ -305,13 +303,12 @@ impl QuietCheck {
             }
         }
         let scenario = cluster.scenario();
-        let distrust = (DISTRUST.max(2 * fault_model.timings.lease_interval_ms * MICROS_PER_MILLI)
-            / 2)
-            << self.stops.values().max().map_or(0, |stops| *stops.min(&16));
+        let stops = self.stops.values().max().map_or(0, |stops| *stops.min(&16));
+        let distrust = DISTRUST.max(2 * fault_model.timings.lease_interval) / 2 * (1 << stops);
         let can_be_even = scenario.balance.by == BalancePolicy::Count
             && scenario.cluster.replicas as usize >= cluster.catalog().nodes().len()
             && scenario.initial_state.is_none()
-            && budgets.request < scenario.balance.max_latency_ms * MICROS_PER_MILLI
+            && budgets.request < scenario.balance.max_latency
             && budgets.handover < budgets.grant;
         let Some(stored) = cluster
             .watched_batch()
@@ -361,7 +358,7 @@ impl QuietCheck {
     }
 }
 
-fn not_quiet(since: Micros, lease: Option<&Lease>, what: String) -> CheckResult {
+fn not_quiet(since: ClusterTime, lease: Option<&Lease>, what: String) -> CheckResult {
     let first = format!(
         "the cluster has had no reason to change since {}",
         format_true_time(since)

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use leasehold_format::model::ids::NodeName;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::members::MemberState;
 use leasehold_scenario::{Operation, Parameter};
@@ -23,11 +23,11 @@ use crate::cluster::process::NodeProcess;
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaCheck {
     /// Since when no operation has run, and no fault has begun, lasted or ended.
-    unchanged_since: Micros,
+    unchanged_since: ClusterTime,
     faults: Faults,
     /// The last start of a driver, or the end of the last fault. A driver may not know of an earlier stop of a node.
-    connected_since: Micros,
-    checked_at: Micros,
+    connected_since: ClusterTime,
+    checked_at: ClusterTime,
     pub downtimes: DowntimeCheck,
     has_lost_writes: bool,
     /// The last record that a driver has stored.
@@ -37,14 +37,14 @@ pub(crate) struct ReplicaCheck {
 }
 
 impl ReplicaCheck {
-    pub(crate) fn on_operation(&mut self, now: Micros, operation: &Operation) {
+    pub(crate) fn on_operation(&mut self, now: ClusterTime, operation: &Operation) {
         self.unchanged_since = now;
         if operation.action.is_fault() && operation.action.takes(Parameter::For) {
-            self.connected_since = self.connected_since.max(now + micros(operation.duration()));
+            self.connected_since = self.connected_since.max(now + operation.duration());
         }
     }
 
-    pub(crate) fn on_driver_up(&mut self, now: Micros) {
+    pub(crate) fn on_driver_up(&mut self, now: ClusterTime) {
         self.connected_since = self.connected_since.max(now);
     }
 
@@ -161,7 +161,7 @@ impl ReplicaCheck {
         let now = cluster.now();
         let faults = &fault_model.faults;
         let budgets = &fault_model.budgets;
-        if now < self.checked_at + fault_model.timings.tick_ms * MICROS_PER_MILLI {
+        if now < self.checked_at + fault_model.timings.tick {
             return Ok(());
         }
         self.checked_at = now;
@@ -184,7 +184,7 @@ impl ReplicaCheck {
                 && states.of(&node.name) != MemberState::Removing
         };
         let Some(quiet_for) = now
-            .checked_sub(since + budgets.slow_recovery)
+            .checked_duration_since(since + budgets.slow_recovery)
             .filter(|_| cluster.nodes().iter().any(works))
         else {
             return Ok(());
@@ -193,8 +193,8 @@ impl ReplicaCheck {
         let is_overdue = cluster
             .scenario()
             .failures
-            .replace_after_ms
-            .is_some_and(|millis| quiet_for > millis * MICROS_PER_MILLI);
+            .replace_after
+            .is_some_and(|limit| quiet_for > limit);
         for node in cluster.nodes() {
             let is_last_replica = || {
                 cluster.serving().unserved().any(|(group, _)| {

@@ -1,6 +1,6 @@
 //! [`ServedCountCheck`]: the number of served partitions in a driver's status follows what the nodes serve.
 
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_scenario::Process;
 
 use crate::check::fault_model::FaultModel;
@@ -16,15 +16,15 @@ use crate::cluster::event::ClusterEvent;
 pub(crate) struct ServedCountCheck {
     served: u64,
     /// When a partition has last got or lost its server.
-    changed_at: Micros,
+    changed_at: ClusterTime,
     /// When a process has last started or stopped.
-    restarted_at: Micros,
+    restarted_at: ClusterTime,
     /// When the count was last acceptable. A lease can expire on the clock of the driver a little earlier than on its holder's.
-    agreed_at: Micros,
+    agreed_at: ClusterTime,
 }
 
 impl ServedCountCheck {
-    pub(crate) fn on_cluster_event(&mut self, now: Micros, event: &ClusterEvent) {
+    pub(crate) fn on_cluster_event(&mut self, now: ClusterTime, event: &ClusterEvent) {
         match event {
             ClusterEvent::ServingStarted(_) => self.changed_at = now,
             ClusterEvent::NodeUp(_) | ClusterEvent::NodeDown(_) | ClusterEvent::DriverUp(_) => {
@@ -66,7 +66,9 @@ impl ServedCountCheck {
             .filter(|node| node.is_paused())
             .filter_map(|node| node.leaving_since)
             .max();
-        self.changed_at = self.changed_at.max(announced_at.unwrap_or(0));
+        self.changed_at = self
+            .changed_at
+            .max(announced_at.unwrap_or(ClusterTime::ZERO));
         let is_exact = fault_model.undisturbed_since().is_some_and(|since| {
             now > since.max(self.changed_at).max(self.restarted_at) + budgets.detection
         });
@@ -74,8 +76,8 @@ impl ServedCountCheck {
             return Ok(());
         }
         counts.count(Invariant::ServedCounted);
-        let reported = driver
-            .served_count(driver.cluster_time(process.clocks(now).physical) / MICROS_PER_MILLI);
+        let time = driver.cluster_time(process.clocks(now).wall_clock);
+        let reported = driver.served_count(time.floor_millis());
         if reported == served
             || (reported < served && !is_exact)
             || (reported > served && has_leases_of_dropped_tables(cluster))

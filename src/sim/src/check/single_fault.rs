@@ -5,8 +5,10 @@
 //! | a small one, within the [`Tolerances`] of the timings in force | no interruption, no takeover, and no node counts as down |
 //! | the crash of the node that leads the store, in `ignite-3` | the partitions of the other nodes wait only for the election |
 
+use std::time::Duration;
+
 use leasehold_driver::messages::DriverEvent;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_scenario::{Action, Operation, Process, Tolerances};
 
 use crate::check::budgets::election_budget;
@@ -25,15 +27,15 @@ pub(crate) struct SingleFaultCheck {
     /// The last fault, unless something else has happened since.
     fault: Option<SingleFault>,
     /// When something else has last happened: another operation, or a change of the nodes or the settings.
-    changed_at: Micros,
+    changed_at: ClusterTime,
 }
 
 #[derive(Debug)]
 struct SingleFault {
     operation: Operation,
-    from: Micros,
+    from: ClusterTime,
     /// From this time on, it has no effect.
-    until: Micros,
+    until: ClusterTime,
     limit: Limit,
 }
 
@@ -44,7 +46,7 @@ enum Limit {
     /// If the crash has hit the leader of the store, `leader` is the index of its node.
     Election {
         leader: Option<usize>,
-        over_at: Micros,
+        over_at: ClusterTime,
     },
 }
 
@@ -89,7 +91,7 @@ impl SingleFaultCheck {
             .is_some_and(|fault| matches!(fault.limit, Limit::Election { .. }))
     }
 
-    fn on_change(&mut self, now: Micros) {
+    fn on_change(&mut self, now: ClusterTime) {
         self.fault = None;
         self.changed_at = now;
     }
@@ -98,7 +100,7 @@ impl SingleFaultCheck {
         let now = cluster.now();
         // It has the settings of the cluster record.
         let scenario = cluster.scenario();
-        let lease = scenario.timings.lease_interval_ms * MICROS_PER_MILLI;
+        let lease = scenario.timings.lease_interval;
         let is_alone = match &self.fault {
             Some(previous) => now > previous.until && !self.is_crash(),
             None => self.is_healthy(cluster, fault_model),
@@ -114,7 +116,7 @@ impl SingleFaultCheck {
                 .filter(|node| node.id().is_some())
                 .count();
             (
-                now + micros(operation.duration()) + lease,
+                now + operation.duration() + lease,
                 Limit::NoInterruption { nodes },
             )
         } else if let Some(budget) = election_budget(scenario).filter(|_| is_alone && has_crash) {
@@ -141,10 +143,10 @@ impl SingleFaultCheck {
         let now = cluster.now();
         let faults = &fault_model.faults;
         let mut nodes = faults.nodes.iter().zip(cluster.nodes());
-        now >= self.changed_at + 2 * fault_model.timings.lease_interval_ms * MICROS_PER_MILLI
+        now >= self.changed_at + 2 * fault_model.timings.lease_interval
             && fault_model.quiet_since().is_some_and(|since| since < now)
             && fault_model.timings == cluster.scenario().timings
-            && faults.store_delay + faults.link_delay == 0
+            && faults.store_delay + faults.link_delay == Duration::ZERO
             && faults
                 .drivers
                 .iter()
@@ -197,7 +199,7 @@ impl SingleFault {
     }
 
     /// Checks an outage that ends now.
-    fn check_outage(&self, now: Micros, start: &ServingStart) -> CheckResult {
+    fn check_outage(&self, now: ClusterTime, start: &ServingStart) -> CheckResult {
         let since = now - start.unserved_for;
         let Some(server) = start
             .last_server

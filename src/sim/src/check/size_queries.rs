@@ -3,7 +3,10 @@
 //! The store has single rows, packs and merged buckets, and adds them up step by step. The sums here are taken directly
 //! from the list, by the definitions of the fields.
 
+use std::time::Duration;
+
 use leasehold_format::codec::Format;
+use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
 use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::{self, BucketWidth, SizeReport};
 use leasehold_metastorage::store::Metastorage;
@@ -22,8 +25,13 @@ pub(crate) fn check(
     store: &dyn Metastorage,
     batches: &[&LoggedBatch],
 ) -> Result<usize, CheckFailure> {
-    let report = SizeReport::read(store, 0, None, BucketWidth::ForCount(PARTS as u64))
-        .map_err(unreadable)?;
+    let report = SizeReport::read(
+        store,
+        ClusterTime::ZERO,
+        None,
+        BucketWidth::ForCount(PARTS as u64),
+    )
+    .map_err(unreadable)?;
     check_report(&report, batches)?;
     let merged = report
         .merged
@@ -33,10 +41,12 @@ pub(crate) fn check(
     check_rows(&read_in_pages(store, single.len() / PARTS + 1)?, single)?;
     // A range must not begin among merged rows, because those can't be divided.
     if let [first, .., last] = single[..single.len() * 3 / 4] {
-        let since = first.time + 1 + (last.time - first.time) / 8;
+        let since = first.time + MILLISECOND + ((last.time - first.time) / 8).floor_millis();
         let until = last.time.max(since);
         let part = between(single, since, until);
-        let width = BucketWidth::Millis(1_000 + (until - since) / PARTS as u64);
+        let width = BucketWidth::Fixed(
+            Duration::from_secs(1) + ((until - since) / PARTS as u32).floor_millis(),
+        );
         check_report(
             &SizeReport::read(store, since, Some(until), width).map_err(unreadable)?,
             part,
@@ -51,7 +61,7 @@ pub(crate) fn check(
 
 fn read_in_pages(store: &dyn Metastorage, limit: usize) -> Result<Vec<SizeRecord>, CheckFailure> {
     let mut rows = Vec::new();
-    let mut next = Some(0);
+    let mut next = Some(ClusterTime::ZERO);
     while let Some(since) = next {
         let (page, after) = sizes::read_page(store, since, None, limit).map_err(unreadable)?;
         rows.extend(page);
@@ -60,7 +70,11 @@ fn read_in_pages(store: &dyn Metastorage, limit: usize) -> Result<Vec<SizeRecord
     Ok(rows)
 }
 
-fn between<'a>(batches: &'a [&'a LoggedBatch], since: u64, until: u64) -> &'a [&'a LoggedBatch] {
+fn between<'a>(
+    batches: &'a [&'a LoggedBatch],
+    since: ClusterTime,
+    until: ClusterTime,
+) -> &'a [&'a LoggedBatch] {
     let later = &batches[batches.partition_point(|batch| batch.time < since)..];
     &later[..later.partition_point(|batch| batch.time < until)]
 }
@@ -69,7 +83,12 @@ fn check_rows(rows: &[SizeRecord], batches: &[&LoggedBatch]) -> CheckResult {
     check_fields("rows", batches, &json!(batches.len()), &json!(rows.len()))?;
     for (row, batch) in rows.iter().zip(batches) {
         compare(batch.revision, "revision", batch.revision, row.revision)?;
-        compare(batch.revision, "time", batch.time, row.time)?;
+        compare(
+            batch.revision,
+            "time",
+            batch.time.millis(),
+            row.time.millis(),
+        )?;
         compare(
             batch.revision,
             "stored_bytes",
@@ -101,7 +120,7 @@ fn check_report(report: &SizeReport, batches: &[&LoggedBatch]) -> CheckResult {
         &json!(in_buckets),
     )?;
     for bucket in &report.buckets {
-        let batches = between(batches, bucket.from_ms, bucket.to_ms);
+        let batches = between(batches, bucket.from, bucket.to);
         let expected = json!({
             "batches": batches.len(),
             "leases": batches.iter().map(|batch| batch.leases).max(),
@@ -127,7 +146,9 @@ fn summary(batches: &[&LoggedBatch]) -> Value {
     let stored_bytes = sum(batches, |batch| batch.stored_bytes);
     let naive_bytes = sum(batches, |batch| batch.naive_bytes);
     let record_bytes = |batches| sum(batches, |batch| batch.record_bytes);
-    let period_ms = Some(last.time - first.time).filter(|period| *period >= 60_000);
+    let period_ms = Some(last.time - first.time)
+        .filter(|period| *period >= Duration::from_secs(60))
+        .map(Duration::millis);
     let per_day =
         |field| ratio(sum(&batches[1..], field), period_ms?).map(|per_ms| per_ms * 86_400_000.0);
     let end = |batch: &LoggedBatch, whole: Option<&&LoggedBatch>| {
@@ -144,9 +165,9 @@ fn summary(batches: &[&LoggedBatch]) -> Value {
     json!({
         "rows": batches.len(),
         "renewals": renewals.len(),
-        "first_time": first.time,
-        "last_time": last.time,
-        "longest_renewal_gap_ms": renewals.windows(2).map(|pair| pair[1].time - pair[0].time).max(),
+        "first_time": first.time.millis(),
+        "last_time": last.time.millis(),
+        "longest_renewal_gap_ms": renewals.windows(2).map(|pair| (pair[1].time - pair[0].time).millis()).max(),
         "stored_bytes": stored_bytes,
         "record_bytes": record_bytes(batches),
         "stored_as": stored_as,
@@ -257,7 +278,9 @@ fn check_fields(
             check_fields(&format!("{name}.{field}"), batches, value, &shown[field])
         });
     }
-    let time = |batch: Option<&&LoggedBatch>| format_clock(batch.map_or(0, |batch| batch.time));
+    let time = |batch: Option<&&LoggedBatch>| {
+        format_clock(batch.map_or(ClusterTime::ZERO, |batch| batch.time))
+    };
     check_failed(
         Invariant::ExactSizes,
         None,

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
+use std::time::Duration;
 
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::codec::delta::DeltaLog;
@@ -12,7 +13,7 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::request::{RecordKind, StoreReply, StoreRequest};
 use leasehold_metadata::records::{self, DONE_KEY, EPOCH_KEY, StoredState, decode_done, delta_key};
 use leasehold_metastorage::store::{Metastorage, Revision};
@@ -46,7 +47,7 @@ const REVISION_INTERVAL: Revision = 16;
 #[derive(Debug, Default)]
 pub(crate) struct StoreModel {
     /// The largest maximum skew that may be in force.
-    pub longest_skew_ms: u64,
+    pub longest_skew: Duration,
     latest: StoredBatch,
     /// The batches before the latest, oldest first.
     earlier: VecDeque<StoredBatch>,
@@ -58,8 +59,8 @@ pub(crate) struct StoreModel {
     /// The stored log after a write that was not a driver's, until the watch delivers it.
     concurrent_write: Option<DeltaLog>,
     writes: u64,
-    /// Batches with a time up to this one may be lost, milliseconds.
-    lost_until: u64,
+    /// Batches with a time up to this one may be lost.
+    lost_until: ClusterTime,
     /// Whether a crash may undo a deletion of keys, or keys are missing.
     is_incomplete: bool,
     /// Whether the store was restored to a state with missing keys. Only the next write shows which batch that is.
@@ -68,7 +69,7 @@ pub(crate) struct StoreModel {
     unread: Option<StoredBatch>,
     /// For each driver, the newest batch that it has sent to the store: the true time of sending, and the time in the
     /// batch.
-    sent: BTreeMap<usize, (Micros, HybridTimestamp, LeaseBatch)>,
+    sent: BTreeMap<usize, (ClusterTime, HybridTimestamp, LeaseBatch)>,
 }
 
 #[derive(Debug, Default)]
@@ -114,8 +115,7 @@ impl StoreModel {
         cluster: &Cluster,
         store: &dyn Metastorage,
     ) -> CheckResult {
-        self.lost_until =
-            cluster.now() / MICROS_PER_MILLI + cluster.first_scenario().clock_bound_ms();
+        self.lost_until = cluster.now() + cluster.first_scenario().clock_bound();
         self.reload(store)
     }
 
@@ -155,7 +155,7 @@ impl StoreModel {
         next_start: HybridTimestamp,
     ) -> Option<&Lease> {
         let last = self.history.get(&group)?.last_accepted.as_ref();
-        last.filter(|_| next_start.physical() > self.lost_until)
+        last.filter(|_| next_start.time() > self.lost_until)
     }
 
     pub(crate) fn on_request(&mut self, store: &dyn Metastorage, call: &StoreCall) -> CheckResult {
@@ -289,7 +289,7 @@ impl StoreModel {
     /// Checks a write that a driver takes for stored at a revision.
     pub(crate) fn on_acknowledged(&self, driver: usize, revision: Revision) -> CheckResult {
         let sent = self.sent.get(&driver).filter(|(_, time, batch)| {
-            time.physical() > self.lost_until && batch.len() <= MAX_EXHAUSTIVE_LEASES
+            time.time() > self.lost_until && batch.len() <= MAX_EXHAUSTIVE_LEASES
         });
         if revision != self.latest.revision
             || sent.is_none_or(|(.., batch)| *batch == self.latest.batch)
@@ -321,7 +321,10 @@ impl StoreModel {
         message_log: &MessageLog,
         counts: &CheckCounts,
     ) -> CheckResult {
-        if self.lost_until > 0 && self.pending_write.is_none() && self.concurrent_write.is_none() {
+        if self.lost_until > ClusterTime::ZERO
+            && self.pending_write.is_none()
+            && self.concurrent_write.is_none()
+        {
             return Ok(());
         }
         if update.revision <= self.latest.revision {
@@ -381,7 +384,7 @@ impl StoreModel {
         counts: &CheckCounts,
     ) -> Result<Vec<(GroupId, Option<GroupHistory>)>, CheckFailure> {
         let rules = cluster.scenario().rules();
-        let skew = cluster.first_scenario().timings.max_skew_ms;
+        let skew = cluster.first_scenario().timings.max_skew;
         let until = rules.prolongable_until(self.latest.batch.common_expiration(), skew);
         check_common_expiration(&self.latest.batch, update, write, until)?;
         let mut previous_history = Vec::new();
@@ -397,7 +400,7 @@ impl StoreModel {
                 write,
                 message_log,
                 skew,
-                longest_skew: self.longest_skew_ms,
+                longest_skew: self.longest_skew,
                 rules,
                 counts,
             };
@@ -434,7 +437,7 @@ impl StoreModel {
         kept: Revision,
     ) -> CheckResult {
         self.pending_write = None;
-        if self.lost_until > 0 {
+        if self.lost_until > ClusterTime::ZERO {
             return self.reload(store);
         }
         while self.latest.revision > kept {
@@ -475,7 +478,7 @@ impl StoreModel {
         update: &LeaseUpdate,
         counts: &CheckCounts,
     ) -> CheckResult {
-        if update.time.physical() <= self.lost_until {
+        if update.time.time() <= self.lost_until {
             return Ok(());
         }
         if !cluster

@@ -10,7 +10,7 @@ use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::NodeId;
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
 use leasehold_metastorage::store::Revision;
 use leasehold_scenario::Process;
@@ -35,8 +35,8 @@ pub(crate) struct TrackerLog {
     empty: History,
     /// The latest changes that were checked, each with the history before and after. Newest first.
     steps: VecDeque<(LeaseChanges, History, History)>,
-    /// Leases that start until this time may have been lost and come back, as part of a backup. Milliseconds.
-    restored_until: u64,
+    /// Leases that start until this time may have been lost and come back, as part of a backup.
+    restored_until: ClusterTime,
 }
 
 #[derive(Debug)]
@@ -49,8 +49,7 @@ struct TrackerState {
 
 impl TrackerLog {
     pub(crate) fn on_writes_lost(&mut self, cluster: &Cluster) {
-        self.restored_until =
-            cluster.now() / MICROS_PER_MILLI + cluster.first_scenario().clock_bound_ms();
+        self.restored_until = cluster.now() + cluster.first_scenario().clock_bound();
     }
 
     /// Checks the events of the changes that a node has applied.
@@ -68,7 +67,7 @@ impl TrackerLog {
         let node = self.nodes.get(&index).filter(|node| node.id == id);
         let (last_revision, before) =
             node.map_or((0, &self.empty), |node| (node.revision, &node.history));
-        let has_gone_back = revision < last_revision && self.restored_until == 0;
+        let has_gone_back = revision < last_revision && self.restored_until == ClusterTime::ZERO;
         let is_same_step = |(checked, history, _): &&(LeaseChanges, History, _)| {
             checked.is_shared_with(changes) && history.shares_rows_with(before) && !has_gone_back
         };
@@ -134,7 +133,7 @@ impl TrackerLog {
                     .get(event.group)
                     .map(|row| (row.is_accepted(), row.start())),
             };
-            let is_restored = event.start.physical() <= self.restored_until;
+            let is_restored = event.start.time() <= self.restored_until;
             if has_gone_back || !(is_restored || is_in_order(last, kind_of(&event))) {
                 return Err((last, event));
             }

@@ -1,13 +1,14 @@
 //! Checks the change of each lease from one stored batch to the next.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::records::request::BatchWrite;
 use leasehold_scenario::Process;
@@ -21,7 +22,7 @@ use crate::transcript::{format_time, short_id};
 pub(crate) struct DriverWrite {
     pub driver: usize,
     /// True time of the driver's decision.
-    pub sent_at: Micros,
+    pub sent_at: ClusterTime,
     pub write: Box<BatchWrite>,
     /// The Done that the store has for the revision of this write.
     pub stored_done: BTreeMap<NodeId, HybridTimestamp>,
@@ -101,10 +102,10 @@ pub(crate) struct Transition<'a> {
     /// The write of the new batch; `None` if the writer was not a driver.
     pub write: Option<&'a DriverWrite>,
     pub message_log: &'a MessageLog,
-    /// Maximum skew between clocks, milliseconds.
-    pub skew: u64,
-    /// The largest maximum skew that drivers may assume after a change of the timings, milliseconds.
-    pub longest_skew: u64,
+    /// Maximum skew between clocks.
+    pub skew: Duration,
+    /// The largest maximum skew that drivers may assume after a change of the timings.
+    pub longest_skew: Duration,
     pub rules: Rules,
     pub counts: &'a CheckCounts,
 }
@@ -170,7 +171,7 @@ impl Transition<'_> {
             return self.fail(Invariant::NoLostUpdate);
         }
         // After a removal, the group's next lease may start at any later time.
-        if old.accepted && old.expiration.physical() + self.skew >= write.write.time.physical() {
+        if old.accepted && old.expiration.time() + self.skew >= write.write.time.time() {
             return self.fail(Invariant::DisjointLeases);
         }
         Ok(())
@@ -253,14 +254,14 @@ impl Transition<'_> {
         }
         // A start moves the clock of its holder, so it must be a time that some clock can show.
         let is_ahead = self.write.is_some_and(|request| {
-            new.start.physical() > request.write.time.physical() + self.longest_skew
+            new.start.time() > request.write.time.time() + self.longest_skew
         });
         if is_ahead || latest.is_some_and(|latest| new.start <= latest) {
             return self.fail(Invariant::StartsIncrease);
         }
         if let Some(last) = self.last_accepted() {
             self.counts.count(Invariant::PrimaryKept);
-            if last.expiration.physical() > new.start.physical() + self.skew {
+            if last.expiration.time() > new.start.time() + self.skew {
                 return self.fail_after(Invariant::PrimaryKept, last, "");
             }
         }
@@ -298,7 +299,7 @@ impl Transition<'_> {
         let stored_done = self
             .write
             .and_then(|request| request.stored_done.get(&last.holder_id));
-        let why = if new.start.physical() > last.expiration.physical() + self.skew {
+        let why = if new.start.time() > last.expiration.time() + self.skew {
             return Ok(());
         } else if new.start <= last.expiration {
             ""

@@ -2,10 +2,11 @@
 
 use std::cell::Cell;
 use std::fmt;
+use std::time::Duration;
 
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, as_micros};
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::records::ReadError;
 use leasehold_metastorage::store::StoreError;
@@ -178,8 +179,9 @@ impl Serialize for Invariant {
 pub struct Violation {
     /// The invariant.
     pub invariant: Invariant,
-    /// Simulated time since the start, microseconds.
-    pub elapsed_us: Micros,
+    /// Simulated time since the start.
+    #[serde(rename = "elapsed_us", with = "as_micros")]
+    pub elapsed: Duration,
     /// The group, if the violation concerns a single one.
     #[serde(serialize_with = "serialize_group")]
     pub group: Option<GroupId>,
@@ -299,6 +301,6 @@ pub(crate) fn describe_lease(lease: Option<&Lease>) -> String {
 }
 
 /// A true time in the text of a violation.
-pub(crate) fn format_true_time(time: Micros) -> String {
-    format_clock(time / MICROS_PER_MILLI)
+pub(crate) fn format_true_time(time: ClusterTime) -> String {
+    format_clock(time)
 }

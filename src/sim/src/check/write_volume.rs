@@ -46,11 +46,11 @@ impl WriteVolumeCheck {
             return Ok(());
         }
         let timings = &fault_model.timings;
-        let expiration = write.delta_log.batch().common_expiration().physical();
-        let left_ms = expiration.saturating_sub(write.time.physical());
+        let expiration = write.delta_log.batch().common_expiration().time();
+        let left = expiration - write.time.time();
         let is_early = write.changed.is_empty()
             && write.waits.is_none()
-            && left_ms > timings.lease_interval_ms / 2 + timings.tick_ms;
+            && left > timings.lease_interval / 2 + timings.tick;
         if is_early && is_quiet(cluster, fault_model) {
             self.early_batches += 1;
         } else {

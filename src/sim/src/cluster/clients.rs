@@ -2,10 +2,12 @@
 //!
 //! Requests don't change leases, unless the scenario balances leases by load.
 
+use std::time::Duration;
+
 use leasehold_format::model::ids::{GroupId, ObjectId};
 use leasehold_format::model::lease::{Request, window_at};
 use leasehold_format::model::random::SplitMix64;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::tables::Tables;
 use leasehold_scenario::{Load, Operation};
 use rand::rngs::ChaCha8Rng;
@@ -16,7 +18,7 @@ use crate::cluster::context::Context;
 use crate::cluster::event::Event;
 
 /// Time between two rounds of requests.
-const REQUEST_INTERVAL: Micros = 100 * MICROS_PER_MILLI;
+const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Cost of reading a key.
 pub const READ_COST: u64 = 1;
@@ -46,16 +48,16 @@ pub(crate) struct Clients {
 struct Hotspot {
     groups: Vec<GroupId>,
     percent: u32,
-    until: Micros,
+    until: ClusterTime,
 }
 
 impl Clients {
-    pub(crate) fn new(seed: u64, started_at: Micros, salt: u64) -> Self {
+    pub(crate) fn new(seed: u64, started_at: ClusterTime, salt: u64) -> Self {
         Self {
             rng: ChaCha8Rng::seed_from_u64(!seed ^ salt.rotate_left(32)),
             due_requests: 0,
             unserved: 0,
-            window: window_at(started_at / MICROS_PER_MILLI),
+            window: window_at(started_at),
             hotspots: Vec::new(),
         }
     }
@@ -68,8 +70,8 @@ impl Clients {
     }
 
     /// Starts a new load window if the current one has ended. Returns the number of the ended window.
-    pub(crate) fn close_window(&mut self, now: Micros) -> Option<u64> {
-        let window = window_at(now / MICROS_PER_MILLI);
+    pub(crate) fn close_window(&mut self, now: ClusterTime) -> Option<u64> {
+        let window = window_at(now);
         let previous = std::mem::replace(&mut self.window, window);
         (previous != window).then_some(previous)
     }
@@ -79,8 +81,8 @@ impl Clients {
     pub(crate) fn draw_requests(&mut self, ctx: &Context, objects: &Tables) -> Vec<Request> {
         self.hotspots.retain(|hotspot| hotspot.until > ctx.now);
         let load = &ctx.scenario.load;
-        let elapsed = u128::from(ctx.now - ctx.started_at);
-        let due = (elapsed * u128::from(load.requests) / 1_000_000) as u64;
+        let elapsed = ctx.now - ctx.started_at;
+        let due = (elapsed.as_micros() * u128::from(load.requests) / 1_000_000) as u64;
         let last_second = due.saturating_sub(load.requests.into());
         let first = self.due_requests.max(last_second);
         self.due_requests = due;
@@ -128,7 +130,12 @@ impl Clients {
     }
 
     /// Directs a percentage of requests to some of a node's groups for the duration of an operation.
-    pub(crate) fn add_hotspot(&mut self, now: Micros, held: &[GroupId], operation: &Operation) {
+    pub(crate) fn add_hotspot(
+        &mut self,
+        now: ClusterTime,
+        held: &[GroupId],
+        operation: &Operation,
+    ) {
         let count = (operation.count() as usize).min(held.len());
         if count > 0 {
             self.hotspots.push(Hotspot {
@@ -136,7 +143,7 @@ impl Clients {
                     .map(|index| held[index * held.len() / count])
                     .collect(),
                 percent: operation.percent(),
-                until: now + micros(operation.duration()),
+                until: now + operation.duration(),
             });
         }
     }
@@ -193,12 +200,12 @@ mod tests {
     #[test]
     fn only_the_last_second_is_due_after_a_gap() {
         let text = "[cluster]\ntables = 1\n[load]\nrequests = 1000";
-        let start = 1_774_000_000_000_000;
-        let mut ctx = Context::new(Scenario::parse(text).unwrap(), start, start);
+        let start = ClusterTime::from_millis(1_774_000_000_000);
+        let mut ctx = Context::new(Scenario::parse(text).unwrap(), start, start.micros());
         let mut objects = Tables::default();
         objects.set(&[((GroupKind::Table, 1), 25)].into());
-        let mut clients = Clients::new(1, start, start);
-        ctx.now += 3_600_000 * MICROS_PER_MILLI;
+        let mut clients = Clients::new(1, start, start.micros());
+        ctx.now += Duration::from_secs(3_600);
         assert_eq!(clients.draw_requests(&ctx, &objects).len(), 1_000);
         ctx.now += REQUEST_INTERVAL;
         assert_eq!(clients.draw_requests(&ctx, &objects).len(), 100);

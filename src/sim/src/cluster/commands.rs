@@ -1,10 +1,10 @@
 //! The administrator of a simulated cluster: sends commands to drivers, and starts and stops nodes as the record says.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_driver::Driver;
 use leasehold_format::model::ids::{GroupKind, NodeName};
-use leasehold_format::model::time::{Micros, micros};
 use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{
     AdminCommand, AdminError, Answer, CommandId, RecordChange,
@@ -18,7 +18,7 @@ use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::process::{NodeProcess, ProcessClock};
 
 /// Time after which the command that completes the moves of replicas is repeated.
-const FINISH_RETRY: Micros = 5_000_000;
+const FINISH_RETRY: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Sends a command to a driver. It gets one [`ClusterEvent::Answered`].
@@ -111,7 +111,7 @@ impl Cluster {
                 groups.rotate_left(first);
                 groups.truncate(count as usize);
                 if !self.has_moves() {
-                    self.moves_end_at = self.ctx.now + micros(operation.duration());
+                    self.moves_end_at = self.ctx.now + operation.duration();
                 }
                 RecordChange::StartMoves(groups)
             }
@@ -176,9 +176,9 @@ impl Cluster {
         }
         let old = std::mem::replace(&mut self.catalog, new.clone());
         self.ctx.scenario.set_cluster_settings(new.settings());
-        self.longest_lease_ms = self
-            .longest_lease_ms
-            .max(new.settings().timings.lease_interval_ms);
+        self.longest_lease = self
+            .longest_lease
+            .max(new.settings().timings.lease_interval);
         let dropped: Vec<_> = old.tables().groups_not_in(Some(new.tables())).collect();
         for group in dropped.iter() {
             self.leaders.remove(*group);
@@ -204,7 +204,7 @@ impl Cluster {
     fn node_named(&mut self, name: &NodeName) -> usize {
         let index = self.names.add_node(name);
         if index == self.nodes.len() {
-            let clock = ProcessClock::new(0, self.ctx.first_scenario.clock_bound_ms());
+            let clock = ProcessClock::new(Duration::ZERO, self.ctx.first_scenario.clock_bound());
             self.nodes.push(NodeProcess::new(
                 index,
                 name.clone(),

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use leasehold_exchange::endpoint::ConnectionId;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_scenario::{Process, RETRANSMIT_DELAY};
 use rand::RngExt;
 
@@ -30,14 +30,14 @@ struct Connection {
     to_node: Channel,
     to_driver: Channel,
     /// Time at which the driver's timer is due.
-    timer_at: Option<Micros>,
+    timer_at: Option<ClusterTime>,
 }
 
 /// One direction of a connection.
 #[derive(Debug, Default)]
 struct Channel {
     /// Arrival time of the last packet that was sent.
-    last_arrival: Micros,
+    last_arrival: ClusterTime,
     /// Number of bytes that were sent and have not arrived.
     in_flight: usize,
     /// Packets that wait until the link works.
@@ -214,8 +214,13 @@ impl Connections {
     }
 
     /// Sets the timer of the driver's end, unless it is due earlier.
-    pub(crate) fn set_driver_timer(&mut self, ctx: &mut Context, id: ConnectionId, when: Micros) {
-        let when = when.max(ctx.now + MICROS_PER_MILLI);
+    pub(crate) fn set_driver_timer(
+        &mut self,
+        ctx: &mut Context,
+        id: ConnectionId,
+        when: ClusterTime,
+    ) {
+        let when = when.max(ctx.now + MILLISECOND);
         if let Some(connection) = self.connections.get_mut(&id)
             && connection
                 .timer_at

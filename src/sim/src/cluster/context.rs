@@ -1,7 +1,9 @@
 //! State that all components of the simulated cluster share.
 
+use std::time::Duration;
+
 use leasehold_format::model::ids::NodeId;
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_scenario::Scenario;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -17,9 +19,9 @@ pub(crate) struct Context {
     /// The scenario at the start, without the later changes of its settings.
     pub first_scenario: Scenario,
     /// Cluster time at the start.
-    pub started_at: Micros,
+    pub started_at: ClusterTime,
     /// Time of the current event.
-    pub now: Micros,
+    pub now: ClusterTime,
     pub rng: ChaCha8Rng,
     pub queue: EventQueue<Event>,
     pub trace: TraceHash,
@@ -29,7 +31,7 @@ pub(crate) struct Context {
 
 impl Context {
     /// The context of a cluster that starts at a time. `salt` is mixed into the seed of the scenario.
-    pub(crate) fn new(scenario: Scenario, started_at: Micros, salt: u64) -> Self {
+    pub(crate) fn new(scenario: Scenario, started_at: ClusterTime, salt: u64) -> Self {
         let seed = scenario.seed ^ salt.rotate_left(32);
         Self {
             first_scenario: scenario.clone(),
@@ -44,12 +46,12 @@ impl Context {
     }
 
     /// Queues an event.
-    pub(crate) fn schedule(&mut self, at: Micros, event: Event) {
+    pub(crate) fn schedule(&mut self, at: ClusterTime, event: Event) {
         self.queue.push(at, event);
     }
 
     /// Queues an event of a connection. Most events are of this kind, and they are cheaper to pass than an [`Event`].
-    pub(crate) fn schedule_on_connection(&mut self, at: Micros, event: ConnectionEvent) {
+    pub(crate) fn schedule_on_connection(&mut self, at: ClusterTime, event: ConnectionEvent) {
         self.queue.push(at, Event::Connection(event));
     }
 
@@ -59,9 +61,12 @@ impl Context {
     }
 
     /// Draws the delay of a message.
-    pub(crate) fn draw_delay(&mut self) -> Micros {
+    pub(crate) fn draw_delay(&mut self) -> Duration {
         let network = &self.scenario.network;
-        self.rng.random_range(network.min_us..=network.max_us)
+        Duration::from_micros(
+            self.rng
+                .random_range(network.min_delay.micros()..=network.max_delay.micros()),
+        )
     }
 
     /// Draws the id of a node's incarnation.

@@ -1,6 +1,7 @@
 //! Events that the cluster processes, and the outputs of its steps.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_driver::clock::ClockState;
 use leasehold_driver::messages::{self, DriverEvent};
@@ -13,7 +14,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::{LeaseGranted, LeaseGrantedResponse, Ready, StopProlongation};
 use leasehold_format::model::row::Row;
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::{ClusterTime, SignedDuration};
 use leasehold_format::model::topology::Topology;
 use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{AdminCommand, Answer, CommandId};
@@ -107,7 +108,7 @@ pub enum Event {
     /// A node announces its stop. It comes back after the downtime, with another release if one is given.
     NodeLeaves {
         index: usize,
-        downtime: Micros,
+        downtime: Duration,
         exchange_version: Option<Version>,
     },
     /// The membership service detects that a node has started.
@@ -478,8 +479,8 @@ pub enum ClusterEvent {
     Topology(usize, Topology),
     /// The clock of the driver with this index has become wrong, or right again.
     DriverClock(usize, ClockState),
-    /// The driver with this index adds this number of milliseconds to its machine's clock from now on.
-    DriverClockMoved(usize, i64),
+    /// The driver with this index adds this offset to its machine's clock from now on.
+    DriverClockMoved(usize, SignedDuration),
     /// The leases that the node with this index applies next are the first of another driver or another term.
     TermChanged(usize),
     /// The node with this index and id has applied leases, with these changes since the last ones that it had.
@@ -499,7 +500,7 @@ pub enum ClusterEvent {
     /// A holder requests that its lease is not prolonged.
     StopRequested(StopProlongation),
     /// The node with this index has given guards that clients keep until a time.
-    LongRequests(usize, Vec<(GroupId, Guard)>, Micros),
+    LongRequests(usize, Vec<(GroupId, Guard)>, ClusterTime),
     /// The node with this index has begun requests that end at the deadlines of these guards.
     TimedRequests(usize, Vec<(GroupId, Guard)>),
     /// All drivers were stopped, and start again with a new generation of the cluster.

@@ -4,7 +4,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::{GroupId, NodeName};
 use leasehold_format::model::random::SplitMix64;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::Catalog;
 
 use crate::cluster::context::Context;
@@ -46,20 +46,20 @@ impl Leaders {
         ctx: &Context,
         catalog: &Catalog,
         group: GroupId,
-        away_since: impl Fn(&str) -> Option<Micros>,
+        away_since: impl Fn(&str) -> Option<ClusterTime>,
     ) -> Option<NodeName> {
         let replicas = catalog.assignment(group).stable;
         let leader = self.0.get(&group).unwrap_or(&replicas.first()?.name);
         let Some(since) = away_since(leader) else {
             return Some(leader.clone());
         };
-        if ctx.now < since.saturating_add(ctx.scenario.failures.election_ms * MICROS_PER_MILLI) {
+        if ctx.now < since + ctx.scenario.failures.election {
             return None;
         }
         let mut up = replicas
             .iter()
             .filter(|replica| away_since(&replica.name).is_none());
-        let drawn = SplitMix64::new(ctx.scenario.seed ^ group.packed() ^ since)
+        let drawn = SplitMix64::new(ctx.scenario.seed ^ group.packed() ^ since.micros())
             .below(up.clone().count() as u64);
         let next = up.nth(drawn as usize)?.name.clone();
         self.set(group, next.clone());

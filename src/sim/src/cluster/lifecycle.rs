@@ -1,9 +1,11 @@
 //! Starts, stops and upgrades of processes, and their membership in the cluster.
 
+use std::time::Duration;
+
 use leasehold_driver::messages::Input;
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version};
 use leasehold_format::model::ids::{Incarnation, NodeId};
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::members::MemberState;
 use leasehold_scenario::{Operation, Process, ProcessSelector};
 
@@ -64,7 +66,7 @@ impl Cluster {
     }
 
     /// Pauses a node as an injected fault, with the driver that runs on it.
-    pub(super) fn pause_node(&mut self, index: usize, duration: Micros) {
+    pub(super) fn pause_node(&mut self, index: usize, duration: Duration) {
         self.nodes[index].stops += 1;
         self.pause(Process::Node(index), duration);
         if let Some(driver) = self.voters.driver_on(index) {
@@ -97,7 +99,7 @@ impl Cluster {
     pub(super) fn shut_down_node(
         &mut self,
         index: usize,
-        downtime: Micros,
+        downtime: Duration,
         exchange_version: Option<Version>,
     ) {
         let now = self.ctx.now;
@@ -123,14 +125,14 @@ impl Cluster {
     pub(super) fn schedule_restart(
         &mut self,
         index: usize,
-        at: Micros,
-        downtime: Micros,
+        at: ClusterTime,
+        downtime: Duration,
         exchange_version: Option<Version>,
-    ) -> Micros {
+    ) -> ClusterTime {
         let timings = &self.ctx.scenario.timings;
         let mut next_at = at + downtime + self.settling_time();
         if self.ctx.scenario.rules().hands_over_leases {
-            next_at += (timings.lease_interval_ms + timings.max_skew_ms) * MICROS_PER_MILLI;
+            next_at += timings.lease_interval + timings.max_skew;
             self.ctx.schedule(
                 at,
                 Event::NodeLeaves {
@@ -215,7 +217,7 @@ impl Cluster {
         }
         // The first voter wins the first election with every seed.
         let is_later = index > 0 && !self.had_active_driver && self.voters.host_of(0).is_some();
-        let delay = u64::from(is_later) * 2 * self.ctx.scenario.network.max_request_us();
+        let delay = u32::from(is_later) * 2 * self.ctx.scenario.network.max_request();
         self.network.reset_stream(Process::Driver(index));
         let driver = &mut self.drivers[index];
         driver.start(
@@ -238,16 +240,16 @@ impl Cluster {
     }
 
     /// Stops a driver, and starts it again after its downtime.
-    pub(super) fn restart_driver(&mut self, index: usize, downtime: Micros) {
+    pub(super) fn restart_driver(&mut self, index: usize, downtime: Duration) {
         self.stop_driver(index);
         let up_at = self.ctx.now + downtime;
         self.ctx.schedule(up_at, Event::DriverUp(index));
     }
 
     /// Stops a driver and the node that it runs on, if there is one. Starts them again after the downtime.
-    pub(super) fn restart_driver_with_host(&mut self, index: usize, downtime: Micros) {
+    pub(super) fn restart_driver_with_host(&mut self, index: usize, downtime: Duration) {
         match self.voters.host_of(index) {
-            Some(node) => self.restart_node(node, 0, downtime),
+            Some(node) => self.restart_node(node, Duration::ZERO, downtime),
             None => self.restart_driver(index, downtime),
         }
     }
@@ -260,10 +262,10 @@ impl Cluster {
         &mut self,
         operation: &Operation,
         target: ProcessSelector,
-    ) -> Micros {
+    ) -> ClusterTime {
         let exchange_version = operation.version.unwrap_or(SUPPORTED_VERSIONS.max);
-        let downtime = micros(operation.down());
-        let takeover = self.ctx.scenario.timings.takeover_ms * MICROS_PER_MILLI;
+        let downtime = operation.down();
+        let takeover = self.ctx.scenario.timings.takeover;
         let mut at = self.ctx.now;
         for index in self.member_indexes() {
             if target.covers(Process::Node(index)) {
@@ -281,7 +283,7 @@ impl Cluster {
                     },
                 );
                 self.ctx.schedule(at + downtime, Event::DriverUp(index));
-                at += downtime + self.settling_time() + takeover;
+                at = at + downtime + self.settling_time() + takeover;
             }
         }
         at
@@ -306,8 +308,8 @@ impl Cluster {
     }
 
     /// Time after its start until a node may have been granted leases.
-    pub(super) fn settling_time(&self) -> Micros {
+    pub(super) fn settling_time(&self) -> Duration {
         let scenario = &self.ctx.scenario;
-        (scenario.failures.join_ms + 2 * scenario.timings.tick_ms) * MICROS_PER_MILLI
+        scenario.failures.join + 2 * scenario.timings.tick
     }
 }

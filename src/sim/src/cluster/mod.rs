@@ -45,6 +45,7 @@ mod voters;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_driver::election::Role;
 use leasehold_driver::messages::{Input, LeaseWait};
@@ -56,7 +57,7 @@ use leasehold_format::model::dictionary::DictionaryNode;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::random::SplitMix64;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_format::model::topology::Topology;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::command::CommandId;
@@ -110,14 +111,14 @@ pub struct Cluster {
     /// The record of the driver that has last become active or stored a batch, and the index of that driver.
     catalog: Arc<Catalog>,
     writing_driver: usize,
-    /// The longest lease interval so far, milliseconds. The operator knows it.
-    longest_lease_ms: u64,
+    /// The longest lease interval so far. The operator knows it.
+    longest_lease: Duration,
     leaders: Leaders,
     voters: Voters,
     command_ids: SplitMix64,
     /// The driver of each command without an answer.
     unanswered: BTreeMap<CommandId, usize>,
-    moves_end_at: Micros,
+    moves_end_at: ClusterTime,
     serving: ServingState,
     /// Indexes of the nodes that have applied leases or stopped since `serving` was updated.
     changed_nodes: Vec<usize>,
@@ -126,7 +127,7 @@ pub struct Cluster {
     /// Traffic of drivers that have stopped.
     stopped_traffic: TrafficCounts,
     /// Time at which all faults have ended.
-    healed_at: Option<Micros>,
+    healed_at: Option<ClusterTime>,
     /// Whether any driver has become active since the start.
     had_active_driver: bool,
     /// The state of the scenario's operations. Its time, its position and `had_active_driver` stay those of the start.
@@ -139,8 +140,8 @@ pub struct Cluster {
 // `complete_store_call` and `schedule_watch_event`.
 #[doc(hidden)]
 impl Cluster {
-    /// Starts the cluster of a valid scenario. Time is in microseconds since the Unix epoch.
-    pub(crate) fn new(scenario: Scenario, started_at: Micros) -> Self {
+    /// Starts the cluster of a valid scenario.
+    pub(crate) fn new(scenario: Scenario, started_at: ClusterTime) -> Self {
         let leases = scenario
             .initial_state
             .as_ref()
@@ -167,7 +168,7 @@ impl Cluster {
         // A new cluster draws the same numbers whenever it starts, so that its run can be repeated. A resumed cluster must
         // not draw the ids of its earlier run again.
         let salt = if is_resumed {
-            started_at
+            started_at.micros()
         } else {
             NEW_CLUSTER_SALT
         };
@@ -175,9 +176,12 @@ impl Cluster {
         let scenario = &ctx.scenario;
         let shape = scenario.cluster;
         let names = scenario.all_process_names();
-        let max_offset_ms = scenario.clocks.max_offset_ms;
-        let bound_ms = scenario.clock_bound_ms();
-        let mut clock = || ProcessClock::new(ctx.rng.random_range(0..=max_offset_ms), bound_ms);
+        let max_offset = scenario.clocks.max_offset;
+        let bound = scenario.clock_bound();
+        let mut clock = || {
+            let offset = Duration::from_millis(ctx.rng.random_range(0..=max_offset.millis()));
+            ProcessClock::new(offset, bound)
+        };
         let nodes: Vec<_> = names
             .nodes()
             .iter()
@@ -210,11 +214,11 @@ impl Cluster {
             first_catalog: catalog.clone(),
             catalog,
             writing_driver: 0,
-            longest_lease_ms: scenario.timings.lease_interval_ms,
+            longest_lease: scenario.timings.lease_interval,
             command_ids: SplitMix64::new(scenario.seed ^ salt),
             unanswered: BTreeMap::new(),
-            moves_end_at: 0,
-            serving: ServingState::new(ctx.scenario.timings.max_skew_ms),
+            moves_end_at: ClusterTime::ZERO,
+            serving: ServingState::new(ctx.scenario.timings.max_skew),
             topology: Topology::default(),
             changed_nodes: Vec::new(),
             stopped_traffic: TrafficCounts::default(),
@@ -259,12 +263,12 @@ impl Cluster {
     }
 
     /// Time of the next event. `None` if there is none.
-    pub fn next_at(&self) -> Option<Micros> {
+    pub fn next_at(&self) -> Option<ClusterTime> {
         self.ctx.queue.next_at()
     }
 
     /// Cluster time when the next event is taken. It is later than [`next_at`](Self::next_at) if that has passed.
-    pub(crate) fn next_event_time(&self) -> Micros {
+    pub(crate) fn next_event_time(&self) -> ClusterTime {
         self.next_at().map_or(self.now(), |at| at.max(self.now()))
     }
 
@@ -274,7 +278,7 @@ impl Cluster {
     pub(crate) fn next_event(&mut self) -> Option<Event> {
         let (at, event) = self.ctx.queue.pop()?;
         self.ctx.now = self.ctx.now.max(at);
-        self.ctx.trace.add_word(self.ctx.now);
+        self.ctx.trace.add_word(self.ctx.now.micros());
         event.digest(&mut self.ctx.trace);
         if self.is_deliverable(&event) {
             Some(event)
@@ -320,7 +324,7 @@ impl Cluster {
     /// action. The number of events is limited, so that the caller can do other work in between.
     ///
     /// These events are not added to the [hash of the trace](Self::trace_hash), which only a checked simulation reports.
-    pub fn step_until(&mut self, time: Micros) -> Vec<ClusterOutput> {
+    pub fn step_until(&mut self, time: ClusterTime) -> Vec<ClusterOutput> {
         for _ in 0..MAX_EVENTS_PER_STEP {
             let previous = self.ctx.outputs.len();
             let Some((at, event)) = self.ctx.queue.pop() else {
@@ -344,7 +348,7 @@ impl Cluster {
     /// Takes note of the leases that were stored before the start. If one has expired, no node has served its group
     /// since then. If its holder is not in the cluster any more, none does from now on. Time before `count_from` does
     /// not count.
-    pub fn on_stored_leases(&mut self, batch: &LeaseBatch, count_from: Micros) {
+    pub fn on_stored_leases(&mut self, batch: &LeaseBatch, count_from: ClusterTime) {
         let common = batch.common_expiration();
         let is_up = |node: &DictionaryNode| {
             let process = self.node(batch.dictionary().name(node.name));
@@ -353,7 +357,7 @@ impl Cluster {
         let are_up: Vec<_> = batch.dictionary().nodes().iter().map(is_up).collect();
         let mut groups = self.catalog.groups().peekable();
         for row in batch.rows().iter().filter(|row| row.is_accepted()) {
-            let expiration = row.expiration(common).physical() * MICROS_PER_MILLI;
+            let expiration = row.expiration(common).time();
             let has_holder = are_up.get(row.holder() as usize) == Some(&true);
             while groups.next_if(|group| *group < row.group()).is_some() {}
             if groups.peek() != Some(&row.group()) {
@@ -385,33 +389,33 @@ impl Cluster {
     }
 
     /// Moves cluster time forward without processing events.
-    pub fn advance_to(&mut self, time: Micros) {
+    pub fn advance_to(&mut self, time: ClusterTime) {
         self.ctx.now = self.ctx.now.max(time);
     }
 
-    /// Takes the reply to an executed [`StoreCall`](event::StoreCall). `duration` is the time that it took, in
-    /// microseconds. Returns when the reply is sent and watchers may see the change.
+    /// Takes the reply to an executed [`StoreCall`](event::StoreCall). `duration` is the time that it took.
+    /// Returns when the reply is sent and watchers may see the change.
     pub fn complete_store_call(
         &mut self,
-        duration: Micros,
+        duration: Duration,
         call: CallId,
         reply: StoreReply,
-    ) -> Micros {
+    ) -> ClusterTime {
         self.store.complete(&mut self.ctx, duration, call, reply)
     }
 
     /// Takes note that a writer outside of the cluster has stored a revision. `duration` is the time that this
-    /// took, in microseconds. Returns when watchers may see the change.
+    /// took. Returns when watchers may see the change.
     pub(crate) fn complete_concurrent_write(
         &mut self,
-        duration: Micros,
+        duration: Duration,
         revision: Revision,
-    ) -> Micros {
+    ) -> ClusterTime {
         self.store.occupy(&mut self.ctx, duration, Some(revision))
     }
 
     /// Schedules when watchers are sent a revision that the store's watch returned.
-    pub fn schedule_watch_event(&mut self, at: Micros, event: &WatchedRevision) {
+    pub fn schedule_watch_event(&mut self, at: ClusterTime, event: &WatchedRevision) {
         self.store.schedule_watch_event(&mut self.ctx, at, event);
     }
 
@@ -601,7 +605,7 @@ impl Cluster {
     }
 
     /// Pauses a process. It handles events that arrive meanwhile when it resumes.
-    fn pause(&mut self, process: Process, duration: Micros) {
+    fn pause(&mut self, process: Process, duration: Duration) {
         let until = self.ctx.now + duration;
         if let Some(mailbox) = self.mailbox(process) {
             mailbox.pause(until);
@@ -647,13 +651,13 @@ impl Cluster {
 }
 
 impl Cluster {
-    /// Time of the last event, microseconds since the Unix epoch.
-    pub fn now(&self) -> Micros {
+    /// Time of the last event.
+    pub fn now(&self) -> ClusterTime {
         self.ctx.now
     }
 
     /// Time at which the cluster started.
-    pub fn started_at(&self) -> Micros {
+    pub fn started_at(&self) -> ClusterTime {
         self.ctx.started_at
     }
 
@@ -697,9 +701,9 @@ impl Cluster {
             .map_or(&[], |driver| driver.placement().kept_by(node))
     }
 
-    /// Time until leases move for even shares to a node that has returned, milliseconds.
-    pub fn trusted_in_ms(&self, node: &str) -> Option<u64> {
-        self.main_driver()?.placement().trusted_in_ms(node)
+    /// Time until leases move for even shares to a node that has returned.
+    pub fn trusted_in(&self, node: &str) -> Option<Duration> {
+        self.main_driver()?.placement().trusted_in(node)
     }
 
     /// All nodes: up, down or removed.
@@ -792,18 +796,18 @@ impl Cluster {
         self.clients.unserved
     }
 
-    /// The longest lease interval so far, milliseconds.
-    pub(crate) fn longest_lease_ms(&self) -> u64 {
-        self.longest_lease_ms
+    /// The longest lease interval so far.
+    pub(crate) fn longest_lease(&self) -> Duration {
+        self.longest_lease
     }
 
     /// Time at which all faults have ended.
-    pub(crate) fn healed_at(&self) -> Option<Micros> {
+    pub(crate) fn healed_at(&self) -> Option<ClusterTime> {
         self.healed_at
     }
 
-    /// The time that `slow-store` adds to each request at the moment, microseconds.
-    pub fn injected_store_delay(&self) -> Micros {
+    /// The time that `slow-store` adds to each request at the moment.
+    pub fn injected_store_delay(&self) -> Duration {
         self.store.injected_delay(self.now())
     }
 

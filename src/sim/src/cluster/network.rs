@@ -1,9 +1,10 @@
 //! The simulated network: link faults, delays of messages, and ordered streams from the store.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use leasehold_driver::messages::Input;
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metastorage::store::Revision;
 use leasehold_scenario::{Process, ProcessSelector, RETRANSMIT_DELAY};
 use rand::RngExt;
@@ -13,7 +14,10 @@ use crate::cluster::context::Context;
 use crate::cluster::event::{ClusterEvent, Event};
 
 /// A part of a stream is lost at most this often.
-const MAX_RETRANSMITS: u64 = 10;
+const MAX_RETRANSMITS: u32 = 10;
+
+/// The longest delay that retransmissions add.
+const MAX_RETRANSMIT_DELAY: Duration = RETRANSMIT_DELAY.saturating_mul(MAX_RETRANSMITS);
 
 /// Number of messages sent at the same time on one link that each draw a delay of their own.
 const MAX_INDIVIDUAL_DELAYS: usize = 64;
@@ -40,7 +44,7 @@ pub(crate) struct LinkFault {
     pub from: ProcessSelector,
     pub to: ProcessSelector,
     pub kind: FaultKind,
-    pub until: Micros,
+    pub until: ClusterTime,
 }
 
 /// Effect of a link fault. Percentages are of messages, or of packets.
@@ -53,26 +57,26 @@ pub(crate) enum FaultKind {
     /// A percentage arrives twice.
     Duplicate(u32),
     /// Each message has an extra delay of up to this.
-    Reorder(Micros),
+    Reorder(Duration),
     /// A percentage of packets arrives corrupted.
     Corrupt(u32),
     /// Messages and streams have this extra delay.
-    Slow(Micros),
+    Slow(Duration),
     /// Messages arrive when the fault ends; streams wait.
     Clog,
     /// Streams from the store wait.
     CutWatch,
     /// Streams from the store have this extra delay.
-    LagWatch(Micros),
+    LagWatch(Duration),
 }
 
 impl FaultKind {
     /// The longest delay that it adds to a message or to its copy.
-    pub(crate) fn max_delay(self) -> Micros {
+    pub(crate) fn max_delay(self) -> Duration {
         match self {
             Self::Slow(delay) | Self::Reorder(delay) | Self::LagWatch(delay) => delay,
-            Self::Lose(_) | Self::Duplicate(_) => MAX_RETRANSMITS * RETRANSMIT_DELAY,
-            _ => 0,
+            Self::Lose(_) | Self::Duplicate(_) => MAX_RETRANSMIT_DELAY,
+            _ => Duration::ZERO,
         }
     }
 }
@@ -80,17 +84,17 @@ impl FaultKind {
 /// The last messages that were sent on a link at the same time.
 #[derive(Debug, Default)]
 struct Burst {
-    sent_at: Micros,
+    sent_at: ClusterTime,
     messages: usize,
     /// Delay of the last one.
-    delay: Micros,
+    delay: Duration,
 }
 
 /// Events from the store to one process. They arrive in order and none is lost.
 #[derive(Debug, Default)]
 struct OrderedStream {
     /// Arrival time of the last event that was sent.
-    last_arrival: Micros,
+    last_arrival: ClusterTime,
     /// Events that wait until the link works.
     waiting: VecDeque<Event>,
     /// The first revision in `waiting`.
@@ -100,8 +104,8 @@ struct OrderedStream {
 /// Extra delays of a message and of its duplicate; `None` if that copy does not arrive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Delivery {
-    message: Option<Micros>,
-    duplicate: Option<Micros>,
+    message: Option<Duration>,
+    duplicate: Option<Duration>,
 }
 
 /// Number of messages that the network carried.
@@ -147,13 +151,13 @@ impl Network {
     }
 
     /// Removes faults that have ended.
-    pub(crate) fn expire_faults(&mut self, now: Micros) {
+    pub(crate) fn expire_faults(&mut self, now: ClusterTime) {
         self.ended.retain(|fault| fault.until > now);
-        let delay: Micros = self.faults.iter().map(|fault| fault.kind.max_delay()).sum();
+        let delay: Duration = self.faults.iter().map(|fault| fault.kind.max_delay()).sum();
         let ended = self
             .faults
             .extract_if(.., |fault| fault.until <= now)
-            .filter(|fault| fault.kind.max_delay() > 0);
+            .filter(|fault| !fault.kind.max_delay().is_zero());
         self.ended.extend(ended.map(|fault| LinkFault {
             until: now + delay,
             ..fault
@@ -161,7 +165,7 @@ impl Network {
     }
 
     /// Removes all faults.
-    pub(crate) fn heal(&mut self, now: Micros) {
+    pub(crate) fn heal(&mut self, now: ClusterTime) {
         self.faults.iter_mut().for_each(|fault| fault.until = now);
         self.expire_faults(now);
     }
@@ -171,7 +175,7 @@ impl Network {
         &self,
         from: Process,
         to: Process,
-        now: Micros,
+        now: ClusterTime,
     ) -> impl Iterator<Item = FaultKind> {
         let ended = self.ended.iter().filter(move |fault| {
             fault.until > now && fault.from.covers(from) && fault.to.covers(to)
@@ -215,8 +219,8 @@ impl Network {
         &mut self,
         ctx: &mut Context,
         link: (Process, Process),
-        draw: impl FnOnce(&mut Context) -> Micros,
-    ) -> Micros {
+        draw: impl FnOnce(&mut Context) -> Duration,
+    ) -> Duration {
         let burst = self.bursts.entry(link).or_default();
         if burst.sent_at != ctx.now {
             burst.sent_at = ctx.now;
@@ -315,9 +319,9 @@ impl Network {
     }
 
     /// Time at which the last streamed event arrives.
-    pub(crate) fn last_stream_arrival(&self) -> Micros {
+    pub(crate) fn last_stream_arrival(&self) -> ClusterTime {
         let arrivals = self.streams.values().map(|stream| stream.last_arrival);
-        arrivals.max().unwrap_or(0)
+        arrivals.max().unwrap_or(ClusterTime::ZERO)
     }
 
     /// Draws whether a packet arrives corrupted.
@@ -337,8 +341,8 @@ impl Network {
         from: Process,
         to: Process,
         rng: &mut ChaCha8Rng,
-    ) -> Option<Micros> {
-        let mut delay = 0;
+    ) -> Option<Duration> {
+        let mut delay = Duration::ZERO;
         for fault in self.faults_on(from, to) {
             match fault.kind {
                 FaultKind::Cut | FaultKind::Clog | FaultKind::CutWatch => return None,
@@ -361,10 +365,10 @@ impl Network {
         &self,
         from: Process,
         to: Process,
-        now: Micros,
+        now: ClusterTime,
         rng: &mut ChaCha8Rng,
     ) -> Delivery {
-        let (mut message, mut duplicate, mut slow) = (Some(0), None, 0);
+        let (mut message, mut duplicate, mut slow) = (Some(Duration::ZERO), None, Duration::ZERO);
         for fault in self.faults_on(from, to) {
             match fault.kind {
                 FaultKind::Cut => message = None,
@@ -375,11 +379,13 @@ impl Network {
                 }
                 FaultKind::Duplicate(percent) => {
                     if rng.random_range(0..100) < percent {
-                        duplicate = Some(rng.random_range(0..MAX_RETRANSMITS * RETRANSMIT_DELAY));
+                        duplicate = Some(Duration::from_micros(
+                            rng.random_range(0..MAX_RETRANSMIT_DELAY.micros()),
+                        ));
                     }
                 }
                 FaultKind::Reorder(max) => {
-                    let extra = rng.random_range(0..=max);
+                    let extra = Duration::from_micros(rng.random_range(0..=max.micros()));
                     message = message.map(|delay| delay + extra);
                 }
                 FaultKind::Slow(extra) => {
@@ -418,6 +424,8 @@ fn is_watch_event(event: &Event) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_format::model::time::MICROSECOND;
+
     use rand::SeedableRng;
 
     use super::*;
@@ -431,7 +439,7 @@ mod tests {
             from: ProcessSelector::Nodes,
             to: ProcessSelector::One(DRIVER),
             kind,
-            until: 1_000_000,
+            until: ClusterTime::from_micros(1_000_000),
         });
         network
     }
@@ -439,7 +447,8 @@ mod tests {
     fn deliveries(kind: FaultKind) -> Vec<Delivery> {
         let network = network_with(kind);
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let draw = |_| network.draw_delivery(NODE, DRIVER, 400_000, &mut rng);
+        let draw =
+            |_| network.draw_delivery(NODE, DRIVER, ClusterTime::from_micros(400_000), &mut rng);
         (0..1000).map(draw).collect()
     }
 
@@ -449,9 +458,9 @@ mod tests {
         assert!(network.is_cut(NODE, DRIVER));
         assert!(!network.is_cut(DRIVER, NODE));
         assert!(!network.is_cut(NODE, Process::Driver(1)));
-        network.expire_faults(999_999);
+        network.expire_faults(ClusterTime::from_micros(999_999));
         assert!(network.is_cut(NODE, DRIVER));
-        network.expire_faults(1_000_000);
+        network.expire_faults(ClusterTime::from_micros(1_000_000));
         assert!(network.faults.is_empty());
     }
 
@@ -471,21 +480,23 @@ mod tests {
         });
         assert!((250..350).contains(&duplicated), "{duplicated}");
         assert!(
-            count(FaultKind::Reorder(500), |delivery| delivery.message
-                > Some(400))
+            count(FaultKind::Reorder(500 * MICROSECOND), |delivery| delivery
+                .message
+                > Some(400 * MICROSECOND))
                 > 0
         );
         assert!(
-            count(FaultKind::Reorder(500), |delivery| delivery.message
-                < Some(100))
+            count(FaultKind::Reorder(500 * MICROSECOND), |delivery| delivery
+                .message
+                < Some(100 * MICROSECOND))
                 > 0
         );
-        let slow = count(FaultKind::Slow(500), |delivery| {
-            delivery.message == Some(500)
+        let slow = count(FaultKind::Slow(500 * MICROSECOND), |delivery| {
+            delivery.message == Some(500 * MICROSECOND)
         });
         assert_eq!(slow, 1000);
         let clogged = count(FaultKind::Clog, |delivery| {
-            delivery.message == Some(600_000)
+            delivery.message == Some(600_000 * MICROSECOND)
         });
         assert_eq!(clogged, 1000);
     }
@@ -496,7 +507,10 @@ mod tests {
         let mut delay = |kind| network_with(kind).draw_stream_delay(NODE, DRIVER, &mut rng);
         assert_eq!(delay(FaultKind::Cut), None);
         assert_eq!(delay(FaultKind::CutWatch), None);
-        assert_eq!(delay(FaultKind::LagWatch(7)), Some(7));
+        assert_eq!(
+            delay(FaultKind::LagWatch(7 * MICROSECOND)),
+            Some(7 * MICROSECOND)
+        );
         assert_eq!(delay(FaultKind::Lose(100)), Some(10 * RETRANSMIT_DELAY));
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::row::Row;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_format::model::time::{ClusterTime, DurationExt, SignedDuration};
 use leasehold_metadata::catalog::command::{
     AdminCommand, AdminError, AdminResult, CommandId, RecordChange,
 };
@@ -24,7 +24,7 @@ use crate::cluster::serving::Guard;
 /// What is left of an operation after it has run.
 pub(super) enum Effect {
     /// The operation goes on until this time, which may be now.
-    Until(Micros),
+    Until(ClusterTime),
     /// The operation has changed a clock for good.
     Endless,
     /// The node with this index stays down.
@@ -38,13 +38,13 @@ impl Cluster {
     pub(super) fn run_operation(&mut self, operation: &Operation) -> Effect {
         let executed = ClusterEvent::OperationExecuted(Box::new(operation.clone()));
         self.ctx.emit(executed);
-        let duration = micros(operation.duration());
-        let downtime = micros(operation.down());
+        let duration = operation.duration();
+        let downtime = operation.down();
         let end = self.ctx.now + duration;
         match operation.action {
             Action::RestartNode => {
                 let node = self.select_node(operation);
-                self.restart_node(node, 0, downtime);
+                self.restart_node(node, Duration::ZERO, downtime);
             }
             Action::CrashNode => {
                 let node = self.select_node(operation);
@@ -55,7 +55,7 @@ impl Cluster {
                 let node = self.select_node(operation);
                 self.shut_down_node(node, downtime, None);
                 // The node first waits for its leases to expire.
-                let interval = self.ctx.scenario.timings.lease_interval_ms * MICROS_PER_MILLI;
+                let interval = self.ctx.scenario.timings.lease_interval;
                 return Effect::Until(self.ctx.now + interval + downtime);
             }
             Action::StartNode => {
@@ -71,12 +71,12 @@ impl Cluster {
             }
             Action::RestartStorm => {
                 let node = self.select_node(operation);
-                let interval = downtime + self.settling_time();
-                let restarts = Micros::from(operation.count());
+                let interval = downtime.saturating_add(self.settling_time());
+                let restarts = u64::from(operation.count());
                 for restart in 0..restarts {
-                    self.restart_node(node, restart * interval, downtime);
+                    self.restart_node(node, interval.times(restart), downtime);
                 }
-                return Effect::Until(self.ctx.now + restarts * interval);
+                return Effect::Until(self.ctx.now + interval.times(restarts));
             }
             Action::PauseNode | Action::FreezeNode => {
                 let node = self.select_node(operation);
@@ -87,7 +87,7 @@ impl Cluster {
             }
             Action::FailService => {
                 let node = self.select_node(operation);
-                let interval = self.ctx.scenario.timings.lease_interval_ms * MICROS_PER_MILLI;
+                let interval = self.ctx.scenario.timings.lease_interval;
                 self.nodes[node].service_fault = Some(ServiceFault {
                     end,
                     lease_interval: interval,
@@ -125,8 +125,7 @@ impl Cluster {
                 if self.store.is_up() {
                     self.network.drop_watch_events(&mut self.ctx);
                 }
-                self.store
-                    .restore(&mut self.ctx, micros(operation.age()), downtime);
+                self.store.restore(&mut self.ctx, operation.age(), downtime);
             }
             Action::DeleteKeys => {
                 if self.store.accepts_writes(self.ctx.now) {
@@ -145,7 +144,7 @@ impl Cluster {
                 }
             }
             Action::SlowStore => {
-                self.store.faults.delay = micros(operation.delay());
+                self.store.faults.delay = operation.delay().floor_micros();
                 self.store.faults.delay_until = end;
             }
             Action::StallStore => self.pause(Process::Store, duration),
@@ -268,9 +267,9 @@ impl Cluster {
     }
 
     /// Stops a node after a delay, and starts it again after its downtime.
-    pub(super) fn restart_node(&mut self, node: usize, delay: Micros, downtime: Micros) {
+    pub(super) fn restart_node(&mut self, node: usize, delay: Duration, downtime: Duration) {
         let stopped_at = self.ctx.now + delay;
-        if delay == 0 {
+        if delay.is_zero() {
             self.crash_node(node);
         } else {
             self.ctx.schedule(stopped_at, Event::NodeDown(node));
@@ -280,7 +279,7 @@ impl Cluster {
     }
 
     /// Lets a node begin a request to each group that it serves.
-    fn begin_requests(&mut self, index: usize, end: Micros) {
+    fn begin_requests(&mut self, index: usize, end: ClusterTime) {
         let now = self.ctx.now;
         let node = &mut self.nodes[index];
         let Some((replica, physical)) = node.replica(now).filter(|_| !node.is_paused()) else {
@@ -329,7 +328,7 @@ impl Cluster {
     }
 
     fn crash_driver(&mut self, operation: &Operation) {
-        let downtime = micros(operation.down());
+        let downtime = operation.down();
         let Some(index) = self.select_driver(operation) else {
             return;
         };
@@ -340,7 +339,7 @@ impl Cluster {
     }
 
     fn add_link_fault(&mut self, operation: &Operation) {
-        let delay = micros(operation.delay());
+        let delay = operation.delay().floor_micros();
         let percent = operation.percent();
         let mut from = self.select(&operation.from);
         let mut to = self.select(&operation.to);
@@ -367,7 +366,7 @@ impl Cluster {
             }
             _ => {}
         }
-        let until = self.ctx.now + micros(operation.duration());
+        let until = self.ctx.now + operation.duration();
         let fault = LinkFault {
             from,
             to,
@@ -388,6 +387,7 @@ impl Cluster {
 
     fn change_clocks(&mut self, operation: &Operation) {
         let target = self.select(&operation.target);
+        let step = operation.step.unwrap_or(SignedDuration::from_millis(100));
         let now = self.ctx.now;
         let nodes = self
             .nodes
@@ -404,11 +404,8 @@ impl Cluster {
             .filter(|(process, _)| target.covers(*process))
         {
             match operation.action {
-                Action::StepClock => clock.step(now, operation.step_ms.unwrap_or(100)),
-                Action::WrongClock => clock.set_wrong(
-                    operation.step_ms.unwrap_or(100),
-                    now + micros(operation.duration()),
-                ),
+                Action::StepClock => clock.step(now, step),
+                Action::WrongClock => clock.set_wrong(step, now + operation.duration()),
                 _ => clock.drift(now, operation.ppm()),
             }
         }
@@ -461,7 +458,7 @@ impl Cluster {
         self.start_store();
         self.resume_all();
         self.resume_streams();
-        self.moves_end_at = 0;
+        self.moves_end_at = ClusterTime::ZERO;
         self.progress.ends.retain(|_, end| end.is_none());
         self.progress_changes += 1;
         self.heal_nodes();
@@ -482,12 +479,12 @@ impl Cluster {
             lost.filter(|node| self.drivers.len() > 1 || self.voters.driver_on(*node).is_none());
         for index in members {
             let node = &mut self.nodes[index];
-            node.silent_until = 0;
+            node.silent_until = ClusterTime::ZERO;
             node.restart = None;
             if let Some(fault) = &mut node.service_fault {
                 fault.end = self.ctx.now.min(fault.end);
             }
-            node.clock.set_wrong(0, 0);
+            node.clock.set_right();
             // A node can't take back the announcement of its end.
             if node.leaving_since.is_some() {
                 self.crash_node(index);
@@ -509,8 +506,8 @@ impl Cluster {
         for index in 0..count {
             let driver = &mut self.drivers[index];
             driver.crash_trigger = None;
-            driver.blocked_until = 0;
-            driver.clock.set_wrong(0, 0);
+            driver.blocked_until = ClusterTime::ZERO;
+            driver.clock.set_right();
             if lost == Some(index) {
                 self.stop_driver(index);
             } else {
@@ -544,7 +541,7 @@ impl Cluster {
     /// of the later ones is its [`ClusterEvent::Answered`].
     pub fn execute(
         &mut self,
-        at: Micros,
+        at: ClusterTime,
         id: CommandId,
         request: ClusterRequest,
     ) -> Vec<ClusterOutput> {

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use leasehold_driver::DriverInput;
 use leasehold_exchange::endpoint::{ConnectionId, FULL_POLL_INTERVAL};
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, LocalTime, MILLISECOND, WallTime};
 use leasehold_node::{Node, NodeOutput};
 use leasehold_scenario::Process;
 
 use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, ConnectionEvent, Event};
 use crate::cluster::mistakes::follows_stray_driver;
+use crate::cluster::process::true_time_of_exact;
 
 impl Cluster {
     pub(super) fn on_connection_event(&mut self, event: ConnectionEvent) {
@@ -36,7 +37,9 @@ impl Cluster {
     fn on_packet(&mut self, id: ConnectionId, at: Process, bytes: &[u8]) {
         match self.connections.on_arrived(&self.ctx, id, at, bytes.len()) {
             Some(Process::Node(index)) => self.set_node_timer(index, self.ctx.now),
-            Some(_) => self.connections.set_driver_timer(&mut self.ctx, id, 0),
+            Some(_) => self
+                .connections
+                .set_driver_timer(&mut self.ctx, id, ClusterTime::ZERO),
             None => {}
         }
         match (self.connections.ends(id, at), at) {
@@ -90,17 +93,21 @@ impl Cluster {
             return self.close_connection(id, at);
         }
         let next_at = driver.endpoint().next_at(id).filter(|_| has_room);
-        let next_at = next_at.unwrap_or(self.ctx.now + FULL_POLL_INTERVAL);
+        let next_at = next_at.map_or(self.ctx.now + FULL_POLL_INTERVAL, true_time_of_exact);
         self.connections
             .set_driver_timer(&mut self.ctx, id, next_at);
     }
 
     /// Calls a method of a node with its local time, and carries out what follows. Does nothing for a node that is down or
     /// watches the store.
-    pub(super) fn step_connected_node(&mut self, index: usize, call: impl FnOnce(&mut Node, u64)) {
+    pub(super) fn step_connected_node(
+        &mut self,
+        index: usize,
+        call: impl FnOnce(&mut Node, LocalTime),
+    ) {
         let at = Process::Node(index);
         let monotonic = self.nodes[index].monotonic;
-        let wall_clock = self.nodes[index].clock.micros(self.ctx.now);
+        let wall_clock = self.nodes[index].clock.read(self.ctx.now);
         let Some((node, now)) = self.nodes[index].connected(self.ctx.now) else {
             return;
         };
@@ -133,7 +140,7 @@ impl Cluster {
                 opened.push((driver, self.connections.open(index, driver)));
             }
         }
-        let mut next_at = u64::MAX;
+        let mut next_at = LocalTime::MAX;
         for driver in 0..self.drivers.len() {
             let Some(id) = self.connections.at_node(index, driver) else {
                 continue;
@@ -175,8 +182,8 @@ impl Cluster {
     }
 
     /// Sets the timer of a node, unless it is due earlier.
-    pub(super) fn set_node_timer(&mut self, index: usize, when: Micros) {
-        let when = when.max(self.ctx.now + MICROS_PER_MILLI);
+    pub(super) fn set_node_timer(&mut self, index: usize, when: ClusterTime) {
+        let when = when.max(self.ctx.now + MILLISECOND);
         let node = &mut self.nodes[index];
         if node.timer_at > when || node.timer_at <= self.ctx.now {
             node.timer_at = when;
@@ -217,8 +224,8 @@ impl Cluster {
 fn last_bytes(
     node: &mut Node,
     drivers: usize,
-    now: u64,
-    wall_clock: u64,
+    now: LocalTime,
+    wall_clock: WallTime,
 ) -> BTreeMap<usize, Vec<u8>> {
     let mut bytes = BTreeMap::<_, Vec<_>>::new();
     let mut transmit = |node: &mut Node| {

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::ClusterTime;
 
 /// A queue of events, ordered by time. Events with the same time leave it in insertion order.
 pub(crate) struct EventQueue<E> {
@@ -18,7 +18,7 @@ pub(crate) struct EventQueue<E> {
 /// The place of an event in the queue. The next event has the greatest one.
 #[derive(PartialEq, Eq)]
 struct Place {
-    at: Micros,
+    at: ClusterTime,
     sequence: u64,
     /// Index in `events`.
     index: usize,
@@ -27,7 +27,7 @@ struct Place {
 impl Place {
     /// Time and sequence number as one number, which is compared without a branch.
     fn order(&self) -> u128 {
-        u128::from(self.at) << 64 | u128::from(self.sequence)
+        u128::from(self.at.micros()) << 64 | u128::from(self.sequence)
     }
 }
 
@@ -57,13 +57,13 @@ impl<E> Default for EventQueue<E> {
 impl<E> EventQueue<E> {
     /// Adds an event. It is inlined because events are expensive to copy.
     #[inline(always)]
-    pub(crate) fn push(&mut self, at: Micros, event: E) {
+    pub(crate) fn push(&mut self, at: ClusterTime, event: E) {
         let index = self.add_place(at);
         self.events[index] = Some(event);
     }
 
     /// Adds the place of an event to the heap. Returns its index in `events`.
-    fn add_place(&mut self, at: Micros) -> usize {
+    fn add_place(&mut self, at: ClusterTime) -> usize {
         let index = self.free.pop().unwrap_or_else(|| {
             self.events.push(None);
             self.events.len() - 1
@@ -89,13 +89,13 @@ impl<E> EventQueue<E> {
     }
 
     /// Time of the next event.
-    pub(crate) fn next_at(&self) -> Option<Micros> {
+    pub(crate) fn next_at(&self) -> Option<ClusterTime> {
         self.heap.peek().map(|place| place.at)
     }
 
     /// Removes the next event; returns it with its time.
     #[inline(always)]
-    pub(crate) fn pop(&mut self) -> Option<(Micros, E)> {
+    pub(crate) fn pop(&mut self) -> Option<(ClusterTime, E)> {
         let Place { at, index, .. } = self.heap.pop()?;
         self.free.push(index);
         Some((at, self.events.get_mut(index)?.take()?))
@@ -143,6 +143,8 @@ impl TraceHash {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use proptest::collection::vec;
     use proptest::{prop_assert_eq, proptest};
 
@@ -152,11 +154,12 @@ mod tests {
         #[test]
         fn order_is_that_of_a_stable_sort_by_time(steps in vec((0..20_u64, 0..3_usize), 0..300)) {
             let mut queue = EventQueue::default();
-            let mut expected: Vec<(u64, usize)> = Vec::new();
-            let mut now = 0;
+            let mut expected: Vec<(ClusterTime, usize)> = Vec::new();
+            let mut now = ClusterTime::ZERO;
             for (number, (delay, pops)) in steps.into_iter().enumerate() {
-                queue.push(now + delay, number);
-                expected.push((now + delay, number));
+                let at = now + Duration::from_micros(delay);
+                queue.push(at, number);
+                expected.push((at, number));
                 expected.sort_by_key(|(at, _)| *at);
                 for _ in 0..pops.min(expected.len()) {
                     let next = expected.remove(0);

@@ -1,6 +1,7 @@
 //! Routes what processes send to each other: outputs of drivers and of nodes that watch the store, stored leases.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_driver::election::Role;
 use leasehold_driver::messages::{DriverEvent, Input, Output};
@@ -8,7 +9,7 @@ use leasehold_driver::{DriverInput, DriverOutput};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::LeaseGranted;
-use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_format::model::tracker::route;
 use leasehold_metadata::records::request::StoreRequest;
 use leasehold_metadata::records::watch::WatchedRevision;
@@ -23,8 +24,8 @@ use crate::cluster::context::Context;
 use crate::cluster::event::{ClusterEvent, ClusterOutput, Event, WatchedBatch};
 use crate::cluster::process::{NodeProcess, node_index};
 
-/// Time until a service manager starts a driver again that has halted, microseconds. As in docs/OPERATIONS.md.
-const RESTART_DELAY: u64 = 2_000_000;
+/// Time until a service manager starts a driver again that has halted. As in docs/OPERATIONS.md.
+const RESTART_DELAY: Duration = Duration::from_secs(2);
 
 impl Cluster {
     /// Gives a driver an input, and carries out its outputs.
@@ -50,16 +51,18 @@ impl Cluster {
                 }
                 DriverOutput::Answer(id, answer) => self.on_answer(id, answer),
                 DriverOutput::SliceDue => self.drivers[index].schedule_slice(&mut self.ctx),
-                DriverOutput::TickDue => self.drivers[index].schedule_tick_after(&mut self.ctx, 0),
+                DriverOutput::TickDue => {
+                    self.drivers[index].schedule_tick_after(&mut self.ctx, Duration::ZERO);
+                }
                 DriverOutput::Disconnected(node, reason) => {
                     self.ctx.emit(ClusterEvent::Disconnected(node, reason));
                 }
                 DriverOutput::Clock(state) => {
                     self.ctx.emit(ClusterEvent::DriverClock(index, state));
                 }
-                DriverOutput::ClockMoved(added_ms) => self
-                    .ctx
-                    .emit(ClusterEvent::DriverClockMoved(index, added_ms)),
+                DriverOutput::ClockMoved(added) => {
+                    self.ctx.emit(ClusterEvent::DriverClockMoved(index, added));
+                }
             }
         }
         self.drivers[index].spare_outputs = step.outputs;
@@ -121,7 +124,7 @@ impl Cluster {
                         driver.set_new_cluster(false);
                     }
                     if is_takeover && self.ctx.scenario.rules().store_elects_driver {
-                        self.drivers[index].schedule_tick_after(&mut self.ctx, 0);
+                        self.drivers[index].schedule_tick_after(&mut self.ctx, Duration::ZERO);
                     }
                 }
                 self.ctx.emit(ClusterEvent::Driver(index, event));
@@ -152,7 +155,7 @@ impl Cluster {
         id: NodeId,
         offer: LeaseGranted,
     ) {
-        let election = self.ctx.scenario.failures.election_ms * MICROS_PER_MILLI;
+        let election = self.ctx.scenario.failures.election;
         let leader = self.leader(offer.group);
         let ends = self
             .nodes
@@ -205,8 +208,10 @@ impl Cluster {
         }
         let node = Process::Node(index);
         let now = self.ctx.now;
-        let max_catch_up = self.ctx.scenario.failures.catch_up_ms * MICROS_PER_MILLI;
-        let draw = |ctx: &mut Context| ctx.rng.random_range(0..=max_catch_up);
+        let max_catch_up = self.ctx.scenario.failures.catch_up;
+        let draw = |ctx: &mut Context| {
+            Duration::from_micros(ctx.rng.random_range(0..=max_catch_up.micros()))
+        };
         let catch_up = || self.network.shared_delay(&mut self.ctx, (node, node), draw);
         for (delay, inputs) in delayed.into_lists(catch_up).collect::<Vec<_>>() {
             self.ctx
@@ -303,11 +308,11 @@ impl Cluster {
 
     /// Checks the membership of all nodes, and sends progress to those that watch the store.
     pub(super) fn on_safe_time(&mut self) {
-        let interval = self.ctx.scenario.timings.safe_time_ms * MICROS_PER_MILLI;
+        let interval = self.ctx.scenario.timings.safe_time;
         self.ctx.schedule(self.ctx.now + interval, Event::SafeTime);
         self.check_membership();
         self.finish_moves();
-        let time = HybridTimestamp::new(self.ctx.now / MICROS_PER_MILLI, 0);
+        let time = HybridTimestamp::new(self.ctx.now.millis(), 0);
         let (Ok(time), true) = (time, self.store.is_idle(self.ctx.now)) else {
             return;
         };
@@ -331,7 +336,7 @@ impl Cluster {
                 }
             }
         }
-        let time = HybridTimestamp::MIN.plus_millis(self.ctx.now / MICROS_PER_MILLI);
+        let time = HybridTimestamp::from_time(self.ctx.now);
         for request in self.clients.draw_requests(&self.ctx, self.catalog.tables()) {
             let batch = self.store.latest().map(|latest| &latest.update.batch);
             let node = batch.and_then(|batch| route(batch, request.group, time));
@@ -353,7 +358,7 @@ impl Cluster {
     pub(super) fn leader(&mut self, group: GroupId) -> Option<NodeName> {
         let away_since = |name: &str| match node_index(&self.nodes, name) {
             Some(index) => self.nodes[index].away_since(),
-            None => Some(0),
+            None => Some(ClusterTime::ZERO),
         };
         self.leaders
             .get(&self.ctx, &self.catalog, group, away_since)

@@ -1,8 +1,10 @@
 //! When the operations of a scenario run, and the [`Progress`] from which a later run continues them.
 
+use std::time::Duration;
+
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::random::SplitMix64;
-use leasehold_format::model::time::{Micros, micros};
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::command::AdminCommand;
 use leasehold_metadata::records::request::StoreRequest;
 use leasehold_scenario::{NextRun, Progress, SentCommand, Trigger};
@@ -23,7 +25,7 @@ impl Cluster {
             let at = self.progress.time_at(next.position);
             self.ctx.schedule(at, Event::Operation(next.operation));
         }
-        let heal = self.ctx.scenario.heal.map(micros);
+        let heal = self.ctx.scenario.heal.map(Duration::floor_micros);
         if let Some(heal) = heal.filter(|heal| *heal >= self.progress.position) {
             self.ctx.schedule(self.progress.time_at(heal), Event::Heal);
         }
@@ -35,13 +37,13 @@ impl Cluster {
             let operation = &self.ctx.scenario.operations[next.operation];
             operation
                 .every
-                .is_none_or(|every| next.position < micros(operation.at + every))
+                .is_none_or(|every| next.position < (operation.at + every).floor_micros())
         })
     }
 
     /// Schedules the operations that wait for one of the outputs from this index on.
     pub(super) fn trigger_operations(&mut self, first_output: usize) {
-        if self.progress.waiting.is_empty() {
+        if self.progress.waiting.is_empty() || self.ctx.outputs.len() <= first_output {
             return;
         }
         let position = self.progress.position_at(self.ctx.now);
@@ -53,7 +55,7 @@ impl Cluster {
                     .on
                     .is_some_and(|trigger| outputs.any(|output| is_trigger(trigger, output)));
             if is_due {
-                let delay = operation.after.map_or(0, micros);
+                let delay = operation.after.unwrap_or_default().floor_micros();
                 self.schedule_operation(next.operation, position.saturating_add(delay));
             } else {
                 self.progress.waiting.push(next);
@@ -61,7 +63,7 @@ impl Cluster {
         }
     }
 
-    fn schedule_operation(&mut self, operation: usize, position: Micros) {
+    fn schedule_operation(&mut self, operation: usize, position: Duration) {
         let at = self.progress.time_at(position);
         self.ctx.schedule(at, Event::Operation(operation));
         self.progress.upcoming.push(NextRun {
@@ -81,7 +83,7 @@ impl Cluster {
         let operation = self.ctx.scenario.operations[index].clone();
         let position = self.progress.position_at(self.ctx.now);
         if let Some(period) = operation.every {
-            let position = position + micros(period);
+            let position = position.saturating_add(period.floor_micros());
             match operation.on {
                 Some(_) => self.progress.waiting.push(NextRun {
                     operation: index,
@@ -91,7 +93,7 @@ impl Cluster {
             }
         }
         if let Some(rng) = &mut self.target_rng {
-            let seed = SplitMix64::new(self.ctx.scenario.seed ^ position).next();
+            let seed = SplitMix64::new(self.ctx.scenario.seed ^ position.micros()).next();
             *rng = ChaCha8Rng::seed_from_u64(seed ^ index as u64);
         }
         self.progress.executed += 1;

@@ -1,6 +1,7 @@
 //! [`ServingState`]: which groups are served by a node, and since when the others are not.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::model::batch::{HolderExpirations, LeaseBatch};
 use leasehold_format::model::diff::{HeldLease, HolderChanges, LeaseChanges, diff};
@@ -9,7 +10,7 @@ use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::row::Row;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::ClusterTime;
 
 /// What a client gets from a node that serves its request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,7 +20,7 @@ pub struct Guard {
     /// Expiration of the lease.
     pub expiration: HybridTimestamp,
     /// The deadline in true time.
-    pub deadline: Micros,
+    pub deadline: ClusterTime,
 }
 
 /// The groups that no node serves.
@@ -33,30 +34,30 @@ pub struct ServingState {
     nodes: Vec<KnownLeases>,
     unserved: GroupMap<Unserved>,
     /// Groups that had a valid lease when the cluster was started, by the expiration of that lease.
-    resumed: BTreeMap<Micros, Vec<GroupId>>,
+    resumed: BTreeMap<ClusterTime, Vec<GroupId>>,
     /// Number of unserved groups that a node has served before.
     interrupted: usize,
     /// Number of times that a lease has expired on the clock of a running holder that expected its renewal.
     expiries: u64,
     /// Cluster time at which all groups were served for the first time.
-    first_all_served_at: Option<Micros>,
+    first_all_served_at: Option<ClusterTime>,
     /// Cluster time of the last update.
-    updated_at: Micros,
+    updated_at: ClusterTime,
     /// The present outage, if there is one. `longest` does not include groups that are still unserved.
     outage: Option<UnservedPeriod>,
     /// Groups that were unserved during the present outage.
     affected: GroupSet,
     /// Until this cluster time, no node's clock passes the expiration of a lease.
-    unexpired_until: Micros,
-    /// By how much a message can move the hybrid clock of a node, milliseconds.
-    max_skew_ms: u64,
+    unexpired_until: ClusterTime,
+    /// By how much a message can move the hybrid clock of a node.
+    max_skew: Duration,
 }
 
 /// A group that no node serves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Unserved {
-    /// Since when, cluster time in microseconds.
-    pub since: Micros,
+    /// Since when.
+    pub since: ClusterTime,
     /// Whether a node has served the group before.
     pub was_served: bool,
     /// The node that has served it last, if one has since the cluster was started.
@@ -77,33 +78,33 @@ pub struct LastServer {
 pub struct ServingStart {
     /// The group.
     pub group: GroupId,
-    /// Time without a server, microseconds.
-    pub unserved_for: Micros,
+    /// Time without a server.
+    pub unserved_for: Duration,
     /// Whether a node has served the group before. Otherwise the time begins when the group was created.
     pub was_served: bool,
     /// As in [`Unserved`].
     pub last_server: Option<LastServer>,
 }
 
-/// A period in which at least one group was unserved that had been served before. Cluster time, microseconds.
+/// A period in which at least one group was unserved that had been served before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct UnservedPeriod {
     /// When the first group lost its server.
-    pub from: Micros,
+    pub from: ClusterTime,
     /// When all groups were served again; `None` while the outage lasts.
-    pub to: Option<Micros>,
+    pub to: Option<ClusterTime>,
     /// Number of groups that were unserved for some time.
     pub groups: usize,
     /// The longest time without a server of one group.
-    pub longest: Micros,
+    pub longest: Duration,
 }
 
 /// The leases from which a node decides now what it serves.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeLeases<'a> {
-    /// Time that the node's hybrid clock shows, microseconds since the Unix epoch. In a model whose nodes stop
+    /// Time that the node's hybrid clock shows. In a model whose nodes stop
     /// serving some time before a lease expires, that time is added.
-    pub clock: Micros,
+    pub clock: ClusterTime,
     /// Id of the node.
     pub id: NodeId,
     /// Number of updates that the node has applied.
@@ -118,8 +119,8 @@ pub(crate) struct NodeLeases<'a> {
 #[derive(Debug, Default)]
 struct KnownLeases {
     /// Cluster time of that update.
-    at: Micros,
-    clock: Micros,
+    at: ClusterTime,
+    clock: ClusterTime,
     /// `None` if the node could not serve.
     id: Option<NodeId>,
     applied: u64,
@@ -129,8 +130,8 @@ struct KnownLeases {
 
 impl KnownLeases {
     /// The node's clock in whole milliseconds, which is how the node compares it with expirations.
-    fn physical(&self) -> u64 {
-        self.clock / MICROS_PER_MILLI
+    fn physical(&self) -> ClusterTime {
+        self.clock.floor_millis()
     }
 
     /// Whether the node has accepted the lease.
@@ -138,30 +139,33 @@ impl KnownLeases {
         row.is_accepted() && Some(self.batch.holder_id(row)) == self.id
     }
 
-    /// The node's leases whose expiration (milliseconds) matches, each with that expiration.
-    fn expiring(&self, matches: impl Fn(u64) -> bool + Copy) -> impl Iterator<Item = (&Row, u64)> {
+    /// The node's leases whose expiration matches, each with that expiration.
+    fn expiring(
+        &self,
+        matches: impl Fn(ClusterTime) -> bool + Copy,
+    ) -> impl Iterator<Item = (&Row, ClusterTime)> {
         let common = self.batch.common_expiration();
-        let matches_time = move |time: HybridTimestamp| matches(time.physical());
+        let matches_time = move |time: HybridTimestamp| matches(time.time());
         let rows = self
             .expirations()
             .any(matches)
             .then(|| self.batch.accepted_expiring(matches_time));
         let held = rows.into_iter().flatten().filter(|row| self.holds(row));
-        held.map(move |row| (row, row.expiration(common).physical()))
+        held.map(move |row| (row, row.expiration(common).time()))
     }
 
-    /// The expirations of the node's accepted leases, milliseconds.
-    fn expirations(&self) -> impl Iterator<Item = u64> {
+    /// The expirations of the node's accepted leases.
+    fn expirations(&self) -> impl Iterator<Item = ClusterTime> {
         self.expirations
             .in_batch(&self.batch)
-            .map(HybridTimestamp::physical)
+            .map(HybridTimestamp::time)
     }
 
     /// Whether the node has a valid lease of the group.
     fn serves(&self, group: GroupId) -> bool {
         let common = self.batch.common_expiration();
         let row = self.batch.get(group).filter(|row| self.holds(row));
-        row.is_some_and(|row| row.expiration(common).physical() > self.physical())
+        row.is_some_and(|row| row.expiration(common).time() > self.physical())
     }
 
     /// Whether a lease of the node has got an earlier expiration.
@@ -174,7 +178,7 @@ impl KnownLeases {
             .expirations_of(node.id)
             .in_batch(node.batch)
             .min();
-        if first.is_none_or(|first| self.expirations().all(|old| old <= first.physical())) {
+        if first.is_none_or(|first| self.expirations().all(|old| old <= first.time())) {
             return false;
         }
         let [old, new] = [&self.batch, node.batch].map(LeaseBatch::accepted_with_own_expiration);
@@ -192,7 +196,7 @@ impl KnownLeases {
         })
     }
 
-    fn set(&mut self, now: Micros, node: Option<NodeLeases<'_>>) {
+    fn set(&mut self, now: ClusterTime, node: Option<NodeLeases<'_>>) {
         let Some(node) = node else {
             if self.id.is_some() {
                 *self = Self::default();
@@ -216,10 +220,13 @@ impl KnownLeases {
     /// `expects_renewal`.
     fn update(
         &mut self,
-        (last_update, now): (Micros, Micros),
-        max_skew_ms: u64,
+        (last_update, now): (ClusterTime, ClusterTime),
+        max_skew: Duration,
         (index, node): (usize, Option<NodeLeases<'_>>),
-        (stopped, started): (&mut Vec<(GroupId, Micros, LastServer)>, &mut Vec<GroupId>),
+        (stopped, started): (
+            &mut Vec<(GroupId, ClusterTime, LastServer)>,
+            &mut Vec<GroupId>,
+        ),
         expects_renewal: impl Fn(GroupId) -> bool,
     ) -> u64 {
         let server = |is_planned| LastServer {
@@ -228,7 +235,7 @@ impl KnownLeases {
         };
         let mut expiries = 0;
         let before = self.physical();
-        let physical = node.map_or(0, |node| node.clock / MICROS_PER_MILLI);
+        let physical = node.map_or(ClusterTime::ZERO, |node| node.clock.floor_millis());
         // After a restore of the store, expirations can go back. That is not among the changes.
         let is_same = |node: &NodeLeases<'_>| {
             Some(node.id) == self.id
@@ -240,11 +247,7 @@ impl KnownLeases {
             before < expiration && (same.is_none() || expiration <= physical)
         }) {
             // A node that has ended has no clock any more, so its last time counts, which may have changed by the skew.
-            let time = node.map_or(
-                self.clock + (now - self.at) + max_skew_ms * MICROS_PER_MILLI,
-                |node| node.clock,
-            );
-            let expiration = expiration * MICROS_PER_MILLI;
+            let time = node.map_or(self.clock + (now - self.at) + max_skew, |node| node.clock);
             let is_planned =
                 expiration <= time && !(row.is_prolongable() && expects_renewal(row.group()));
             expiries += u64::from(same.is_some() && !is_planned);
@@ -252,7 +255,7 @@ impl KnownLeases {
                 // It served until its lease expired, at the latest.
                 None => now.min(self.at + (expiration - self.clock)),
                 // A hybrid clock jumps forward when a message has a later time.
-                Some(_) => now.saturating_sub(time.saturating_sub(expiration)),
+                Some(_) => now - (time - expiration),
             };
             stopped.push((row.group(), at.max(last_update), server(is_planned)));
         }
@@ -276,7 +279,7 @@ impl KnownLeases {
             diff(&self.batch, node.batch).into()
         };
         let HolderChanges { old, new } = changes.of_holder(node.id);
-        let is_valid = |lease: &&HeldLease| lease.expiration.physical() > physical;
+        let is_valid = |lease: &&HeldLease| lease.expiration.time() > physical;
         stopped.extend(
             old.iter()
                 .filter(is_valid)
@@ -284,11 +287,11 @@ impl KnownLeases {
         );
         started.extend(new.iter().filter(is_valid).map(|lease| lease.group));
         // Leases can become valid again: by a late renewal, which is not among the changes, or by a clock that was set back.
-        let has_expired = |expiration: u64| expiration <= before.max(physical);
+        let has_expired = |expiration: ClusterTime| expiration <= before.max(physical);
         let old = &self.batch;
         let common = self.batch.common_expiration();
         let is_common_valid_again =
-            has_expired(common.physical()) && node.batch.common_expiration().physical() > physical;
+            has_expired(common.time()) && node.batch.common_expiration().time() > physical;
         let expired: Vec<_> = if physical < before || is_common_valid_again {
             let rows = self.expiring(has_expired);
             rows.map(|(row, _)| row.group()).collect()
@@ -296,14 +299,14 @@ impl KnownLeases {
             let is_same = |a: &Row, b: &Row| {
                 a.own_expiration() == b.own_expiration() || a.start() != b.start()
             };
-            let rows_of = if has_expired(common.physical()) {
+            let rows_of = if has_expired(common.time()) {
                 LeaseBatch::rows
             } else {
                 LeaseBatch::accepted_with_own_expiration
             };
             let rows = rows_of(old).differences(rows_of(node.batch), is_same);
             rows.filter_map(|(row, _)| row)
-                .filter(|row| self.holds(row) && has_expired(row.expiration(common).physical()))
+                .filter(|row| self.holds(row) && has_expired(row.expiration(common).time()))
                 .map(Row::group)
                 .collect()
         } else {
@@ -316,20 +319,20 @@ impl KnownLeases {
 }
 
 impl ServingState {
-    pub(crate) fn new(max_skew_ms: u64) -> Self {
+    pub(crate) fn new(max_skew: Duration) -> Self {
         Self {
-            max_skew_ms,
+            max_skew,
             ..Self::default()
         }
     }
 
     /// Whether an [`update`](Self::update) needs all nodes, not only those with new leases.
-    pub(crate) fn may_have_expired(&self, now: Micros) -> bool {
+    pub(crate) fn may_have_expired(&self, now: ClusterTime) -> bool {
         now >= self.unexpired_until
     }
 
     /// Adds groups that were created.
-    pub(crate) fn add(&mut self, groups: impl IntoIterator<Item = GroupId>, now: Micros) {
+    pub(crate) fn add(&mut self, groups: impl IntoIterator<Item = GroupId>, now: ClusterTime) {
         let unserved = Unserved {
             since: now,
             was_served: false,
@@ -343,7 +346,11 @@ impl ServingState {
     }
 
     /// Removes groups that were dropped. Returns the outage if this has ended it.
-    pub(crate) fn remove(&mut self, groups: &[GroupId], now: Micros) -> Option<UnservedPeriod> {
+    pub(crate) fn remove(
+        &mut self,
+        groups: &[GroupId],
+        now: ClusterTime,
+    ) -> Option<UnservedPeriod> {
         for group in groups {
             self.start_serving(*group);
         }
@@ -361,7 +368,7 @@ impl ServingState {
     }
 
     /// Since when no node has served a group. `None` if one does.
-    pub(crate) fn unserved_since(&self, group: GroupId) -> Option<Micros> {
+    pub(crate) fn unserved_since(&self, group: GroupId) -> Option<ClusterTime> {
         Some(self.unserved.get(&group)?.since)
     }
 
@@ -375,18 +382,18 @@ impl ServingState {
         self.unserved.len()
     }
 
-    /// Cluster time at which all groups were served for the first time, in microseconds.
-    pub fn first_all_served_at(&self) -> Option<Micros> {
+    /// Cluster time at which all groups were served for the first time.
+    pub fn first_all_served_at(&self) -> Option<ClusterTime> {
         self.first_all_served_at
     }
 
     /// The present outage, if there is one.
-    pub fn outage(&self, now: Micros) -> Option<UnservedPeriod> {
+    pub fn outage(&self, now: ClusterTime) -> Option<UnservedPeriod> {
         let outage = self.outage?;
         let interrupted = self.unserved.values().filter(|group| group.was_served);
         let since = interrupted.map(|group| group.since).min().unwrap_or(now);
         Some(UnservedPeriod {
-            longest: outage.longest.max(now.saturating_sub(since)),
+            longest: outage.longest.max(now - since),
             ..outage
         })
     }
@@ -397,7 +404,7 @@ impl ServingState {
         Some(unserved)
     }
 
-    fn stop_serving(&mut self, group: GroupId, at: Micros, last_server: Option<LastServer>) {
+    fn stop_serving(&mut self, group: GroupId, at: ClusterTime, last_server: Option<LastServer>) {
         self.unserved.get_or_insert_with(group, || {
             self.interrupted += 1;
             Unserved {
@@ -409,12 +416,12 @@ impl ServingState {
     }
 
     /// Adds a group to the present outage. It was unserved from `since` on, for at least `duration`.
-    fn add_to_outage(&mut self, group: GroupId, since: Micros, duration: Micros) {
+    fn add_to_outage(&mut self, group: GroupId, since: ClusterTime, duration: Duration) {
         let outage = self.outage.get_or_insert(UnservedPeriod {
             from: since,
             to: None,
             groups: 0,
-            longest: 0,
+            longest: Duration::ZERO,
         });
         outage.from = outage.from.min(since);
         outage.longest = outage.longest.max(duration);
@@ -423,7 +430,7 @@ impl ServingState {
     }
 
     /// Ends the present outage if all groups are served that were served before.
-    fn end_outage(&mut self, now: Micros) -> Option<UnservedPeriod> {
+    fn end_outage(&mut self, now: ClusterTime) -> Option<UnservedPeriod> {
         if self.interrupted > 0 {
             return None;
         }
@@ -436,19 +443,19 @@ impl ServingState {
     }
 
     /// Takes note that no node has served a group since a time before the cluster was started.
-    pub(crate) fn interrupt(&mut self, group: GroupId, since: Micros) {
+    pub(crate) fn interrupt(&mut self, group: GroupId, since: ClusterTime) {
         self.start_serving(group);
         self.stop_serving(group, since, None);
-        self.add_to_outage(group, since, 0);
+        self.add_to_outage(group, since, Duration::ZERO);
     }
 
     /// Takes note that a group has a valid lease from before the cluster was started. If no node has served the group
     /// when that lease expires, the time since the start is an outage.
-    pub(crate) fn expect_served_before(&mut self, group: GroupId, expiration: Micros) {
+    pub(crate) fn expect_served_before(&mut self, group: GroupId, expiration: ClusterTime) {
         self.resumed.entry(expiration).or_default().push(group);
     }
 
-    fn interrupt_unserved_resumed(&mut self, now: Micros) {
+    fn interrupt_unserved_resumed(&mut self, now: ClusterTime) {
         while let Some(entry) = self
             .resumed
             .first_entry()
@@ -472,7 +479,7 @@ impl ServingState {
     /// planned.
     pub(crate) fn update<'a>(
         &mut self,
-        now: Micros,
+        now: ClusterTime,
         nodes: impl ExactSizeIterator<Item = (usize, Option<NodeLeases<'a>>)>,
         exists: impl Fn(GroupId) -> bool,
         expects_renewal: impl Fn(usize, GroupId) -> bool,
@@ -481,7 +488,7 @@ impl ServingState {
         let (mut stopped, mut started) = (Vec::new(), Vec::new());
         let last_update = std::mem::replace(&mut self.updated_at, now);
         if nodes.len() >= self.nodes.len() {
-            self.unexpired_until = Micros::MAX;
+            self.unexpired_until = ClusterTime::MAX;
         }
         for (index, node) in nodes {
             if self.nodes.len() <= index {
@@ -490,19 +497,17 @@ impl ServingState {
             let known = &mut self.nodes[index];
             self.expiries += known.update(
                 (last_update, now),
-                self.max_skew_ms,
+                self.max_skew,
                 (index, node),
                 (&mut stopped, &mut started),
                 |group| expects_renewal(index, group),
             );
-            let left = known
+            let physical = known.physical();
+            let valid = known
                 .expirations()
-                .filter(|expiration| *expiration > known.physical())
-                .min();
-            if let Some(left) = left.map(|expiration| {
-                (expiration * MICROS_PER_MILLI - known.clock)
-                    .saturating_sub(self.max_skew_ms * MICROS_PER_MILLI)
-            }) {
+                .filter(|expiration| *expiration > physical);
+            if let Some(expiration) = valid.min() {
+                let left = expiration - self.max_skew - known.clock;
                 // A clock that drifts is less than twice as fast as cluster time.
                 self.unexpired_until = self.unexpired_until.min(now + left / 2);
             }
@@ -517,8 +522,8 @@ impl ServingState {
     /// Applies first all ends, then all starts: a lease may have been replaced since the last update.
     fn apply(
         &mut self,
-        now: Micros,
-        stopped: Vec<(GroupId, Micros, LastServer)>,
+        now: ClusterTime,
+        stopped: Vec<(GroupId, ClusterTime, LastServer)>,
         started: Vec<GroupId>,
         exists: impl Fn(GroupId) -> bool,
     ) -> Vec<ServingStart> {
@@ -535,9 +540,9 @@ impl ServingState {
             else {
                 continue;
             };
-            let unserved_for = now.saturating_sub(since);
+            let unserved_for = now - since;
             // A lease that only changed was served all the time.
-            if was_served && unserved_for == 0 {
+            if was_served && unserved_for.is_zero() {
                 continue;
             }
             if was_served {
@@ -558,7 +563,7 @@ impl ServingState {
             if !exists(group) || self.nodes.iter().any(|node| node.serves(group)) {
                 self.start_serving(group);
             } else {
-                self.add_to_outage(group, at, 0);
+                self.add_to_outage(group, at, Duration::ZERO);
             }
         }
         starts
@@ -568,11 +573,12 @@ impl ServingState {
 #[cfg(test)]
 mod tests {
     use leasehold_format::model::lease::Lease;
+    use leasehold_format::model::time::{MICROSECOND, MILLISECOND};
     use leasehold_format::model::workload::Workload;
 
     use super::*;
 
-    const SECOND: Micros = 1_000_000;
+    const SECOND: Duration = Duration::from_secs(1);
 
     /// Two nodes that receive the leases of 25 groups, all held by the first.
     struct Nodes {
@@ -581,8 +587,8 @@ mod tests {
         batch: LeaseBatch,
         /// Number of batches so far. It grows by 2, so that the changes are computed.
         applied: u64,
-        /// Start of the test, microseconds.
-        start: Micros,
+        /// Start of the test.
+        start: ClusterTime,
     }
 
     impl Nodes {
@@ -594,7 +600,7 @@ mod tests {
                 ..lease
             });
             let batch = LeaseBatch::from_leases(&held.collect::<Vec<_>>()).unwrap();
-            let start = batch.common_expiration().physical() * MICROS_PER_MILLI - 5 * SECOND;
+            let start = batch.common_expiration().time() - 5 * SECOND;
             let mut state = ServingState::default();
             state.add(batch.rows().iter().map(|row| row.group()), start);
             Self {
@@ -608,7 +614,7 @@ mod tests {
 
         /// Updates the state. Returns the number of groups that are served again, and how long the longest of
         /// them was not served, in seconds.
-        fn update(&mut self, seconds: u64, is_up: [bool; 2]) -> (usize, f64) {
+        fn update(&mut self, seconds: u32, is_up: [bool; 2]) -> (usize, f64) {
             let now = self.start + seconds * SECOND;
             let changes = LeaseChanges::default();
             let nodes = self.ids.iter().zip(is_up).map(|(id, is_up)| {
@@ -625,22 +631,22 @@ mod tests {
                 .state
                 .update(now, nodes.enumerate(), |_| true, |_, _| true);
             let longest = starts.iter().map(|start| start.unserved_for).max();
-            (starts.len(), longest.unwrap_or(0) as f64 / 1e6)
+            (starts.len(), longest.unwrap_or_default().as_secs_f64())
         }
 
         fn prolong(&mut self) {
-            let expiration = self.batch.common_expiration().plus_millis(2_500);
+            let expiration = self.batch.common_expiration().plus(2_500 * MILLISECOND);
             self.batch.set_common_expiration(expiration);
             self.applied += 2;
         }
 
         /// Gives all leases to the second node.
-        fn replace(&mut self, seconds: u64) {
-            let start = (self.start + seconds * SECOND) / MICROS_PER_MILLI;
+        fn replace(&mut self, seconds: u32) {
+            let start = HybridTimestamp::from_time(self.start + seconds * SECOND);
             let replaced = self.batch.leases().map(|lease| Lease {
                 holder_id: self.ids[1],
-                start: HybridTimestamp::new(start, 0).unwrap(),
-                expiration: HybridTimestamp::new(start + 5_000, 0).unwrap(),
+                start,
+                expiration: start.plus(5 * SECOND),
                 ..lease
             });
             self.batch = LeaseBatch::from_leases(&replaced.collect::<Vec<_>>()).unwrap();
@@ -673,7 +679,7 @@ mod tests {
         assert_eq!(nodes.update(8, [true; 2]), (0, 0.0));
         assert_eq!(nodes.state.unserved_count(), 25);
         let (_, unserved) = nodes.state.unserved().next().unwrap();
-        assert_eq!(unserved.since, nodes.start + 7_500_000);
+        assert_eq!(unserved.since, nodes.start + 7_500 * MILLISECOND);
     }
 
     #[test]
@@ -681,7 +687,7 @@ mod tests {
         let mut nodes = Nodes::new();
         nodes.update(0, [true; 2]);
         nodes.prolong();
-        nodes.start += 700;
+        nodes.start += 700 * MICROSECOND;
         assert_eq!(nodes.update(5, [true; 2]), (25, 0.0007));
     }
 
@@ -693,7 +699,7 @@ mod tests {
         // At first it has the common expiration, then an own one.
         for seconds in [6, 11] {
             assert_eq!(nodes.update(seconds, [true; 2]), (0, 0.0));
-            lease.expiration = lease.expiration.plus_millis(5_000);
+            lease.expiration = lease.expiration.plus(5 * SECOND);
             nodes
                 .batch
                 .apply(&BTreeMap::from([(lease.group, Some(lease.clone()))]));
@@ -727,7 +733,7 @@ mod tests {
         let [old, new] =
             [(0, &outdated, 6), (1, &nodes.batch, nodes.applied)].map(|(index, batch, applied)| {
                 Some(NodeLeases {
-                    clock: now - 3 * SECOND * (1 - index as u64),
+                    clock: now - 3 * SECOND * (1 - index as u32),
                     id: nodes.ids[index],
                     applied,
                     last_changes: &changes,

@@ -1,6 +1,7 @@
 //! `BatchSizes`: the size of a batch in one format, while its leases get older and the cluster gets more tables.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_format::codec::reader::varint_len;
@@ -11,6 +12,7 @@ use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::LeaseId;
 use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::row::Row;
+use leasehold_format::model::time::{DurationExt, MILLISECOND};
 
 use crate::plan::writes::DAY_SECONDS;
 
@@ -28,8 +30,8 @@ const MAX_AGE_BYTES: u32 = 7;
 pub(super) struct BatchSizes {
     /// The whole batch, without the ages of its leases.
     fixed_bytes: f64,
-    /// The ages of the leases in milliseconds, ascending. Empty unless the format is compact: only that stores them.
-    ages_ms: Vec<u64>,
+    /// The ages of the leases, ascending. Empty unless the format is compact: only that stores them.
+    ages: Vec<Duration>,
     /// What a further table adds to a whole batch, without the ages of its leases.
     pub table_bytes: f64,
     /// Number of ages that a further table adds.
@@ -44,18 +46,20 @@ impl BatchSizes {
             Format::Naive if leases.first_zone().is_none() => codec::naive_size(leases),
             format => codec::encode(format, leases).ok()?.len(),
         };
-        let mut ages_ms = Vec::new();
+        let mut ages = Vec::new();
         if format.is_compact() {
             let common = leases.common_expiration();
-            ages_ms.extend(leases.rows().iter().map(|row| {
-                let expiration = row.expiration(common).physical();
-                expiration.saturating_sub(row.start().physical())
-            }));
-            ages_ms.sort_unstable();
+            ages.extend(
+                leases
+                    .rows()
+                    .iter()
+                    .map(|row| row.expiration(common).time() - row.start().time()),
+            );
+            ages.sort_unstable();
         }
         let mut sizes = Self {
             fixed_bytes: (payload + record::header_size(format)) as f64,
-            ages_ms,
+            ages,
             table_bytes: 0.0,
             ages_per_table: 0.0,
         };
@@ -66,7 +70,7 @@ impl BatchSizes {
     /// Also encodes the leases with more tables. Other numbers of tables are extrapolated linearly.
     pub(super) fn with_growth(self, grown: &GrownLeases, format: Format) -> Option<Self> {
         let later = Self::of(&grown.leases, format)?;
-        let added_ages = later.ages_ms.len().saturating_sub(self.ages_ms.len());
+        let added_ages = later.ages.len().saturating_sub(self.ages.len());
         Some(Self {
             table_bytes: (later.fixed_bytes - self.fixed_bytes).max(0.0) / grown.added_tables,
             ages_per_table: added_ages as f64 / grown.added_tables,
@@ -89,12 +93,12 @@ impl BatchSizes {
 
     /// The size of the ages of the present leases after some seconds.
     fn age_bytes(&self, seconds: f64) -> f64 {
-        let length = |age_ms: u64| varint_len((age_ms as f64 + seconds * 1e3) as i64);
+        let length = |age: Duration| varint_len((age.millis() as f64 + seconds * 1e3) as i64);
         let longer_than = |bytes: u32| {
             let shorter = self
-                .ages_ms
-                .partition_point(|age_ms| length(*age_ms) <= bytes as usize);
-            self.ages_ms.len() - shorter
+                .ages
+                .partition_point(|age| length(*age) <= bytes as usize);
+            self.ages.len() - shorter
         };
         (0..MAX_AGE_BYTES).map(longer_than).sum::<usize>() as f64
     }
@@ -104,8 +108,8 @@ impl BatchSizes {
 pub fn renewal_delta_bytes(leases: &LeaseBatch) -> Option<usize> {
     let log = DeltaLog::new(1, leases.clone());
     let mut renewed = log.batch().clone();
-    let half_day_ms = (DAY_SECONDS * 1e3 / 2.0) as u64;
-    renewed.set_common_expiration(renewed.common_expiration().plus_millis(half_day_ms));
+    let half_day = Duration::from_secs_f64(DAY_SECONDS) / 2;
+    renewed.set_common_expiration(renewed.common_expiration().plus(half_day));
     Some(log.make_delta(renewed, &[]).ok()?.1.len())
 }
 
@@ -117,7 +121,7 @@ pub(super) struct GrownLeases {
 
 impl GrownLeases {
     /// With a rate, the tables are created at regular intervals, and get their leases at the next tick.
-    pub(super) fn new(batch: &LeaseBatch, tables_per_day: Option<f64>, tick_ms: u64) -> Self {
+    pub(super) fn new(batch: &LeaseBatch, tables_per_day: Option<f64>, tick: Duration) -> Self {
         let all = batch.rows().contiguous();
         let objects: Vec<_> = all
             .chunk_by(|a, b| a.group().same_object(b.group()))
@@ -133,11 +137,11 @@ impl GrownLeases {
         let now = batch.common_expiration();
         let mut random = SplitMix64::new(1);
         for (rows, number) in objects.iter().cycle().take(added).zip(1..) {
-            let after_ms = match tables_per_day {
+            let after = Duration::from_millis(match tables_per_day {
                 Some(rate) => (f64::from(number) * DAY_SECONDS * 1e3 / rate) as u64,
                 None => random.below((DEFAULT_GROWTH_DAYS * DAY_SECONDS * 1e3) as u64),
-            };
-            let start = now.plus_millis(after_ms.next_multiple_of(tick_ms));
+            });
+            let start = now.plus(after.next_multiple_of(tick));
             // After the highest possible id, the ids wrap around.
             id = id.wrapping_add(1);
             while used_ids.contains(&id) {
@@ -151,7 +155,7 @@ impl GrownLeases {
         }
         let last_start = grown.iter().map(Row::start).max().unwrap_or(now);
         for row in &mut grown {
-            *row = row.with_expiration(last_start.plus_millis(1), HybridTimestamp::MIN);
+            *row = row.with_expiration(last_start.plus(MILLISECOND), HybridTimestamp::MIN);
         }
         #[expect(clippy::expect_used, reason = "each added table has an unused id")]
         let grown = LeaseBatch::from_unsorted_rows(batch.dictionary().clone(), grown)
@@ -175,7 +179,11 @@ mod tests {
         let mut leases: Vec<_> = Workload::Steady.with_tables(1).leases().take(2).collect();
         leases[0].group = GroupId::first_of(GroupKind::Table, i32::MIN);
         leases[1].group = GroupId::first_of(GroupKind::Table, i32::MAX);
-        let grown = GrownLeases::new(&LeaseBatch::from_leases(&leases).unwrap(), None, 500);
+        let grown = GrownLeases::new(
+            &LeaseBatch::from_leases(&leases).unwrap(),
+            None,
+            Duration::from_millis(500),
+        );
         assert_eq!(grown.leases.len(), 2 + grown.added_tables as usize);
     }
 
@@ -186,8 +194,11 @@ mod tests {
             let sizes = BatchSizes::of(&leases, format).unwrap();
             for seconds in [0, 3_600, 3 * 86_400, 390 * 86_400, 4_000 * 86_400] {
                 let mut older = leases.clone();
-                older
-                    .set_common_expiration(leases.common_expiration().plus_millis(seconds * 1_000));
+                older.set_common_expiration(
+                    leases
+                        .common_expiration()
+                        .plus(Duration::from_secs(seconds)),
+                );
                 let encoded = codec::encode(format, &older).unwrap().len();
                 assert_eq!(
                     sizes.snapshot_bytes(seconds as f64, 0.0),

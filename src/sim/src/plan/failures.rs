@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::time::as_millis;
 use leasehold_scenario::{Action, StoreMajority};
 use serde::Serialize;
 
@@ -29,7 +30,11 @@ pub enum Failure {
     /// These nodes are stopped in an orderly way. They stay down.
     PlannedStop { nodes: Vec<NodeName> },
     /// These nodes do not run for this time.
-    Pause { nodes: Vec<NodeName>, pause_ms: u64 },
+    Pause {
+        nodes: Vec<NodeName>,
+        #[serde(rename = "pause_ms", with = "as_millis")]
+        pause: Duration,
+    },
 }
 
 /// The shortest and the longest outage of some partitions.
@@ -129,11 +134,7 @@ impl Failure {
         let (action, nodes, duration) = match self {
             Self::Nodes { nodes } => (Action::CrashNode, &nodes[..], None),
             Self::PlannedStop { nodes } => (Action::StopNode, &nodes[..], None),
-            Self::Pause { nodes, pause_ms } => (
-                Action::PauseNode,
-                &nodes[..],
-                Some(Duration::from_millis(*pause_ms)),
-            ),
+            Self::Pause { nodes, pause } => (Action::PauseNode, &nodes[..], Some(*pause)),
             Self::DriverWithStandby | Self::OnlyDriver => {
                 (Action::CrashDriver, &[][..], Some(DRIVER_DOWNTIME))
             }
@@ -171,26 +172,26 @@ impl Failure {
         let timers = trial.state.catalog.record().ignite.timers;
         let [shortest, longest] = match self {
             Self::DriverWithStandby | Self::OnlyDriver => return,
-            Self::PlannedStop { .. } => timers.stop_range_ms(),
+            Self::PlannedStop { .. } => timers.stop_range(),
             Self::Nodes { .. } | Self::Pause { .. } => {
-                timers.detection_range_ms(scenario.cluster.nodes, scenario.failures.detection_ms)
+                timers.detection_range(scenario.cluster.nodes, scenario.failures.detection)
             }
         };
-        let Self::Pause { nodes, pause_ms } = self else {
+        let Self::Pause { nodes, pause } = self else {
             fast.leave_after(shortest);
             return slow.leave_after(longest);
         };
         // A node that has left does not join again. Without a majority of the voters, none leaves.
         let can_leave = slow.store_majority != StoreMajority::Lost;
-        if can_leave && *pause_ms >= longest {
+        if can_leave && *pause >= longest {
             fast.leave_after(shortest);
         } else {
-            fast.resume_after(*pause_ms);
+            fast.resume_after(*pause);
         }
-        if can_leave && *pause_ms >= shortest {
-            return slow.leave_after(longest.min(*pause_ms));
+        if can_leave && *pause >= shortest {
+            return slow.leave_after(longest.min(*pause));
         }
-        slow.resume_after(pause_ms + timers.resume_ms());
+        slow.resume_after(*pause + timers.resume());
         // At worst the node has the driver, and its leases expire during the election.
         if slow.store_majority == StoreMajority::Kept && scenario.cluster.drivers > 1 {
             slow.driver_host = nodes.first().cloned();

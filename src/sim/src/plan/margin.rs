@@ -1,9 +1,11 @@
-//! [`Margin`]: the lowest [margin](leasehold_scenario::Scenario::margin_us) of a cluster without failures, the times
+//! [`Margin`]: the lowest [margin](leasehold_scenario::Scenario::margin) of a cluster without failures, the times
 //! that it results from, and the [`Verdict`] on it.
 //!
 //! A time-out is not among them, because a late reply still counts.
 
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use std::time::Duration;
+
+use leasehold_format::model::time::{DurationExt, SignedDuration, as_micros};
 use serde::Serialize;
 
 use crate::SimulationError;
@@ -49,22 +51,25 @@ impl Verdict {
     }
 }
 
-/// The margin of a cluster without failures. Times are microseconds.
+/// The margin of a cluster without failures.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct Margin {
     /// Whether the margin is enough.
     pub verdict: Verdict,
     /// What is subtracted from the lease interval.
-    #[serde(serialize_with = "as_map")]
-    pub terms_us: [(Term, Micros); 5],
-    /// The rest, which is the margin. Leases can lapse if it is below `delivery_us`.
-    pub left_us: i64,
+    #[serde(rename = "terms_us", serialize_with = "as_map")]
+    pub terms: [(Term, Duration); 5],
+    /// The rest, which is the margin. Leases can lapse if it is below `delivery`.
+    #[serde(rename = "left_us", with = "as_micros")]
+    pub left: SignedDuration,
     /// The largest term after the renewal point, which is always half of the interval.
     pub largest_term: Term,
     /// Longest time from the store to a holder. The margin must cover it.
-    pub delivery_us: Micros,
-    /// The longest stall of driver or store that costs no lease, whenever it begins: the margin minus `delivery_us`.
-    pub max_stall_us: Micros,
+    #[serde(rename = "delivery_us", with = "as_micros")]
+    pub delivery: Duration,
+    /// The longest stall of driver or store that costs no lease, whenever it begins: the margin minus `delivery`.
+    #[serde(rename = "max_stall_us", with = "as_micros")]
+    pub max_stall: Duration,
     /// Number of writes to the store in a day: renewals, and the heartbeats between them.
     pub writes_per_day: u64,
     /// Whether leases lapsed in a simulated hour.
@@ -85,46 +90,45 @@ impl Margin {
         let scenario = &trial.scenario;
         let timings = &scenario.timings;
         let network = &scenario.network;
-        let interval = timings.lease_interval_ms * MICROS_PER_MILLI;
-        let due = interval - timings.due_within_ms() * MICROS_PER_MILLI;
-        let stored = trial.renewal_interval() + network.max_us + network.store_max_us();
-        let until_expiration = interval as i64 - stored as i64;
-        let left_us = scenario.margin_us(until_expiration);
+        let interval = timings.lease_interval;
+        let due = interval - timings.due_within();
+        let stored = trial.renewal_interval() + network.max_delay + network.store_max();
+        let until_expiration = SignedDuration::from(interval) - stored;
+        let left = scenario.margin(until_expiration);
         // The driver sends the leases when it has the store's reply.
-        let forwarding = u64::from(!scenario.world_rules().nodes_watch_store) * network.max_us;
-        let terms_us = [
+        let forwarding = u32::from(!scenario.world_rules().nodes_watch_store) * network.max_delay;
+        let terms = [
             (Term::RenewalPoint, due),
             (Term::Tick, trial.renewal_interval() - due),
-            (Term::Network, network.max_us),
-            (Term::Store, network.store_max_us()),
-            (Term::ClockSkew, until_expiration.abs_diff(left_us)),
+            (Term::Network, network.max_delay),
+            (Term::Store, network.store_max()),
+            (Term::ClockSkew, (until_expiration - left).unsigned_abs()),
         ];
-        let largest = terms_us.iter().skip(1).max_by_key(|(_, time)| *time);
+        let largest = terms.iter().skip(1).max_by_key(|(_, time)| *time);
 
-        let delivery_us = network.max_us + forwarding;
-        let spare_us = left_us - delivery_us as i64;
-        let reserve_us =
-            network.store_max_us() + network.max_us + timings.tick_ms * MICROS_PER_MILLI;
+        let delivery = network.max_delay + forwarding;
+        let spare = left - delivery;
+        let reserve = network.store_max() + network.max_delay + timings.tick;
         let has_lapsed = hour.unserved.count() + hour.unserved_at_end > 0;
         let lapses_at_p99 = lapses_without_fault(trial)?;
         let verdict = if has_lapsed {
             Verdict::Lapses
-        } else if lapses_at_p99 || spare_us < 0 {
+        } else if lapses_at_p99 || spare.is_negative() {
             Verdict::MayLapse
-        } else if spare_us < reserve_us as i64 {
+        } else if spare < reserve.into() {
             Verdict::Tight
         } else {
             Verdict::Safe
         };
         let rates = WriteRates::of_hour(trial, hour);
-        let unserved = hour.unserved_per_group.mean().unwrap_or(0.0);
+        let unserved = hour.unserved_per_group.mean_micros().unwrap_or(0.0);
         Ok(Self {
             verdict,
-            terms_us,
-            left_us,
+            terms,
+            left,
             largest_term: largest.map_or(Term::Tick, |(term, _)| *term),
-            delivery_us,
-            max_stall_us: u64::try_from(spare_us).unwrap_or(0),
+            delivery,
+            max_stall: spare.positive_part(),
             writes_per_day: (rates.batches + rates.heartbeats) as u64,
             has_lapsed,
             lapses_at_p99,
@@ -133,6 +137,6 @@ impl Margin {
     }
 }
 
-fn as_map<S: serde::Serializer>(terms: &[(Term, Micros)], to: S) -> Result<S::Ok, S::Error> {
-    to.collect_map(terms.iter().copied())
+fn as_map<S: serde::Serializer>(terms: &[(Term, Duration)], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(terms.iter().map(|(term, time)| (term, time.micros())))
 }

@@ -6,7 +6,7 @@ use leasehold_metadata::catalog::rules::Model;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ForecastRules {
     /// Detection and elections take random times. Simulations use their medians, and forecasts their
-    /// [ranges](leasehold_metadata::catalog::ignite::IgniteTimers::detection_range_ms).
+    /// [ranges](leasehold_metadata::catalog::ignite::IgniteTimers::detection_range).
     pub has_random_timers: bool,
     /// A group without a majority of its voters is not served.
     pub needs_group_majority: bool,

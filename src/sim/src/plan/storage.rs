@@ -177,8 +177,8 @@ impl StorageForecast {
             rates = rates.with_growth(trial, tables_per_day)?;
         }
         let leases = &trial.state.leases;
-        let tick_ms = trial.scenario.timings.tick_ms;
-        let grown = GrownLeases::new(leases, capacity.tables_per_day, tick_ms);
+        let tick = trial.scenario.timings.tick;
+        let grown = GrownLeases::new(leases, capacity.tables_per_day, tick);
         let tables = trial.state.catalog.tables().iter().count() as u64;
         // A delta lists the holders of new leases about as tightly as `columnar` does.
         let columnar = BatchSizes::of(leases, Format::Columnar)

@@ -1,8 +1,9 @@
 //! [`Sweep`]: the forecast for each combination of the values of one or two settings.
 
 use std::str::FromStr;
+use std::time::Duration;
 
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_format::model::time::{DurationExt, MAX_LEASE_INTERVAL, SignedDuration, as_micros};
 use serde::Serialize;
 
 use crate::SimulationError;
@@ -15,7 +16,7 @@ const DEFAULT_STEPS: u32 = 8;
 const MAX_STEPS: u32 = 32;
 
 /// No setting can be longer than the longest lease interval.
-const MAX_VALUE: Micros = 120_000_000;
+const MAX_VALUE: Duration = MAX_LEASE_INTERVAL;
 
 /// A setting that a sweep can change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,11 +54,11 @@ impl Setting {
     }
 
     /// A time as the value of its flag. Only the latencies are more precise than a millisecond.
-    pub fn flag_value(self, time: Micros) -> String {
+    pub fn flag_value(self, time: Duration) -> String {
         match self {
-            Self::StoreLatency | Self::NetworkDelay => format!("{time}us"),
+            Self::StoreLatency | Self::NetworkDelay => format!("{}us", time.micros()),
             Self::LeaseInterval | Self::MaxSkew | Self::Detection => {
-                format!("{}ms", time.div_ceil(MICROS_PER_MILLI))
+                format!("{}ms", time.ceil_millis().millis())
             }
         }
     }
@@ -68,8 +69,8 @@ impl Setting {
 pub struct Axis {
     /// The setting.
     pub setting: Setting,
-    /// Its values, ascending, microseconds. At least two.
-    pub values: Vec<Micros>,
+    /// Its values, ascending. At least two.
+    pub values: Vec<Duration>,
 }
 
 /// Parses `NAME=FROM..TO[:STEPS]`. Each value is the same multiple of the one before, rounded to two digits.
@@ -106,21 +107,22 @@ impl FromStr for Axis {
         };
         let time = |text| {
             humantime::parse_duration(text)
-                .map(micros)
+                .map(Duration::floor_micros)
                 .map_err(|_| malformed())
         };
         let (from, to) = range.split_once("..").ok_or_else(malformed)?;
         let (from, to) = (time(from)?, time(to)?);
-        if from == 0 || from >= to || to > MAX_VALUE {
+        if from.is_zero() || from >= to || to > MAX_VALUE {
             return Err(format!(
                 "{name}: the range must ascend, start above 0 and end at 2m or less"
             ));
         }
         let inner = (1..steps - 1).map(|step| {
-            let value = from as f64
-                * (to as f64 / from as f64).powf(f64::from(step) / f64::from(steps - 1));
+            let value = from.micros() as f64
+                * (to.micros() as f64 / from.micros() as f64)
+                    .powf(f64::from(step) / f64::from(steps - 1));
             let unit = 10_u64.pow((value as u64).max(1).ilog10().saturating_sub(1));
-            ((value / unit as f64).round() as u64 * unit).clamp(from, to)
+            Duration::from_micros((value / unit as f64).round() as u64 * unit).clamp(from, to)
         });
         let mut values: Vec<_> = [from].into_iter().chain(inner).chain([to]).collect();
         values.dedup();
@@ -157,8 +159,8 @@ impl FromStr for Sweep {
     }
 }
 
-/// The values of one combination, microseconds.
-pub type Point = Vec<(Setting, Micros)>;
+/// The values of one combination.
+pub type Point = Vec<(Setting, Duration)>;
 
 impl Sweep {
     /// Number of combinations in a row.
@@ -203,7 +205,7 @@ impl Sweep {
     }
 }
 
-/// The forecast for one combination. Times are microseconds. An invalid cell has no figures.
+/// The forecast for one combination. An invalid cell has no figures.
 #[derive(Clone, PartialEq, Debug, Default, Serialize)]
 pub struct Cell {
     /// The settings.
@@ -214,14 +216,16 @@ pub struct Cell {
     pub verdict: Option<Verdict>,
     /// See [`Sweep::recommend`].
     pub is_recommended: bool,
-    /// See [`Margin::left_us`].
-    pub margin_us: Option<i64>,
+    /// See [`Margin::left`].
+    #[serde(rename = "margin_us", with = "as_micros")]
+    pub margin: Option<SignedDuration>,
     /// See [`Margin::unserved_percent`].
     pub unserved_percent: Option<f64>,
     /// Longest outage after a crash of the node with the most leases, of the partitions that can fail over.
     /// `None` unless leases are renewed in time, and if the outage has no end.
-    pub node_outage_us: Option<Micros>,
-    /// Number of partitions that `node_outage_us` leaves out, because they can't fail over.
+    #[serde(rename = "node_outage_us", with = "as_micros")]
+    pub node_outage: Option<Duration>,
+    /// Number of partitions that `node_outage` leaves out, because they can't fail over.
     pub without_failover: Option<usize>,
     /// All that is stored in the next 24 hours, bytes. `None` also if the format can't store the leases.
     pub bytes_per_day: Option<u64>,
@@ -244,7 +248,7 @@ impl Cell {
         let mut cell = Self {
             point: point.clone(),
             verdict: Some(margin.verdict),
-            margin_us: Some(margin.left_us),
+            margin: Some(margin.left),
             unserved_percent: Some(margin.unserved_percent),
             ..Self::default()
         };
@@ -260,7 +264,7 @@ impl Cell {
                 nodes: trial.busiest_node(),
             };
             let impacts = crash.worst_impacts(trial)?;
-            cell.node_outage_us = (impacts.main.lost == 0).then_some(impacts.main.unserved_us);
+            cell.node_outage = (impacts.main.lost == 0).then_some(impacts.main.unserved);
             cell.without_failover =
                 Some(impacts.without_failover.map_or(0, |impact| impact.affected));
         }
@@ -303,11 +307,11 @@ mod tests {
             .unwrap();
         assert_eq!(
             sweep.rows.values,
-            [20, 29, 43, 64, 94, 140, 200, 300].map(|tenths| tenths * 100_000)
+            [20, 29, 43, 64, 94, 140, 200, 300].map(|tenths| Duration::from_millis(tenths * 100))
         );
         assert_eq!(
             sweep.columns.unwrap().values,
-            [1_000, 10_000, 100_000, 1_000_000]
+            [1, 10, 100, 1_000].map(Duration::from_millis)
         );
     }
 

@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_format::model::time::{DurationExt, MICROSECOND};
 use leasehold_scenario::{Action, Operation};
 use serde::Serialize;
 
 use crate::SimulationError;
-use crate::plan::trial::{HOUR, Trial, operation, step_clocks};
+use crate::plan::trial::{HOUR, Trial, step_clocks};
 
 /// Length of a run with constant delays, in renewals.
-const RENEWALS: u64 = 12;
+const RENEWALS: u32 = 12;
 
 /// Number of runs for a percentage of lost messages. Leases must lapse in most of them.
 const LOSS_SEEDS: u64 = 5;
 
 /// A pause begins before each of this many ticks up to a renewal.
-const PAUSED_TICKS: u64 = 8;
+const PAUSED_TICKS: u32 = 8;
 
 /// What is increased until a lease lapses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -65,7 +65,7 @@ impl Cause {
         let trial = trial.reduced().with_constant_delays();
         let (unit, max) = match self {
             Self::MessageLoss => ("percent", 100),
-            _ => ("ms", trial.scenario.timings.lease_interval_ms),
+            _ => ("ms", trial.scenario.timings.lease_interval.millis()),
         };
         let (mut low, mut high) = (0, max + 1);
         while low < high {
@@ -86,17 +86,17 @@ impl Cause {
 
     fn lapses_at(self, mut trial: Trial, value: u64) -> Result<bool, SimulationError> {
         let network = &mut trial.scenario.network;
-        let time = value * MICROS_PER_MILLI;
+        let time = Duration::from_millis(value);
         let mut faults = Vec::new();
         match self {
-            Self::StoreLatency => network.set_store_us(time),
+            Self::StoreLatency => network.set_store_latency(time),
             Self::NetworkDelay => {
-                network.min_us = time;
-                network.max_us = time;
+                network.min_delay = time;
+                network.max_delay = time;
             }
             Self::ClockSkew => {
                 trial = trial.without_clock_skew();
-                faults.push(step_clocks("node1", trial.steady_from(), value));
+                faults.push(step_clocks("node1", trial.steady_from(), time));
             }
             Self::DriverPause => {
                 let [_, mut slowest] = trial.with_extreme_elections();
@@ -119,14 +119,14 @@ pub(super) fn lapses_without_fault(trial: &Trial) -> Result<bool, SimulationErro
         .lapses(Vec::new(), RENEWALS * trial.renewal_interval())
 }
 
-fn lapses_with_pause(trial: &Trial, duration: Micros) -> Result<bool, SimulationError> {
+fn lapses_with_pause(trial: &Trial, duration: Duration) -> Result<bool, SimulationError> {
     let interval = trial.renewal_interval();
-    let tick = trial.scenario.timings.tick_ms * MICROS_PER_MILLI;
-    for ticks_before in 0..PAUSED_TICKS.min(interval / tick) {
-        let at = trial.steady_from() + interval - ticks_before * tick - 1;
+    let tick = trial.scenario.timings.tick;
+    for ticks_before in (0..PAUSED_TICKS).take_while(|ticks| (ticks + 1) * tick <= interval) {
+        let at = trial.steady_from() + interval - ticks_before * tick - MICROSECOND;
         let pause = Operation {
-            duration: Some(Duration::from_micros(duration)),
-            ..operation(at, Action::PauseDriver)
+            duration: Some(duration),
+            ..Operation::new(at, Action::PauseDriver)
         };
         if trial.lapses(vec![pause], duration + 3 * interval)? {
             return Ok(true);
@@ -139,13 +139,13 @@ fn lapses_with_loss(mut trial: Trial, percent: u32) -> Result<bool, SimulationEr
     let loss = Operation {
         percent: Some(percent),
         duration: Some(HOUR),
-        ..operation(trial.steady_from(), Action::Drop)
+        ..Operation::new(trial.steady_from(), Action::Drop)
     };
     let (mut lapses, mut seed) = (0, 0);
     // Ends as soon as the majority is certain.
     while 2 * lapses.max(seed - lapses) <= LOSS_SEEDS {
         trial.scenario.seed = seed;
-        if trial.lapses(vec![loss.clone()], micros(HOUR))? {
+        if trial.lapses(vec![loss.clone()], HOUR)? {
             lapses += 1;
         }
         seed += 1;

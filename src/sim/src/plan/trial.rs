@@ -15,9 +15,9 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::random::SplitMix64;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_format::model::topology::Assignments;
-use leasehold_metadata::catalog::ignite::election_range_ms;
+use leasehold_metadata::catalog::ignite::election_range;
 use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy, StoreSettings};
 use leasehold_metadata::config::ClusterShape;
 use leasehold_metastorage::memory::MemoryStore;
@@ -29,7 +29,7 @@ use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
 use crate::measure::{MetricsCollector, RunMetrics};
 use crate::plan::rules::ForecastRules;
-use crate::{Observer, START_TIME_US, Simulation, SimulationError, first_renewal_ms};
+use crate::{Observer, START_TIME, Simulation, SimulationError, first_renewal};
 
 /// Length of runs whose result depends on random delays or losses.
 pub(super) const HOUR: Duration = Duration::from_secs(3_600);
@@ -50,12 +50,12 @@ pub struct Trial {
     /// Whether the replicas are those of a stored cluster. Otherwise they are drawn.
     pub has_known_replicas: bool,
     /// How far the clocks of the nodes are ahead, unless the model's default is assumed.
-    clock_skew_ms: Option<u64>,
+    clock_skew: Option<Duration>,
 }
 
 impl Trial {
     /// The cluster of a valid scenario. Tables without stored leases were created within the last `age`.
-    pub fn new(scenario: &Scenario, clock_skew_ms: Option<u64>, age: Duration) -> Self {
+    pub fn new(scenario: &Scenario, clock_skew: Option<Duration>, age: Duration) -> Self {
         Self {
             state: Arc::new(steady_state(scenario, age)),
             has_known_replicas: scenario
@@ -81,27 +81,27 @@ impl Trial {
                 },
                 clocks: Clocks {
                     drift_ppm: 0,
-                    max_offset_ms: clock_skew_ms.unwrap_or(0),
-                    bound_ms: None,
+                    max_offset: clock_skew.unwrap_or_default(),
+                    bound: None,
                 },
                 ..Scenario::default()
             },
-            clock_skew_ms,
+            clock_skew,
         }
     }
 
-    /// How far the clocks of the nodes are ahead of those of the drivers, milliseconds.
-    pub fn clock_skew_ms(&self) -> u64 {
+    /// How far the clocks of the nodes are ahead of those of the drivers.
+    pub fn clock_skew(&self) -> Duration {
         let scenario = &self.scenario;
-        self.clock_skew_ms.unwrap_or(
+        self.clock_skew.unwrap_or(
             if scenario
                 .model
                 .defaults(scenario.cluster.nodes)
                 .assumes_equal_clocks
             {
-                0
+                Duration::ZERO
             } else {
-                scenario.timings.max_skew_ms
+                scenario.timings.max_skew
             },
         )
     }
@@ -122,21 +122,21 @@ impl Trial {
             drivers: scenario.cluster.drivers.min(REDUCED_PROCESSES),
             ..scenario.cluster
         };
-        Self::new(&scenario, self.clock_skew_ms, Duration::ZERO)
+        Self::new(&scenario, self.clock_skew, Duration::ZERO)
     }
 
     /// This trial with the maximum delay for each message, and the store's p99 for each request.
     pub(super) fn with_constant_delays(mut self) -> Self {
         let network = &mut self.scenario.network;
-        network.min_us = network.max_us;
-        network.set_store_us(network.store_p99_us());
+        network.min_delay = network.max_delay;
+        network.set_store_latency(network.store_p99());
         self
     }
 
     /// This trial with equal clocks.
     pub(super) fn without_clock_skew(self) -> Self {
         Self {
-            clock_skew_ms: Some(0),
+            clock_skew: Some(Duration::ZERO),
             ..self
         }
     }
@@ -149,8 +149,8 @@ impl Trial {
                 timings, failures, ..
             } = &mut trial.scenario;
             if ForecastRules::of(self.scenario.model).has_random_timers {
-                timings.takeover_ms = election_range_ms(timings.takeover_ms)[end];
-                failures.election_ms = election_range_ms(failures.election_ms)[end];
+                timings.takeover = election_range(timings.takeover)[end];
+                failures.election = election_range(failures.election)[end];
             }
             trial
         })
@@ -234,14 +234,14 @@ impl Trial {
         (rules.misreads_many_ids && has_leases && restarts <= nodes).then_some(restarts)
     }
 
-    /// Time between two renewals, microseconds.
-    pub(super) fn renewal_interval(&self) -> Micros {
-        self.scenario.timings.renewal_interval_ms() * MICROS_PER_MILLI
+    /// Time between two renewals.
+    pub(super) fn renewal_interval(&self) -> Duration {
+        self.scenario.timings.renewal_interval()
     }
 
-    /// Time of the second renewal, microseconds since the start. From then on the start has no effect.
-    pub fn steady_from(&self) -> Micros {
-        first_renewal_ms(&self.scenario) * MICROS_PER_MILLI + self.renewal_interval()
+    /// Time of the second renewal, counted from the start. From then on the start has no effect.
+    pub fn steady_from(&self) -> Duration {
+        first_renewal(&self.scenario) + self.renewal_interval()
     }
 
     /// Starts a run with these faults.
@@ -249,14 +249,14 @@ impl Trial {
         &self,
         mut operations: Vec<Operation>,
     ) -> Result<Simulation, SimulationError> {
-        operations.push(step_clocks("nodes", 0, self.clock_skew_ms()));
+        operations.push(step_clocks("nodes", Duration::ZERO, self.clock_skew()));
         let scenario = Scenario {
             operations,
             initial_state: Some(self.state.clone()),
             clocks: Clocks {
                 drift_ppm: 0,
-                max_offset_ms: 0,
-                bound_ms: Some(self.scenario.timings.lease_interval_ms),
+                max_offset: Duration::ZERO,
+                bound: Some(self.scenario.timings.lease_interval),
             },
             // The format changes no simulated time, and the default one is the fastest to compute.
             store: StoreSettings::default(),
@@ -276,21 +276,21 @@ impl Trial {
         Ok(collector.finish(simulation.cluster()))
     }
 
-    /// Whether a lease lapses within `duration`, in microseconds, after the cluster is steady.
+    /// Whether a lease lapses within `duration` after the cluster is steady.
     pub(super) fn lapses(
         &self,
         faults: Vec<Operation>,
-        duration: Micros,
+        duration: Duration,
     ) -> Result<bool, SimulationError> {
         let mut simulation = self.start(faults)?;
         let mut outages = EndedOutages::default();
-        let end = START_TIME_US + self.steady_from() + duration;
+        let end = START_TIME + self.steady_from() + duration;
         // A renewal that arrives at the instant of the expiration is in time.
         let is_interrupted = |cluster: &Cluster| {
             cluster
                 .serving()
                 .outage(cluster.now())
-                .is_some_and(|outage| outage.longest > 0)
+                .is_some_and(|outage| !outage.longest.is_zero())
         };
         while outages.groups.is_empty()
             && !is_interrupted(simulation.cluster())
@@ -302,29 +302,24 @@ impl Trial {
     }
 }
 
-/// An operation at a time, in microseconds since the start.
-pub(super) fn operation(at: Micros, action: Action) -> Operation {
-    Operation::new(Duration::from_micros(at), action)
-}
-
 /// An operation that sets clocks forward.
-pub(super) fn step_clocks(target: &str, at: Micros, step_ms: u64) -> Operation {
+pub(super) fn step_clocks(target: &str, at: Duration, step: Duration) -> Operation {
     Operation {
         target: Some(target.to_owned()),
-        step_ms: i64::try_from(step_ms).ok(),
-        ..operation(at, Action::StepClock)
+        step: Some(step.into()),
+        ..Operation::new(at, Action::StepClock)
     }
 }
 
-/// The times without a server of one group, microseconds.
+/// The times without a server of one group.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct EndedOutage {
     /// The longest one.
-    pub longest: Micros,
+    pub longest: Duration,
     /// When that began, since the start.
-    pub longest_from: Micros,
+    pub longest_from: Duration,
     /// When the last one ended, since the start.
-    pub back_at: Micros,
+    pub back_at: Duration,
 }
 
 /// An observer that records the groups that are served again.
@@ -332,18 +327,18 @@ pub(super) struct EndedOutage {
 pub(super) struct EndedOutages {
     /// The outage of each of them.
     pub groups: GroupMap<EndedOutage>,
-    /// Expirations of the accepted leases that were replaced, in that order, microseconds since the start.
-    pub expirations: Vec<(GroupId, Micros)>,
-    /// When a driver last became active, microseconds since the start.
-    pub driver_active_at: Micros,
+    /// Expirations of the accepted leases that were replaced, in that order, counted from the start.
+    pub expirations: Vec<(GroupId, Duration)>,
+    /// When a driver last became active, counted from the start.
+    pub driver_active_at: Duration,
     /// Number of simulated events.
     #[cfg(test)]
     pub events: u64,
 }
 
 impl EndedOutages {
-    /// Lets the outages that have ended after `time` end later by `delay`. Both are microseconds.
-    pub(super) fn extend_after(&mut self, time: Micros, delay: Micros) {
+    /// Lets the outages that have ended after `time` end later by `delay`.
+    pub(super) fn extend_after(&mut self, time: Duration, delay: Duration) {
         let groups: Vec<_> = self.groups.keys().copied().collect();
         for group in groups {
             if let Some(outage) = self.groups.get_mut(&group)
@@ -372,9 +367,9 @@ impl Observer for EndedOutages {
                 .as_ref()
                 .filter(|lease| lease.accepted && Some(lease.start) != new)
             {
-                let expiration = old.expiration.physical() * MICROS_PER_MILLI;
+                let expiration = old.expiration.time();
                 self.expirations
-                    .push((old.group, expiration.saturating_sub(cluster.started_at())));
+                    .push((old.group, expiration - cluster.started_at()));
             }
         }
     }
@@ -409,7 +404,7 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
         .unwrap_or_else(|| InitialState {
             catalog: Arc::new(scenario.catalog()),
             leases: LeaseBatch::default(),
-            time: HybridTimestamp::MIN.plus_millis(START_TIME_US / MICROS_PER_MILLI),
+            time: HybridTimestamp::from_time(START_TIME),
         });
     let mut ids = holder_ids(&state.leases);
     for name in &names {
@@ -418,15 +413,20 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
     }
     let assignments = state.catalog.assignments();
 
-    let now = state.time.physical();
-    let max_age_ms = age.as_millis().min(now.into()) as u64;
+    let now = state.time.time();
+    let max_age = age.min(now - ClusterTime::ZERO);
     let starts: BTreeMap<_, _> = state
         .catalog
         .tables()
         .iter()
-        .map(|(object, _)| (object, now - random.below(max_age_ms + 1)))
+        .map(|(object, _)| {
+            (
+                object,
+                now - Duration::from_millis(random.below(max_age.millis() + 1)),
+            )
+        })
         .collect();
-    let expiration = state.time.plus_millis(scenario.timings.lease_interval_ms);
+    let expiration = state.time.plus(scenario.timings.lease_interval);
     let holders = choose_holders(scenario, &assignments, &state.leases);
     let leases = holders.iter().filter_map(|(group, name)| {
         let stored = state.leases.get(*group).map(|row| state.leases.lease(row));
@@ -434,8 +434,7 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
             name: NodeName::clone(name),
             id: *ids.get(*name)?,
         };
-        let created =
-            HybridTimestamp::MIN.plus_millis(*starts.get(&(group.kind(), group.object()))?);
+        let created = HybridTimestamp::from_time(*starts.get(&(group.kind(), group.object()))?);
         Some(Lease::new(
             *group,
             &holder,

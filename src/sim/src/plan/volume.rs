@@ -8,11 +8,12 @@ use std::time::Duration;
 use leasehold_format::codec::{Format, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::request::{RecordKind, WriteCause};
-use leasehold_metadata::records::sizes::{ComparedFormats, MERGED_BUCKET_MS};
+use leasehold_metadata::records::sizes::{ComparedFormats, MERGED_BUCKET};
 use leasehold_metadata::records::{HEARTBEAT_BYTES, SizeRecord};
 use leasehold_scenario::Scenario;
 
@@ -24,7 +25,7 @@ use crate::plan::writes::{DAY_SECONDS, WriteRates};
 const STEPS: u32 = 200;
 
 /// Number of packs of size records in a day, and later of the buckets that they are merged into.
-const PACKS_PER_DAY: f64 = DAY_SECONDS * 1e3 / MERGED_BUCKET_MS as f64;
+const PACKS_PER_DAY: f64 = DAY_SECONDS * 1e3 / MERGED_BUCKET.as_millis() as f64;
 
 /// Typical size of the time and the revision of a size record in a pack, bytes.
 const PACKED_ROW_BYTES: f64 = 5.0;
@@ -230,7 +231,7 @@ impl<'a> Volume<'a> {
 
     /// The most that the store holds at a time: the history just before its next deletion, and the sizes of older batches.
     pub(super) fn held_bytes(&self, time: f64) -> f64 {
-        let cleanup_interval = self.scenario.limits.cleanup_interval_ms as f64 / 1e3;
+        let cleanup_interval = self.scenario.limits.cleanup_interval.millis() as f64 / 1e3;
         let history = self.history_bytes(time, self.retain() + cleanup_interval);
         if !self.has_bookkeeping() {
             return history;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_format::model::time::MICROS_PER_MILLI;
+use leasehold_format::model::time::{DurationExt, MICROSECOND};
 use leasehold_metadata::records::cluster::RECORD_KEY;
 use leasehold_metadata::records::{HEARTBEAT_KEY, SIZE_PREFIX, SizeRecord};
 use leasehold_metastorage::store::WatchEvent;
@@ -11,7 +11,7 @@ use leasehold_scenario::{Action, Operation, Scenario};
 use crate::cluster::Cluster;
 use crate::measure::RunMetrics;
 use crate::plan::rules::ForecastRules;
-use crate::plan::trial::{Trial, operation};
+use crate::plan::trial::Trial;
 use crate::{Observer, SimulationError};
 
 /// Seconds of a day.
@@ -25,7 +25,7 @@ const MAX_RENEWALS_PER_TABLE: f64 = 12.5;
 const MIN_CREATED_TABLES: u64 = 8;
 
 /// A simulation of growth lasts at least this many ticks.
-const MIN_TICKS: u64 = 60;
+const MIN_TICKS: u32 = 60;
 
 /// Numbers of writes per day.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
@@ -44,13 +44,13 @@ impl WriteRates {
     /// The rates of a cluster that does not grow, if its store keeps up with the renewals.
     pub(super) fn of_timings(scenario: &Scenario) -> Self {
         let timings = &scenario.timings;
-        let renewal_ms = timings.renewal_interval_ms();
-        let batches = DAY_SECONDS * 1e3 / renewal_ms as f64;
-        let heartbeat_ms = timings
-            .heartbeat_interval_ms(scenario.cluster.drivers > 1)
-            .next_multiple_of(timings.tick_ms);
+        let renewal = timings.renewal_interval();
+        let batches = DAY_SECONDS * 1e3 / renewal.millis() as f64;
+        let heartbeat = timings
+            .heartbeat_interval(scenario.cluster.drivers > 1)
+            .next_multiple_of(timings.tick);
         let heartbeats_per_batch = if ForecastRules::of(scenario.model).stores_size_records {
-            renewal_ms.div_ceil(heartbeat_ms) - 1
+            renewal.millis().div_ceil(heartbeat.millis()) - 1
         } else {
             0
         };
@@ -78,25 +78,27 @@ impl WriteRates {
         tables_per_day: f64,
     ) -> Result<Self, SimulationError> {
         let spacing_us = DAY_SECONDS * 1e6 / tables_per_day;
-        let max_spacing_us = MAX_RENEWALS_PER_TABLE * trial.renewal_interval() as f64;
-        let simulated_us = (spacing_us.min(max_spacing_us) as u64).max(1);
-        let min_duration_us = MIN_TICKS * trial.scenario.timings.tick_ms * MICROS_PER_MILLI;
-        let tables = min_duration_us
-            .div_ceil(simulated_us)
+        let max_spacing_us = MAX_RENEWALS_PER_TABLE * trial.renewal_interval().micros() as f64;
+        let simulated =
+            Duration::from_micros(spacing_us.min(max_spacing_us) as u64).max(MICROSECOND);
+        let min_duration = MIN_TICKS * trial.scenario.timings.tick;
+        let tables = min_duration
+            .micros()
+            .div_ceil(simulated.micros())
             .max(MIN_CREATED_TABLES);
 
         let creation = Operation {
-            every: Some(Duration::from_micros(simulated_us)),
-            ..operation(trial.steady_from(), Action::CreateTables)
+            every: Some(simulated),
+            ..Operation::new(trial.steady_from(), Action::CreateTables)
         };
         let mut simulation = trial.reduced().start(vec![creation])?;
-        let until_second_table = Duration::from_micros(trial.steady_from() + simulated_us);
+        let until_second_table = trial.steady_from() + simulated;
         simulation.run_for(until_second_table, &mut ())?;
         let mut counter = WriteCounter::default();
-        simulation.run_for(Duration::from_micros(tables * simulated_us), &mut counter)?;
+        simulation.run_for(simulated.times(tables), &mut counter)?;
 
         // For the rest of the time between two tables, the cluster writes as if it did not grow.
-        let quiet_share = 1.0 - simulated_us as f64 / spacing_us;
+        let quiet_share = 1.0 - simulated.micros() as f64 / spacing_us;
         let per_day =
             |count: f64, quiet: f64| count / tables as f64 * tables_per_day + quiet_share * quiet;
         let counts = counter.counts;

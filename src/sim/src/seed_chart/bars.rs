@@ -1,8 +1,9 @@
 //! [`Bar`]: a period in one lane of a chart. [`Bars`] collects them.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::as_micros;
 use serde::Serialize;
 
 /// Maximum size of the bars of a chart, in JSON.
@@ -11,7 +12,7 @@ const MAX_BYTES: usize = 2_000_000;
 /// Size of a bar in JSON without its texts, at most.
 const BAR_BYTES: usize = 110;
 
-/// A period in which something holds. Times are microseconds of true time since the start of the run.
+/// A period in which something holds. Times are in true time since the start of the run.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Bar {
     /// What the bar shows.
@@ -19,14 +20,16 @@ pub struct Bar {
     /// The name of its process. Empty for an operation or an outage.
     pub process: String,
     /// Its start.
-    pub from: Micros,
+    #[serde(with = "as_micros")]
+    pub from: Duration,
     /// Its end. For a lease or a guard, that can be after the end of the run.
-    pub to: Micros,
+    #[serde(with = "as_micros")]
+    pub to: Duration,
     /// Its description.
     pub text: String,
     /// The end of an outage's budget. `None` for other bars, and while faults leave no way to serve.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub budget: Option<Micros>,
+    #[serde(skip_serializing_if = "Option::is_none", with = "as_micros")]
+    pub budget: Option<Duration>,
 }
 
 /// What a [`Bar`] shows.
@@ -55,16 +58,16 @@ pub enum BarKind {
 #[derive(Debug)]
 pub(super) struct Bars {
     /// Only bars that overlap this time are kept.
-    from: Micros,
-    until: Option<Micros>,
+    from: Duration,
+    until: Option<Duration>,
     bars: VecDeque<Bar>,
     bytes: usize,
-    complete_from: Micros,
+    complete_from: Duration,
 }
 
 impl Bar {
     /// A bar without length.
-    pub(super) fn new(kind: BarKind, process: String, at: Micros, text: String) -> Self {
+    pub(super) fn new(kind: BarKind, process: String, at: Duration, text: String) -> Self {
         Self {
             kind,
             process,
@@ -81,13 +84,13 @@ impl Bar {
 }
 
 impl Bars {
-    pub(super) fn new(from: Micros, until: Option<Micros>) -> Self {
+    pub(super) fn new(from: Duration, until: Option<Duration>) -> Self {
         Self {
             from,
             until,
             bars: VecDeque::new(),
             bytes: 0,
-            complete_from: 0,
+            complete_from: Duration::ZERO,
         }
     }
 
@@ -106,7 +109,7 @@ impl Bars {
     }
 
     /// The latest end of a dropped bar.
-    pub(super) fn complete_from(&self) -> Micros {
+    pub(super) fn complete_from(&self) -> Duration {
         self.complete_from
     }
 
@@ -119,13 +122,15 @@ impl Bars {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_format::model::time::MICROSECOND;
+
     use super::*;
 
     #[test]
     fn too_many_bars_lose_the_oldest() {
-        let day = 86_400_000_000;
-        let mut bars = Bars::new(0, None);
-        for at in day..day + 50_000 {
+        let day = Duration::from_secs(86_400);
+        let mut bars = Bars::new(Duration::ZERO, None);
+        for at in (0..50_000).map(|index| day + index * MICROSECOND) {
             let bar = Bar::new(
                 BarKind::GroupOutage,
                 String::new(),
@@ -139,7 +144,7 @@ mod tests {
         }
         let complete_from = bars.complete_from();
         let bars = bars.into_sorted();
-        assert_eq!(bars[0].from, complete_from + 1);
+        assert_eq!(bars[0].from, complete_from + MICROSECOND);
         assert!(serde_json::to_vec(&bars).unwrap().len() <= MAX_BYTES);
     }
 }

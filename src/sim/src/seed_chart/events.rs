@@ -1,6 +1,6 @@
 //! [`EventLines`]: as many lines of a transcript as fit into a page.
 
-use leasehold_format::model::time::Micros;
+use std::time::Duration;
 
 /// Maximum size of the lines of a chart.
 const MAX_BYTES: usize = 2_000_000;
@@ -18,12 +18,12 @@ pub(super) struct EventLines {
 #[derive(Debug)]
 struct Line {
     text: String,
-    quiet_for: Micros,
+    quiet_for: Duration,
 }
 
 impl EventLines {
     /// Adds a line. `quiet_for` is the time since the last fault or outage: the longer, the earlier the line is left out.
-    pub(super) fn push(&mut self, text: &str, quiet_for: Micros) {
+    pub(super) fn push(&mut self, text: &str, quiet_for: Duration) {
         let text = text.trim_start().to_owned();
         self.bytes += text.len();
         self.lines.push(Line { text, quiet_for });
@@ -65,7 +65,7 @@ mod tests {
         let line = |number: u64| format!("{number:0100}");
         let mut lines = EventLines::default();
         for number in 0..100_000 {
-            lines.push(&line(number), number % 1_000);
+            lines.push(&line(number), Duration::from_micros(number % 1_000));
         }
         let (kept, omitted) = lines.finish();
         assert_eq!((kept.len(), omitted), (20_000, 80_000));

@@ -10,8 +10,9 @@ mod recorder;
 
 use std::cell::Cell;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::as_micros;
 use leasehold_metastorage::store::StoreError;
 use leasehold_scenario::Scenario;
 use serde::Serialize;
@@ -22,17 +23,19 @@ use crate::seed_chart::events::EventLines;
 use crate::seed_chart::recorder::ChartRecorder;
 use crate::transcript::{Filter, Transcript};
 
-/// What happened in one run. Times are microseconds of true time since its start.
+/// What happened in one run. Times are in true time since its start.
 #[derive(Debug, Serialize)]
 pub struct SeedChart {
     /// The end of the run. A violation ends it.
-    pub end: Micros,
+    #[serde(with = "as_micros")]
+    pub end: Duration,
     /// The names of the store, the drivers and the nodes.
     pub processes: Vec<String>,
     /// The bars, ascending by their start.
     pub bars: Vec<Bar>,
     /// Bars that end before this time may be left out.
-    pub bars_complete_from: Micros,
+    #[serde(with = "as_micros")]
+    pub bars_complete_from: Duration,
     /// Lines of the transcript, in their order.
     pub events: Vec<String>,
     /// Number of lines that the filter selects, but that are left out.
@@ -51,7 +54,7 @@ impl SeedChart {
         filter: Filter,
         stop: &AtomicBool,
     ) -> Result<Option<Self>, StoreError> {
-        let quiet_for = Cell::new(0);
+        let quiet_for = Cell::new(Duration::ZERO);
         let mut lines = EventLines::default();
         let mut add_line = |line: &str| lines.push(line, quiet_for.get());
         let mut recorder = ChartRecorder::new(
@@ -63,10 +66,10 @@ impl SeedChart {
         if result.is_stopped_early {
             return Ok(None);
         }
-        let (processes, bars) = recorder.finish(result.elapsed_us);
+        let (processes, bars) = recorder.finish(result.elapsed);
         let (events, omitted_events) = lines.finish();
         Ok(Some(Self {
-            end: result.elapsed_us,
+            end: result.elapsed,
             processes,
             bars_complete_from: bars.complete_from(),
             bars: bars.into_sorted(),

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use leasehold_driver::election::Role;
-use leasehold_format::model::time::MICROS_PER_MILLI;
 use leasehold_metadata::catalog::members::MemberState;
 use leasehold_scenario::Process;
 
@@ -61,7 +60,7 @@ pub(super) fn role(cluster: &Cluster, process: Process) -> &'static str {
 /// The faults that act on a process. The text is empty if there are none.
 pub(super) fn faults(cluster: &Cluster, process: Process) -> String {
     let now = cluster.now();
-    let max_skew = cluster.scenario().timings.max_skew_ms * MICROS_PER_MILLI;
+    let max_skew = cluster.scenario().timings.max_skew;
     let is_wrong =
         |clock: &ProcessClock| (clock.ahead(now) + clock.error(now)).unsigned_abs() > max_skew;
     let wrong_clock = "wrong clock, beyond max-skew";
@@ -71,7 +70,7 @@ pub(super) fn faults(cluster: &Cluster, process: Process) -> String {
             [
                 (store.mailbox.is_paused(), "stalled"),
                 (now < store.faults.full_until, "full"),
-                (store.injected_delay(now) > 0, "slow"),
+                (!store.injected_delay(now).is_zero(), "slow"),
             ]
         }
         Process::Driver(index) => {

@@ -2,12 +2,13 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros, micros};
+use leasehold_format::model::time::{ClusterTime, DurationExt, SignedDuration};
 use leasehold_metadata::counted::counted;
 use leasehold_metadata::records::RecordError;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
@@ -25,14 +26,14 @@ use crate::seed_chart::processes;
 use crate::transcript::{Filter, Transcript, format_time};
 
 /// Partitions that lose their server within this time, and in the same way, share a bar.
-const SAME_OUTAGE: Micros = 100_000;
+const SAME_OUTAGE: Duration = Duration::from_millis(100);
 
 pub(super) struct ChartRecorder<'a> {
     group: Option<GroupId>,
     transcript: Transcript<'a>,
     /// The time since the last operation or outage, for the receiver of the transcript.
-    quiet_for: &'a Cell<Micros>,
-    quiet_since: Micros,
+    quiet_for: &'a Cell<Duration>,
+    quiet_since: ClusterTime,
     bars: Bars,
     /// The present role and faults of each process, in the order of [`processes::all`].
     lanes: Vec<[Bar; 2]>,
@@ -44,7 +45,7 @@ pub(super) struct ChartRecorder<'a> {
     /// The stored lease of the group, and its start.
     lease: Option<(HybridTimestamp, Bar)>,
     /// By how much the clock of the last writer was ahead of true time. The expiration of a lease is on that clock.
-    writer_ahead_ms: i64,
+    writer_ahead: SignedDuration,
     /// The latest guards of each node.
     guards: BTreeMap<usize, GuardBar>,
     /// The outages that the current event has ended.
@@ -58,7 +59,7 @@ pub(super) struct ChartRecorder<'a> {
 struct GuardBar {
     last: Guard,
     /// A long request keeps a guard until this time, also after Done.
-    kept_until: Micros,
+    kept_until: Duration,
     bar: Bar,
 }
 
@@ -72,20 +73,20 @@ impl<'a> ChartRecorder<'a> {
     pub(super) fn new(
         filter: &Filter,
         transcript: Transcript<'a>,
-        quiet_for: &'a Cell<Micros>,
+        quiet_for: &'a Cell<Duration>,
     ) -> Self {
         Self {
             group: filter.group,
             transcript,
             quiet_for,
-            quiet_since: 0,
+            quiet_since: ClusterTime::ZERO,
             bars: Bars::new(filter.from, filter.until),
             lanes: Vec::new(),
             may_lanes_change: true,
             paused: 0,
             is_sample: false,
             lease: None,
-            writer_ahead_ms: 0,
+            writer_ahead: SignedDuration::ZERO,
             guards: BTreeMap::new(),
             just_ended: Vec::new(),
             ended: Vec::new(),
@@ -94,7 +95,7 @@ impl<'a> ChartRecorder<'a> {
     }
 
     /// Ends all bars. Returns them with the names of the processes.
-    pub(super) fn finish(mut self, end: Micros) -> (Vec<String>, Bars) {
+    pub(super) fn finish(mut self, end: Duration) -> (Vec<String>, Bars) {
         self.end_lease(end);
         let names = self
             .lanes
@@ -156,17 +157,18 @@ impl<'a> ChartRecorder<'a> {
             operation.to_string(),
         );
         if operation.action.takes(Parameter::For) {
-            let end = now + micros(operation.duration());
+            let end = now.saturating_add(operation.duration());
             bar.to = cluster
                 .scenario()
                 .heal
-                .map_or(end, |heal| end.min(micros(heal)));
+                .map_or(end, |heal| end.min(heal))
+                .floor_micros();
         }
         self.bars.push(bar);
     }
 
     /// An accepted lease lasts until its expiration, also if the store has replaced it earlier.
-    fn end_lease(&mut self, now: Micros) {
+    fn end_lease(&mut self, now: Duration) {
         if let Some((_, mut bar)) = self.lease.take() {
             if bar.kind == BarKind::Offer {
                 bar.to = now;
@@ -188,7 +190,7 @@ impl<'a> ChartRecorder<'a> {
         }
         let known = self.guards.entry(node).or_insert_with(|| GuardBar {
             last: guard,
-            kept_until: 0,
+            kept_until: Duration::ZERO,
             bar: Bar::new(
                 BarKind::Guard,
                 cluster.name_of(Process::Node(node)),
@@ -207,7 +209,7 @@ impl<'a> ChartRecorder<'a> {
         cluster: &Cluster,
         node: usize,
         guards: &[(GroupId, Guard)],
-        end: Option<Micros>,
+        end: Option<ClusterTime>,
     ) {
         if let Some((_, guard)) = guards.iter().find(|(group, _)| Some(*group) == self.group) {
             let until = elapsed(
@@ -236,11 +238,10 @@ impl Observer for ChartRecorder<'_> {
 
     fn on_request(&mut self, cluster: &Cluster, store: &dyn Metastorage, call: &StoreCall) {
         if let StoreRequest::Write(write) = &call.request {
-            self.writer_ahead_ms = write
+            self.writer_ahead = write
                 .time
-                .physical()
-                .wrapping_sub(call.sent_at / MICROS_PER_MILLI)
-                .cast_signed();
+                .time()
+                .signed_duration_since(call.sent_at.floor_millis());
         }
         self.transcript.on_request(cluster, store, call);
     }
@@ -292,11 +293,7 @@ impl Observer for ChartRecorder<'_> {
             (true, false) => "accepted, later denied",
         };
         bar.text = format!("{state}, token {}", format_time(lease.start));
-        let expiration = lease
-            .expiration
-            .physical()
-            .saturating_add_signed(-self.writer_ahead_ms)
-            * MICROS_PER_MILLI;
+        let expiration = lease.expiration.time() + -self.writer_ahead;
         bar.to = bar.to.max(elapsed(cluster, expiration));
     }
 
@@ -465,6 +462,6 @@ fn add_outage(
     }
 }
 
-fn elapsed(cluster: &Cluster, time: Micros) -> Micros {
-    time.saturating_sub(cluster.started_at())
+fn elapsed(cluster: &Cluster, time: ClusterTime) -> Duration {
+    time - cluster.started_at()
 }

@@ -1,6 +1,7 @@
 //! Load balancing moves leases away from overloaded nodes.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::ids::GroupId;
@@ -24,13 +25,13 @@ struct LoadLog {
 
 impl Observer for LoadLog {
     fn on_key_snapshot(&mut self, cluster: &Cluster, snapshot: &KeySnapshot) {
-        let second = (cluster.now() - cluster.started_at()) / 1_000_000;
+        let second = (cluster.now() - cluster.started_at()).as_secs();
         let window = self.windows.entry(second).or_default();
         window.push(snapshot.load.total());
     }
 
     fn on_stored(&mut self, cluster: &Cluster, update: &LeaseUpdate) {
-        if cluster.now() - cluster.started_at() < 20_000_000 {
+        if cluster.now() - cluster.started_at() < Duration::from_secs(20) {
             return;
         }
         for event in tracker_events(update.revision, &update.changes) {
@@ -68,7 +69,7 @@ fn hot_spot_is_balanced_within_two_minutes() {
     let (before, after) = (log.imbalance(100, 111), log.imbalance(210, 300));
     assert!(before.iter().any(|ratio| *ratio > 2.0), "{before:?}");
     assert!(after.iter().all(|ratio| *ratio <= 1.15), "{after:?}");
-    assert!(result.measures.lease_gaps.max().unwrap() <= 5_000_000);
+    assert!(result.measures.lease_gaps.max().unwrap() <= Duration::from_secs(5));
     assert!(log.moves.values().all(|moves| *moves <= 2));
     assert!(log.moves.len() < 300, "{}", log.moves.len());
 }

@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::{Action, Operation, Scenario};
@@ -50,7 +52,7 @@ fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
     assert_eq!(summary.failed, None);
     assert_eq!(summary.seeds, seeds);
     assert!(
-        summary.elapsed_us >= seeds * 180_000_000,
+        summary.elapsed >= Duration::from_secs(seeds * 180),
         "three minutes each"
     );
     // A disturbance that keeps repeating may interrupt at any time, so only the check of liveness judges such a seed.
@@ -61,10 +63,10 @@ fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
     };
     for seed in (0..seeds).filter(|seed| swarm.for_seed(*seed).operations.iter().any(repeats)) {
         let disturbed = run_seeds(&swarm, seed..seed + 1, 1).partition_time;
-        time.total_ms -= disturbed.total_ms;
-        time.demanded_ms -= disturbed.demanded_ms;
+        time.total -= disturbed.total;
+        time.demanded -= disturbed.demanded;
     }
-    assert!(time.demanded_ms * 100 >= time.total_ms * 69, "{time:?}");
+    assert!(time.demanded * 100 >= time.total * 69, "{time:?}");
     assert_eq!(run_campaign(&swarm, seeds, 2), summary);
 }
 
@@ -80,8 +82,8 @@ fn damage_of_an_older_size_record_excuses_no_interruption() {
     let summary = run_campaign(&scenario.unwrap(), 1, 1);
     assert_eq!(summary.failed, None);
     let time = summary.partition_time;
-    assert!(time.total_ms > 0);
-    assert_eq!(time.demanded_ms, time.total_ms);
+    assert!(!time.total.is_zero());
+    assert_eq!(time.demanded, time.total);
 }
 
 /// Zones and three drivers; two nodes with one driver and long leases; many groups.
@@ -144,7 +146,10 @@ fn seeds_differ_in_timings_and_drivers() {
     let drawn: Vec<_> = (0..100).map(|seed| swarm.for_seed(seed)).collect();
     let distinct =
         |value: fn(&Scenario) -> u64| drawn.iter().map(value).collect::<BTreeSet<_>>().len();
-    assert_eq!(distinct(|scenario| scenario.timings.lease_interval_ms), 5);
+    assert_eq!(
+        distinct(|scenario| scenario.timings.lease_interval.millis()),
+        5
+    );
     assert_eq!(distinct(|scenario| scenario.cluster.drivers.into()), 3);
     assert_eq!(distinct(|scenario| scenario.clocks.drift_ppm), 3);
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_format::model::time::{ClusterTime, DEFAULT_MAX_SKEW};
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::verify::verify;
 use leasehold_metadata::records::{execute_request, is_batch_key, outages, read_time, sizes};
@@ -29,8 +30,8 @@ fn verify_reports_each_flipped_bit_and_a_driver_can_read_the_store() {
         .unwrap();
     let revision = store.revision().unwrap();
     store.compact(revision).unwrap();
-    assert_eq!(verify(&store, 500).unwrap().damage, []);
-    let last_time = read_time(&store, None).unwrap().unwrap().physical();
+    assert_eq!(verify(&store, DEFAULT_MAX_SKEW).unwrap().damage, []);
+    let last_time = read_time(&store, None).unwrap().unwrap().time();
     let last_outage = outages::read_stored(&store).unwrap().progress.number;
 
     let mut entries = store.range(&Range::default()).unwrap();
@@ -55,7 +56,7 @@ fn verify_reports_each_flipped_bit_and_a_driver_can_read_the_store() {
             });
         for value in flipped.chain([b"junk".to_vec(), Vec::new()]) {
             store.invoke(Transaction::put(&entry.key, value)).unwrap();
-            let findings = verify(&store, 500).unwrap().damage;
+            let findings = verify(&store, DEFAULT_MAX_SKEW).unwrap().damage;
             assert!(
                 findings.iter().any(|finding| finding
                     .what
@@ -71,12 +72,12 @@ fn verify_reports_each_flipped_bit_and_a_driver_can_read_the_store() {
                 read_time(&store, None)
                     .unwrap()
                     .unwrap()
-                    .physical()
+                    .time()
                     .abs_diff(last_time)
-                    < 3_000
+                    < Duration::from_secs(3)
             );
             outages::list(&store, &Default::default(), &[]).unwrap();
-            sizes::read(&store, 0, None, None).unwrap();
+            sizes::read(&store, ClusterTime::ZERO, None, None).unwrap();
             store.truncate_to(revision).unwrap();
         }
     }

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::rules::Model;
 use leasehold_scenario::{Operation, Scenario};
 use leasehold_sim::Observer;
@@ -22,11 +23,16 @@ fn number(value: &Value) -> u64 {
     value.as_u64().unwrap()
 }
 
+fn millis(value: &Value) -> Duration {
+    Duration::from_millis(number(value))
+}
+
 /// The scenario of one repetition of a case. `None` if the simulator lacks one of its faults.
-fn scenario(case: &Value, model: Model, after_renewal_ms: u64) -> Option<Scenario> {
+fn scenario(case: &Value, model: Model, after_renewal: Duration) -> Option<Scenario> {
     let setting = |name: &str| number(&case["settings"][name]);
+    let time = |name: &str| millis(&case["settings"][name]);
     let mut scenario = Scenario::of_model(model, setting("nodes") as u32);
-    scenario.seed = after_renewal_ms;
+    scenario.seed = after_renewal.millis();
     // The measured driver ran alone.
     scenario.chosen_driver_hosts = Some(Vec::new());
     scenario.node_names = (1..=setting("nodes"))
@@ -35,22 +41,21 @@ fn scenario(case: &Value, model: Model, after_renewal_ms: u64) -> Option<Scenari
     scenario.cluster.replicas = setting("replicas") as u32;
     scenario.cluster.tables = setting("objects") as u32;
     scenario.cluster.partitions = setting("partitions") as u32;
-    scenario.timings.lease_interval_ms = setting("lease_interval_ms");
-    scenario.timings.max_skew_ms = setting("max_skew_ms");
-    scenario.timings.acceptance_limit_ms = setting("acceptance_limit_ms");
-    scenario.network.store_us = 1_000 * setting("store_ms");
-    scenario.network.min_us = 1_000 * setting("network_ms");
-    scenario.network.max_us = scenario.network.min_us;
-    scenario.failures.catch_up_ms = setting("catch_up_ms");
-    scenario.failures.election_ms = setting("partition_election_ms");
+    scenario.timings.lease_interval = time("lease_interval_ms");
+    scenario.timings.max_skew = time("max_skew_ms");
+    scenario.timings.acceptance_limit = time("acceptance_limit_ms");
+    scenario.network.store_latency = time("store_ms");
+    scenario.network.min_delay = time("network_ms");
+    scenario.network.max_delay = scenario.network.min_delay;
+    scenario.failures.catch_up = time("catch_up_ms");
+    scenario.failures.election = time("partition_election_ms");
 
     let mut operations = Vec::new();
     for fault in case["injected"].as_array().unwrap() {
         operations.extend(translate(fault, &mut scenario)?);
     }
     let trial = Trial::new(&scenario, None, Duration::ZERO);
-    let begin =
-        Duration::from_micros(trial.steady_from()) + Duration::from_millis(after_renewal_ms);
+    let begin = trial.steady_from() + after_renewal;
     for text in operations {
         let operation: Operation = text.parse().unwrap();
         scenario.operations.push(Operation {
@@ -59,10 +64,10 @@ fn scenario(case: &Value, model: Model, after_renewal_ms: u64) -> Option<Scenari
         });
     }
     scenario.operations.push(Operation {
-        step_ms: Some(setting("holder_clocks_ahead_ms") as i64),
+        step: Some(time("holder_clocks_ahead_ms").into()),
         .."step-clock nodes".parse().unwrap()
     });
-    scenario.duration = Some(begin + Duration::from_millis(number(&case["observed_ms"])));
+    scenario.duration = Some(begin + millis(&case["observed_ms"]));
     scenario.initial_state = Some(trial.state);
     Some(scenario)
 }
@@ -72,11 +77,11 @@ fn translate(fault: &Value, scenario: &mut Scenario) -> Option<Vec<String>> {
     let (at, node) = (&fault["at_ms"], fault["node"].as_str().unwrap_or_default());
     let operation = match fault["what"].as_str().unwrap() {
         "set-store-latency" => {
-            let micros = |name: &str| fault[name].as_u64().map(|millis| 1_000 * millis);
+            let time = |name: &str| fault[name].as_u64().map(Duration::from_millis);
             let network = &mut scenario.network;
-            network.store_us = micros("ms").unwrap();
-            network.store_p99_us = micros("p99_ms");
-            network.store_max_us = micros("max_ms");
+            network.store_latency = time("ms").unwrap();
+            network.store_p99 = time("p99_ms");
+            network.store_max = time("max_ms");
             return Some(Vec::new());
         }
         // A driver without replicas. The next fault says for how long there is none.
@@ -86,7 +91,7 @@ fn translate(fault: &Value, scenario: &mut Scenario) -> Option<Vec<String>> {
             return Some(vec![format!("crash-driver down {at}ms")]);
         }
         "crash" => {
-            scenario.failures.detection_ms = number(&fault["detection_ms"]);
+            scenario.failures.detection = millis(&fault["detection_ms"]);
             format!("crash-node {node}")
         }
         "start" => format!("start-node {node}"),
@@ -101,7 +106,7 @@ fn translate(fault: &Value, scenario: &mut Scenario) -> Option<Vec<String>> {
             format!("resign {node} count {}", fault["count"])
         }
         "lose-next-offers" => {
-            let until_offered_ms = 600 + 2 * scenario.network.store_us / 1_000;
+            let until_offered_ms = 600 + (2 * scenario.network.store_latency).millis();
             format!("cut drivers to nodes for {until_offered_ms}ms")
         }
         // Times count from the arrival of the assignments at the driver. Nodes answer when the groups have leaders.
@@ -127,12 +132,15 @@ struct Unserved {
 
 impl Observer for Unserved {
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
-        let elapsed = Duration::from_micros(cluster.now() - cluster.started_at());
+        let elapsed = cluster.now() - cluster.started_at();
         if let ClusterEvent::ServingStarted(starts) = event
             && Some(elapsed + self.observed) >= cluster.scenario().duration
         {
-            self.times
-                .extend(starts.iter().map(|start| start.unserved_for as f64 / 1e3));
+            self.times.extend(
+                starts
+                    .iter()
+                    .map(|start| start.unserved_for.micros() as f64 / 1e3),
+            );
         }
     }
 }
@@ -152,8 +160,8 @@ fn summarize(mut values: Vec<f64>) -> [f64; 3] {
 fn compare(case: &Value, model: Model) -> Option<(bool, String)> {
     let (mut longest, mut percents) = (Vec::new(), Vec::new());
     for moment in case["ms_after_renewal"].as_array().unwrap() {
-        let scenario = scenario(case, model, number(moment))?;
-        let observed = Duration::from_millis(number(&case["observed_ms"]));
+        let scenario = scenario(case, model, millis(moment))?;
+        let observed = millis(&case["observed_ms"]);
         let mut unserved = Unserved {
             times: Vec::new(),
             observed,
@@ -246,7 +254,7 @@ fn bytes_stored_and_sent_agree_with_the_real_driver() {
     for case in &cases {
         let scenario = Scenario {
             initial_state: None,
-            ..scenario(case, Model::Ignite3, 0).unwrap()
+            ..scenario(case, Model::Ignite3, Duration::ZERO).unwrap()
         };
         let capacity = Capacity {
             max_request_bytes: None,

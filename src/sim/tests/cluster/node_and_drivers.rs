@@ -1,6 +1,7 @@
 //! A `Node` and two `Driver`s without I/O. Tests set the time, and hold packets back.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_driver::clock::ClockState;
 use leasehold_driver::messages::{Input, Output};
@@ -11,7 +12,8 @@ use leasehold_exchange::packet::SUPPORTED_VERSIONS;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
-use leasehold_format::model::lease::{Request, WINDOW_MS, window_at};
+use leasehold_format::model::lease::{Request, WINDOW, window_at};
+use leasehold_format::model::time::{DurationExt, LocalTime, MILLISECOND, WallTime};
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::catalog::timings::Timings;
@@ -21,21 +23,25 @@ use leasehold_metastorage::store::Metastorage;
 use leasehold_node::{Node, NodeConfig, NodeEnd, NodeOutput};
 use leasehold_scenario::Scenario;
 
-const MILLI: u64 = 1_000;
-const SECOND: u64 = 1_000 * MILLI;
-/// The wall clock when the monotonic clock is 0, microseconds.
-const START: u64 = 1_800_000_000 * SECOND;
+const SECOND: Duration = Duration::from_secs(1);
+/// The wall clock when the monotonic clock is 0.
+const START: WallTime = WallTime::from_millis(1_800_000_000_000);
 const GROUPS: u64 = 4;
 
 fn group(partition: u64) -> GroupId {
     GroupId::new(GroupKind::Table, 1, partition as i64).unwrap()
 }
 
+/// The time since the monotonic clock was 0.
+fn uptime(now: LocalTime) -> Duration {
+    now - LocalTime::ZERO
+}
+
 /// A process of the only node.
-fn new_node(now: u64) -> Node {
+fn new_node(now: LocalTime) -> Node {
     let incarnation = Incarnation {
         name: "a".into(),
-        id: NodeId::from_halves(1, now),
+        id: NodeId::from_halves(1, now.micros()),
     };
     let config = NodeConfig {
         availability_zone: None,
@@ -54,7 +60,7 @@ fn new_node(now: u64) -> Node {
 struct Machine {
     driver: Driver,
     /// Its wall clock when the monotonic clock is 0.
-    start: u64,
+    start: WallTime,
     connection: u64,
     /// Packets that have not reached the node.
     in_flight: Vec<Vec<u8>>,
@@ -62,31 +68,32 @@ struct Machine {
 }
 
 struct Harness {
-    /// The monotonic clock of all processes, microseconds.
-    now: u64,
+    /// The monotonic clock of all processes.
+    now: LocalTime,
     /// The node's wall clock when `now` is 0.
-    start: u64,
+    start: WallTime,
     node: Node,
     drivers: [Option<Machine>; 2],
     store: MemoryStore,
     /// Of the drivers that are started next.
     timings: Timings,
     cluster: ClusterIdentity,
-    earlier_lease_ms: Option<u64>,
+    earlier_lease: Option<Duration>,
 }
 
 impl Harness {
     /// A node without drivers.
     fn new() -> Self {
+        let now = LocalTime::ZERO + SECOND;
         Self {
-            now: SECOND,
+            now,
             start: START,
-            node: new_node(SECOND),
+            node: new_node(now),
             drivers: [None, None],
             store: MemoryStore::new(),
             timings: Timings::default(),
             cluster: ClusterIdentity::default(),
-            earlier_lease_ms: None,
+            earlier_lease: None,
         }
     }
 
@@ -98,7 +105,7 @@ impl Harness {
         harness
     }
 
-    fn start_driver(&mut self, index: usize, start: u64) {
+    fn start_driver(&mut self, index: usize, start: WallTime) {
         let scenario = Scenario {
             timings: self.timings,
             ..Scenario::parse(&format!(
@@ -115,7 +122,7 @@ impl Harness {
         };
         let record = ClusterRecord {
             identity: self.cluster,
-            earlier_lease_ms: self.earlier_lease_ms,
+            earlier_lease: self.earlier_lease,
             ..scenario.catalog().record().clone()
         };
         let driver = Driver::new(Arc::new(Catalog::new(record)), config);
@@ -140,7 +147,7 @@ impl Harness {
             return;
         };
         let clocks = DriverClocks {
-            physical: machine.start + self.now,
+            wall_clock: machine.start + uptime(self.now),
             monotonic: self.now,
         };
         let mut outputs = Vec::new();
@@ -158,8 +165,12 @@ impl Harness {
 
     /// Lets 10 ms pass for the drivers.
     fn run_drivers(&mut self) {
-        self.now += 10 * MILLI;
-        if self.now.is_multiple_of(Timings::default().tick_ms * MILLI) {
+        self.now += 10 * MILLISECOND;
+        if self
+            .now
+            .micros()
+            .is_multiple_of(Timings::default().tick.micros())
+        {
             (0..2).for_each(|index| self.step(index, DriverInput::Placement(Input::Tick)));
         }
     }
@@ -171,13 +182,16 @@ impl Harness {
             let Some(machine) = &mut self.drivers[index] else {
                 continue;
             };
-            machine.connection = now;
+            machine.connection = now.micros();
             machine.in_flight = Vec::new();
             self.node.on_connected(now, index, None);
-            self.step(index, DriverInput::Connected(now, None));
+            self.step(index, DriverInput::Connected(now.micros(), None));
         }
         for index in 0..2 {
-            while let Some(bytes) = self.node.poll_transmit(now, self.start + now, index) {
+            while let Some(bytes) = self
+                .node
+                .poll_transmit(now, self.start + uptime(now), index)
+            {
                 let connection = self.drivers[index]
                     .as_ref()
                     .map_or(0, |machine| machine.connection);
@@ -207,7 +221,7 @@ impl Harness {
         }
     }
 
-    fn run_for(&mut self, time: u64) {
+    fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
         self.run_until(|harness| harness.now >= end);
     }
@@ -259,11 +273,11 @@ fn paused_node_does_not_serve_expired_leases() {
 #[test]
 fn node_without_a_driver_serves_until_its_leases_expire() {
     let mut harness = Harness::serving();
-    let expires_at = harness.expiration().physical() * MILLI - START;
+    let expires_at = LocalTime::ZERO + (harness.expiration().time() - START.to_cluster_time());
     harness.drivers[0] = None;
     harness.node.on_closed(harness.now, 0);
     harness.run_until(|harness| harness.served() < GROUPS);
-    assert!((expires_at - 20 * MILLI..=expires_at + 10 * MILLI).contains(&harness.now));
+    assert!((expires_at - 20 * MILLISECOND..=expires_at + 10 * MILLISECOND).contains(&harness.now));
     harness.start_driver(0, START);
     harness.run_until(|harness| harness.served() == GROUPS);
 }
@@ -338,9 +352,9 @@ fn driver_with_a_wrong_clock_does_not_become_active() {
 #[test]
 fn load_windows_count_served_requests_only() {
     let mut harness = Harness::serving();
-    harness.run_until(|harness| (harness.now / MILLI) % WINDOW_MS == 100);
+    harness.run_until(|harness| harness.now.millis() % WINDOW.millis() == 100);
     harness.node.take_outputs();
-    let window = window_at((START + harness.now) / MILLI);
+    let window = window_at((START + uptime(harness.now)).to_cluster_time());
     for (partition, cost) in [(0, 2), (GROUPS, 1), (1, 4), (0, 3)] {
         let request = Request {
             group: group(partition),
@@ -367,12 +381,12 @@ fn load_windows_count_served_requests_only() {
 
 #[test]
 fn silent_driver_connection_times_out() {
-    let mut node = Harness::new().node;
-    node.on_connected(SECOND, 0, None);
-    assert!(node.poll_transmit(SECOND, START, 0).is_some());
+    let Harness { mut node, now, .. } = Harness::new();
+    node.on_connected(now, 0, None);
+    assert!(node.poll_transmit(now, START, 0).is_some());
     // The next wake-up is the time-out: there is no busy loop.
     let at = node.next_transmit_at(0).unwrap();
-    assert!(at > 2 * SECOND, "{at}");
+    assert!(at > now + SECOND, "{at:?}");
     node.tick(at);
     assert!(matches!(
         node.close_reason(0),
@@ -383,7 +397,7 @@ fn silent_driver_connection_times_out() {
 #[test]
 fn driver_waits_for_a_lost_lease_that_is_longer_than_its_own() {
     let mut harness = Harness::new();
-    harness.timings.lease_interval_ms = 25_000;
+    harness.timings.lease_interval = 25 * SECOND;
     harness.start_driver(0, START);
     harness.run_until(|harness| harness.served() == GROUPS);
     let lost = harness.expiration();
@@ -429,11 +443,11 @@ fn node_is_not_done_within_the_time_that_it_has_given_to_its_service() {
         .node
         .begin_timed_request(harness.now, group)
         .unwrap();
-    harness.machine(0).start += 400 * MILLI;
+    harness.machine(0).start += 400 * MILLISECOND;
     harness.run_until(|harness| harness.served() == 0);
     assert!(harness.now < deadline);
     harness.run_until(|harness| harness.node.has_left(harness.now));
-    assert!((deadline..=deadline + 10 * MILLI).contains(&harness.now));
+    assert!((deadline..=deadline + 10 * MILLISECOND).contains(&harness.now));
 }
 
 const OTHER_CLUSTER: &str = "11111111-1111-1111-1111-111111111111";
@@ -513,17 +527,17 @@ fn driver_refuses_all_nodes_only_while_one_of_a_later_generation_connects() {
 fn wait_for_an_earlier_generation_continues_after_each_restart() {
     let mut harness = Harness::new();
     harness.cluster.generation = 7;
-    harness.earlier_lease_ms = Some(120_000);
-    let mut active_time = 0;
+    harness.earlier_lease = Some(120 * SECOND);
+    let mut active_time = Duration::ZERO;
     while harness.served() == 0 {
-        assert!(harness.now < 220 * SECOND, "the wait does not end");
-        if harness.now % (15 * SECOND) == SECOND {
+        assert!(uptime(harness.now) < 220 * SECOND, "the wait does not end");
+        if harness.now.millis() % 15_000 == 1_000 {
             harness.start_driver(0, START);
         }
-        harness.run_for(10 * MILLI);
+        harness.run_for(10 * MILLISECOND);
         if harness.machine(0).driver.placement().role().is_active() {
-            active_time += 10 * MILLI;
+            active_time += 10 * MILLISECOND;
         }
     }
-    assert!(active_time > 151 * SECOND, "{active_time}");
+    assert!(active_time > 151 * SECOND, "{active_time:?}");
 }

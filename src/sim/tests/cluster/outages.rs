@@ -1,7 +1,9 @@
 //! The outages that drivers record, compared with the injected faults and with what the nodes served.
 
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::outages::OutageCause::{self, *};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::Scenario;
@@ -23,9 +25,12 @@ fn assert_outage(run: &RecordedRun, cause: OutageCause) {
         .map(|outage| outage.affected);
     let expected = (cause, affected.map(u64::from).sum::<u64>());
     assert_eq!((outage.cause, outage.partitions), expected, "{outage:?}");
-    let true_ms = measures.unserved.max().unwrap() / 1_000;
-    let error_ms = (outage.to_ms.unwrap() - outage.from_ms).abs_diff(true_ms);
-    assert!(error_ms <= 1_000, "{outage:?} has lasted {true_ms} ms");
+    let actual = measures.unserved.max().unwrap().floor_millis();
+    let error = (outage.to.unwrap() - outage.from).abs_diff(actual);
+    assert!(
+        error <= Duration::from_secs(1),
+        "{outage:?} has lasted {actual:?}"
+    );
 }
 
 /// Runs 20 groups on 3 nodes for 2 minutes.
@@ -141,12 +146,12 @@ fn outage_of_a_crash_begins_with_the_crash_also_with_short_leases() {
                  operation = [{{ at = '{at_ms}ms', do = 'crash-node', node = 'node1' }}]"
         ));
         let measures = &run.result.measures;
-        let true_ms = measures.unserved.max().unwrap() / 1_000;
-        let recorded_ms = measures.outages[0].duration_ms(0);
+        let actual = measures.unserved.max().unwrap().floor_millis();
+        let recorded = measures.outages[0].duration(ClusterTime::ZERO);
         // Half of the longest time between two reports, and some time for messages.
         assert!(
-            recorded_ms.abs_diff(true_ms) <= interval_ms / 4 + 20,
-            "{recorded_ms} of {true_ms}"
+            recorded.abs_diff(actual) <= Duration::from_millis(interval_ms / 4 + 20),
+            "{recorded:?} of {actual:?}"
         );
     }
 }
@@ -162,15 +167,15 @@ fn pause_below_a_second_is_listed_with_short_leases() {
                  operation = [{{ at = '10s', do = 'pause-node', node = 'node1', for = '{pause_ms}ms' }}]"
             );
             let measures = run_scenario(&scenario).result.measures;
-            let true_ms = measures.unserved.max().unwrap() / 1_000;
-            let recorded_ms: u64 = measures
+            let actual = measures.unserved.max().unwrap().floor_millis();
+            let recorded: Duration = measures
                 .outages
                 .iter()
-                .map(|outage| outage.duration_ms(0))
+                .map(|outage| outage.duration(ClusterTime::ZERO))
                 .sum();
             assert!(
-                recorded_ms.abs_diff(true_ms) <= 145,
-                "{recorded_ms} of {true_ms}: {scenario}"
+                recorded.abs_diff(actual) <= Duration::from_millis(145),
+                "{recorded:?} of {actual:?}: {scenario}"
             );
         }
     }
@@ -235,7 +240,7 @@ fn incident_during_a_long_outage_is_listed_by_itself() {
         .outages;
     let found: Vec<_> = outages
         .iter()
-        .map(|outage| (outage.cause, outage.to_ms.is_some()))
+        .map(|outage| (outage.cause, outage.to.is_some()))
         .collect();
     assert_eq!(found, [(NoReplica, false), (StoreUnavailable, true)]);
     assert_eq!(outages[0].partitions + outages[1].partitions, 20);
@@ -291,7 +296,7 @@ fn partitions_without_a_replica_have_an_outage_of_their_own() {
         panic!("{:?}", measures.outages)
     };
     assert_eq!((moved.cause, stranded.cause), (NodeLost, NoReplica));
-    assert!(moved.duration_ms(u64::MAX) < 8_000 && stranded.to_ms.is_none());
+    assert!(moved.duration(ClusterTime::MAX) < Duration::from_secs(8) && stranded.to.is_none());
     assert_eq!(stranded.unserved, measures.unserved_at_end);
     assert_eq!(
         moved.partitions + stranded.partitions,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use leasehold_format::model::time::{MILLISECOND, SignedDuration};
 use leasehold_scenario::Scenario;
 use leasehold_sim::plan::failures::Failure;
 use leasehold_sim::plan::margin::{Margin, Term};
@@ -12,7 +13,11 @@ use crate::recorded_run::run_with;
 
 fn trial(settings: &str, clock_skew_ms: u64) -> Trial {
     let scenario = Scenario::parse(settings).unwrap();
-    Trial::new(&scenario, Some(clock_skew_ms), Duration::ZERO)
+    Trial::new(
+        &scenario,
+        Some(Duration::from_millis(clock_skew_ms)),
+        Duration::ZERO,
+    )
 }
 
 fn margin(trial: &Trial) -> Margin {
@@ -26,19 +31,22 @@ fn margin_is_the_sum_and_slow_requests_can_use_it_up() {
         margin(&trial(&settings, 100))
     };
     let steady = with_latency("p50=1ms,p99=700ms");
-    assert_eq!(steady.left_us, 1_000 * (5_000 - 2_500 - 10 - 700 - 500));
+    assert_eq!(
+        steady.left,
+        SignedDuration::from_millis(5_000 - 2_500 - 10 - 700 - 500)
+    );
     assert_eq!(steady.largest_term, Term::Store);
     assert!(!steady.has_lapsed);
     let with_tail = with_latency("p50=1ms,p99=700ms,max=4s");
-    assert_eq!(with_tail.left_us, -2_010_000);
+    assert_eq!(with_tail.left, SignedDuration::from_millis(-2_010));
     assert!(with_tail.has_lapsed);
 }
 
 #[test]
 fn margin_of_ignite_ends_at_the_tolerance_also_with_short_leases_and_skewed_clocks() {
     let trial = trial("tables = 2\nmodel = 'ignite-3'\nlease-interval = '3s'", 200);
-    assert_eq!(trial.scenario.timings.tick_ms, 500);
-    assert_eq!(margin(&trial).left_us, 797_000);
+    assert_eq!(trial.scenario.timings.tick, 500 * MILLISECOND);
+    assert_eq!(margin(&trial).left, SignedDuration::from_millis(797));
     let tolerance = Cause::StoreLatency.find_tolerance(&trial).unwrap();
     assert_eq!(tolerance.lapses_at, Some(797));
 }
@@ -49,8 +57,8 @@ fn crashes_at_many_moments_are_between_best_and_worst() {
     let trial = trial(cluster, 0);
     let nodes = trial.busiest_node();
     let forecast = Failure::Nodes { nodes }.cost(&trial).unwrap().outage;
-    let best = forecast.best.unserved_us;
-    let worst = forecast.worst.unserved_us;
+    let best = forecast.best.unserved;
+    let worst = forecast.worst.unserved;
 
     let scenario = Scenario::parse(&format!(
         "{cluster}
@@ -63,12 +71,12 @@ fn crashes_at_many_moments_are_between_best_and_worst() {
     let min = result.measures.unserved.min().unwrap();
     let max = result.measures.unserved.max().unwrap();
     assert!(
-        (best - 30_000..best + 400_000).contains(&min),
-        "{best} {min}"
+        (best - 30 * MILLISECOND..best + 400 * MILLISECOND).contains(&min),
+        "{best:?} {min:?}"
     );
     assert!(
-        (worst - 400_000..worst + 30_000).contains(&max),
-        "{worst} {max}"
+        (worst - 400 * MILLISECOND..worst + 30 * MILLISECOND).contains(&max),
+        "{worst:?} {max:?}"
     );
 }
 
@@ -84,5 +92,5 @@ fn partitions_without_a_replica_never_come_back() {
     assert_eq!(two.outage.worst.lost, 0);
     let all = crash(&["node1", "node2", "node3"]);
     assert_eq!(all.outage.worst.lost, 100);
-    assert_eq!(all.outage.worst.all_back_us, None);
+    assert_eq!(all.outage.worst.all_back, None);
 }

@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::lease::{Lease, LoadReport};
-use leasehold_format::model::time::Micros;
 use leasehold_format::model::tracker::{TrackerEvent, tracker_events};
 use leasehold_metadata::records::RecordError;
 use leasehold_metastorage::memory::MemoryStore;
@@ -36,17 +36,13 @@ pub(crate) struct EventLog {
     /// For each crash of the store: the last revision that was kept, and the last one before the crash.
     pub store_crashes: Vec<(Revision, Revision)>,
     pub decode_errors: usize,
-    /// Largest difference between the clocks of two nodes, milliseconds.
-    pub max_clock_difference: u64,
+    /// Largest difference between the clocks of two nodes.
+    pub max_clock_difference: Duration,
     revision: Revision,
 }
 
 fn elapsed(cluster: &Cluster) -> f64 {
-    seconds(cluster.now() - cluster.started_at())
-}
-
-pub(crate) fn seconds(micros: Micros) -> f64 {
-    micros as f64 / 1e6
+    (cluster.now() - cluster.started_at()).as_secs_f64()
 }
 
 impl Observer for EventLog {
@@ -138,13 +134,13 @@ fn run_cluster(settings: &str, operations: &[&str]) -> RecordedRun {
 
 impl RecordedRun {
     /// The longest time without a server, in an outage or in a planned move.
-    pub(crate) fn longest_gap(&self) -> Micros {
+    pub(crate) fn longest_gap(&self) -> Duration {
         let measures = &self.result.measures;
         measures
             .unserved
             .max()
             .max(measures.planned_moves.max())
-            .unwrap_or(0)
+            .unwrap_or_default()
     }
 
     /// Counts the events that match.
@@ -232,7 +228,7 @@ impl RecordedRun {
     pub(crate) fn assert_served_within(&self, limit: f64) {
         let measures = &self.result.measures;
         assert_eq!(measures.unserved_at_end, 0, "groups are not served");
-        let outage = seconds(self.longest_gap());
+        let outage = self.longest_gap().as_secs_f64();
         assert!(outage <= limit, "not served for {outage} s");
     }
 
@@ -242,7 +238,7 @@ impl RecordedRun {
     pub(crate) fn assert_recovered(&self, max_gap: f64) {
         let measures = &self.result.measures;
         assert_eq!(measures.unserved_at_end, 0, "groups have no lease");
-        let gap = seconds(measures.lease_gaps.max().unwrap_or(0));
+        let gap = measures.lease_gaps.max().unwrap_or_default().as_secs_f64();
         assert!(gap <= max_gap, "no lease for {gap} s");
         assert!(self.leases().iter().all(|lease| lease.accepted));
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::sizes::{self, SizeSummary};
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::Scenario;
@@ -23,7 +24,7 @@ fn simulate_ten_minutes(text: &str) -> (Simulation, EventLog) {
 fn leases_are_renewed_every_2500_ms() {
     let (simulation, log) = simulate_ten_minutes("[cluster]\ntables = 20");
     let store = simulation.store();
-    let rows = sizes::read(store, 0, None, None).unwrap();
+    let rows = sizes::read(store, ClusterTime::ZERO, None, None).unwrap();
     let last = rows.last().unwrap();
     assert_eq!((last.leases, last.changed), (500, 0));
     assert!(last.record_bytes * 20 < last.naive_bytes);
@@ -31,7 +32,7 @@ fn leases_are_renewed_every_2500_ms() {
     let renewals: Vec<_> = renewals.collect();
     assert!((235..=240).contains(&renewals.len()), "{}", renewals.len());
     for pair in renewals.windows(2) {
-        assert_eq!(pair[1].time - pair[0].time, 2500);
+        assert_eq!(pair[1].time - pair[0].time, Duration::from_millis(2_500));
     }
     let (_, update) = log.updates.last().unwrap();
     assert!(update.batch.rows().iter().all(|row| row.is_accepted()));
@@ -42,7 +43,7 @@ fn compaction_removes_old_batches_and_keeps_their_size_records() {
     let (simulation, _) = simulate_ten_minutes("[cluster]\ntables = 4\n[store]\nretain = '60s'");
     let store = simulation.store();
     let compacted = store.compacted_revision().unwrap();
-    let rows = sizes::read(store, 0, None, None).unwrap();
+    let rows = sizes::read(store, ClusterTime::ZERO, None, None).unwrap();
     let retained = rows.iter().filter(|row| row.revision > compacted);
     let retained = retained.count();
     assert!(
@@ -60,10 +61,13 @@ fn history_is_compacted_although_no_driver_stays_active_for_the_retention_time()
     );
     let store = simulation.store();
     let compacted = store.compacted_revision().unwrap();
-    let rows = sizes::read(store, 0, None, None).unwrap();
+    let rows = sizes::read(store, ClusterTime::ZERO, None, None).unwrap();
     let oldest = rows.iter().find(|row| row.revision > compacted).unwrap();
-    let kept_ms = rows.last().unwrap().time - oldest.time;
-    assert!((177_000..250_000).contains(&kept_ms), "{kept_ms}");
+    let kept = rows.last().unwrap().time - oldest.time;
+    assert!(
+        (Duration::from_secs(177)..Duration::from_secs(250)).contains(&kept),
+        "{kept:?}"
+    );
 }
 
 #[test]
@@ -72,7 +76,7 @@ fn size_records_tell_changes_of_tables_from_changes_of_holders() {
         let (simulation, _) = simulate_ten_minutes(&format!(
             "operation = [{operations}]\nbalance = 'off'\n[cluster]\ntables = 8\nreplicas = {replicas}"
         ));
-        let rows = sizes::read(simulation.store(), 0, None, None).unwrap();
+        let rows = sizes::read(simulation.store(), ClusterTime::ZERO, None, None).unwrap();
         let (start, later) = rows.split_at(10);
         assert!(
             start
@@ -103,7 +107,7 @@ fn new_cluster_grants_each_lease_once() {
             let mut simulation = Simulation::new(Scenario::parse(&text).unwrap(), store).unwrap();
             simulation.run_for(Duration::from_secs(3), &mut ()).unwrap();
             assert_eq!(simulation.cluster().unserved_count(), 0, "{text}");
-            let rows = sizes::read(simulation.store(), 0, None, None).unwrap();
+            let rows = sizes::read(simulation.store(), ClusterTime::ZERO, None, None).unwrap();
             // One change grants a lease, and one publishes it.
             let changes: u64 = rows.iter().map(|row| row.changed).sum();
             assert_eq!(changes, 2 * 50, "{text}");

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use leasehold_format::model::time::DEFAULT_MAX_SKEW;
 use leasehold_metadata::records::verify::verify;
 use leasehold_scenario::Scenario;
 use leasehold_sim::cluster::event::ClusterEvent;
@@ -74,7 +75,7 @@ fn thundering_herd_replaces_only_leases_of_lost_nodes() {
 fn lockstep_renewals_keep_a_margin_while_the_store_is_slow() {
     let run = run_file("lockstep-renewals");
     let margin = run.result.measures.renewal_margins.min();
-    assert!(margin > Some(0));
+    assert!(margin > Some(Duration::ZERO));
     // When all faults end, a node may be down for good.
     let (elected, expired) = run.elections(5.0..299.0);
     assert_eq!((elected.len(), expired.len()), (0, 0));
@@ -190,7 +191,7 @@ fn verify_finds_nothing_after_handovers_that_are_older_than_the_history() {
         simulation
             .run_for(std::time::Duration::from_secs(60), &mut ())
             .unwrap();
-        let report = verify(simulation.store(), 500).unwrap();
+        let report = verify(simulation.store(), DEFAULT_MAX_SKEW).unwrap();
         assert_eq!(report.damage, [], "minute {minute}");
         compacted = report.compacted;
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use leasehold_format::model::ids::GroupId;
 use leasehold_metadata::catalog::rules::Model;
@@ -12,7 +13,7 @@ use leasehold_sim::cluster::Cluster;
 use leasehold_sim::cluster::event::Event;
 use leasehold_sim::{Observer, campaign};
 
-use crate::recorded_run::{run_with, seconds};
+use crate::recorded_run::run_with;
 use crate::scenarios::run_file;
 
 /// Compares the groups that the cluster reports as not served with those that no replica serves.
@@ -33,23 +34,23 @@ impl Observer for Comparison {
             return;
         }
         let now = cluster.now();
-        let early_ms = cluster
+        let early = cluster
             .scenario()
             .rules()
-            .early_stop_ms(&cluster.scenario().timings);
+            .early_stop(&cluster.scenario().timings);
         let is_served = |group: &GroupId| {
             cluster.nodes().iter().any(|node| {
                 let running = node.replica(now).filter(|_| node.can_answer());
                 running.is_some_and(|(replica, physical)| {
-                    let time = replica.time(physical).physical();
-                    replica.serves(*group, time + early_ms)
+                    let time = replica.time(physical).time();
+                    replica.serves(*group, time + early)
                 })
             })
         };
         let groups = cluster.catalog().groups();
         let expected: BTreeSet<_> = groups.filter(|group| !is_served(group)).collect();
         let reported = cluster.serving().unserved().map(|(group, _)| group);
-        assert_eq!(reported.collect::<BTreeSet<_>>(), expected, "at {now} µs");
+        assert_eq!(reported.collect::<BTreeSet<_>>(), expected, "at {now:?}");
         self.compared += 1;
         self.unserved += expected.len() as u64;
     }
@@ -103,6 +104,6 @@ fn partitions_of_a_crashed_node_are_not_served_until_other_nodes_have_their_leas
         gaps.count()
     );
     // The lease of the crashed node must expire first.
-    assert!(seconds(unserved.max().unwrap()) > seconds(gaps.max().unwrap()) + 2.5);
-    assert!(seconds(unserved.max().unwrap()) < 8.5);
+    assert!(unserved.max().unwrap() > gaps.max().unwrap() + Duration::from_millis(2_500));
+    assert!(unserved.max().unwrap() < Duration::from_millis(8_500));
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use etcd_client::{Client, Error};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use leasehold_format::model::time::{SHORT_LEASE_MS, scaled};
+use leasehold_format::model::time::{DurationExt, SHORT_LEASE, scaled};
 use leasehold_metastorage::notify::Deadline;
 use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tracing::debug;
@@ -48,7 +48,7 @@ pub(crate) struct Members {
     /// Smoothed latency of replies in microseconds; 0 before the first one.
     latency: AtomicU64,
     /// The cluster's lease interval, milliseconds.
-    pub lease_interval_ms: AtomicU64,
+    lease_interval_ms: AtomicU64,
 }
 
 impl Members {
@@ -76,7 +76,7 @@ impl Members {
             members,
             current: AtomicUsize::new(0),
             timeout: options.timeout,
-            lease_interval_ms: AtomicU64::new(SHORT_LEASE_MS),
+            lease_interval_ms: AtomicU64::new(SHORT_LEASE.millis()),
             latency: AtomicU64::new(0),
         })
     }
@@ -117,14 +117,19 @@ impl Members {
             .min(self.timeout / 4)
     }
 
+    pub(crate) fn set_lease_interval(&self, interval: Duration) {
+        self.lease_interval_ms
+            .store(interval.millis(), Ordering::Relaxed);
+    }
+
     /// A fixed time, which is shorter for short leases.
     pub(crate) fn scaled(&self, time: Duration) -> Duration {
-        let interval_ms = self.lease_interval_ms.load(Ordering::Relaxed);
-        Duration::from_millis(scaled(time.as_millis() as u64, interval_ms))
+        let interval = Duration::from_millis(self.lease_interval_ms.load(Ordering::Relaxed));
+        scaled(time, interval).ceil_millis()
     }
 
     fn record_reply(&self, index: usize, latency: Duration) {
-        let latency = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
+        let latency = latency.micros();
         let smoothed = match self.latency.load(Ordering::Relaxed) {
             0 => latency,
             usual => usual - usual / 4 + latency / 4,

@@ -17,7 +17,6 @@ mod transport;
 mod watch;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use leasehold_metastorage::store::{
@@ -71,11 +70,8 @@ impl Metastorage for EtcdStore {
         true
     }
 
-    fn set_lease_interval(&self, lease_interval_ms: u64) {
-        self.client
-            .members
-            .lease_interval_ms
-            .store(lease_interval_ms, Ordering::Relaxed);
+    fn set_lease_interval(&self, lease_interval: Duration) {
+        self.client.members.set_lease_interval(lease_interval);
     }
 
     fn compacted_revision(&self) -> Result<Revision, StoreError> {

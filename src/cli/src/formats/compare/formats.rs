@@ -4,6 +4,7 @@ use leasehold_compare::formats::{Entry, FormatTimes, FormatVariant, VariantError
 use leasehold_compare::rounds::Rounds;
 use leasehold_compare::timing::Timing;
 use leasehold_format::codec::{Format, breakdown, naive_size};
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_scenario::Scenario;
@@ -266,7 +267,7 @@ impl Comparison {
 
 /// Number of renewals in a day.
 pub(super) fn writes_per_day(scenario: &Scenario) -> f64 {
-    86_400_000.0 / scenario.timings.renewal_interval_ms() as f64
+    86_400_000.0 / scenario.timings.renewal_interval().millis() as f64
 }
 
 #[cfg(test)]

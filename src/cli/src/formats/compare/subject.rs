@@ -13,6 +13,7 @@ use leasehold_format::codec::breakdown::BatchProfile;
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self};
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::time::MILLISECOND;
 use leasehold_format::model::workload::{Workload, WorkloadConfig};
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::config::ClusterShape;
@@ -120,8 +121,8 @@ impl SubjectArgs {
         }
         // Of the timings, only these two matter: they give the number of renewals per day.
         let timings = &mut basis.scenario.timings;
-        timings.tick_ms = timings.tick_ms.max(1);
-        if timings.lease_interval_ms == 0 {
+        timings.tick = timings.tick.max(MILLISECOND);
+        if timings.lease_interval.is_zero() {
             return Err(given.error("lease-interval must be at least 1ms"));
         }
         // Only the leases matter, so the nodes and their clocks need not be valid for a simulation.

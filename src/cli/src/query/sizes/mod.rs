@@ -6,6 +6,7 @@ mod text;
 
 use std::io::{self, Write};
 use std::num::NonZero;
+use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::server::api::Formats;
@@ -13,6 +14,7 @@ use leasehold_daemon::server::api::outages::OutagesQuery;
 use leasehold_daemon::server::api::sizes::parse_width;
 use leasehold_daemon::server::api::table_sizes::TableSizesQuery;
 use leasehold_format::model::ids::ObjectId;
+use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
 use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::catalog::record::ClusterKind;
 use leasehold_metadata::records::SizeRecord;
@@ -108,8 +110,8 @@ pub(crate) struct Sizes {
 /// The value of `--by`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Grouping {
-    /// Buckets of this many milliseconds.
-    Time(u64),
+    /// Buckets of this width.
+    Time(Duration),
     Table,
 }
 
@@ -158,7 +160,7 @@ impl Sizes {
     fn print_over_time(&self) -> Result<(), CommandError> {
         let source = self.source.open()?;
         let (since, until) = if self.range.is_unlimited() {
-            (0, None)
+            (ClusterTime::ZERO, None)
         } else {
             self.range.resolve(newest_time(&source)?)?
         };
@@ -166,7 +168,7 @@ impl Sizes {
             let rows = source.last_size_records(last as usize, until)?;
             if rows.len() < last as usize
                 && let Some(merged) = source
-                    .size_report(0, until, BucketWidth::ForCount(1))?
+                    .size_report(ClusterTime::ZERO, until, BucketWidth::ForCount(1))?
                     .merged
             {
                 warn_of_merged_rows(merged);
@@ -181,7 +183,7 @@ impl Sizes {
         }
         let max_rows = if self.all { MAX_ROWS_OF_ALL } else { MAX_ROWS };
         let width = match self.by {
-            Some(Grouping::Time(millis)) => BucketWidth::Millis(millis),
+            Some(Grouping::Time(width)) => BucketWidth::Fixed(width),
             _ => BucketWidth::ForCount(max_rows),
         };
         let report = source.size_report(since, until, width)?;
@@ -205,7 +207,7 @@ impl Sizes {
     fn print_rows(
         &self,
         source: &Source,
-        since: u64,
+        since: ClusterTime,
         report: &SizeReport,
     ) -> Result<(), CommandError> {
         let summary = &report.summary;
@@ -213,7 +215,7 @@ impl Sizes {
         let until = Some(
             summary
                 .last_time
-                .map_or(since, |last| last.saturating_add(1).max(since)),
+                .map_or(since, |last| (last + MILLISECOND).max(since)),
         );
         if self.is_text() {
             let mut rows = Vec::new();
@@ -299,8 +301,8 @@ impl Sizes {
         }
         // Renewals can be regular while some partitions have no lease.
         let query = OutagesQuery {
-            since: summary.first_time,
-            until: summary.last_time,
+            since: summary.first_time.map(ClusterTime::millis),
+            until: summary.last_time.map(ClusterTime::millis),
             ..OutagesQuery::default()
         };
         if let Ok(outages @ 1..) = source.ask(&query).map(|list| list.outages.len()) {
@@ -334,13 +336,13 @@ fn format_sizes(source: &Source) -> Option<Formats> {
     }
 }
 
-/// Time of the newest batch, milliseconds since the Unix epoch; 0 if there is none.
-fn newest_time(source: &Source) -> Result<u64, CommandError> {
+/// Time of the newest batch, or the Unix epoch if there is none.
+fn newest_time(source: &Source) -> Result<ClusterTime, CommandError> {
     if let Some(row) = source.last_size_records(1, None)?.pop() {
         return Ok(row.time);
     }
-    let merged = source.size_report(0, None, BucketWidth::ForCount(1))?;
-    Ok(merged.summary.last_time.unwrap_or(0))
+    let merged = source.size_report(ClusterTime::ZERO, None, BucketWidth::ForCount(1))?;
+    Ok(merged.summary.last_time.unwrap_or(ClusterTime::ZERO))
 }
 
 fn warn_of_merged_rows(merged: MergedRange) {
@@ -351,7 +353,7 @@ fn warn_of_merged_rows(merged: MergedRange) {
     ));
 }
 
-fn warn_if_range_is_exceeded(merged: MergedRange, since: u64, until: Option<u64>) {
+fn warn_if_range_is_exceeded(merged: MergedRange, since: ClusterTime, until: Option<ClusterTime>) {
     let from = (merged.first_time < since).then(|| format!("from {}", utc(merged.first_time)));
     let to = until.filter(|until| merged.last_time >= *until);
     let to = to.map(|_| format!("until {}", utc(merged.last_time)));
@@ -416,7 +418,7 @@ fn write_bucket_json(
     report: &SizeReport,
     formats: Option<&Formats>,
 ) -> io::Result<()> {
-    write!(out, "{{\"by_ms\":{},\"buckets\":", report.by_ms)?;
+    write!(out, "{{\"by_ms\":{},\"buckets\":", report.by.millis())?;
     write_json_array(out, &report.buckets)?;
     write_json_end(out, &report.summary, report.merged, formats)
 }

@@ -1,4 +1,4 @@
-//! Reads sizes from an instance or a store. Times are milliseconds since the Unix epoch.
+//! Reads sizes from an instance or a store.
 
 use std::num::NonZero;
 
@@ -6,6 +6,7 @@ use leasehold_daemon::server::api::Formats;
 use leasehold_daemon::server::api::batches::{BatchesQuery, MAX_ROWS};
 use leasehold_daemon::server::api::sizes::SizesQuery;
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::records;
 use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::{BucketWidth, SizeReport};
@@ -18,12 +19,12 @@ impl Source {
     /// The sums of a range, single and merged rows.
     pub(crate) fn size_report(
         &self,
-        since: u64,
-        until: Option<u64>,
+        since: ClusterTime,
+        until: Option<ClusterTime>,
         width: BucketWidth,
     ) -> Result<SizeReport, CommandError> {
         let (by, max_buckets) = match width {
-            BucketWidth::Millis(by) => (Some(by.to_string()), None),
+            BucketWidth::Fixed(by) => (Some(by.millis().to_string()), None),
             BucketWidth::ForCount(count) => (None, NonZero::new(count)),
         };
         self.ask(&SizesQuery {
@@ -46,7 +47,10 @@ impl Source {
     }
 
     /// The newest single row before `until`.
-    pub(crate) fn last_size_record(&self, until: u64) -> Result<Option<SizeRecord>, CommandError> {
+    pub(crate) fn last_size_record(
+        &self,
+        until: ClusterTime,
+    ) -> Result<Option<SizeRecord>, CommandError> {
         Ok(self.last_size_records(1, Some(until))?.pop())
     }
 
@@ -54,15 +58,16 @@ impl Source {
     pub(super) fn last_size_records(
         &self,
         count: usize,
-        until: Option<u64>,
+        until: Option<ClusterTime>,
     ) -> Result<Vec<SizeRecord>, CommandError> {
         if count <= MAX_ROWS {
             let last = NonZero::new(count);
             let since = None;
+            let until = until.map(ClusterTime::millis);
             return Ok(self.ask(&BatchesQuery { last, since, until })?.rows);
         }
         let mut rows = Vec::new();
-        self.for_each_size_page(0, until, |page| {
+        self.for_each_size_page(ClusterTime::ZERO, until, |page| {
             rows.extend(page);
             rows.drain(..rows.len().saturating_sub(count));
             Ok(())
@@ -73,11 +78,12 @@ impl Source {
     /// Visits the single rows of a range in pages, oldest first.
     pub(super) fn for_each_size_page(
         &self,
-        since: u64,
-        until: Option<u64>,
+        since: ClusterTime,
+        until: Option<ClusterTime>,
         mut visit: impl FnMut(Vec<SizeRecord>) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
-        let (last, mut since) = (None, Some(since));
+        let (last, mut since) = (None, Some(since.millis()));
+        let until = until.map(ClusterTime::millis);
         while since.is_some() {
             let page = self.ask(&BatchesQuery { last, since, until })?;
             since = page.next.filter(|_| page.next > since);

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use leasehold_daemon::server::api::Formats;
 use leasehold_format::codec::Format;
-use leasehold_metadata::catalog::duration::millis_text;
+use leasehold_format::model::time::DurationExt;
+use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::{
     FormatFigures, RangeEnd, SizeBucket, SizeReport, SizeSummary,
@@ -75,7 +76,7 @@ pub(super) fn write_buckets(
     if buckets.is_empty() {
         return Ok(());
     }
-    let time_width = match report.by_ms {
+    let time_width = match report.by.millis() {
         by if by.is_multiple_of(86_400_000) => "2026-03-20".len(),
         by if by.is_multiple_of(60_000) => "2026-03-20 09:46".len(),
         by if by.is_multiple_of(1_000) => "2026-03-20 09:46:40".len(),
@@ -83,7 +84,7 @@ pub(super) fn write_buckets(
     };
     let table = Table::of(buckets)
         .left("from (UTC)", |bucket| {
-            utc(bucket.from_ms).chars().take(time_width).collect()
+            utc(bucket.from).chars().take(time_width).collect()
         })
         .right("batches", |bucket| count(bucket.batches))
         .right("leases", |bucket| count(bucket.leases))
@@ -103,7 +104,7 @@ pub(super) fn write_buckets(
     let bar_width = LINE_WIDTH.saturating_sub(used + 2).max(MIN_BAR_WIDTH);
     // Bytes per time, because merged buckets can be wider than the others.
     let rate = |bucket: &SizeBucket| {
-        bucket.stored_bytes as f64 / width_ms(bucket).max(report.by_ms) as f64
+        bucket.stored_bytes as f64 / bucket_width(bucket).max(report.by).millis() as f64
     };
     let highest = buckets.iter().map(rate).fold(f64::MIN_POSITIVE, f64::max);
     let table = table.left("", |bucket| bar(rate(bucket) / highest, bar_width));
@@ -120,16 +121,16 @@ pub(super) fn describe_wider_buckets(report: &SizeReport) -> Option<String> {
     let last = report
         .buckets
         .iter()
-        .rfind(|bucket| width_ms(bucket) > report.by_ms)?;
+        .rfind(|bucket| bucket_width(bucket) > report.by)?;
     Some(format!(
         "Sizes until {} are merged, so buckets there span {}.",
-        utc_seconds(report.merged.map_or(last.to_ms, |merged| merged.last_time)),
-        millis_text(width_ms(last))
+        utc_seconds(report.merged.map_or(last.to, |merged| merged.last_time)),
+        duration_text(bucket_width(last))
     ))
 }
 
-const fn width_ms(bucket: &SizeBucket) -> u64 {
-    bucket.to_ms.saturating_sub(bucket.from_ms)
+fn bucket_width(bucket: &SizeBucket) -> Duration {
+    bucket.to - bucket.from
 }
 
 /// A bar of `fraction` times `width` characters, in eighths of a character.
@@ -146,10 +147,6 @@ fn bar(fraction: f64, width: usize) -> String {
 
 fn size(number: u64) -> String {
     bytes(number as f64)
-}
-
-fn duration(millis: u64) -> String {
-    short_duration(Duration::from_millis(millis))
 }
 
 /// The size in a format times a factor, with a mark if it is an estimate.
@@ -208,7 +205,7 @@ pub(super) fn write_result(
         .only_if(latest.is_some())
         .right(&range, |row| row.range.clone())
         .right("per day", |row| row.per_day.clone())
-        .only_if(summary.rate_period_ms.is_some())
+        .only_if(summary.rate_period.is_some())
         .right("encode", |row| row.encode.clone())
         .only_if(has_times)
         .right("decode", |row| row.decode.clone())
@@ -223,11 +220,11 @@ fn write_method(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
         out,
         "The first three rows assume whole batches. ≈ marks an estimate from samples."
     )?;
-    if let Some(period_ms) = summary.rate_period_ms {
+    if let Some(period) = summary.rate_period {
         writeln!(
             out,
             "Per day is the mean of the {} in which the cluster was up and running.",
-            rounded_duration(period_ms)
+            rounded_duration(period)
         )?;
     }
     if summary.formats.has_times() {
@@ -242,17 +239,19 @@ fn write_method(out: &mut impl Write, summary: &SizeSummary) -> io::Result<()> {
 /// The time from the first batch to the last.
 fn period(summary: &SizeSummary) -> String {
     let times = summary.first_time.zip(summary.last_time);
-    rounded_duration(times.map_or(0, |(first, last)| last.saturating_sub(first)))
+    rounded_duration(times.map_or(Duration::ZERO, |(first, last)| last - first))
 }
 
 /// A duration that is rounded so that the batches of an hour show `1h`.
-fn rounded_duration(millis: u64) -> String {
+fn rounded_duration(time: Duration) -> String {
+    let millis = time.millis();
     let unit = match millis {
         ..1_000 => 1,
         1_000..570_000 => 1_000,
         _ => 60_000,
     };
-    duration(millis.saturating_add(unit / 2) / unit * unit)
+    let rounded = millis.saturating_add(unit / 2) / unit * unit;
+    short_duration(Duration::from_millis(rounded))
 }
 
 /// Writes what `--all` adds, after an empty line. `disk_bytes` is the size of the store's directory, if it is known.
@@ -287,8 +286,8 @@ fn describe_batches(summary: &SizeSummary) -> String {
         counted(summary.rows, "batch"),
         renewals_among_them(summary.renewals)
     );
-    if let Some(gap) = summary.longest_renewal_gap_ms {
-        text += &format!(", at most {} apart", duration(gap));
+    if let Some(gap) = summary.longest_renewal_gap {
+        text += &format!(", at most {} apart", short_duration(gap));
     }
     text.push('.');
     if summary.deltas > 0 {
@@ -348,6 +347,7 @@ fn ends(first: RangeEnd, last: RangeEnd) -> String {
 #[cfg(test)]
 mod tests {
     use leasehold_format::model::hlc::HybridTimestamp;
+    use leasehold_format::model::time::ClusterTime;
     use leasehold_metadata::records::request::{RecordKind, WriteCause};
 
     use super::*;
@@ -389,8 +389,8 @@ mod tests {
             ..SizeSummary::of(&rows)
         };
         let bucket = SizeBucket {
-            from_ms: 1_774_000_200_000,
-            to_ms: 1_774_000_800_000,
+            from: ClusterTime::from_millis(1_774_000_200_000),
+            to: ClusterTime::from_millis(1_774_000_800_000),
             batches: 34_560,
             leases: 1_000_000,
             stored_bytes: 177_920_194,
@@ -404,9 +404,9 @@ mod tests {
         write_rows(&mut text, &rows, false).unwrap();
         write_result(&mut text, &summary, None).unwrap();
         write_details(&mut text, &summary, Some(177_920_194_000)).unwrap();
-        for by_ms in [30_000, 3_600_000, 86_400_000] {
+        for by in [30, 3_600, 86_400].map(Duration::from_secs) {
             let report = SizeReport {
-                by_ms,
+                by,
                 buckets: vec![bucket],
                 summary: summary.clone(),
                 merged: None,

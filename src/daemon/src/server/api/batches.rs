@@ -10,6 +10,7 @@ use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use leasehold_format::codec::{self, Format, UnknownFormat};
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::{self, BATCH_KEY, DELTA_PREFIX, sizes};
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Revision, StoreError};
 use schemars::JsonSchema;
@@ -62,17 +63,21 @@ impl StoreQuery for BatchesQuery {
     }
 
     fn answer(&self, store: &dyn Metastorage) -> Result<Batches, ApiError> {
-        let Self { last, since, until } = *self;
+        let since = self.since.map(ClusterTime::from_millis);
+        let until = self.until.map(ClusterTime::from_millis);
         check_time_range(since, until)?;
-        if let (Some(since), None) = (since, last) {
+        if let (Some(since), None) = (since, self.last) {
             let (rows, next) = sizes::read_page(store, since, until, MAX_ROWS)?;
             return Ok(Batches {
-                next,
+                next: next.map(ClusterTime::millis),
                 ..Batches::from(rows)
             });
         }
-        let last = last.map_or(DEFAULT_ROWS, NonZeroUsize::get).min(MAX_ROWS);
-        Ok(sizes::read(store, since.unwrap_or(0), until, Some(last))?.into())
+        let last = self
+            .last
+            .map_or(DEFAULT_ROWS, NonZeroUsize::get)
+            .min(MAX_ROWS);
+        Ok(sizes::read(store, since.unwrap_or(ClusterTime::ZERO), until, Some(last))?.into())
     }
 }
 

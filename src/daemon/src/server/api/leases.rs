@@ -11,6 +11,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::{HybridTimestamp, MAX_PHYSICAL};
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::{Lease, LeaseState};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::tracker::{Primary, primary, route};
 use leasehold_metadata::catalog::node_names::check_node;
 use leasehold_metadata::records::{self, ReadError};
@@ -107,7 +108,7 @@ fn check_holder(view: &View, query: &LeasesQuery, page: Leases) -> Result<Leases
 }
 
 fn current_page(view: &View, query: &LeasesQuery) -> Leases {
-    let time = view.status().time;
+    let time = view.status().cluster_time();
     let Some(update) = view.leases() else {
         return page(&LeaseBatch::default(), 0, time, query);
     };
@@ -119,11 +120,11 @@ fn current_page(view: &View, query: &LeasesQuery) -> Leases {
     page
 }
 
-fn page(batch: &LeaseBatch, revision: Revision, time: u64, query: &LeasesQuery) -> Leases {
+fn page(batch: &LeaseBatch, revision: Revision, time: ClusterTime, query: &LeasesQuery) -> Leases {
     let limit = query.limit.map_or(DEFAULT_PAGE_SIZE, NonZeroUsize::get);
     let mut page = Leases {
         revision,
-        time,
+        time: time.millis(),
         leases: Vec::new(),
         next: None,
     };
@@ -178,15 +179,15 @@ pub(crate) async fn get_lease(
     });
     let (revision, lease) =
         lease.ok_or_else(|| ApiError::not_found(format!("{group} has no lease")))?;
-    let mut details = LeaseDetails::new(revision, app.view.status().time, lease);
+    let mut details = LeaseDetails::new(revision, app.view.status().cluster_time(), lease);
     details.changed = app.view.change_revisions([group].into_iter()).pop();
     Ok(Json(details).into_response())
 }
 
-/// Time of the last write or heartbeat until a revision, by the clock of the active driver. Milliseconds.
-pub fn store_time(store: &dyn Metastorage, at: Option<Revision>) -> Result<u64, ReadError> {
+/// Time of the last write or heartbeat until a revision, by the clock of the active driver.
+pub fn store_time(store: &dyn Metastorage, at: Option<Revision>) -> Result<ClusterTime, ReadError> {
     let time = records::read_time(store, at)?;
-    Ok(time.map_or(0, |time| time.physical()))
+    Ok(time.map_or(ClusterTime::ZERO, HybridTimestamp::time))
 }
 
 /// A query for the lease of one group.
@@ -236,9 +237,11 @@ pub(crate) async fn get_primary(
     Query(parameters): Query<PrimaryParameters>,
 ) -> Result<Json<PrimaryLease>, ApiError> {
     let wait = parameters.wait.map_or(Duration::ZERO, Into::into);
-    let now = app.view.status().time;
-    let at = parameters.at.map_or(now, |at| at.min(MAX_PHYSICAL));
-    let time = HybridTimestamp::new(at, 0).unwrap_or(HybridTimestamp::MIN);
+    let now = app.view.status().cluster_time();
+    let at = parameters
+        .at
+        .map_or(now, |at| ClusterTime::from_millis(at.min(MAX_PHYSICAL)));
+    let time = HybridTimestamp::from_time(at);
     let primary = if wait.is_zero() {
         find_primary(&app.view, group, time)
     } else {
@@ -248,25 +251,26 @@ pub(crate) async fn get_primary(
             Err(_) => find_primary(&app.view, group, time),
         }
     };
+    let at_ms = at.millis();
     let detail = match primary {
         // Only the store's history contains the previous leases.
-        Primary::Held(lease) if at < now && lease.start.physical() > at => format!(
-            "the current lease of {group} began at {}, after {at}: read the lease at an earlier \
+        Primary::Held(lease) if at < now && lease.start.time() > at => format!(
+            "the current lease of {group} began at {}, after {at_ms}: read the lease at an earlier \
              revision with /v1/leases/{group}?revision=R",
             lease.start.physical()
         ),
         Primary::Held(lease) if wait.is_zero() || is_up(&app.view, &lease) => {
-            return Ok(Json(PrimaryLease { at, lease }));
+            return Ok(Json(PrimaryLease { at: at_ms, lease }));
         }
         Primary::Held(lease) => {
             format!(
-                "{}, the primary of {group} at {at}, is down",
+                "{}, the primary of {group} at {at_ms}, is down",
                 lease.holder_name
             )
         }
         _ if !app.view.has_group(group) => format!("{group} does not exist"),
-        Primary::NotHeld => format!("{group} has no primary at {at}"),
-        Primary::Unknown => format!("the primary of {group} at {at} is not known yet"),
+        Primary::NotHeld => format!("{group} has no primary at {at_ms}"),
+        Primary::Unknown => format!("the primary of {group} at {at_ms} is not known yet"),
     };
     Err(ApiError::not_found(detail))
 }
@@ -276,7 +280,7 @@ pub(crate) async fn get_route(
     State(app): State<App>,
     IdPath(group): IdPath<GroupId>,
 ) -> Result<Json<Route>, ApiError> {
-    let time = HybridTimestamp::MIN.plus_millis(app.view.status().time);
+    let time = HybridTimestamp::from_time(app.view.status().cluster_time());
     let node = app
         .view
         .leases()
@@ -299,7 +303,7 @@ pub(crate) async fn get_route(
 }
 
 fn find_primary(view: &View, group: GroupId, at: HybridTimestamp) -> Primary {
-    let max_skew = view.settings().cluster.timings.max_skew_ms;
+    let max_skew = view.settings().cluster.timings.max_skew;
     let safe_time = *view.safe_time().borrow();
     match view.leases() {
         Some(update) => primary(&update.batch, max_skew, safe_time, group, at),

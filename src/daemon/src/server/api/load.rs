@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
@@ -12,7 +13,8 @@ use axum::response::{IntoResponse, Response};
 use leasehold_embed::statistics::Windows;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::{GroupId, NodeName, ObjectId};
-use leasehold_format::model::lease::WINDOW_MS;
+use leasehold_format::model::lease::window_start;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_sketch::encoding::{Encoding, chunks};
 use leasehold_sketch::split::WeightDistribution;
 use leasehold_sketch::statistics::KeySnapshot;
@@ -20,7 +22,7 @@ use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
-use crate::node_client::poller::next_report_in_ms;
+use crate::node_client::poller::next_report_in;
 use crate::server::api::{
     HotPartition, HotTable, HotTableDetails, HotTables, KeyDistribution, NodeCost, NodeWindows,
     Window,
@@ -78,9 +80,9 @@ pub(crate) async fn list_hot_tables(
             Some(costs.hot_table((*group).into(), groups, parameters.parts))
         });
         Ok(HotTables {
-            time: costs.time,
+            time: costs.time.millis(),
             window: costs.window(),
-            next_report_in_ms: costs.next_report_in_ms,
+            next_report_in_ms: costs.next_report_in.map(Duration::millis),
             cost: costs.total,
             nodes: costs.nodes.clone(),
             tables: tables.collect(),
@@ -114,9 +116,9 @@ pub(crate) async fn get_hot_table(
             return Err(ApiError::not_found(format!("{object} does not exist")));
         }
         Ok(HotTableDetails {
-            time: costs.time,
+            time: costs.time.millis(),
             window: costs.window(),
-            next_report_in_ms: costs.next_report_in_ms,
+            next_report_in_ms: costs.next_report_in.map(Duration::millis),
             table: costs.hot_table(object, groups.unwrap_or_default(), parameters.parts),
         })
     })
@@ -131,6 +133,7 @@ pub(crate) fn node_costs(loads: &NodeLoads, status: Status) -> Vec<NodeCost> {
     let total = costs.values().copied().fold(0, u64::saturating_add);
     let ratio = |cost: u64, to: f64| (total > 0).then(|| cost as f64 / to);
     let average = total as f64 / costs.len().max(1) as f64;
+    let now = status.cluster_time();
     let nodes = status.nodes.into_iter().map(|node| {
         let cost = costs.get(&node.name).copied();
         let load = loads.get(&node.name);
@@ -141,7 +144,7 @@ pub(crate) fn node_costs(loads: &NodeLoads, status: Status) -> Vec<NodeCost> {
             cost,
             share: cost.and_then(|cost| ratio(cost, total as f64)),
             times_average: cost.and_then(|cost| ratio(cost, average)),
-            age_ms: load.map(|load| status.time.saturating_sub(load.received_at)),
+            age_ms: load.map(|load| (now - load.received_at).millis()),
             error: load.and_then(|load| load.error.clone()).or(not_up),
             name: node.name,
         }
@@ -173,8 +176,8 @@ fn newest_window(loads: &NodeLoads) -> Option<u64> {
 
 /// Cost of the requests in the recent windows of all nodes, up to the latest window that had requests.
 struct RecentCosts {
-    time: u64,
-    next_report_in_ms: Option<u64>,
+    time: ClusterTime,
+    next_report_in: Option<Duration>,
     nodes: Vec<NodeCost>,
     newest_window: Option<u64>,
     snapshots: Vec<Arc<KeySnapshot>>,
@@ -211,8 +214,8 @@ impl RecentCosts {
         let total = sum(&groups);
         let batch = view.leases().map(|update| update.batch.clone());
         Self {
-            time: status.time,
-            next_report_in_ms: has_node_processes.then(|| next_report_in_ms(status.time)),
+            time: status.cluster_time(),
+            next_report_in: has_node_processes.then(|| next_report_in(status.cluster_time())),
             nodes: node_costs(&loads, status),
             newest_window: newest_window(&loads),
             total,
@@ -232,8 +235,8 @@ impl RecentCosts {
     fn window(&self) -> Option<Window> {
         let newest = self.newest_window?;
         Some(Window {
-            begin: newest.saturating_mul(WINDOW_MS),
-            end: newest.saturating_add(1).saturating_mul(WINDOW_MS),
+            begin: window_start(newest).millis(),
+            end: window_start(newest.saturating_add(1)).millis(),
         })
     }
 
@@ -302,7 +305,7 @@ pub(crate) async fn list_windows(
     let load = node_load(&app.view, &node)?;
     Ok(Json(NodeWindows {
         windows: Windows::of(&[load.snapshot]),
-        received_at: load.received_at,
+        received_at: load.received_at.millis(),
         error: load.error,
     }))
 }

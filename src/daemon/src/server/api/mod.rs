@@ -27,6 +27,7 @@ use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::ids::{GroupId, GroupKind, NodeId, NodeName, ObjectId};
 use leasehold_format::model::lease::{Lease, LeaseState};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::outages::{Outage, OutageRecord, OutageStep};
 use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::SizeSummary;
@@ -178,12 +179,12 @@ pub struct LeaseDetails {
 }
 
 impl LeaseDetails {
-    /// Details of a lease at a cluster time, in milliseconds.
-    pub fn new(revision: u64, time: u64, lease: Lease) -> Self {
+    /// Details of a lease at a time.
+    pub fn new(revision: u64, time: ClusterTime, lease: Lease) -> Self {
         let state = LeaseState::at(&lease, time);
         Self {
             revision,
-            time,
+            time: time.millis(),
             state,
             valid: state.is_valid(),
             changed: None,
@@ -381,8 +382,8 @@ pub struct ExchangeStatus {
 }
 
 impl ExchangeStatus {
-    /// The traffic until a cluster time, in milliseconds.
-    pub(crate) fn new(time: u64, exchange: &Exchange) -> Self {
+    /// The traffic until a time.
+    pub(crate) fn new(time: ClusterTime, exchange: &Exchange) -> Self {
         let counts: Vec<_> = exchange.counts.iter().map(CountEntry::from).collect();
         let sum = |direction: Direction| {
             let counts = counts
@@ -391,7 +392,7 @@ impl ExchangeStatus {
             TrafficSummary::from(counts.map(|count| count.traffic).sum::<TrafficTotals>())
         };
         Self {
-            time,
+            time: time.millis(),
             peers: exchange.peers.iter().map(PeerEntry::from).collect(),
             sent: sum(Direction::Sent),
             received: sum(Direction::Received),
@@ -435,7 +436,7 @@ pub struct PeerEntry {
 impl From<&Peer> for PeerEntry {
     fn from(peer: &Peer) -> Self {
         let (connected_since, ended) = match &peer.state {
-            PeerState::Connected(since) => (Some(*since), None),
+            PeerState::Connected(since) => (Some(since.millis()), None),
             PeerState::Disconnected(reason) => (None, Some(reason.clone())),
         };
         Self {

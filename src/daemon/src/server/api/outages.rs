@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Response;
 use leasehold_format::model::ids::GroupSelection;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::outages::OutageRecord;
 use leasehold_metadata::records::ReadError;
 use leasehold_metadata::records::outages::{self, OutageFilter, OutageList};
@@ -35,10 +36,12 @@ pub struct OutagesQuery {
 
 impl OutagesQuery {
     fn filter(&self) -> Result<OutageFilter, ApiError> {
-        check_time_range(self.since, self.until)?;
+        let since = self.since.map(ClusterTime::from_millis);
+        let until = self.until.map(ClusterTime::from_millis);
+        check_time_range(since, until)?;
         Ok(OutageFilter {
-            since: self.since.unwrap_or(0),
-            until: self.until,
+            since: since.unwrap_or(ClusterTime::ZERO),
+            until,
             node: self.node.as_deref().map(Into::into),
             group: self.group,
         })

@@ -1,5 +1,6 @@
 //! [`StoreQuery`]: the requests that routes and commands answer with the same code.
 
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metastorage::store::Metastorage;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -25,7 +26,10 @@ pub trait StoreQuery: Serialize {
     }
 }
 
-pub(super) fn check_time_range(since: Option<u64>, until: Option<u64>) -> Result<(), ApiError> {
+pub(super) fn check_time_range(
+    since: Option<ClusterTime>,
+    until: Option<ClusterTime>,
+) -> Result<(), ApiError> {
     if until.is_some() && since > until {
         Err(ApiError::bad_request("`since` must not be after `until`"))
     } else {

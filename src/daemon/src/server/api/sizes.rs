@@ -1,14 +1,14 @@
 //! `GET /v1/sizes`: the sizes of the stored batches over time.
 
 use std::num::NonZeroU64;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::catalog::duration::parse_millis;
 use leasehold_metadata::catalog::error::SettingError;
-use leasehold_metadata::records::sizes::{
-    self, BucketWidth, MIN_BUCKET_MS, ReportError, SizeReport,
-};
+use leasehold_metadata::records::sizes::{self, BucketWidth, MIN_BUCKET, ReportError, SizeReport};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_text::time::PastTime;
 use schemars::JsonSchema;
@@ -50,9 +50,12 @@ impl StoreQuery for SizesQuery {
     fn answer(&self, store: &dyn Metastorage) -> Result<SizeReport, ApiError> {
         let width = match &self.by {
             Some(text) => {
-                let millis = text.parse().or_else(|_| parse_width(text));
-                BucketWidth::Millis(
-                    millis.map_err(|error| ApiError::bad_request(format!("by: {error}")))?,
+                let width = text
+                    .parse()
+                    .map(Duration::from_millis)
+                    .or_else(|_| parse_width(text));
+                BucketWidth::Fixed(
+                    width.map_err(|error| ApiError::bad_request(format!("by: {error}")))?,
                 )
             }
             None => {
@@ -63,12 +66,17 @@ impl StoreQuery for SizesQuery {
         let newest = if is_relative(self.since) || is_relative(self.until) {
             newest_time(store)?
         } else {
-            0
+            ClusterTime::ZERO
         };
         let since = self.since.map(|time| time.resolve(newest));
         let until = self.until.map(|time| time.resolve(newest));
         check_time_range(since, until)?;
-        Ok(SizeReport::read(store, since.unwrap_or(0), until, width)?)
+        Ok(SizeReport::read(
+            store,
+            since.unwrap_or(ClusterTime::ZERO),
+            until,
+            width,
+        )?)
     }
 }
 
@@ -81,30 +89,34 @@ impl From<ReportError> for ApiError {
     }
 }
 
-/// Parses the width of a bucket, such as `10m`, into milliseconds.
+/// Parses the width of a bucket, such as `10m`.
 ///
 /// # Errors
 /// If the text is no duration, less than a second, or months or years.
-pub fn parse_width(text: &str) -> Result<u64, SettingError> {
+pub fn parse_width(text: &str) -> Result<Duration, SettingError> {
     // The average lengths, with which durations are parsed.
-    const MONTH_MS: u64 = 2_630_016_000;
-    const YEAR_MS: u64 = 31_557_600_000;
-    match parse_millis(text)? {
-        ..MIN_BUCKET_MS => Err(SettingError(ReportError::TooNarrow.to_string())),
-        width if width.is_multiple_of(MONTH_MS) || width.is_multiple_of(YEAR_MS) => Err(
-            SettingError("months and years differ in length: use days, such as 30d".to_owned()),
-        ),
-        width => Ok(width),
+    const MONTH: Duration = Duration::from_secs(2_630_016);
+    const YEAR: Duration = Duration::from_secs(31_557_600);
+    let width = parse_millis(text)?;
+    let is_multiple_of = |unit: Duration| width.millis().is_multiple_of(unit.millis());
+    if width < MIN_BUCKET {
+        Err(SettingError(ReportError::TooNarrow.to_string()))
+    } else if is_multiple_of(MONTH) || is_multiple_of(YEAR) {
+        Err(SettingError(
+            "months and years differ in length: use days, such as 30d".to_owned(),
+        ))
+    } else {
+        Ok(width)
     }
 }
 
-/// Time of the newest batch, milliseconds since the Unix epoch; 0 if there is none.
-fn newest_time(store: &dyn Metastorage) -> Result<u64, ReportError> {
-    if let Some(row) = sizes::read(store, 0, None, Some(1))?.pop() {
+/// Time of the newest batch, or the Unix epoch if there is none.
+fn newest_time(store: &dyn Metastorage) -> Result<ClusterTime, ReportError> {
+    if let Some(row) = sizes::read(store, ClusterTime::ZERO, None, Some(1))?.pop() {
         return Ok(row.time);
     }
-    let merged = SizeReport::read(store, 0, None, BucketWidth::ForCount(1))?;
-    Ok(merged.summary.last_time.unwrap_or(0))
+    let merged = SizeReport::read(store, ClusterTime::ZERO, None, BucketWidth::ForCount(1))?;
+    Ok(merged.summary.last_time.unwrap_or(ClusterTime::ZERO))
 }
 
 /// `GET /v1/sizes`

@@ -78,7 +78,7 @@ pub(crate) async fn nodes(State(app): State<App>) -> Json<Nodes> {
 /// `GET /v1/peers`
 pub(crate) async fn peers(State(app): State<App>) -> Json<ExchangeStatus> {
     app.refresh_exchange().await;
-    let time = app.view.status().time;
+    let time = app.view.status().cluster_time();
     Json(ExchangeStatus::new(time, &app.view.exchange()))
 }
 

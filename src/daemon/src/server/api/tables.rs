@@ -64,7 +64,7 @@ fn page(view: &View, parameters: &ListParameters) -> Tables {
         let first = GroupId::first_of(kind, id);
         let rows = batch.rows().iter_from_group(first);
         for row in rows.take_while(|row| row.group().same_object(first)) {
-            let state = row.state_at(batch.common_expiration(), status.time);
+            let state = row.state_at(batch.common_expiration(), status.cluster_time());
             let node = nodes.get(row.holder() as usize).copied().flatten();
             if let Some(holder) = holders.get_mut(row.group().partition() as usize) {
                 *holder = node.filter(|_| state.is_valid()).map(|node| node as u32);

@@ -1,10 +1,11 @@
 //! [`Form`]: converts between a value as people write it and the fields of serialized settings.
 
+use std::time::Duration;
+
+use leasehold_format::model::time::DurationExt;
 use serde_json::Value;
 
-use crate::catalog::duration::{
-    duration_text, micros_text, millis_text, parse_duration, parse_micros, parse_millis,
-};
+use crate::catalog::duration::{duration_text, parse_duration, parse_micros, parse_millis};
 use crate::catalog::error::SettingError;
 
 const NEVER: &str = "never";
@@ -18,15 +19,15 @@ pub enum Form {
     Number,
     /// `4MiB`, or a number of bytes.
     Size,
-    /// `10m`, for a field that is a `Duration`.
+    /// `10m`, for a field that is serialized as text.
     Time,
-    /// `10s`, for a field in milliseconds.
+    /// `10s`, for a field serialized in milliseconds.
     Millis,
-    /// `10s` or `never`, for an optional field in milliseconds.
+    /// `10s` or `never`, for an optional field serialized in milliseconds.
     MillisOrNever,
-    /// `2ms` or `200us..2ms`, for two fields in microseconds.
+    /// `2ms` or `200us..2ms`, for two fields serialized in microseconds.
     Range,
-    /// `20ms` or `p50=5ms,p99=200ms,max=1s`, for three fields in microseconds.
+    /// `20ms` or `p50=5ms,p99=200ms,max=1s`, for three fields serialized in microseconds.
     Percentiles,
 }
 
@@ -42,21 +43,29 @@ impl Form {
             }
             Self::Size => vec![number.or_else(|_| parse_bytes(text).map(Value::from))?],
             Self::Time => vec![duration_text(parse_duration(text)?).into()],
-            Self::Millis => vec![parse_millis(text)?.into()],
+            Self::Millis => vec![parse_millis(text)?.millis().into()],
             Self::MillisOrNever if text == NEVER => vec![Value::Null],
             Self::MillisOrNever => vec![
                 parse_millis(text)
                     .map_err(|why| SettingError(format!("{why}, or `{NEVER}`")))?
+                    .millis()
                     .into(),
             ],
             Self::Range => {
                 let (min, max) = text.split_once("..").unwrap_or((text, text));
-                vec![parse_micros(min)?.into(), parse_micros(max)?.into()]
+                vec![
+                    parse_micros(min)?.micros().into(),
+                    parse_micros(max)?.micros().into(),
+                ]
             }
-            Self::Percentiles if text.contains('=') => {
-                parse_percentiles(text)?.map(Value::from).into()
-            }
-            Self::Percentiles => vec![parse_micros(text)?.into(), Value::Null, Value::Null],
+            Self::Percentiles if text.contains('=') => parse_percentiles(text)?
+                .map(|time| time.micros().into())
+                .into(),
+            Self::Percentiles => vec![
+                parse_micros(text)?.micros().into(),
+                Value::Null,
+                Value::Null,
+            ],
         })
     }
 
@@ -65,11 +74,16 @@ impl Form {
         let Some(&first) = fields.first().filter(|field| !field.is_null()) else {
             return (self == Self::MillisOrNever).then(|| NEVER.into());
         };
-        let time = |index: usize| fields.get(index)?.as_u64().map(micros_text);
+        let time = |index: usize| {
+            let micros = fields.get(index)?.as_u64()?;
+            Some(duration_text(Duration::from_micros(micros)))
+        };
         let text = match self {
             Self::Plain | Self::Number | Self::Size => return Some(first.clone()),
             Self::Time => duration_text(parse_duration(first.as_str()?).ok()?),
-            Self::Millis | Self::MillisOrNever => millis_text(first.as_u64()?),
+            Self::Millis | Self::MillisOrNever => {
+                duration_text(Duration::from_millis(first.as_u64()?))
+            }
             Self::Range if time(0) == time(1) => time(0)?,
             Self::Range => format!("{}..{}", time(0)?, time(1)?),
             Self::Percentiles => match time(2).or(time(1)) {
@@ -88,7 +102,7 @@ pub fn to_text(value: &Value) -> String {
         .map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn parse_percentiles(text: &str) -> Result<[u64; 3], SettingError> {
+fn parse_percentiles(text: &str) -> Result<[Duration; 3], SettingError> {
     let (mut p50, mut p99, mut max) = (None, None, None);
     for part in text.split(',') {
         match part.trim().split_once('=') {
@@ -131,7 +145,10 @@ mod tests {
 
     #[test]
     fn missing_percentiles_equal_p99() {
-        assert_eq!(parse_percentiles("p99=2ms,p50=5us"), Ok([5, 2_000, 2_000]));
+        assert_eq!(
+            parse_percentiles("p99=2ms,p50=5us"),
+            Ok([5, 2_000, 2_000].map(Duration::from_micros))
+        );
         for text in [
             "",
             "20",

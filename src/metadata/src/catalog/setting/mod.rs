@@ -5,23 +5,27 @@
 
 mod form;
 
+use std::time::Duration;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::catalog::duration::millis_text;
+use crate::catalog::duration::duration_text;
 use crate::catalog::error::SettingError;
 pub use crate::catalog::setting::form::{Form, parse_bytes, to_text};
 
 /// Declares a section of settings: a struct, its `Default`, and its `KEYS`.
 ///
 /// ```
+/// # use std::time::Duration;
 /// leasehold_metadata::settings! {
 ///     /// Settings of the section `[queue]` of a file.
 ///     #[derive(Clone, Debug)]
 ///     pub struct QueueSettings in "queue" {
 ///         /// Longest wait in the queue.
-///         max_wait_ms: u64 = 500 => key("max-wait", Millis, Cluster).range(1, 60_000);
+///         #[millis = "max_wait_ms"]
+///         max_wait: Duration = Duration::from_millis(500) => key("max-wait", Millis, Cluster).range(1, 60_000);
 ///     }
 /// }
 ///
@@ -34,23 +38,34 @@ pub use crate::catalog::setting::form::{Form, parse_bytes, to_text};
 /// | part of the line | meaning |
 /// |---|---|
 /// | the documentation | its first paragraph is the help of the setting |
-/// | `max_wait_ms: u64 = 500` | a public field, and its default |
+/// | `#[millis = "max_wait_ms"]` | optional: the field is serialized under this name, as a number of milliseconds |
+/// | `max_wait: Duration = …` | a public field, and its default |
 /// | `"max-wait"` | the name in a file, as in `max-wait = "2s"`, and in the stored cluster |
-/// | `Millis` | the [`Form`]: how `"2s"` becomes the value of the field |
+/// | `Millis` | the [`Form`]: how `"2s"` becomes the value of the serialized field |
 /// | `Cluster` | the [`Scope`]: the setting is stored, and all drivers follow it |
-/// | `.range(1, 60_000)` | optional: the lowest and the highest value of the field |
+/// | `.range(1, 60_000)` | optional: the lowest and the highest value of the serialized field |
 ///
 /// A field without `=> key(…)` is not a setting. It can be another section.
 #[macro_export]
 macro_rules! settings {
     ($(#[$attribute:meta])* pub struct $name:ident in $section:literal {
-        $($(#[doc = $doc:literal])* $(#[serde $serde:tt])? $field:ident: $type:ty = $default:expr $(=> $key:expr)?;)*
+        $(
+            $(#[doc = $doc:literal])*
+            $(#[millis = $millis:literal])?
+            $(#[serde $serde:tt])?
+            $field:ident: $type:ty = $default:expr $(=> $key:expr)?;
+        )*
     }) => {
         $(#[$attribute])*
         #[derive(serde::Serialize, serde::Deserialize)]
         #[serde(default, deny_unknown_fields)]
         pub struct $name {
-            $($(#[doc = $doc])* $(#[serde $serde])? pub $field: $type,)*
+            $(
+                $(#[doc = $doc])*
+                $(#[serde(rename = $millis, with = "leasehold_format::model::time::as_millis")])?
+                $(#[serde $serde])?
+                pub $field: $type,
+            )*
         }
 
         impl Default for $name {
@@ -63,9 +78,17 @@ macro_rules! settings {
             /// The settings of this section.
             pub const KEYS: &[$crate::catalog::setting::Key] = {
                 use $crate::catalog::setting::{Form::*, Scope::*, *};
-                // A repetition of a macro can't use the lines of another, so the help gets a name first.
-                $(#[allow(unused, non_upper_case_globals)] const $field: &[&str] = &[$($doc),*];)*
-                &[$($($key.declared($section, &[stringify!($field)], $field, check_fields::<$name>),)?)*]
+                // A repetition of a macro can't use the lines of another, so each declaration gets a name first.
+                $(
+                    #[allow(unused, non_upper_case_globals)]
+                    const $field: Declaration = Declaration {
+                        section: $section,
+                        field: &[[$($millis,)? stringify!($field)][0]],
+                        doc: &[$($doc),*],
+                        check_fields: check_fields::<$name>,
+                    };
+                )*
+                &[$($($key.declared($field),)?)*]
             };
         }
     };
@@ -106,6 +129,17 @@ pub struct Key {
     check_fields: CheckFields,
 }
 
+/// What [`settings!`](crate::settings) knows of a field.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Declaration {
+    pub section: &'static str,
+    /// The serialized name of the field, as the only element.
+    pub field: &'static [&'static str],
+    pub doc: &'static [&'static str],
+    pub check_fields: CheckFields,
+}
+
 /// Checks that some serialized fields of a section have the right types.
 type CheckFields = fn(Value) -> serde_json::Result<()>;
 
@@ -137,7 +171,7 @@ pub const fn key(name: &'static str, form: Form, scope: Scope) -> Key {
 }
 
 impl Key {
-    /// Sets the lowest and the highest value of the field.
+    /// Sets the lowest and the highest value of the serialized field.
     pub const fn range(mut self, min: u64, max: u64) -> Self {
         self.range = Some(Bounds { min, max });
         self
@@ -150,18 +184,12 @@ impl Key {
 
     /// Adds what [`settings!`](crate::settings) knows of the setting.
     #[doc(hidden)]
-    pub const fn declared(
-        mut self,
-        section: &'static str,
-        field: &'static [&'static str],
-        doc: &'static [&'static str],
-        check_fields: CheckFields,
-    ) -> Self {
-        self.check_fields = check_fields;
-        self.section = section;
-        self.doc = doc;
+    pub const fn declared(mut self, declaration: Declaration) -> Self {
+        self.check_fields = declaration.check_fields;
+        self.section = declaration.section;
+        self.doc = declaration.doc;
         if self.fields.is_empty() {
-            self.fields = field;
+            self.fields = declaration.field;
         }
         self
     }
@@ -215,7 +243,7 @@ impl Key {
         (self.check_fields)(fields).map_err(|error| SettingError(error.to_string()))
     }
 
-    /// Whether its field is a time in milliseconds.
+    /// Whether its serialized field is a time in milliseconds.
     pub(crate) const fn is_millis(&self) -> bool {
         matches!(self.form, Form::Millis | Form::MillisOrNever)
     }
@@ -261,7 +289,9 @@ pub fn check_ranges(
             return Err(SettingError(
                 match value.as_u64().filter(|_| key.is_millis()) {
                     Some(time) => {
-                        let [time, min, max] = [time, min, max].map(millis_text);
+                        let [time, min, max] = [time, min, max]
+                            .map(Duration::from_millis)
+                            .map(duration_text);
                         format!("{name} = {time} must be from {min} to {max}")
                     }
                     None => format!("{name} = {value} is outside {min}..={max}"),

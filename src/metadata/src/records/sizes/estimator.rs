@@ -1,9 +1,12 @@
 //! [`SizeEstimator`]: the sizes that successive batches would have in `compact` and `columnar`.
 
+use std::time::Duration;
+
 use leasehold_format::codec::breakdown::count_gaps;
 use leasehold_format::codec::reader::varint_len;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 
 use crate::catalog::tables::MAX_GROUPS;
 use crate::records::sizes::formats::{ComparedFormats, scale};
@@ -17,8 +20,8 @@ const BYTES_PER_CHANGE: u64 = 4;
 /// The bytes that even a single change can add to a batch in `columnar`, because it may need another column.
 const BYTES_PER_COLUMN: u64 = 64;
 
-/// A sample is used for at most this long, milliseconds of cluster time.
-const MAX_SAMPLE_AGE_MS: u64 = 3_600_000;
+/// A sample is used for at most this much cluster time.
+const MAX_SAMPLE_AGE: Duration = Duration::from_secs(3_600);
 
 /// Estimates the sizes of successive batches, because encoding each of them in every format would take too long.
 ///
@@ -67,8 +70,8 @@ struct SizeSample {
     columnar_bytes: Option<u64>,
     leases: u64,
     own_expirations: u64,
-    /// The common expiration from which on the leases are too old for this sample, milliseconds since the Unix epoch.
-    aged_at: u64,
+    /// The common expiration from which on the leases are too old for this sample.
+    aged_at: ClusterTime,
     /// Number of changes of leases since the sample.
     changed_since: u64,
 }
@@ -105,7 +108,7 @@ impl SizeSample {
             .into_iter()
             .flatten()
             .any(|bytes| drift_bytes * 100 > bytes * MAX_DRIFT_PERCENT);
-        has_changed || batch.common_expiration().physical() >= self.aged_at
+        has_changed || batch.common_expiration().time() >= self.aged_at
     }
 }
 
@@ -114,21 +117,21 @@ fn count_own_expirations(batch: &LeaseBatch) -> u64 {
     counts.sum()
 }
 
-/// The common expiration at which renewals alone will have made a batch noticeably larger, milliseconds since the Unix epoch.
+/// The common expiration at which renewals alone will have made a batch noticeably larger.
 ///
 /// `compact` stores the duration of each lease as a varint, which needs another byte after 16 s, 35 minutes and 3 days. A
 /// lease takes at least 4 bytes, so the batch has grown by at most 5 % when a fifth of the leases has reached such a step.
-fn aged_at(batch: &LeaseBatch) -> u64 {
-    let expiration = batch.common_expiration().physical();
+fn aged_at(batch: &LeaseBatch) -> ClusterTime {
+    let expiration = batch.common_expiration().time();
     let mut steps = Vec::with_capacity(batch.len());
     for row in batch.rows().iter() {
-        let start = row.start().physical();
-        let duration = expiration.saturating_sub(start);
-        let bytes = varint_len(duration as i64);
+        let start = row.start().time();
+        let duration = expiration - start;
+        let bytes = varint_len(duration.millis() as i64);
         // A byte of a varint has 7 bits, and the varint of a duration stores that number plus 1.
-        steps.push(start + (1 << (7 * bytes)) - 1);
+        steps.push(start + Duration::from_millis((1 << (7 * bytes)) - 1));
     }
-    let latest = expiration + MAX_SAMPLE_AGE_MS;
+    let latest = expiration + MAX_SAMPLE_AGE;
     if steps.is_empty() {
         return latest;
     }

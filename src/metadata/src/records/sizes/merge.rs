@@ -1,7 +1,9 @@
 //! Packing of old size records, and merging of old packs into stored buckets.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use leasehold_format::model::time::ClusterTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{Condition, Entry, Metastorage, Op, StoreError, Transaction};
 
@@ -15,15 +17,15 @@ use crate::records::sizes::pack::{self, PackedRow};
 use crate::records::sizes::row::{SizeRecord, check_not_earlier};
 use crate::records::sizes::sums::{BUCKET_TAG, SizeSums};
 
-/// Width of a stored bucket, milliseconds. Buckets begin at its multiples.
-pub const MERGED_BUCKET_MS: u64 = 10 * 60 * 1000;
+/// Width of a stored bucket. Buckets begin at its multiples.
+pub const MERGED_BUCKET: Duration = Duration::from_secs(10 * 60);
 
-/// How far back [`last_key_time`] searches, milliseconds.
-const RECENT_MS: u64 = 6 * MERGED_BUCKET_MS;
+/// How far back [`last_key_time`] searches.
+const RECENT: Duration = MERGED_BUCKET.saturating_mul(6);
 
 /// Start of the stored bucket that contains a time.
-pub(super) const fn bucket_start(time: u64) -> u64 {
-    time - time % MERGED_BUCKET_MS
+pub(super) fn bucket_start(time: ClusterTime) -> ClusterTime {
+    time.floor_to(MERGED_BUCKET)
 }
 
 /// Decodes a stored bucket.
@@ -55,13 +57,13 @@ pub(crate) fn decode_bucket(entry: &Entry) -> Result<SizeSums, RecordError> {
 /// can't be decoded are dropped: they must not keep later rows from being merged.
 pub(crate) fn merge_transaction(
     store: &dyn Metastorage,
-    pack_before: u64,
-    merge_before: u64,
+    pack_before: ClusterTime,
+    merge_before: ClusterTime,
     limits: &FixedLimits,
 ) -> Result<Option<Transaction>, StoreError> {
     let mut transaction = Transaction::default();
-    let merge_until = merge_before - merge_before % limits.pack_period_ms;
-    let mut pack_until = pack_before - pack_before % limits.pack_period_ms;
+    let merge_until = merge_before.floor_to(limits.pack_period);
+    let mut pack_until = pack_before.floor_to(limits.pack_period);
     // The next write of a batch has the newest row as a condition, so that row keeps its key for as long as possible.
     let mut later_rows = time_range(SIZE_PREFIX, pack_until, None);
     later_rows.limit = Some(1);
@@ -69,7 +71,7 @@ pub(crate) fn merge_transaction(
         pack_until = merge_until;
     }
     // A store keeps deleted keys until they are compacted. A range from 0 would pass over all of them.
-    let merged_until = last_key_time(store, SIZE_BUCKET_PREFIX, merge_until)?.unwrap_or(0);
+    let merged_until = last_key_time(store, SIZE_BUCKET_PREFIX, merge_until)?.unwrap_or_default();
     let packed_until = last_key_time(store, SIZE_PACK_PREFIX, pack_until)?.unwrap_or(merged_until);
     // Packs are read first. Otherwise a concurrent request could write a pack in between that this one writes and deletes.
     merge_packs(store, merged_until, merge_until, limits, &mut transaction)?;
@@ -80,8 +82,8 @@ pub(crate) fn merge_transaction(
 /// Adds the operations that replace the oldest rows of a range by one pack for each 10 minutes.
 fn pack_rows(
     store: &dyn Metastorage,
-    since: u64,
-    until: u64,
+    since: ClusterTime,
+    until: ClusterTime,
     limits: &FixedLimits,
     transaction: &mut Transaction,
 ) -> Result<(), StoreError> {
@@ -93,10 +95,10 @@ fn pack_rows(
             .conditions
             .push(Condition::Value(first.key.clone(), first.value.clone()));
     }
-    let mut packs = BTreeMap::<u64, Vec<PackedRow>>::new();
+    let mut packs = BTreeMap::<ClusterTime, Vec<PackedRow>>::new();
     for entry in entries {
         if let Some(row) = PackedRow::from_entry(&entry) {
-            let start = bucket_start(row.time.physical());
+            let start = bucket_start(row.time.time());
             if packs.len() == limits.merged_packs && !packs.contains_key(&start) {
                 break;
             }
@@ -118,8 +120,8 @@ fn pack_rows(
 /// Adds the operations that replace the oldest packs of a range by their sums.
 fn merge_packs(
     store: &dyn Metastorage,
-    since: u64,
-    until: u64,
+    since: ClusterTime,
+    until: ClusterTime,
     limits: &FixedLimits,
     transaction: &mut Transaction,
 ) -> Result<(), StoreError> {
@@ -131,7 +133,7 @@ fn merge_packs(
             .conditions
             .push(Condition::Value(first.key.clone(), first.value.clone()));
     }
-    let mut buckets = BTreeMap::<u64, SizeSums>::new();
+    let mut buckets = BTreeMap::<ClusterTime, SizeSums>::new();
     for pack in packs {
         for entry in pack::unpack(&pack).unwrap_or_default() {
             if let Ok(row) = SizeRecord::from_entry(&entry) {
@@ -165,9 +167,9 @@ fn merge_packs(
 fn last_key_time(
     store: &dyn Metastorage,
     prefix: &[u8],
-    until: u64,
-) -> Result<Option<u64>, StoreError> {
-    let mut range = time_range(prefix, until.saturating_sub(RECENT_MS), Some(until));
+    until: ClusterTime,
+) -> Result<Option<ClusterTime>, StoreError> {
+    let mut range = time_range(prefix, until - RECENT, Some(until));
     range.reverse = true;
     range.limit = Some(1);
     let last = store.range(&range)?.pop();

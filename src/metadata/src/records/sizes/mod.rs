@@ -20,12 +20,12 @@ mod unrecorded;
 
 pub use crate::records::sizes::estimator::SizeEstimator;
 pub use crate::records::sizes::formats::{ComparedFormats, FormatFigures};
-pub use crate::records::sizes::merge::MERGED_BUCKET_MS;
+pub use crate::records::sizes::merge::MERGED_BUCKET;
 pub(crate) use crate::records::sizes::merge::{decode_bucket, merge_transaction};
 pub(crate) use crate::records::sizes::read::{for_each_entry, read_last};
 pub use crate::records::sizes::read::{read, read_page};
 pub use crate::records::sizes::report::{
-    BucketWidth, MAX_BUCKETS, MIN_BUCKET_MS, MergedRange, ReportError, SizeBucket, SizeReport,
+    BucketWidth, MAX_BUCKETS, MIN_BUCKET, MergedRange, ReportError, SizeBucket, SizeReport,
 };
 pub(crate) use crate::records::sizes::row::DELTA_FORMAT;
 pub use crate::records::sizes::row::SizeRecord;

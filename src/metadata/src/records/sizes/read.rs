@@ -1,10 +1,13 @@
-//! Reading single size records, packed or not. Times are milliseconds since the Unix epoch.
+//! Reading single size records, packed or not.
 
+use std::time::Duration;
+
+use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metastorage::store::{Entry, Metastorage, Range, StoreError};
 
 use crate::records::keys::{RecordError, SIZE_PACK_PREFIX, SIZE_PREFIX, time_in_key, time_range};
 use crate::records::read::ReadError;
-use crate::records::sizes::merge::{MERGED_BUCKET_MS, bucket_start};
+use crate::records::sizes::merge::{MERGED_BUCKET, bucket_start};
 use crate::records::sizes::pack::unpack;
 use crate::records::sizes::row::SizeRecord;
 
@@ -15,7 +18,7 @@ const ENTRIES_PER_PAGE: usize = 2_000;
 const PACKS_PER_PAGE: usize = 16;
 
 /// [`read_last`] searches this much time first, because etcd reads a whole range to reverse it.
-const RECENT_MS: u64 = 10 * 60 * 1000;
+const RECENT: Duration = Duration::from_secs(10 * 60);
 
 /// Reads the size records written at `since` or later and before `until`, oldest first. With `last`, only this number of
 /// the newest ones. May block.
@@ -24,8 +27,8 @@ const RECENT_MS: u64 = 10 * 60 * 1000;
 /// If the store can't be read or a row is of another build. Damaged rows are left out.
 pub fn read(
     store: &dyn Metastorage,
-    since: u64,
-    until: Option<u64>,
+    since: ClusterTime,
+    until: Option<ClusterTime>,
     last: Option<usize>,
 ) -> Result<Vec<SizeRecord>, ReadError> {
     let mut range = time_range(SIZE_PREFIX, since, until);
@@ -52,11 +55,11 @@ pub fn read(
 /// As [`read`].
 pub(crate) fn read_last(
     store: &dyn Metastorage,
-    until: u64,
+    until: ClusterTime,
 ) -> Result<Option<SizeRecord>, ReadError> {
-    let recent = until.saturating_sub(RECENT_MS);
+    let recent = until - RECENT;
     match read(store, recent, Some(until), Some(1))?.pop() {
-        None => Ok(read(store, 0, Some(recent), Some(1))?.pop()),
+        None => Ok(read(store, ClusterTime::ZERO, Some(recent), Some(1))?.pop()),
         row => Ok(row),
     }
 }
@@ -68,10 +71,10 @@ pub(crate) fn read_last(
 /// As [`read`].
 pub fn read_page(
     store: &dyn Metastorage,
-    since: u64,
-    until: Option<u64>,
+    since: ClusterTime,
+    until: Option<ClusterTime>,
     limit: usize,
-) -> Result<(Vec<SizeRecord>, Option<u64>), ReadError> {
+) -> Result<(Vec<SizeRecord>, Option<ClusterTime>), ReadError> {
     let mut range = time_range(SIZE_PREFIX, since, until);
     range.limit = Some(limit + 1);
     let unpacked = store.range(&range)?;
@@ -96,15 +99,16 @@ pub fn read_page(
     // Rows of one millisecond are never split between two pages.
     rows.retain(|row| row.time < next);
     if rows.is_empty() {
-        Ok((read(store, next, Some(next + 1), None)?, Some(next + 1)))
+        let end = Some(next + MILLISECOND);
+        Ok((read(store, next, end, None)?, end))
     } else {
         Ok((rows, Some(next)))
     }
 }
 
 /// The range of the packs that can have rows from `since` until before `until`. The key of a pack has the time of its last row.
-pub(super) fn pack_range(since: u64, until: Option<u64>) -> Range {
-    let end = until.map(|until| bucket_start(until).saturating_add(MERGED_BUCKET_MS));
+pub(super) fn pack_range(since: ClusterTime, until: Option<ClusterTime>) -> Range {
+    let end = until.map(|until| bucket_start(until) + MERGED_BUCKET);
     time_range(SIZE_PACK_PREFIX, since, end)
 }
 

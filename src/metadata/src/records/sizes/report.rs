@@ -1,5 +1,8 @@
 //! [`SizeReport`]: the sizes of a range of time in buckets, from single and merged rows.
 
+use std::time::Duration;
+
+use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND, as_millis};
 use leasehold_metastorage::store::{Entry, Metastorage, Range, StoreError};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -7,7 +10,7 @@ use thiserror::Error;
 use crate::records::keys::{RecordError, SIZE_BUCKET_PREFIX, SIZE_PREFIX, time_range};
 use crate::records::read::ReadError;
 use crate::records::sizes::formats::ComparedFormats;
-use crate::records::sizes::merge::{MERGED_BUCKET_MS, bucket_start, decode_bucket};
+use crate::records::sizes::merge::{MERGED_BUCKET, bucket_start, decode_bucket};
 use crate::records::sizes::read::{for_each_entry, pack_range, rows_in_pack};
 use crate::records::sizes::row::SizeRecord;
 use crate::records::sizes::summary::SizeSummary;
@@ -16,8 +19,8 @@ use crate::records::sizes::sums::SizeSums;
 /// Maximum number of buckets in a report. A year has 52,560 of 10 minutes.
 pub const MAX_BUCKETS: u64 = 60_000;
 
-/// Smallest width of a bucket, milliseconds.
-pub const MIN_BUCKET_MS: u64 = 1_000;
+/// Smallest width of a bucket.
+pub const MIN_BUCKET: Duration = Duration::from_secs(1);
 
 /// Round widths in seconds, from 1 s to 28 days. Each is a multiple of the one before, so buckets can be joined.
 const ROUND_WIDTHS: [u64; 16] = [
@@ -28,8 +31,8 @@ const ROUND_WIDTHS: [u64; 16] = [
 /// How wide the buckets of a report are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BucketWidth {
-    /// This many milliseconds, at least [`MIN_BUCKET_MS`].
-    Millis(u64),
+    /// This width, in whole milliseconds and at least [`MIN_BUCKET`].
+    Fixed(Duration),
     /// The smallest round width with which the stored part of the range has at most this many buckets.
     ForCount(u64),
 }
@@ -40,7 +43,9 @@ pub enum BucketWidth {
 pub struct SizeReport {
     /// Width of the buckets, milliseconds. Where size records have been merged, it is rounded up to a multiple of
     /// 10 minutes.
-    pub by_ms: u64,
+    #[serde(rename = "by_ms", with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "u64"))]
+    pub by: Duration,
     /// The buckets that have batches, oldest first.
     pub buckets: Vec<SizeBucket>,
     /// Sums of all buckets.
@@ -55,9 +60,13 @@ pub struct SizeReport {
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct SizeBucket {
     /// Start, milliseconds since the Unix epoch.
-    pub from_ms: u64,
+    #[serde(rename = "from_ms", with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "u64"))]
+    pub from: ClusterTime,
     /// End, milliseconds since the Unix epoch.
-    pub to_ms: u64,
+    #[serde(rename = "to_ms", with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "u64"))]
+    pub to: ClusterTime,
     /// Number of batches.
     pub batches: u64,
     /// Largest number of leases.
@@ -82,9 +91,13 @@ pub struct SizeBucket {
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct MergedRange {
     /// Time of the first batch, milliseconds since the Unix epoch.
-    pub first_time: u64,
+    #[serde(with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "u64"))]
+    pub first_time: ClusterTime,
     /// Time of the last batch, milliseconds since the Unix epoch.
-    pub last_time: u64,
+    #[serde(with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "u64"))]
+    pub last_time: ClusterTime,
     /// Number of batches.
     pub batches: u64,
 }
@@ -92,7 +105,7 @@ pub struct MergedRange {
 /// Why there is no report.
 #[derive(Debug, Error)]
 pub enum ReportError {
-    /// The width is below [`MIN_BUCKET_MS`].
+    /// The width is below [`MIN_BUCKET`].
     #[error("a bucket must be at least 1s wide")]
     TooNarrow,
     /// The range has more than [`MAX_BUCKETS`] buckets with batches.
@@ -123,8 +136,8 @@ impl SizeReport {
     /// See [`ReportError`].
     pub fn read(
         store: &dyn Metastorage,
-        since: u64,
-        until: Option<u64>,
+        since: ClusterTime,
+        until: Option<ClusterTime>,
         width: BucketWidth,
     ) -> Result<Self, ReportError> {
         let mut buckets = Buckets::new(width)?;
@@ -141,7 +154,7 @@ impl SizeReport {
             let is_in_range =
                 sums.last.time >= since && until.is_none_or(|until| sums.first.time < until);
             if is_in_range {
-                buckets.add(&sums, MERGED_BUCKET_MS)
+                buckets.add(&sums, MERGED_BUCKET)
             } else {
                 Ok(())
             }
@@ -153,7 +166,7 @@ impl SizeReport {
         });
         let mut add_row =
             |entry: &Entry| match RecordError::skip_lost(SizeRecord::from_entry(entry)) {
-                Some(row) => buckets.add(&(&row?).into(), 1),
+                Some(row) => buckets.add(&(&row?).into(), MILLISECOND),
                 None => Ok(()),
             };
         let rows = range(SIZE_PREFIX, since);
@@ -166,7 +179,7 @@ impl SizeReport {
         })?;
         for_each_entry(store, rows, add_row)?;
         Ok(Self {
-            by_ms: buckets.by_ms,
+            by: buckets.by,
             summary: SizeSummary::from(&buckets.total),
             buckets: buckets.list.iter().map(SizeBucket::from).collect(),
             merged,
@@ -176,7 +189,7 @@ impl SizeReport {
 
 /// The buckets of a report while it is read.
 struct Buckets {
-    by_ms: u64,
+    by: Duration,
     /// If the width is chosen: the number of buckets above which it grows.
     max_count: Option<u64>,
     list: Vec<Bucket>,
@@ -184,38 +197,37 @@ struct Buckets {
 }
 
 struct Bucket {
-    from_ms: u64,
-    to_ms: u64,
+    from: ClusterTime,
+    to: ClusterTime,
     sums: SizeSums,
 }
 
 impl Buckets {
     fn new(width: BucketWidth) -> Result<Self, ReportError> {
-        let (by_ms, max_count) = match width {
-            BucketWidth::Millis(..MIN_BUCKET_MS) => return Err(ReportError::TooNarrow),
-            BucketWidth::Millis(by_ms) => (by_ms, None),
-            BucketWidth::ForCount(count) => (MIN_BUCKET_MS, Some(count.clamp(1, MAX_BUCKETS))),
+        let (by, max_count) = match width {
+            BucketWidth::Fixed(by) if by < MIN_BUCKET => return Err(ReportError::TooNarrow),
+            BucketWidth::Fixed(by) => (by, None),
+            BucketWidth::ForCount(count) => (MIN_BUCKET, Some(count.clamp(1, MAX_BUCKETS))),
         };
         Ok(Self {
-            by_ms,
+            by,
             max_count,
             list: Vec::new(),
             total: SizeSums::default(),
         })
     }
 
-    /// Adds later sums, which can be divided only at multiples of `step_ms`.
-    fn add(&mut self, sums: &SizeSums, step_ms: u64) -> Result<(), ReportError> {
+    /// Adds later sums, which can be divided only at multiples of `step`.
+    fn add(&mut self, sums: &SizeSums, step: Duration) -> Result<(), ReportError> {
         self.total.append(sums);
         let first = self.total.first.time;
         let last = self.total.last.time;
         while let Some(max_count) = self.max_count
-            && (self.by_ms < step_ms
-                || (last / self.by_ms).saturating_sub(first / self.by_ms) >= max_count)
+            && (self.by < step || last - first.floor_to(self.by) >= self.by.times(max_count))
         {
             self.widen();
         }
-        let width = self.by_ms.div_ceil(step_ms).saturating_mul(step_ms);
+        let width = self.by.next_multiple_of(step);
         self.push(sums, width);
         if self.list.len() as u64 > MAX_BUCKETS {
             Err(ReportError::TooManyBuckets)
@@ -226,25 +238,25 @@ impl Buckets {
 
     /// Changes to the next round width.
     fn widen(&mut self) {
-        let mut widths = ROUND_WIDTHS.into_iter().map(|seconds| seconds * 1000);
-        let next = widths.find(|width| *width > self.by_ms);
-        self.by_ms = next.unwrap_or(2 * self.by_ms);
+        let mut widths = ROUND_WIDTHS.into_iter().map(Duration::from_secs);
+        let next = widths.find(|width| *width > self.by);
+        self.by = next.unwrap_or(2 * self.by);
         for bucket in std::mem::take(&mut self.list) {
-            self.push(&bucket.sums, self.by_ms);
+            self.push(&bucket.sums, self.by);
         }
     }
 
-    fn push(&mut self, sums: &SizeSums, width: u64) {
+    fn push(&mut self, sums: &SizeSums, width: Duration) {
         let time = sums.first.time;
         let previous_end = match self.list.last_mut() {
-            Some(last) if time < last.to_ms => return last.sums.append(sums),
-            last => last.map_or(0, |last| last.to_ms),
+            Some(last) if time < last.to => return last.sums.append(sums),
+            last => last.map_or(ClusterTime::ZERO, |last| last.to),
         };
-        let start = time - time % width;
+        let start = time.floor_to(width);
         self.list.push(Bucket {
             // The previous bucket can have another width.
-            from_ms: start.max(previous_end),
-            to_ms: start.saturating_add(width),
+            from: start.max(previous_end),
+            to: start + width,
             sums: *sums,
         });
     }
@@ -254,8 +266,8 @@ impl From<&Bucket> for SizeBucket {
     fn from(bucket: &Bucket) -> Self {
         let sums = &bucket.sums;
         Self {
-            from_ms: bucket.from_ms,
-            to_ms: bucket.to_ms,
+            from: bucket.from,
+            to: bucket.to,
             batches: sums.batches,
             leases: sums.max_leases,
             stored_bytes: sums.stored_bytes(),

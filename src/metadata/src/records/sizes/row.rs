@@ -4,6 +4,7 @@ use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::codec::record::{format_code, header_size};
 use leasehold_format::codec::{DecodeError, Format};
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::time::{ClusterTime, as_millis};
 use leasehold_metastorage::store::{Entry, Revision};
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +47,9 @@ pub struct SizeRecord {
     #[serde(default, skip_serializing_if = "is_unknown")]
     pub revision: Revision,
     /// The driver's clock at the write, milliseconds since the Unix epoch.
-    pub time: u64,
+    #[serde(with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "u64"))]
+    pub time: ClusterTime,
     /// Reasons for the write: `renewal`, `grant`, `publish`, `deny`, `remove`,
     /// `snapshot`, `confirmation`, joined by `+`.
     pub cause: String,
@@ -97,7 +100,7 @@ impl SizeRecord {
         let format = (kind != RecordKind::Delta).then_some(format);
         let mut row = Self {
             revision: 0,
-            time: time.physical(),
+            time: time.time(),
             cause: cause.to_string(),
             leases: leases as u64,
             changed: cause.changed().into(),
@@ -298,7 +301,7 @@ impl SizeRecord {
         let mut number = |field| reader.varint(field).map(|number| number as u64);
         let mut row = Self {
             revision: 0,
-            time: 0,
+            time: ClusterTime::ZERO,
             cause: WriteCause::describe(std::array::from_fn(|bit| causes >> bit & 1 == 1)),
             leases: number("leases")?,
             changed: number("changed")?,

@@ -1,6 +1,9 @@
 //! [`SizeSummary`]: the sums of size records with their means and rates, as commands and the HTTP API show them.
 
+use std::time::Duration;
+
 use leasehold_format::codec::Format;
+use leasehold_format::model::time::{ClusterTime, DurationExt, as_millis};
 use serde::{Deserialize, Serialize};
 
 use crate::records::sizes::formats::ComparedFormats;
@@ -16,11 +19,17 @@ pub struct SizeSummary {
     /// Number of batches that renewed leases.
     pub renewals: u64,
     /// Time of the first batch, milliseconds since the Unix epoch.
-    pub first_time: Option<u64>,
+    #[serde(default, with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "Option<u64>", !default))]
+    pub first_time: Option<ClusterTime>,
     /// Time of the last batch, milliseconds since the Unix epoch.
-    pub last_time: Option<u64>,
+    #[serde(default, with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "Option<u64>", !default))]
+    pub last_time: Option<ClusterTime>,
     /// Longest time between two successive renewals, milliseconds.
-    pub longest_renewal_gap_ms: Option<u64>,
+    #[serde(rename = "longest_renewal_gap_ms", default, with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "Option<u64>", !default))]
+    pub longest_renewal_gap: Option<Duration>,
     /// Size of all keys and values that were stored, bytes: the sum of `record_bytes` and `bookkeeping_bytes`.
     pub stored_bytes: u64,
     /// Size of the stored snapshots and deltas, bytes.
@@ -51,7 +60,9 @@ pub struct SizeSummary {
     /// The time of which the rates per day are the mean, milliseconds. It is the time from the first batch to the last,
     /// without the times in which the cluster was stopped or starting. If it is less than a minute, this field and the
     /// rates are null.
-    pub rate_period_ms: Option<u64>,
+    #[serde(rename = "rate_period_ms", default, with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "Option<u64>", !default))]
+    pub rate_period: Option<Duration>,
     /// Number of batches per day.
     pub batches_per_day: Option<f64>,
     /// Size of all that is stored in a day, bytes.
@@ -97,8 +108,8 @@ pub struct RangeEnd {
 
 const MS_PER_DAY: f64 = 86_400_000.0;
 
-/// Shortest period for the rates per day, milliseconds. A few seconds say nothing about a day.
-const MIN_RATE_PERIOD_MS: u64 = 60_000;
+/// Shortest period for the rates per day. A few seconds say nothing about a day.
+const MIN_RATE_PERIOD: Duration = Duration::from_secs(60);
 
 impl SizeSummary {
     /// Sums up rows in ascending order of time.
@@ -114,8 +125,8 @@ impl From<&SizeSums> for SizeSummary {
         }
         let stored_bytes = sums.stored_bytes();
         let running = sums.running;
-        let period = Some(running.time_ms).filter(|period| *period >= MIN_RATE_PERIOD_MS);
-        let per_day = |total: u64| Some(divide(total, period?)? * MS_PER_DAY);
+        let period = Some(running.time).filter(|period| *period >= MIN_RATE_PERIOD);
+        let per_day = |total: u64| Some(divide(total, period?.millis())? * MS_PER_DAY);
         let end = |values: RowValues, [leases, bytes]: [u64; 2]| RangeEnd {
             leases: values.leases,
             bytes_per_lease: divide(bytes, leases),
@@ -127,8 +138,7 @@ impl From<&SizeSums> for SizeSummary {
             renewals: sums.renewals.count,
             first_time: Some(sums.first.time),
             last_time: Some(sums.last.time),
-            longest_renewal_gap_ms: (sums.renewals.count > 1)
-                .then_some(sums.longest_renewal_gap_ms),
+            longest_renewal_gap: (sums.renewals.count > 1).then_some(sums.longest_renewal_gap),
             stored_bytes,
             record_bytes: sums.record_bytes(),
             stored_as: stored_forms(sums),
@@ -142,7 +152,7 @@ impl From<&SizeSums> for SizeSummary {
             mean_renewal_bytes: divide(sums.renewals.bytes, sums.renewals.count),
             mean_stored_bytes: divide(stored_bytes, sums.batches),
             ratio: divide(sums.naive_bytes, stored_bytes),
-            rate_period_ms: period,
+            rate_period: period,
             batches_per_day: per_day(running.batches),
             stored_bytes_per_day: per_day(running.stored_bytes),
             naive_bytes_per_day: per_day(running.naive_bytes),
@@ -222,7 +232,10 @@ mod tests {
         ];
         let summary = SizeSummary::of(&rows);
         assert_eq!((summary.rows, summary.renewals), (5, 3));
-        assert_eq!(summary.longest_renewal_gap_ms, Some(61_500));
+        assert_eq!(
+            summary.longest_renewal_gap,
+            Some(Duration::from_millis(61_500))
+        );
         assert_eq!((summary.stored_bytes, summary.naive_bytes), (600, 6_000));
         assert_eq!(summary.ratio, Some(10.0));
         let per_day = summary.stored_bytes_per_day.unwrap();
@@ -245,7 +258,7 @@ mod tests {
             startup(DAY),
             row(DAY + 30_000, "renewal", 100),
         ]);
-        assert_eq!(summary.rate_period_ms, Some(60_000));
+        assert_eq!(summary.rate_period, Some(Duration::from_secs(60)));
         assert_eq!(summary.stored_bytes_per_day.unwrap().round(), 288_000.0);
         assert_eq!(summary.batches_per_day.unwrap().round(), 2_880.0);
     }
@@ -254,7 +267,7 @@ mod tests {
     fn summary_of_extreme_rows_does_not_overflow() {
         let rows = [row(9, "renewal", u64::MAX), row(3, "renewal", u64::MAX)];
         let summary = SizeSummary::of(&rows);
-        assert_eq!(summary.longest_renewal_gap_ms, Some(0));
+        assert_eq!(summary.longest_renewal_gap, Some(Duration::ZERO));
         assert_eq!(summary.stored_bytes_per_day, None);
     }
 }

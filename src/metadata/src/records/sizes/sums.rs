@@ -1,7 +1,10 @@
 //! [`SizeSums`]: exact sums of successive size records.
 
+use std::time::Duration;
+
 use leasehold_format::codec::reader::{self, Reader, invalid};
 use leasehold_format::codec::{DecodeError, Format};
+use leasehold_format::model::time::{ClusterTime, DurationExt};
 
 use crate::records::sizes::formats::{ComparedFormats, FormatSums};
 use crate::records::sizes::row::SizeRecord;
@@ -10,7 +13,7 @@ use crate::records::sizes::row::SizeRecord;
 pub(super) const BUCKET_TAG: u8 = 4;
 
 /// Sums, maxima and the first and last values of successive size records. The result does not depend on how the rows
-/// were grouped. Sums end at `u64::MAX`. Times are milliseconds since the Unix epoch.
+/// were grouped. Sums end at `u64::MAX`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SizeSums {
     pub(super) batches: u64,
@@ -27,8 +30,8 @@ pub struct SizeSums {
     /// Batches that were stored whole, in both layouts, with the leases and bytes of the first and the last.
     pub(super) whole: Series<[u64; 2]>,
     /// Batches that prolonged leases, with the times of the first and the last.
-    pub(super) renewals: Series<u64>,
-    pub(super) longest_renewal_gap_ms: u64,
+    pub(super) renewals: Series<ClusterTime>,
+    pub(super) longest_renewal_gap: Duration,
     /// Bytes of the records for renewals, snapshots, changes of holders, and tables.
     pub(super) purposes: [u64; 4],
     /// Number of batches that were stored whole in `naive`, `compact` and `columnar`.
@@ -40,7 +43,7 @@ pub struct SizeSums {
 /// The values of one row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct RowValues {
-    pub time: u64,
+    pub time: ClusterTime,
     pub leases: u64,
     pub stored_bytes: u64,
     pub naive_bytes: u64,
@@ -51,7 +54,7 @@ pub(super) struct RowValues {
 /// leases that are not granted again every day.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct RunningSums {
-    pub time_ms: u64,
+    pub time: Duration,
     pub batches: u64,
     pub stored_bytes: u64,
     pub naive_bytes: u64,
@@ -59,7 +62,7 @@ pub(super) struct RunningSums {
 
 impl RunningSums {
     fn append(&mut self, later: &Self) {
-        add(&mut self.time_ms, later.time_ms);
+        self.time = self.time.saturating_add(later.time);
         add(&mut self.batches, later.batches);
         add(&mut self.stored_bytes, later.stored_bytes);
         add(&mut self.naive_bytes, later.naive_bytes);
@@ -123,7 +126,7 @@ impl From<&SizeRecord> for SizeSums {
             delta_bytes: if row.is_delta() { row.record_bytes } else { 0 },
             whole: Series::of(row, whole),
             renewals: Series::of(row, row.is_renewal().then_some(row.time)),
-            longest_renewal_gap_ms: 0,
+            longest_renewal_gap: Duration::ZERO,
             purposes: split_by_purpose(row),
             whole_by_format: match row.whole_format() {
                 None => [0, 0, 0],
@@ -171,7 +174,7 @@ impl SizeSums {
             self.first_is_startup = later.first_is_startup;
         } else if later.batches > 0 && !later.first_is_startup {
             self.running.append(&RunningSums {
-                time_ms: later.first.time.saturating_sub(self.last.time),
+                time: later.first.time - self.last.time,
                 batches: 1,
                 stored_bytes: later.first.stored_bytes,
                 naive_bytes: later.first.naive_bytes,
@@ -182,12 +185,12 @@ impl SizeSums {
             self.last = later.last;
         }
         let gap = if self.renewals.count > 0 && later.renewals.count > 0 {
-            later.renewals.first.saturating_sub(self.renewals.last)
+            later.renewals.first - self.renewals.last
         } else {
-            0
+            Duration::ZERO
         };
-        let gap = gap.max(later.longest_renewal_gap_ms);
-        self.longest_renewal_gap_ms = self.longest_renewal_gap_ms.max(gap);
+        let gap = gap.max(later.longest_renewal_gap);
+        self.longest_renewal_gap = self.longest_renewal_gap.max(gap);
         self.max_leases = self.max_leases.max(later.max_leases);
         self.largest_bytes = self.largest_bytes.max(later.largest_bytes);
         add(&mut self.batches, later.batches);
@@ -207,8 +210,8 @@ impl SizeSums {
         }
     }
 
-    /// Time of the last row, milliseconds since the Unix epoch; 0 without rows.
-    pub(crate) const fn last_time(&self) -> u64 {
+    /// Time of the last row; zero without rows.
+    pub(crate) const fn last_time(&self) -> ClusterTime {
         self.last.time
     }
 
@@ -238,19 +241,19 @@ impl SizeSums {
     }
 
     /// All numbers but the measured times, in the order in which they are stored.
-    fn numbers(&mut self) -> impl Iterator<Item = &mut u64> {
+    fn numbers(&mut self) -> impl Iterator<Item = &mut dyn StoredNumber> {
         let whole = &mut self.whole;
         let renewals = &mut self.renewals;
-        let ends = [&mut self.first, &mut self.last]
-            .into_iter()
-            .flat_map(|values| {
+        let ends = [&mut self.first, &mut self.last].into_iter().flat_map(
+            |values| -> [&mut dyn StoredNumber; 4] {
                 [
                     &mut values.time,
                     &mut values.leases,
                     &mut values.stored_bytes,
                     &mut values.naive_bytes,
                 ]
-            });
+            },
+        );
         let formats = self.formats.iter_mut().flat_map(|sums| {
             [
                 &mut sums.bytes,
@@ -259,7 +262,7 @@ impl SizeSums {
                 &mut sums.sampled_naive_bytes,
             ]
         });
-        let sums = [
+        let sums: [&mut dyn StoredNumber; _] = [
             &mut self.batches,
             &mut self.max_leases,
             &mut self.largest_bytes,
@@ -272,25 +275,29 @@ impl SizeSums {
             &mut renewals.bytes,
             &mut renewals.first,
             &mut renewals.last,
-            &mut self.longest_renewal_gap_ms,
-            &mut self.running.time_ms,
+            &mut self.longest_renewal_gap,
+            &mut self.running.time,
             &mut self.running.batches,
             &mut self.running.stored_bytes,
             &mut self.running.naive_bytes,
         ];
-        let sums = sums.into_iter().chain(&mut self.purposes);
-        sums.chain(ends)
-            .chain(&mut whole.first)
+        let rest = whole
+            .first
+            .iter_mut()
             .chain(&mut whole.last)
             .chain(&mut self.whole_by_format)
-            .chain(formats)
+            .chain(formats);
+        sums.into_iter()
+            .chain(self.purposes.iter_mut().map(|number| number as _))
+            .chain(ends)
+            .chain(rest.map(|number| number as _))
     }
 
     /// Returns the value of a stored bucket.
     pub fn encode(mut self) -> Vec<u8> {
         let mut value = vec![BUCKET_TAG, self.first_is_startup.into()];
         for number in self.numbers() {
-            reader::put(&mut value, *number as i64);
+            reader::put(&mut value, number.get() as i64);
         }
         for time in self.times() {
             value.extend(time.to_le_bytes());
@@ -321,7 +328,7 @@ impl SizeSums {
             }
         }
         for number in sums.numbers() {
-            *number = reader.varint("sums")? as u64;
+            number.set(reader.varint("sums")? as u64);
         }
         for time in sums.times() {
             *time = reader.u64("times")?;
@@ -336,5 +343,41 @@ impl SizeSums {
         } else {
             Err(invalid(2, "sums", "they contradict each other"))
         }
+    }
+}
+
+/// A field of a stored bucket. Times and durations are stored in milliseconds.
+trait StoredNumber {
+    fn get(&self) -> u64;
+    fn set(&mut self, number: u64);
+}
+
+impl StoredNumber for u64 {
+    fn get(&self) -> u64 {
+        *self
+    }
+
+    fn set(&mut self, number: u64) {
+        *self = number;
+    }
+}
+
+impl StoredNumber for Duration {
+    fn get(&self) -> u64 {
+        self.millis()
+    }
+
+    fn set(&mut self, number: u64) {
+        *self = Self::from_millis(number);
+    }
+}
+
+impl StoredNumber for ClusterTime {
+    fn get(&self) -> u64 {
+        self.millis()
+    }
+
+    fn set(&mut self, number: u64) {
+        *self = Self::from_millis(number.min(Self::MAX.millis()));
     }
 }

@@ -1,7 +1,7 @@
 //! [`GroupOutage`]: the outage of a single group.
 
 use leasehold_format::model::ids::GroupId;
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::ClusterTime;
 
 use crate::cluster::Cluster;
 use crate::cluster::serving::{LastServer, ServingStart};
@@ -10,14 +10,14 @@ use crate::cluster::serving::{LastServer, ServingStart};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GroupOutage {
     pub group: GroupId,
-    pub since: Micros,
+    pub since: ClusterTime,
     /// `None` if the group has never been served.
     pub last_server: Option<LastServer>,
 }
 
 impl GroupOutage {
     /// The outage that ends now, because a node starts to serve.
-    pub(crate) fn ended_by(start: &ServingStart, now: Micros) -> Self {
+    pub(crate) fn ended_by(start: &ServingStart, now: ClusterTime) -> Self {
         Self {
             group: start.group,
             since: now - start.unserved_for,

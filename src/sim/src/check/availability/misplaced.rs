@@ -1,11 +1,12 @@
 //! [`MisplacedLeases`]: a lease may end without a fault if its holder has lost its replica.
 
 use std::mem;
+use std::time::Duration;
 
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::ClusterTime;
 
 use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
@@ -16,7 +17,7 @@ pub(super) struct MisplacedLeases {
     /// The start of each lease whose holder had no replica at the last search. Such a lease can be renewed until its wave begins.
     starts: GroupMap<HybridTimestamp>,
     /// The groups whose holder has lost its replica, and when their lease ends at the latest. The replica may return too late.
-    ends: GroupMap<Micros>,
+    ends: GroupMap<ClusterTime>,
     have_replicas_moved: bool,
     /// Whether the current event may have changed the replicas of a group.
     is_search_due: bool,
@@ -24,7 +25,7 @@ pub(super) struct MisplacedLeases {
 
 impl MisplacedLeases {
     /// Whether the loss of a replica explains an outage that starts at this time.
-    pub(super) fn explains(&self, group: GroupId, since: Micros) -> bool {
+    pub(super) fn explains(&self, group: GroupId, since: ClusterTime) -> bool {
         self.ends.get(&group).is_some_and(|end| since <= *end)
     }
 
@@ -48,7 +49,7 @@ impl MisplacedLeases {
     }
 
     /// Records the groups whose server has no replica of them any more, or has had none until now.
-    pub(super) fn update(&mut self, cluster: &Cluster, last_expiry: Micros) {
+    pub(super) fn update(&mut self, cluster: &Cluster, last_expiry: Duration) {
         if !mem::take(&mut self.is_search_due) {
             return;
         }

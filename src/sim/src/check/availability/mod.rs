@@ -8,8 +8,9 @@ mod misplaced;
 mod repeated;
 
 use std::mem;
+use std::time::Duration;
 
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::{ClusterTime, DurationExt, as_millis};
 use leasehold_scenario::Action;
 use serde::Serialize;
 
@@ -24,13 +25,15 @@ use crate::check::violation::{
 use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
 
-/// Time of all partitions between the first fault and the end of all faults, milliseconds.
+/// Time of all partitions between the first fault and the end of all faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct PartitionTime {
     /// The whole time.
-    pub total_ms: u64,
+    #[serde(rename = "total_ms", with = "as_millis")]
+    pub total: Duration,
     /// The part in which an interruption would have been a violation.
-    pub demanded_ms: u64,
+    #[serde(rename = "demanded_ms", with = "as_millis")]
+    pub demanded: Duration,
 }
 
 /// What the faults so far allow for an outage.
@@ -39,7 +42,7 @@ pub(crate) enum OutageBudget {
     /// No fault explains its start.
     Unexplained,
     /// It must end by this time.
-    Until(Micros),
+    Until(ClusterTime),
     /// Its deadline has passed, but the faults leave no working driver, store and replica.
     Suspended,
 }
@@ -60,7 +63,7 @@ pub(crate) struct AvailabilityCheck {
 impl AvailabilityCheck {
     pub(crate) fn on_cluster_event(
         &mut self,
-        now: Micros,
+        now: ClusterTime,
         event: &ClusterEvent,
         model: &FaultModel,
     ) {
@@ -105,9 +108,9 @@ impl AvailabilityCheck {
             counts.count(Invariant::ServedInTime);
         }
         if model.has_faults && cluster.healed_at().is_none() {
-            let interval_ms = cluster.first_scenario().timings.safe_time_ms;
-            self.partition_time.total_ms += cluster.group_count() * interval_ms;
-            self.partition_time.demanded_ms += demanded * interval_ms;
+            let interval = cluster.first_scenario().timings.safe_time;
+            self.partition_time.total += interval.times(cluster.group_count());
+            self.partition_time.demanded += interval.times(demanded);
         }
         self.check_outages(cluster, model, GroupOutage::lasting(cluster))
     }
@@ -196,9 +199,9 @@ impl AvailabilityCheck {
     }
 
     fn is_explained(&self, model: &FaultModel, outage: GroupOutage) -> bool {
-        let of_server = outage
-            .server()
-            .map_or(0, |node| model.allowances.of_node(node).interrupts_until);
+        let of_server = outage.server().map_or(ClusterTime::ZERO, |node| {
+            model.allowances.of_node(node).interrupts_until
+        });
         !outage.is_interruption()
             || self.misplaced.explains(outage.group, outage.since)
             || outage.since <= of_server.max(model.allowances.cluster.interrupts_until)
@@ -209,15 +212,18 @@ impl AvailabilityCheck {
         &self,
         model: &FaultModel,
         outage: GroupOutage,
-        first: Micros,
+        first: ClusterTime,
         has_partial_faults: bool,
         replicas: &[usize],
-    ) -> Micros {
+    ) -> ClusterTime {
         let own = first + self.own_budget(model, outage, has_partial_faults);
         let nodes = replicas.iter().copied().chain(outage.server());
         nodes
             .map(|node| model.allowances.of_node(node).delays_until)
-            .fold(own.max(model.allowances.cluster.delays_until), Micros::max)
+            .fold(
+                own.max(model.allowances.cluster.delays_until),
+                ClusterTime::max,
+            )
     }
 
     /// For how long an outage may last without any allowance.
@@ -226,7 +232,7 @@ impl AvailabilityCheck {
         model: &FaultModel,
         outage: GroupOutage,
         has_partial_faults: bool,
-    ) -> Micros {
+    ) -> Duration {
         if has_partial_faults || !model.budgets.is_latency_steady {
             model.budgets.slow_recovery
         } else if outage.last_server.is_none() {
@@ -238,7 +244,7 @@ impl AvailabilityCheck {
             if self.has_timed_requests {
                 drifting += model.lease_interval();
             }
-            let drift = drifting * self.drift_ppm / 1_000_000;
+            let drift = Duration::from_micros(drifting.micros() * self.drift_ppm / 1_000_000);
             model.budgets.handover + drift
         }
     }
@@ -277,18 +283,26 @@ mod tests {
 
     #[test]
     fn only_the_fault_of_a_replica_extends_the_deadline() {
+        let at_us = ClusterTime::from_micros;
+        let us = Duration::from_micros;
         let mut model = FaultModel::default();
         model.budgets.is_latency_steady = true;
-        model.budgets.grant = 10;
+        model.budgets.grant = us(10);
         model.allowances.nodes = vec![Default::default(); 2];
-        model.allowances.nodes[1].delays_until = 500;
+        model.allowances.nodes[1].delays_until = at_us(500);
         let outage = GroupOutage {
             group: "table/1/0".parse().unwrap(),
-            since: 100,
+            since: at_us(100),
             last_server: None,
         };
         let check = AvailabilityCheck::default();
-        assert_eq!(check.deadline(&model, outage, 100, false, &[0]), 110);
-        assert_eq!(check.deadline(&model, outage, 100, false, &[0, 1]), 500);
+        assert_eq!(
+            check.deadline(&model, outage, at_us(100), false, &[0]),
+            at_us(110)
+        );
+        assert_eq!(
+            check.deadline(&model, outage, at_us(100), false, &[0, 1]),
+            at_us(500)
+        );
     }
 }

@@ -1,8 +1,9 @@
 //! [`BrokenConnections`]: connections can stay broken after their links work again.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::ClusterTime;
 
 use crate::check::allowances::prolong_if_open;
 
@@ -10,23 +11,23 @@ use crate::check::allowances::prolong_if_open;
 #[derive(Debug, Default)]
 pub(super) struct BrokenConnections {
     /// Until this time, a takeover may be due to a connection that the fault of a link has broken.
-    reconnected_at: Micros,
+    reconnected_at: ClusterTime,
     /// The paused nodes that may have a broken connection. Its time-out starts only when the node continues.
     paused: BTreeSet<usize>,
 }
 
 impl BrokenConnections {
-    pub(super) fn may_be_broken(&self, now: Micros) -> bool {
+    pub(super) fn may_be_broken(&self, now: ClusterTime) -> bool {
         now < self.reconnected_at
     }
 
     /// Sets the time by which all running nodes must have replaced their connections.
-    pub(super) fn reconnect_by(&mut self, deadline: Micros) {
+    pub(super) fn reconnect_by(&mut self, deadline: ClusterTime) {
         self.reconnected_at = deadline;
     }
 
     /// Gives the nodes that are still reconnecting the budget of longer timings.
-    pub(super) fn prolong(&mut self, now: Micros, budget: Micros) {
+    pub(super) fn prolong(&mut self, now: ClusterTime, budget: Duration) {
         prolong_if_open(&mut self.reconnected_at, now, budget);
     }
 
@@ -47,11 +48,13 @@ mod tests {
 
     #[test]
     fn longer_timings_affect_only_connections_that_are_still_broken() {
+        let at_us = ClusterTime::from_micros;
+        let us = Duration::from_micros;
         let mut connections = BrokenConnections::default();
-        connections.reconnect_by(10);
-        connections.prolong(5, 20);
-        assert!(connections.may_be_broken(24));
-        connections.prolong(26, 20);
-        assert!(!connections.may_be_broken(26));
+        connections.reconnect_by(at_us(10));
+        connections.prolong(at_us(5), us(20));
+        assert!(connections.may_be_broken(at_us(24)));
+        connections.prolong(at_us(26), us(20));
+        assert!(!connections.may_be_broken(at_us(26)));
     }
 }

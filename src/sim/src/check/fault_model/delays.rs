@@ -1,14 +1,16 @@
 //! [`RecentDelays`]: the injected delays that the budgets must include.
 
-use leasehold_format::model::time::Micros;
+use std::time::Duration;
+
+use leasehold_format::model::time::ClusterTime;
 
 use crate::check::faults::Faults;
 
 /// What faults add to a request of the store, and to a message on a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Delays {
-    pub store: Micros,
-    pub link: Micros,
+    pub store: Duration,
+    pub link: Duration,
 }
 
 /// The longest delays that faults have recently added. Delayed requests can still be on their way after the fault.
@@ -16,16 +18,16 @@ pub(super) struct Delays {
 pub(super) struct RecentDelays {
     longest: Delays,
     /// The budgets include these delays until this time.
-    until: Micros,
+    until: ClusterTime,
 }
 
 impl RecentDelays {
     /// Includes the delays of the present faults. `request` is the time of a round trip to the store under these faults.
-    pub(super) fn update(&mut self, now: Micros, faults: &Faults, request: Micros) {
+    pub(super) fn update(&mut self, now: ClusterTime, faults: &Faults, request: Duration) {
         if now > self.until {
             self.longest = Delays::default();
         }
-        if faults.store_delay + faults.link_delay > 0 {
+        if faults.store_delay + faults.link_delay > Duration::ZERO {
             self.longest.store = self.longest.store.max(faults.store_delay);
             self.longest.link = self.longest.link.max(faults.link_delay);
             self.until = now + 2 * request;
@@ -33,7 +35,7 @@ impl RecentDelays {
     }
 
     /// The longest delays of requests that may still be on their way.
-    pub(super) fn at(&self, now: Micros) -> Option<Delays> {
+    pub(super) fn at(&self, now: ClusterTime) -> Option<Delays> {
         (now <= self.until).then_some(self.longest)
     }
 }
@@ -44,16 +46,30 @@ mod tests {
 
     #[test]
     fn longest_delay_outlasts_its_fault_by_two_requests() {
+        let at_us = ClusterTime::from_micros;
+        let us = Duration::from_micros;
         let slow_store = |store_delay| Faults {
             store_delay,
             ..Faults::default()
         };
         let mut delays = RecentDelays::default();
-        delays.update(100, &slow_store(8), 10);
-        delays.update(110, &slow_store(3), 5);
-        assert_eq!(delays.at(120), Some(Delays { store: 8, link: 0 }));
-        assert_eq!(delays.at(121), None);
-        delays.update(121, &slow_store(3), 5);
-        assert_eq!(delays.at(121), Some(Delays { store: 3, link: 0 }));
+        delays.update(at_us(100), &slow_store(us(8)), us(10));
+        delays.update(at_us(110), &slow_store(us(3)), us(5));
+        assert_eq!(
+            delays.at(at_us(120)),
+            Some(Delays {
+                store: us(8),
+                link: us(0)
+            })
+        );
+        assert_eq!(delays.at(at_us(121)), None);
+        delays.update(at_us(121), &slow_store(us(3)), us(5));
+        assert_eq!(
+            delays.at(at_us(121)),
+            Some(Delays {
+                store: us(3),
+                link: us(0)
+            })
+        );
     }
 }

@@ -1,21 +1,23 @@
 //! [`GenerationWait`]: for how long a restored cluster may still wait for the leases of its earlier generation.
 
-use leasehold_format::model::time::Micros;
+use std::time::Duration;
+
+use leasehold_format::model::time::ClusterTime;
 
 /// The part of the wait for an earlier generation that exceeds the usual wait for lost leases.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GenerationWait {
-    total: Micros,
+    total: Duration,
     /// The time that is left. It decreases while a driver is active.
-    left: Micros,
+    left: Duration,
     /// The time that was left when the active driver could last store its progress. The next driver continues from there.
-    stored_left: Micros,
+    stored_left: Duration,
     /// Since when the same driver has been able to store its progress.
-    storable_since: Micros,
+    storable_since: ClusterTime,
 }
 
 impl GenerationWait {
-    pub(super) fn new(now: Micros, total: Micros) -> Self {
+    pub(super) fn new(now: ClusterTime, total: Duration) -> Self {
         Self {
             total,
             left: total,
@@ -25,15 +27,15 @@ impl GenerationWait {
     }
 
     pub(super) fn is_over(self) -> bool {
-        self.left == 0
+        self.left.is_zero()
     }
 
-    pub(super) fn storable_since(self) -> Micros {
+    pub(super) fn storable_since(self) -> ClusterTime {
         self.storable_since
     }
 
     /// Counts time in which a driver was active.
-    pub(super) fn advance(&mut self, elapsed: Micros) {
+    pub(super) fn advance(&mut self, elapsed: Duration) {
         self.left = self.left.saturating_sub(elapsed);
     }
 
@@ -41,18 +43,18 @@ impl GenerationWait {
         self.stored_left = self.left;
     }
 
-    pub(super) fn on_store_unreachable(&mut self, now: Micros) {
+    pub(super) fn on_store_unreachable(&mut self, now: ClusterTime) {
         self.storable_since = now;
     }
 
     /// Continues from the stored progress, as a driver does when it becomes active.
-    pub(super) fn on_driver_active(&mut self, now: Micros) {
+    pub(super) fn on_driver_active(&mut self, now: ClusterTime) {
         self.left = self.stored_left;
         self.storable_since = now;
     }
 
     /// Discards all progress, including the stored one.
-    pub(super) fn restart(&mut self, now: Micros) {
+    pub(super) fn restart(&mut self, now: ClusterTime) {
         *self = Self::new(now, self.total);
     }
 }
@@ -63,16 +65,18 @@ mod tests {
 
     #[test]
     fn next_driver_continues_from_the_progress_that_the_store_has_kept() {
-        let mut wait = GenerationWait::new(0, 10);
-        wait.advance(4);
+        let at_us = ClusterTime::from_micros;
+        let us = Duration::from_micros;
+        let mut wait = GenerationWait::new(at_us(0), us(10));
+        wait.advance(us(4));
         wait.store_progress();
-        wait.advance(7);
+        wait.advance(us(7));
         assert!(wait.is_over());
-        wait.on_driver_active(20);
-        assert_eq!(wait.left, 6);
-        assert_eq!(wait.storable_since(), 20);
-        wait.restart(30);
-        wait.on_driver_active(40);
-        assert_eq!(wait.left, 10);
+        wait.on_driver_active(at_us(20));
+        assert_eq!(wait.left, us(6));
+        assert_eq!(wait.storable_since(), at_us(20));
+        wait.restart(at_us(30));
+        wait.on_driver_active(at_us(40));
+        assert_eq!(wait.left, us(10));
     }
 }

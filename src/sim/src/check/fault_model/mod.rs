@@ -15,10 +15,11 @@ mod generation_wait;
 mod scale;
 
 use std::mem;
+use std::time::Duration;
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_driver::store_call::StoreCall;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::cluster::RECORD_KEY;
@@ -89,7 +90,7 @@ impl FaultModel {
 
     /// Since when no fault explains anything, apart from processes that are down. The time can be in the future. `None` while
     /// a partial fault lasts, or if the latency varies so much that heartbeats can be missed at any time.
-    pub(crate) fn quiet_since(&self) -> Option<Micros> {
+    pub(crate) fn quiet_since(&self) -> Option<ClusterTime> {
         if self.faults.has_partial_faults() || !self.budgets.is_latency_steady {
             return None;
         }
@@ -98,7 +99,7 @@ impl FaultModel {
 
     /// Since when the same driver has been active, and has reached the store and all running nodes. Nodes may have stopped
     /// and started meanwhile. `None` while that is not so.
-    pub(crate) fn undisturbed_since(&self) -> Option<Micros> {
+    pub(crate) fn undisturbed_since(&self) -> Option<ClusterTime> {
         if self.is_driver_disturbed() || self.are_reports_disturbed() {
             return None;
         }
@@ -110,31 +111,31 @@ impl FaultModel {
     }
 
     /// Whether the driver has been [undisturbed](Self::undisturbed_since) since the last renewal before a time.
-    pub(crate) fn was_undisturbed(&self, at: Micros) -> bool {
+    pub(crate) fn was_undisturbed(&self, at: ClusterTime) -> bool {
         self.undisturbed_since()
             .is_some_and(|since| since + self.budgets.last_expiry < at)
     }
 
     /// Whether the reports of all running nodes have reached the active driver since the last renewal before a time.
-    pub(crate) fn were_reports_reliable(&self, at: Micros) -> bool {
+    pub(crate) fn were_reports_reliable(&self, at: ClusterTime) -> bool {
         !self.are_reports_disturbed()
             && self.report_disturbance.end() + self.budgets.last_expiry < at
     }
 
     /// Since when the same driver has been active, and has reached the store. `None` while that is not so.
-    pub(crate) fn driver_undisturbed_since(&self) -> Option<Micros> {
+    pub(crate) fn driver_undisturbed_since(&self) -> Option<ClusterTime> {
         (!self.is_driver_disturbed()).then_some(self.driver_disturbance.end())
     }
 
     /// Since when the active driver must have stored the progress of its wait for an earlier generation.
-    pub(crate) fn generation_wait_since(&self) -> Option<Micros> {
+    pub(crate) fn generation_wait_since(&self) -> Option<ClusterTime> {
         // Requests without a reply are repeated after half a lease interval at the latest.
         Some(self.generation_wait?.storable_since() + self.lease_interval() / 2)
     }
 
     /// The time in which a change of the cluster record must be stored: a driver reads and writes it, after an earlier change.
-    pub(crate) fn record_write_time(&self) -> Micros {
-        2 * self.timings.tick_ms * MICROS_PER_MILLI + 4 * self.budgets.request
+    pub(crate) fn record_write_time(&self) -> Duration {
+        2 * self.timings.tick + 4 * self.budgets.request
     }
 
     /// Whether the current event may have started or ended a fault.
@@ -169,7 +170,7 @@ impl FaultModel {
     }
 
     /// Records the disturbances that last, or have lasted until now.
-    fn record_disturbances(&mut self, now: Micros) {
+    fn record_disturbances(&mut self, now: ClusterTime) {
         if self.is_driver_disturbed() {
             // Requests without a reply are repeated after half a lease interval at the latest.
             let until = now + self.lease_interval() / 2 + self.budgets.request;
@@ -192,7 +193,7 @@ impl FaultModel {
             wait.on_store_unreachable(cluster.now());
         }
         if self.is_active_working {
-            wait.advance(cluster.scenario().timings.safe_time_ms * MICROS_PER_MILLI);
+            wait.advance(cluster.scenario().timings.safe_time);
         }
         if !wait.is_over() {
             self.allowances
@@ -205,7 +206,7 @@ impl FaultModel {
     /// off have to do with the longer ones.
     fn on_new_generation(&mut self, cluster: &Cluster) {
         let now = cluster.now();
-        let longest = cluster.longest_lease_ms() * MICROS_PER_MILLI;
+        let longest = cluster.longest_lease();
         self.allowances
             .cluster
             .extend(now + self.budgets.last_expiry, Effect::Interrupts);
@@ -369,7 +370,7 @@ impl FaultModel {
     /// depends on older size records or on the record of outages.
     pub(crate) fn on_values_lost(
         &mut self,
-        now: Micros,
+        now: ClusterTime,
         store: &dyn Metastorage,
         keys: &[Bytes],
     ) -> CheckResult {
@@ -432,7 +433,7 @@ impl FaultModel {
         self.allow_lasting_faults(cluster);
     }
 
-    fn on_store_changed(&mut self, now: Micros, old: &Faults) {
+    fn on_store_changed(&mut self, now: ClusterTime, old: &Faults) {
         let new = &self.faults;
         let has_changed = old.is_store_down != new.is_store_down
             || old.store_delay != new.store_delay
@@ -472,7 +473,7 @@ impl FaultModel {
         }
     }
 
-    fn on_nodes_changed(&mut self, now: Micros, old: &Faults) {
+    fn on_nodes_changed(&mut self, now: ClusterTime, old: &Faults) {
         // Until a node is added, it counts as one that has left.
         let not_added = NodeFaults {
             is_leaving: true,
@@ -520,7 +521,7 @@ impl FaultModel {
     // Step 2: from fault events to allowances.
 
     /// Opens the allowance for a fault of a node, or of the cluster if `node` is `None`.
-    fn allow(&mut self, now: Micros, node: Option<usize>, event: FaultEvent) {
+    fn allow(&mut self, now: ClusterTime, node: Option<usize>, event: FaultEvent) {
         if matches!(event, FaultEvent::WritesLost | FaultEvent::BookkeepingLost) {
             self.driver_disturbance.extend(now + self.budgets.recovery);
             // The store may have lost the progress of the wait.
@@ -535,7 +536,7 @@ impl FaultModel {
     }
 
     /// Allows for a write that has to be repeated. Like a takeover, that delays a renewal.
-    fn allow_repeated_write(&mut self, now: Micros) {
+    fn allow_repeated_write(&mut self, now: ClusterTime) {
         let event = if self.budgets.can_renew_in_takeover {
             FaultEvent::WriteRepeated
         } else {
@@ -546,7 +547,7 @@ impl FaultModel {
     }
 
     /// Allows the time to choose another next holder for the partitions that are unserved.
-    fn allow_new_choice(&mut self, now: Micros) {
+    fn allow_new_choice(&mut self, now: ClusterTime) {
         let budget = if self.faults.has_partial_faults() || now < self.allowances.recovering_until {
             self.budgets.slow_recovery
         } else {
@@ -610,14 +611,14 @@ impl FaultModel {
         };
         // A release without handovers has to offer each next lease.
         if faults.has_old_release {
-            let negotiation = self.budgets.grant + self.timings.max_skew_ms * MICROS_PER_MILLI;
+            let negotiation = self.budgets.grant + self.timings.max_skew;
             self.budgets.crash += negotiation;
             self.budgets.handover = negotiation;
         }
     }
 
-    pub(crate) fn lease_interval(&self) -> Micros {
-        self.timings.lease_interval_ms * MICROS_PER_MILLI
+    pub(crate) fn lease_interval(&self) -> Duration {
+        self.timings.lease_interval
     }
 
     /// Whether nodes are cut off, so that the active driver may reach no replica of some group.

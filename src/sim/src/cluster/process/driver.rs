@@ -1,13 +1,14 @@
 //! A placement driver as a process: its clock, its requests to the store, and its crashes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_driver::election::Role;
 use leasehold_driver::messages::{Input, Output, RequestId};
 use leasehold_driver::store_call::StoreCall;
 use leasehold_driver::{Driver, DriverClocks, DriverInput, DriverOutput};
 use leasehold_exchange::packet::Version;
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, SignedDuration};
 use leasehold_format::model::topology::Topology;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
@@ -16,7 +17,7 @@ use leasehold_scenario::{CrashPoint, Process};
 use crate::cluster::context::Context;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::network::Network;
-use crate::cluster::process::{Mailbox, ProcessClock};
+use crate::cluster::process::{Mailbox, ProcessClock, exact_local_time, exact_wall_time};
 
 #[derive(Debug)]
 pub(crate) struct SimulatedDriver {
@@ -26,20 +27,20 @@ pub(crate) struct SimulatedDriver {
     /// Number of starts and stops so far. Events for an earlier generation are dropped.
     pub generation: u64,
     pub clock: ProcessClock,
-    /// The error of the machine's clock when the process last read it, microseconds.
-    pub clock_error: i64,
+    /// The error of the machine's clock when the process last read it.
+    pub clock_error: SignedDuration,
     /// Whether the process has halted and is about to start again.
     pub has_failed: bool,
     pub mailbox: Mailbox,
     pub crash_trigger: Option<CrashTrigger>,
     /// Batch writes don't reach the store until this time. Other requests do.
-    pub blocked_until: Micros,
+    pub blocked_until: ClusterTime,
     /// While the driver is down, one with another store answers at its address until this time.
-    pub wrong_store_until: Micros,
+    pub wrong_store_until: ClusterTime,
     /// Newest exchange version of the driver's release.
     pub exchange_version: Version,
     /// Time of the next tick. A tick that was queued for an earlier time is dropped.
-    pub next_tick_at: Micros,
+    pub next_tick_at: ClusterTime,
     /// The first attempt of the last batch write.
     last_write: Option<FirstAttempt>,
     /// An empty vector for the outputs of the next step, so that most steps need no allocation.
@@ -50,14 +51,14 @@ pub(crate) struct SimulatedDriver {
 #[derive(Clone, Copy, Debug)]
 struct FirstAttempt {
     id: RequestId,
-    sent_at: Micros,
+    sent_at: ClusterTime,
 }
 
 /// Makes a driver crash at a point of its work.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CrashTrigger {
     pub point: CrashPoint,
-    pub downtime: Micros,
+    pub downtime: Duration,
 }
 
 /// Result of [`SimulatedDriver::step`].
@@ -65,7 +66,7 @@ pub(crate) struct CrashTrigger {
 pub(crate) struct DriverStep {
     pub outputs: Vec<DriverOutput>,
     /// Downtime, if the driver crashes after these outputs.
-    pub crash: Option<Micros>,
+    pub crash: Option<Duration>,
 }
 
 impl SimulatedDriver {
@@ -76,15 +77,15 @@ impl SimulatedDriver {
             running: None,
             generation: 0,
             clock,
-            clock_error: 0,
+            clock_error: SignedDuration::ZERO,
             has_failed: false,
             mailbox: Mailbox::default(),
             crash_trigger: None,
             spare_outputs: Vec::new(),
-            blocked_until: 0,
-            wrong_store_until: 0,
+            blocked_until: ClusterTime::ZERO,
+            wrong_store_until: ClusterTime::ZERO,
             exchange_version,
-            next_tick_at: 0,
+            next_tick_at: ClusterTime::ZERO,
             last_write: None,
         }
     }
@@ -111,10 +112,10 @@ impl SimulatedDriver {
     }
 
     /// The clocks of the driver's machine.
-    pub(crate) fn clocks(&self, now: Micros) -> DriverClocks {
+    pub(crate) fn clocks(&self, now: ClusterTime) -> DriverClocks {
         DriverClocks {
-            physical: now.saturating_add_signed(self.clock.ahead(now) + self.clock_error),
-            monotonic: now,
+            wall_clock: exact_wall_time(now) + (self.clock.ahead(now) + self.clock_error),
+            monotonic: exact_local_time(now),
         }
     }
 
@@ -135,7 +136,7 @@ impl SimulatedDriver {
         &mut self,
         ctx: &mut Context,
         topology: &Topology,
-        delay: Micros,
+        delay: Duration,
     ) {
         ctx.schedule(
             ctx.now,
@@ -149,13 +150,13 @@ impl SimulatedDriver {
     /// Queues the next tick.
     pub(crate) fn schedule_tick(&mut self, ctx: &mut Context) {
         if let Some(driver) = &self.running {
-            let tick_ms = driver.placement().timings().tick_ms;
-            self.schedule_tick_after(ctx, tick_ms * MICROS_PER_MILLI);
+            let tick = driver.placement().tick_interval();
+            self.schedule_tick_after(ctx, tick);
         }
     }
 
     /// Queues a tick instead of the next one. Further ticks count from it.
-    pub(crate) fn schedule_tick_after(&mut self, ctx: &mut Context, delay: Micros) {
+    pub(crate) fn schedule_tick_after(&mut self, ctx: &mut Context, delay: Duration) {
         self.next_tick_at = ctx.now + delay;
         let tick = Event::Tick {
             index: self.index,
@@ -236,10 +237,9 @@ impl SimulatedDriver {
         id: RequestId,
         request: StoreRequest,
     ) {
-        let timeout_ms = ctx.scenario.network.timeout_ms;
-        let reply = StoreReply::Unknown(format!("no answer within {timeout_ms} ms"));
-        let timeout = self.event(Input::Reply(id, reply));
-        ctx.schedule(ctx.now + timeout_ms * MICROS_PER_MILLI, timeout);
+        let timeout = ctx.scenario.network.timeout;
+        let reply = StoreReply::Unknown(format!("no answer within {} ms", timeout.as_millis()));
+        ctx.schedule(ctx.now + timeout, self.event(Input::Reply(id, reply)));
         let is_write = matches!(request, StoreRequest::Write(_));
         let mut sent_at = ctx.now;
         if is_write {

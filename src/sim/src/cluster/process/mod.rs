@@ -5,8 +5,9 @@ mod node;
 mod store;
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, LocalTime, SignedDuration, WallTime};
 
 use crate::cluster::event::Event;
 pub(crate) use crate::cluster::process::driver::{CrashTrigger, SimulatedDriver};
@@ -20,7 +21,7 @@ pub(crate) use crate::cluster::process::store::{ActiveFaults, StoreProcess};
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
     /// End of the pause, if the process is paused.
-    paused_until: Option<Micros>,
+    paused_until: Option<ClusterTime>,
     /// Events that arrived during the pause, in order.
     waiting: VecDeque<Event>,
 }
@@ -31,12 +32,12 @@ impl Mailbox {
     }
 
     /// Pauses the process, or extends its pause, until a time.
-    pub(crate) fn pause(&mut self, until: Micros) {
+    pub(crate) fn pause(&mut self, until: ClusterTime) {
         self.paused_until = self.paused_until.max(Some(until));
     }
 
     /// Ends a pause now. Returns whether there was one.
-    pub(crate) fn end_pause(&mut self, now: Micros) -> bool {
+    pub(crate) fn end_pause(&mut self, now: ClusterTime) -> bool {
         let is_paused = self.is_paused();
         self.paused_until = is_paused.then_some(now);
         is_paused
@@ -49,7 +50,7 @@ impl Mailbox {
 
     /// After the end of a pause: the next event that was held back. The process accepts new events once none
     /// is left.
-    pub(crate) fn resume(&mut self, now: Micros) -> Option<Event> {
+    pub(crate) fn resume(&mut self, now: ClusterTime) -> Option<Event> {
         if self.paused_until.is_none_or(|until| until > now) {
             return None;
         }
@@ -61,85 +62,106 @@ impl Mailbox {
     }
 }
 
+/// What a wall clock without an error shows at a true time.
+pub(super) fn exact_wall_time(now: ClusterTime) -> WallTime {
+    WallTime::from_micros(now.micros())
+}
+
+/// What a monotonic clock shows at a true time, if it never drifts or stands still. Drivers have such a clock.
+pub(super) fn exact_local_time(now: ClusterTime) -> LocalTime {
+    LocalTime::from_micros(now.micros())
+}
+
+/// The true time at which [`exact_local_time`] is `local`.
+pub(super) fn true_time_of_exact(local: LocalTime) -> ClusterTime {
+    ClusterTime::from_offset(local, SignedDuration::ZERO)
+}
+
 /// The clock of a process. It is ahead of cluster time by its initial offset, its steps and its drift. The
 /// offset stays between zero and the bound that the protocol relies on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProcessClock {
-    /// Offset at `since`, microseconds.
-    offset: i64,
-    since: Micros,
+    /// Offset at `since`.
+    offset: SignedDuration,
+    since: ClusterTime,
     /// Parts per million.
     drift: i64,
-    /// Microseconds.
-    max_offset: i64,
-    /// What `wrong-clock` adds beyond that, microseconds.
-    error: i64,
+    max_offset: SignedDuration,
+    /// What `wrong-clock` adds beyond that.
+    error: SignedDuration,
     /// When that error ends.
-    error_until: Micros,
+    error_until: ClusterTime,
 }
 
 impl ProcessClock {
     /// A clock with a constant offset.
-    pub(crate) fn new(offset_ms: u64, max_offset_ms: u64) -> Self {
-        let micros = |ms: u64| i64::try_from(ms * MICROS_PER_MILLI).unwrap_or(i64::MAX);
+    pub(crate) fn new(offset: Duration, max_offset: Duration) -> Self {
         Self {
-            offset: micros(offset_ms),
-            since: 0,
+            offset: offset.into(),
+            since: ClusterTime::ZERO,
             drift: 0,
-            max_offset: micros(max_offset_ms),
-            error: 0,
-            error_until: 0,
+            max_offset: max_offset.into(),
+            error: SignedDuration::ZERO,
+            error_until: ClusterTime::ZERO,
         }
     }
 
-    /// How far the clock is ahead of cluster time, microseconds.
-    pub fn ahead(&self, now: Micros) -> i64 {
+    /// How far the clock is ahead of cluster time.
+    pub fn ahead(&self, now: ClusterTime) -> SignedDuration {
         // Most clocks have no drift, and each event reads several of them.
         if self.drift == 0 {
             return self.offset.min(self.max_offset);
         }
-        let elapsed = i64::try_from(now.saturating_sub(self.since)).unwrap_or(i64::MAX);
-        let drifted = elapsed.saturating_mul(self.drift) / 1_000_000;
-        self.offset
-            .saturating_add(drifted)
-            .clamp(0, self.max_offset)
+        let elapsed = now
+            .signed_duration_since(self.since)
+            .max(SignedDuration::ZERO);
+        let drifted =
+            SignedDuration::from_micros(elapsed.micros().saturating_mul(self.drift) / 1_000_000);
+        self.bounded(self.offset + drifted)
     }
 
-    /// Time that the clock shows, milliseconds since the Unix epoch.
-    pub(crate) fn physical(&self, now: Micros) -> u64 {
-        self.micros(now) / MICROS_PER_MILLI
+    fn bounded(&self, offset: SignedDuration) -> SignedDuration {
+        offset.clamp(SignedDuration::ZERO, self.max_offset)
     }
 
-    /// Time that the clock shows, microseconds since the Unix epoch.
-    pub(crate) fn micros(&self, now: Micros) -> Micros {
-        now.saturating_add_signed(self.ahead(now) + self.error(now))
+    /// Cluster time for a process that trusts this clock, rounded down to a millisecond.
+    pub(crate) fn physical(&self, now: ClusterTime) -> ClusterTime {
+        self.read(now).to_cluster_time().floor_millis()
     }
 
-    /// What [`set_wrong`](Self::set_wrong) adds at a time, microseconds.
-    pub(crate) fn error(&self, now: Micros) -> i64 {
+    /// Time that the clock shows.
+    pub(crate) fn read(&self, now: ClusterTime) -> WallTime {
+        exact_wall_time(now) + (self.ahead(now) + self.error(now))
+    }
+
+    /// What [`set_wrong`](Self::set_wrong) adds at a time.
+    pub(crate) fn error(&self, now: ClusterTime) -> SignedDuration {
         if now < self.error_until {
             self.error
         } else {
-            0
+            SignedDuration::ZERO
         }
     }
 
     /// Makes the clock wrong until a time, whatever its bound.
-    pub(crate) fn set_wrong(&mut self, by_ms: i64, until: Micros) {
-        self.error = by_ms * MICROS_PER_MILLI.cast_signed();
+    pub(crate) fn set_wrong(&mut self, by: SignedDuration, until: ClusterTime) {
+        self.error = by;
         self.error_until = until;
     }
 
-    /// Steps the clock, backwards if `by_ms` is negative.
-    pub(crate) fn step(&mut self, now: Micros, by_ms: i64) {
-        let by = by_ms.saturating_mul(MICROS_PER_MILLI as i64);
-        let offset = self.ahead(now).saturating_add(by);
-        self.offset = offset.clamp(0, self.max_offset);
+    /// Ends the error of [`set_wrong`](Self::set_wrong).
+    pub(crate) fn set_right(&mut self) {
+        self.set_wrong(SignedDuration::ZERO, ClusterTime::ZERO);
+    }
+
+    /// Steps the clock, backwards if `by` is negative.
+    pub(crate) fn step(&mut self, now: ClusterTime, by: SignedDuration) {
+        self.offset = self.bounded(self.ahead(now) + by);
         self.since = now;
     }
 
     /// Changes the clock's rate.
-    pub(crate) fn drift(&mut self, now: Micros, parts_per_million: i64) {
+    pub(crate) fn drift(&mut self, now: ClusterTime, parts_per_million: i64) {
         self.offset = self.ahead(now);
         self.since = now;
         self.drift = parts_per_million;
@@ -148,68 +170,81 @@ impl ProcessClock {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_format::model::time::MILLISECOND;
+
     use super::*;
 
-    const SECOND: Micros = 1_000_000;
+    const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
     fn clock_steps_and_drifts_within_its_bound() {
-        let mut clock = ProcessClock::new(100, 500);
-        let now = 1_000 * SECOND;
-        assert_eq!(clock.physical(now), 1_000_100);
-        clock.step(now, 300);
-        assert_eq!(clock.physical(now), 1_000_400);
-        clock.step(now, 300);
-        assert_eq!(clock.physical(now), 1_000_500);
+        let mut clock = ProcessClock::new(100 * MILLISECOND, 500 * MILLISECOND);
+        let now = ClusterTime::ZERO + 1_000 * SECOND;
+        assert_eq!(clock.physical(now), now + 100 * MILLISECOND);
+        clock.step(now, SignedDuration::from_millis(300));
+        assert_eq!(clock.physical(now), now + 400 * MILLISECOND);
+        clock.step(now, SignedDuration::from_millis(300));
+        assert_eq!(clock.physical(now), now + 500 * MILLISECOND);
         clock.drift(now, -1_000);
-        assert_eq!(clock.ahead(now + 100 * SECOND), 400_000);
-        assert_eq!(clock.ahead(now + 10_000 * SECOND), 0);
-        clock.step(now + 100 * SECOND, -10_000);
-        assert_eq!(clock.ahead(now + 100 * SECOND), 0);
+        assert_eq!(
+            clock.ahead(now + 100 * SECOND),
+            SignedDuration::from_millis(400)
+        );
+        assert_eq!(clock.ahead(now + 10_000 * SECOND), SignedDuration::ZERO);
+        clock.step(now + 100 * SECOND, SignedDuration::from_millis(-10_000));
+        assert_eq!(clock.ahead(now + 100 * SECOND), SignedDuration::ZERO);
     }
 }
 
-/// The monotonic clock of a node's machine, in microseconds.
+/// The monotonic clock of a node's machine.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MonotonicClock {
     /// Parts per million; negative if it is slow.
     pub drift_ppm: i64,
-    frozen_since: Option<Micros>,
-    /// Sum of the earlier times in which it has stood still.
-    frozen_for: Micros,
+    frozen_since: Option<ClusterTime>,
+    /// Minus the sum of the earlier times in which it has stood still.
+    offset: SignedDuration,
 }
 
 impl MonotonicClock {
     /// Its time. That differs from cluster time, so that a node that confuses them fails.
-    pub(crate) fn read(&self, now: Micros) -> u64 {
-        let running = self.frozen_since.unwrap_or(now) - self.frozen_for;
-        let without_drift = running + (1 << 40);
+    pub(crate) fn read(&self, now: ClusterTime) -> LocalTime {
+        let running = self.frozen_since.unwrap_or(now) + self.offset;
+        let without_drift = exact_local_time(running) + Duration::from_micros(1 << 40);
         if self.drift_ppm == 0 {
             return without_drift;
         }
-        let seconds = (running / 1_000_000).cast_signed();
-        let rest = (running % 1_000_000).cast_signed();
+        let seconds = (running.micros() / 1_000_000).cast_signed();
+        let rest = (running.micros() % 1_000_000).cast_signed();
         without_drift
-            .saturating_add_signed(seconds * self.drift_ppm + rest * self.drift_ppm / 1_000_000)
+            + SignedDuration::from_micros(
+                seconds * self.drift_ppm + rest * self.drift_ppm / 1_000_000,
+            )
     }
 
     /// The cluster time at which it shows `local`, if it does not stand still before.
-    pub(crate) fn time_of(&self, local: u64, now: Micros) -> Micros {
-        // `local` can be `u64::MAX`, for never.
+    pub(crate) fn time_of(&self, local: LocalTime, now: ClusterTime) -> ClusterTime {
+        // `local` can be `LocalTime::MAX`, for never. This limit keeps the product below in range.
+        const MAX_LEFT: SignedDuration =
+            SignedDuration::from_micros((u64::MAX / 1_000_000).cast_signed());
         let left = local
-            .saturating_sub(self.read(now))
-            .min(u64::MAX / 1_000_000);
+            .signed_duration_since(self.read(now))
+            .clamp(SignedDuration::ZERO, MAX_LEFT);
         if self.drift_ppm == 0 {
             return now + left;
         }
-        now + (left * 1_000_000).div_ceil((1_000_000 + self.drift_ppm).unsigned_abs())
+        let rate = (1_000_000 + self.drift_ppm).unsigned_abs();
+        let micros = (left.micros().unsigned_abs() * 1_000_000).div_ceil(rate);
+        now + SignedDuration::from_micros(micros.cast_signed())
     }
 
-    pub(crate) fn freeze(&mut self, now: Micros) {
+    pub(crate) fn freeze(&mut self, now: ClusterTime) {
         self.frozen_since.get_or_insert(now);
     }
 
-    pub(crate) fn resume(&mut self, now: Micros) {
-        self.frozen_for += self.frozen_since.take().map_or(0, |since| now - since);
+    pub(crate) fn resume(&mut self, now: ClusterTime) {
+        if let Some(since) = self.frozen_since.take() {
+            self.offset = self.offset - (now - since);
+        }
     }
 }

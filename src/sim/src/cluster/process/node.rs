@@ -1,13 +1,14 @@
 //! A node of the cluster: its replica, its clock, and its state as a member.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_exchange::packet::Version;
 use leasehold_format::model::diff::{LeaseChanges, LeaseUpdate};
 use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
 use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::{NodeReport, Request};
-use leasehold_format::model::time::{MICROS_PER_MILLI, Micros};
+use leasehold_format::model::time::{ClusterTime, LocalTime};
 use leasehold_metadata::catalog::Catalog;
 use leasehold_node::load_meter::LoadMeter;
 use leasehold_node::pause::PauseDetector;
@@ -19,12 +20,12 @@ use leasehold_sketch::statistics::KeySnapshot;
 use crate::cluster::context::Context;
 use crate::cluster::event::{ClusterEvent, Event, WatchedBatch};
 use crate::cluster::network::Network;
-use crate::cluster::process::{Mailbox, MonotonicClock, ProcessClock};
+use crate::cluster::process::{Mailbox, MonotonicClock, ProcessClock, exact_local_time};
 use crate::cluster::serving::{Guard, NodeLeases};
 
 /// Time between two reports of a node that watches the store.
-pub(crate) fn report_interval(scenario: &Scenario) -> Micros {
-    scenario.timings.scaled(1_000) * MICROS_PER_MILLI
+pub(crate) fn report_interval(scenario: &Scenario) -> Duration {
+    scenario.timings.scaled(Duration::from_secs(1))
 }
 
 /// A node, up or down.
@@ -46,25 +47,25 @@ pub struct NodeProcess {
     /// The process that has stopped last. `zombie-node` lets it continue.
     pub(crate) previous: Option<Box<Node>>,
     /// Time at which the node's timer is due.
-    pub(crate) timer_at: Micros,
+    pub(crate) timer_at: ClusterTime,
     pub(crate) mailbox: Mailbox,
     /// Whether requests wait, because the store has no leader. Ignite needs its safe time to look up a schema.
     pub(crate) waits_for_store: bool,
     /// Whether drivers send the node its leases. Otherwise it watches the store.
     uses_push: bool,
-    /// Time before the expiration of a lease from which requests wait for its renewal, milliseconds.
-    early_stop_ms: u64,
-    report_interval: Micros,
+    /// Time before the expiration of a lease from which requests wait for its renewal.
+    early_stop: Duration,
+    report_interval: Duration,
     pub(crate) restart: Option<PlannedRestart>,
     /// Newest exchange version of the node's release.
     pub(crate) exchange_version: Version,
-    down_since: Option<Micros>,
+    down_since: Option<ClusterTime>,
     /// Time at which the node announced that it is about to stop.
-    pub(crate) leaving_since: Option<Micros>,
+    pub(crate) leaving_since: Option<ClusterTime>,
     /// Last time at which the membership service could reach the node.
-    last_seen_at: Micros,
+    last_seen_at: ClusterTime,
     /// The membership service gets no heartbeats until this time.
-    pub(crate) silent_until: Micros,
+    pub(crate) silent_until: ClusterTime,
     /// Whether a [`Event::Joined`] is scheduled.
     is_joining: bool,
 }
@@ -72,7 +73,7 @@ pub struct NodeProcess {
 /// The start that follows an announced stop.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PlannedRestart {
-    pub downtime: Micros,
+    pub downtime: Duration,
     /// The release with which the node starts.
     pub exchange_version: Version,
 }
@@ -80,9 +81,9 @@ pub(crate) struct PlannedRestart {
 /// A period in which a node's service fails its health checks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ServiceFault {
-    pub end: Micros,
+    pub end: ClusterTime,
     /// For this time after the end, leases can still end because of the fault.
-    pub lease_interval: Micros,
+    pub lease_interval: Duration,
 }
 
 /// State of a node that is up.
@@ -128,18 +129,18 @@ impl NodeProcess {
             stops: 0,
             has_failed: false,
             service_fault: None,
-            timer_at: 0,
+            timer_at: ClusterTime::ZERO,
             mailbox: Mailbox::default(),
             waits_for_store: false,
             uses_push: !scenario.world_rules().nodes_watch_store,
             report_interval: report_interval(scenario),
             restart: None,
-            early_stop_ms: scenario.rules().early_stop_ms(&scenario.timings),
+            early_stop: scenario.rules().early_stop(&scenario.timings),
             exchange_version: scenario.cluster.exchange_version,
-            down_since: Some(0),
+            down_since: Some(ClusterTime::ZERO),
             leaving_since: None,
-            last_seen_at: 0,
-            silent_until: 0,
+            last_seen_at: ClusterTime::ZERO,
+            silent_until: ClusterTime::ZERO,
             is_joining: false,
         }
     }
@@ -152,9 +153,9 @@ impl NodeProcess {
         })
     }
 
-    /// The replica, which decides what the node serves, and the time by which it decides, milliseconds since the Unix
-    /// epoch. `None` if the node is down, or has not got leases from a driver yet.
-    pub fn replica(&self, now: Micros) -> Option<(&Replica, u64)> {
+    /// The replica, which decides what the node serves, and the time by which it decides.
+    /// `None` if the node is down, or has not got leases from a driver yet.
+    pub fn replica(&self, now: ClusterTime) -> Option<(&Replica, ClusterTime)> {
         match self.running.as_ref()? {
             RunningNode::Connected(node) => node.replica(self.monotonic.read(now)),
             RunningNode::Watching(watcher) => Some((&watcher.replica, self.physical(now))),
@@ -163,7 +164,7 @@ impl NodeProcess {
 
     /// The node and its local time, if it is up and has connections to the drivers. It has read its wall clock, and checked
     /// its service.
-    pub(crate) fn connected(&mut self, now: Micros) -> Option<(&mut Node, u64)> {
+    pub(crate) fn connected(&mut self, now: ClusterTime) -> Option<(&mut Node, LocalTime)> {
         self.service_fault
             .take_if(|fault| now > fault.end + fault.lease_interval);
         let is_healthy = !self.is_service_down(now);
@@ -171,17 +172,22 @@ impl NodeProcess {
             return None;
         };
         let local = self.monotonic.read(now);
-        node.on_wall_clock(local, self.clock.micros(now));
+        node.on_wall_clock(local, self.clock.read(now));
         node.on_service_check(local, is_healthy);
         Some((node, local))
     }
 
-    pub(crate) fn is_service_down(&self, now: Micros) -> bool {
+    pub(crate) fn is_service_down(&self, now: ClusterTime) -> bool {
         self.service_fault.is_some_and(|fault| now < fault.end)
     }
 
     /// Begins a request to a group, and ends it at once unless `is_long`. `None` if the node gives no guard.
-    pub(crate) fn request(&mut self, now: Micros, group: GroupId, is_long: bool) -> Option<Guard> {
+    pub(crate) fn request(
+        &mut self,
+        now: ClusterTime,
+        group: GroupId,
+        is_long: bool,
+    ) -> Option<Guard> {
         let can_answer = self.can_answer();
         let (lease, deadline) = match self.running.as_mut().filter(|_| can_answer)? {
             RunningNode::Connected(node) => {
@@ -197,8 +203,7 @@ impl NodeProcess {
                     .replica
                     .begin_request(group, self.clock.physical(now))?;
                 watcher.replica.right.end_request(group);
-                let left = (lease.expiration.physical() * MICROS_PER_MILLI)
-                    .saturating_sub(self.clock.micros(now));
+                let left = lease.expiration.time() - self.clock.read(now).to_cluster_time();
                 (lease, now + left)
             }
         };
@@ -210,7 +215,7 @@ impl NodeProcess {
     }
 
     /// The groups that the node lists as served, and the number that it reports. `None` unless it has connections and can answer.
-    pub(crate) fn listed_groups(&self, now: Micros) -> Option<(Vec<GroupId>, u64)> {
+    pub(crate) fn listed_groups(&self, now: ClusterTime) -> Option<(Vec<GroupId>, u64)> {
         let RunningNode::Connected(node) = self.running.as_ref().filter(|_| self.can_answer())?
         else {
             return None;
@@ -227,8 +232,8 @@ impl NodeProcess {
         }
     }
 
-    /// Time that the clock of the node's machine shows, milliseconds since the Unix epoch.
-    pub fn physical(&self, now: Micros) -> u64 {
+    /// Time that the clock of the node's machine shows, as cluster time in whole milliseconds.
+    pub fn physical(&self, now: ClusterTime) -> ClusterTime {
         self.clock.physical(now)
     }
 
@@ -248,7 +253,7 @@ impl NodeProcess {
     }
 
     /// Since when the node leads no groups, because it is down or about to stop.
-    pub(crate) fn away_since(&self) -> Option<Micros> {
+    pub(crate) fn away_since(&self) -> Option<ClusterTime> {
         self.down_since.or(self.leaving_since)
     }
 
@@ -262,15 +267,15 @@ impl NodeProcess {
     }
 
     /// The leases from which the node decides what it serves. `None` if it can't serve.
-    pub(crate) fn leases(&self, now: Micros) -> Option<NodeLeases<'_>> {
+    pub(crate) fn leases(&self, now: ClusterTime) -> Option<NodeLeases<'_>> {
         let (replica, physical) = self.replica(now).filter(|_| self.can_answer())?;
         let exact = match self.running.as_ref()? {
             RunningNode::Connected(node) => node.exact_time(self.monotonic.read(now))?,
-            RunningNode::Watching(_) => self.clock.micros(now),
+            RunningNode::Watching(_) => self.clock.read(now).to_cluster_time(),
         };
-        let hybrid = exact.max(replica.time(physical).physical() * MICROS_PER_MILLI);
+        let hybrid = exact.max(replica.time(physical).time());
         Some(NodeLeases {
-            clock: hybrid + self.early_stop_ms * MICROS_PER_MILLI,
+            clock: hybrid + self.early_stop,
             id: replica.incarnation().id,
             applied: replica.applied_count(),
             last_changes: replica.last_changes(),
@@ -302,7 +307,7 @@ impl NodeProcess {
                 id.halves().1,
             )))
         } else {
-            let replica = Replica::new(incarnation.clone(), scenario.timings.max_skew_ms);
+            let replica = Replica::new(incarnation.clone(), scenario.timings.max_skew);
             let meter = LoadMeter::new(incarnation.clone(), scenario.load.sample_every);
             RunningNode::Watching(Box::new(Watcher {
                 replica,
@@ -322,13 +327,13 @@ impl NodeProcess {
         if let Some(RunningNode::Connected(node)) = self.running.take() {
             self.previous = Some(node);
         }
-        self.timer_at = 0;
+        self.timer_at = ClusterTime::ZERO;
         self.monotonic.resume(ctx.now);
         self.mailbox = Mailbox::default();
         self.down_since = Some(ctx.now);
         self.is_joining = false;
         ctx.emit(ClusterEvent::NodeDown(self.name.clone()));
-        let detection = ctx.scenario.failures.detection_ms * MICROS_PER_MILLI;
+        let detection = ctx.scenario.failures.detection;
         let left = Event::Left {
             index: self.index,
             id,
@@ -347,7 +352,7 @@ impl NodeProcess {
     /// Schedules when the node joins the topology.
     pub(crate) fn join(&mut self, ctx: &mut Context, id: NodeId) {
         self.is_joining = true;
-        let delay = ctx.scenario.failures.join_ms * MICROS_PER_MILLI;
+        let delay = ctx.scenario.failures.join;
         let joined = Event::Joined {
             index: self.index,
             id,
@@ -356,7 +361,7 @@ impl NodeProcess {
     }
 
     /// The scheduled time to join the topology has come. Returns whether the node is reachable.
-    pub(crate) fn on_joined(&mut self, now: Micros, network: &Network) -> bool {
+    pub(crate) fn on_joined(&mut self, now: ClusterTime, network: &Network) -> bool {
         self.is_joining = false;
         self.is_reachable(now, network)
     }
@@ -377,12 +382,12 @@ impl NodeProcess {
             }
             return false;
         }
-        let detection = ctx.scenario.failures.detection_ms * MICROS_PER_MILLI;
+        let detection = ctx.scenario.failures.detection;
         is_member && ctx.now - self.last_seen_at >= detection
     }
 
     /// Whether the membership service, which runs with the store, gets heartbeats of the node.
-    fn is_reachable(&self, now: Micros, network: &Network) -> bool {
+    fn is_reachable(&self, now: ClusterTime, network: &Network) -> bool {
         self.running.is_some()
             && !self.is_paused()
             && now >= self.silent_until
@@ -390,28 +395,30 @@ impl NodeProcess {
     }
 
     /// The report of a node that watches the store, unless it is down or paused.
-    pub(crate) fn report(&mut self, now: Micros) -> Option<NodeReport> {
+    pub(crate) fn report(&mut self, now: ClusterTime) -> Option<NodeReport> {
         if self.is_paused() {
             return None;
         }
         self.detect_pause(now);
         let physical = self.physical(now);
         self.watcher().map(|watcher| NodeReport {
-            pause: watcher.pauses.recent(now / MICROS_PER_MILLI),
+            pause: watcher.pauses.recent(exact_local_time(now).floor_millis()),
             ..watcher.replica.report(physical)
         })
     }
 
     /// Records that a node which watches the store runs.
-    pub(crate) fn detect_pause(&mut self, now: Micros) {
-        let max_gap_ms = Some(self.report_interval / MICROS_PER_MILLI);
+    pub(crate) fn detect_pause(&mut self, now: ClusterTime) {
+        let max_gap = Some(self.report_interval);
         if let Some(watcher) = self.watcher() {
-            watcher.pauses.on_run(now / MICROS_PER_MILLI, max_gap_ms);
+            watcher
+                .pauses
+                .on_run(exact_local_time(now).floor_millis(), max_gap);
         }
     }
 
     /// The replica of a node that watches the store, and the time on the node's machine.
-    pub(crate) fn watching(&mut self, now: Micros) -> Option<(&mut Replica, u64)> {
+    pub(crate) fn watching(&mut self, now: ClusterTime) -> Option<(&mut Replica, ClusterTime)> {
         let physical = self.physical(now);
         Some((&mut self.watcher()?.replica, physical))
     }
@@ -442,8 +449,8 @@ impl NodeProcess {
     }
 
     /// Serves a client's request. Returns false if the node holds no lease of the group, or is down or paused.
-    pub(crate) fn serve_request(&mut self, now: Micros, request: &Request) -> bool {
-        let physical = self.physical(now) + self.early_stop_ms;
+    pub(crate) fn serve_request(&mut self, now: ClusterTime, request: &Request) -> bool {
+        let physical = self.physical(now) + self.early_stop;
         let can_answer = self.can_answer();
         match self.running.as_mut().filter(|_| can_answer) {
             Some(RunningNode::Connected(node)) => node.serve(self.monotonic.read(now), request),

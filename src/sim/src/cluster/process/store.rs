@@ -3,10 +3,11 @@
 //! The stored data is elsewhere: the caller of the [`Cluster`](crate::cluster::Cluster) executes the requests.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use leasehold_driver::messages::Input;
 use leasehold_driver::store_call::{CallId, StoreCall};
-use leasehold_format::model::time::Micros;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::watch::WatchedRevision;
@@ -25,15 +26,15 @@ pub(crate) struct StoreProcess {
     incarnation: u64,
     is_down: bool,
     /// When the last crash ends.
-    up_at: Micros,
+    up_at: ClusterTime,
     /// Time at which all accepted requests have been served.
-    busy_until: Micros,
+    busy_until: ClusterTime,
     durable_revision: Revision,
     /// Time at which the last change of the cluster record is durable.
-    record_durable_at: Micros,
+    record_durable_at: ClusterTime,
     compacted_revision: Revision,
     /// When revisions became durable, oldest first. Kept only if the scenario restores a backup.
-    synced: VecDeque<(Micros, Revision)>,
+    synced: VecDeque<(ClusterTime, Revision)>,
     /// Revisions of the changes of the epoch, ascending.
     epochs: Vec<Revision>,
     /// The last batch that watchers were sent.
@@ -46,11 +47,11 @@ pub(crate) struct StoreProcess {
 #[derive(Debug, Default)]
 pub(crate) struct ActiveFaults {
     /// Extra time for each request.
-    pub delay: Micros,
+    pub delay: Duration,
     /// When that delay ends.
-    pub delay_until: Micros,
+    pub delay_until: ClusterTime,
     /// Writes fail until this time.
-    pub full_until: Micros,
+    pub full_until: ClusterTime,
     /// Number of batch writes whose outcome is still to be lost.
     pub dropped_acks: u32,
     /// Number of reads that are still to be corrupted.
@@ -67,7 +68,7 @@ impl StoreProcess {
         self.incarnation == incarnation
     }
 
-    pub(crate) fn busy_until(&self) -> Micros {
+    pub(crate) fn busy_until(&self) -> ClusterTime {
         self.busy_until
     }
 
@@ -85,22 +86,22 @@ impl StoreProcess {
     }
 
     /// Whether it would accept a write now.
-    pub(crate) fn accepts_writes(&self, now: Micros) -> bool {
+    pub(crate) fn accepts_writes(&self, now: ClusterTime) -> bool {
         self.is_up() && !self.mailbox.is_paused() && now >= self.faults.full_until
     }
 
     /// The time that a fault adds to each request.
-    pub(crate) fn injected_delay(&self, now: Micros) -> Micros {
+    pub(crate) fn injected_delay(&self, now: ClusterTime) -> Duration {
         let delay = self.faults.delay;
         if now < self.faults.delay_until {
             delay
         } else {
-            0
+            Duration::ZERO
         }
     }
 
     /// Whether the store is up and has served all accepted requests.
-    pub(crate) fn is_idle(&self, now: Micros) -> bool {
+    pub(crate) fn is_idle(&self, now: ClusterTime) -> bool {
         self.is_up() && !self.mailbox.is_paused() && self.busy_until <= now
     }
 
@@ -128,10 +129,10 @@ impl StoreProcess {
                     | StoreRequest::SwapRecord(_)
                     | StoreRequest::WriteOutage { .. }
             );
-        let store_us = ctx.scenario.network.store_us;
+        let latency = ctx.scenario.network.store_latency;
         if is_write && ctx.now < self.faults.full_until {
             let reply = StoreReply::Unavailable("no space is left".to_owned());
-            self.complete(ctx, store_us, call.call_id(), reply);
+            self.complete(ctx, latency, call.call_id(), reply);
             return;
         }
         if is_batch && self.faults.dropped_acks > 0 {
@@ -139,7 +140,7 @@ impl StoreProcess {
             call.is_ack_dropped = true;
             let is_request_lost = ctx.rng.random::<bool>();
             if is_request_lost {
-                self.complete(ctx, store_us, call.call_id(), connection_lost());
+                self.complete(ctx, latency, call.call_id(), connection_lost());
                 return;
             }
         }
@@ -156,10 +157,10 @@ impl StoreProcess {
     pub(crate) fn complete(
         &mut self,
         ctx: &mut Context,
-        duration: Micros,
+        duration: Duration,
         call: CallId,
         reply: StoreReply,
-    ) -> Micros {
+    ) -> ClusterTime {
         let revision = match &reply {
             StoreReply::Committed(revision) if call.compact_revision.is_none() => Some(*revision),
             StoreReply::Written { revision, .. } => Some(*revision),
@@ -194,9 +195,9 @@ impl StoreProcess {
     pub(crate) fn occupy(
         &mut self,
         ctx: &mut Context,
-        duration: Micros,
+        duration: Duration,
         revision: Option<Revision>,
-    ) -> Micros {
+    ) -> ClusterTime {
         let delay = self.injected_delay(ctx.now);
         self.busy_until = self.busy_until.max(ctx.now + duration + delay);
         if let Some(revision) = revision {
@@ -213,7 +214,7 @@ impl StoreProcess {
     pub(crate) fn schedule_watch_event(
         &self,
         ctx: &mut Context,
-        at: Micros,
+        at: ClusterTime,
         event: &WatchedRevision,
     ) {
         let sent = Event::WatchSent {
@@ -276,13 +277,13 @@ impl StoreProcess {
     }
 
     /// Crashes. Revisions that are not durable are lost, and so are all pending replies.
-    pub(crate) fn crash(&mut self, ctx: &mut Context, downtime: Micros) {
+    pub(crate) fn crash(&mut self, ctx: &mut Context, downtime: Duration) {
         if !self.is_down {
             self.incarnation += 1;
             self.is_down = true;
             self.up_at = ctx.now + downtime;
-            self.busy_until = 0;
-            self.record_durable_at = 0;
+            self.busy_until = ClusterTime::ZERO;
+            self.record_durable_at = ClusterTime::ZERO;
             self.mailbox = Mailbox::default();
             let crashed = ClusterOutput::StoreCrashed(self.durable_revision);
             ctx.outputs.push(crashed);
@@ -291,12 +292,12 @@ impl StoreProcess {
     }
 
     /// Stops, and comes back with the state of an earlier time, but not with one that is compacted.
-    pub(crate) fn restore(&mut self, ctx: &mut Context, age: Micros, downtime: Micros) {
+    pub(crate) fn restore(&mut self, ctx: &mut Context, age: Duration, downtime: Duration) {
         if self.is_down {
             return;
         }
         self.crash(ctx, downtime);
-        self.synced.retain(|(at, _)| at + age <= ctx.now);
+        self.synced.retain(|(at, _)| *at + age <= ctx.now);
         let revision = self.synced.back().map_or(0, |(_, revision)| *revision);
         self.durable_revision = revision
             .max(self.compacted_revision)

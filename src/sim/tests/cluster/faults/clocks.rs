@@ -11,7 +11,7 @@ fn clock_offsets_up_to_the_skew_are_tolerated() {
     let run = run_scenario(&format!(
         "{CLUSTER}[clocks]\nclock-skew = '500ms'\n[[operation]]\nat = '30s'\ndo = 'restart-node'\n"
     ));
-    let difference = run.log.max_clock_difference;
+    let difference = run.log.max_clock_difference.as_millis();
     assert!(difference > 50, "{difference}");
     run.assert_recovered(4.0);
 }
@@ -19,10 +19,14 @@ fn clock_offsets_up_to_the_skew_are_tolerated() {
 #[test]
 fn clock_steps_within_the_skew_cost_no_lease() {
     let forward = run_with_operation("do = 'step-clock'\ntarget = 'node1'\nstep = '400ms'");
-    assert_eq!(forward.log.max_clock_difference, 400);
+    assert_eq!(forward.log.max_clock_difference.as_millis(), 400);
     forward.assert_no_elections_after(30.0);
     let beyond = run_with_operation("do = 'step-clock'\ntarget = 'node1'\nstep = '4s'");
-    assert_eq!(beyond.log.max_clock_difference, 500, "limited to the skew");
+    assert_eq!(
+        beyond.log.max_clock_difference.as_millis(),
+        500,
+        "limited to the skew"
+    );
     beyond.assert_no_elections_after(30.0);
     let back = run_scenario(&format!(
         "{CLUSTER}[[operation]]\nat = '20s'\ndo = 'step-clock'\nstep = '400ms'\n\
@@ -34,7 +38,7 @@ fn clock_steps_within_the_skew_cost_no_lease() {
 #[test]
 fn clock_drift_within_the_skew_costs_no_lease() {
     let run = run_with_operation("do = 'drift-clock'\ntarget = 'node1'\nppm = 10000");
-    let difference = run.log.max_clock_difference;
+    let difference = run.log.max_clock_difference.as_millis();
     assert!((295..=305).contains(&difference), "{difference} ms in 30 s");
     run.assert_no_elections_after(30.0);
 }

@@ -2,6 +2,7 @@
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::model::lease::Lease;
+use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::members::MemberState;
 use leasehold_metadata::outages::OutageCause;
 use leasehold_scenario::{Action, Scenario};
@@ -27,7 +28,7 @@ fn shares<const N: usize>(run: &RecordedRun, at: f64) -> [usize; N] {
 }
 
 fn longest_gap_ms(run: &RecordedRun) -> u64 {
-    run.longest_gap() / 1_000
+    run.longest_gap().millis()
 }
 
 fn outages(run: &RecordedRun) -> usize {

@@ -1,5 +1,7 @@
 //! A process is up, but can't do its work. Another one takes over, unless it has the same fault.
 
+use std::time::Duration;
+
 use leasehold_driver::messages::DriverEvent;
 use leasehold_sim::cluster::event::ClusterEvent;
 
@@ -50,7 +52,7 @@ fn far_node_serves_or_leaves_its_groups_to_others() {
                 "at = '{at}'\ndo = 'slow-node'\nnode = 'node1'\ndelay = '{delay}'\nfor = '1m'"
             )]);
             run.assert_served_within(15.0);
-            assert!(run.result.measures.first_served.max() < Some(15_000_000));
+            assert!(run.result.measures.first_served.max() < Some(Duration::from_secs(15)));
             assert!(run.result.measures.holder_changes <= 20, "{delay} {at}");
         }
     }

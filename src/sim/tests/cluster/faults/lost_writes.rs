@@ -1,6 +1,9 @@
 //! The store loses acknowledged writes: it is restored from a backup, or its keys are deleted.
 
+use std::time::Duration;
+
 use leasehold_driver::messages::DriverEvent;
+use leasehold_format::model::time::DurationExt;
 use leasehold_sim::cluster::event::ClusterEvent;
 
 use crate::recorded_run::{RecordedRun, run_scenario, run_with_operations};
@@ -82,7 +85,10 @@ fn new_cluster_does_not_wait() {
     let run = run_with_operations(&[]);
     assert!(!is_reported(&run));
     let first_served = run.result.measures.first_served.max().unwrap();
-    assert!(first_served <= 1_500_000, "{first_served} µs");
+    assert!(
+        first_served <= Duration::from_millis(1_500),
+        "{first_served:?}"
+    );
 }
 
 /// The store forgets a node that is cut off and holds leases. All other processes restart, so none knows of it.
@@ -136,7 +142,7 @@ fn standby_does_not_take_over_because_the_store_was_away() {
             assert_eq!(
                 run.active_after(1, 30.0).or(run.active_after(2, 30.0)),
                 None,
-                "{at} ms: {fault}"
+                "{at:?}: {fault}"
             );
             run.assert_served_within(6.0);
         }
@@ -161,15 +167,15 @@ fn stale_leases_are_replaced_and_recorded_as_an_outage() {
     ]);
     assert_eq!(run.elections_after(30.0).0.len(), run.leases().len());
     run.assert_served_within(5.0);
-    let unserved_ms = run.result.measures.unserved.max().unwrap() / 1_000;
+    let unserved = run.result.measures.unserved.max().unwrap().floor_millis();
     let outages = &run.result.measures.outages;
-    let recorded_ms: u64 = outages
+    let recorded: Duration = outages
         .iter()
-        .map(|outage| outage.to_ms.unwrap() - outage.from_ms)
+        .map(|outage| outage.to.unwrap() - outage.from)
         .sum();
     assert!(
-        recorded_ms.abs_diff(unserved_ms) < 600,
-        "{unserved_ms} ms: {outages:?}"
+        recorded.abs_diff(unserved) < Duration::from_millis(600),
+        "{unserved:?}: {outages:?}"
     );
 }
 

@@ -1,7 +1,7 @@
 //! Messages are lost, duplicated, reordered and delayed, in one direction or both.
 
 use crate::recorded_run::{
-    RecordedRun, run_with_operation, run_with_operations, run_with_watchers, seconds,
+    RecordedRun, run_with_operation, run_with_operations, run_with_watchers,
 };
 
 const CREATE_TABLES: &str = "at = '31s'\ndo = 'create-tables'\ncount = 2";
@@ -10,7 +10,13 @@ const CREATE_TABLES: &str = "at = '31s'\ndo = 'create-tables'\ncount = 2";
 /// lease, in seconds.
 fn create_tables_during(run: fn(&[&str]) -> RecordedRun, fault: &str) -> (RecordedRun, f64) {
     let run = run(&[&format!("at = '30s'\n{fault}"), CREATE_TABLES]);
-    let max_wait = seconds(run.result.measures.first_served.max().unwrap());
+    let max_wait = run
+        .result
+        .measures
+        .first_served
+        .max()
+        .unwrap()
+        .as_secs_f64();
     (run, max_wait)
 }
 

@@ -1,5 +1,7 @@
 //! Nodes crash, restart, pause, are slow, and leave the topology.
 
+use std::time::Duration;
+
 use leasehold_sim::cluster::event::ClusterEvent;
 
 use crate::recorded_run::{
@@ -86,7 +88,7 @@ fn slow_node_keeps_its_leases_and_accepts_new_ones_late() {
     assert_eq!(expired, []);
     let max_wait = |run: &RecordedRun| run.result.measures.first_served.max().unwrap();
     assert!(
-        max_wait(&slowed) > max_wait(&usual) + 1_050_000,
+        max_wait(&slowed) > max_wait(&usual) + Duration::from_millis(1_050),
         "the offer and the reply are each 700 ms late"
     );
 }

@@ -33,7 +33,7 @@ fn cluster_recovers_when_the_store_loses_unsynced_writes() {
 fn slow_store_reduces_the_renewal_margin_and_costs_no_lease() {
     let run = run_with_operation("do = 'slow-store'\ndelay = '900ms'\nfor = '20s'");
     let margin = run.result.measures.renewal_margins.min().unwrap();
-    assert!((500_000..1_200_000).contains(&margin), "{margin}");
+    assert!((500..1_200).contains(&margin.as_millis()), "{margin:?}");
     run.assert_no_elections_after(30.0);
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use leasehold_format::codec::Format;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::workload::Workload;
 use leasehold_metadata::records::request::{
     BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, WriteCause,
@@ -161,7 +162,7 @@ fn batch_size_record_and_heartbeat_are_written_in_one_transaction() {
         (record.mod_revision, heartbeat.mod_revision),
         (revision, revision)
     );
-    let rows = sizes::read(&store, 0, None, None).unwrap();
+    let rows = sizes::read(&store, ClusterTime::ZERO, None, None).unwrap();
     let row = rows.last().unwrap();
     assert_eq!((row.revision, row.leases, row.changed), (revision, 49, 2));
     assert_eq!(row.cause, "renewal+grant");
@@ -171,7 +172,7 @@ fn batch_size_record_and_heartbeat_are_written_in_one_transaction() {
         panic!("the store must be readable");
     };
     assert_eq!((stored.epoch.revision, stored.revision), (epoch, revision));
-    assert_eq!(stored.time.map(HybridTimestamp::physical), Some(row.time));
+    assert_eq!(stored.time.map(HybridTimestamp::time), Some(row.time));
 }
 
 #[test]
@@ -311,7 +312,7 @@ fn only_the_active_driver_merges_old_size_records() {
     let (store, epoch) = store_with_deltas();
     let rows = || store.range(&Range::prefix(SIZE_PREFIX)).unwrap();
     for (epoch, left) in [(epoch + 100, 3), (epoch, 0)] {
-        let before = u64::MAX;
+        let before = ClusterTime::MAX;
         execute(
             &store,
             StoreRequest::MergeSizes {
