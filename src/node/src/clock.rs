@@ -9,7 +9,8 @@ use leasehold_format::model::time::{
 };
 use leasehold_injected_bugs::inject;
 
-/// Two clocks drift apart by at most one unit in this many.
+/// Two clocks drift apart by at most one unit in this many. The 1 is subtracted because the units are counted on the local
+/// clock, which may be the slower one.
 const DRIFT_PERIOD: u64 = 1_000_000 / MAX_DRIFT_PPM - 1;
 
 /// Smaller forward steps of the wall clock add up until they reach this. The two clocks are not read at one instant.
@@ -31,7 +32,7 @@ pub(crate) struct ClusterClock {
     /// Replies that took longer are ignored, because their bounds are too wide.
     pub(crate) max_round_trip: Duration,
     offset: Option<OffsetBounds>,
-    /// Time that the local clock may have missed since the last sample was requested.
+    /// Time that the local clock may have missed since the last sample was requested. It is a sum of [`WallClockSteps`].
     unmeasured: Duration,
 }
 
@@ -80,7 +81,8 @@ impl ClusterClock {
         if round_trip > self.max_round_trip || time > ClusterTime::from_millis(MAX_PHYSICAL) {
             return SampleResult::Ignored;
         }
-        // The bounds are those at the request, and the clocks drift until the driver replies.
+        // The bounds are those at the request, and the clocks drift until the driver replies. The lower bound only serves
+        // to compare clocks, so it does no harm that it can be too high by less than a microsecond.
         let min = time.offset_from(received_at + drift_rounded_down(requested_at, received_at));
         let max = time.offset_from(requested_at);
         let measured_at = requested_at;
@@ -89,6 +91,7 @@ impl ClusterClock {
             max,
             measured_at,
         };
+        // The old bounds are needed as of the request, so without the time that was missed after it.
         self.unmeasured = self.unmeasured.saturating_sub(unmeasured);
         let old = self.bounds_at(measured_at);
         self.offset = Some(new);
@@ -137,7 +140,7 @@ impl ClusterClock {
     }
 
     /// The latest that cluster time can be at a local time; `None` before the first sample. So an error makes the node
-    /// stop serving too early, not too late.
+    /// stop serving too early, not too late. To decide what it serves, the node also adds [`unmeasured`](Self::unmeasured).
     #[inline]
     pub(crate) fn cluster_time(&self, local: LocalTime) -> Option<ClusterTime> {
         let offset = self.offset?;

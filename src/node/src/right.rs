@@ -1,6 +1,6 @@
 //! [`Right`]: the safety rule of a node.
 //!
-//! A node may serve a group only while the newest revision that it has applied contains an
+//! A node may serve a group only while the newest batch that it has applied contains an
 //! *accepted* lease with the node's id, and the node's clock shows less than the expiration. Its
 //! answer "accepted" alone gives it no right to serve.
 //!
@@ -21,7 +21,8 @@ use leasehold_injected_bugs::inject;
 /// A node's right to serve. In all methods, `physical` is the node's estimate of cluster time (see `clock.rs`).
 ///
 /// A [`HybridTimestamp`] is a cluster time too, in whole milliseconds and with a counter. The node's hybrid clock shows `physical`,
-/// or a later timestamp that it has seen before.
+/// or a later timestamp that it has seen before. It rounds `physical` down, which does not make a lease last longer, because a
+/// driver gives an accepted lease an expiration of whole milliseconds.
 #[derive(Debug)]
 pub struct Right {
     id: NodeId,
@@ -60,7 +61,7 @@ impl Right {
         }
     }
 
-    /// The leases of the newest revision that the node has applied.
+    /// The newest batch that the node has applied.
     pub fn batch(&self) -> &LeaseBatch {
         &self.batch
     }
@@ -104,7 +105,7 @@ impl Right {
     }
 
     /// Begins a request, if the node may serve its group. Returns the lease. The node is not done with that lease until
-    /// [`end_request`](Self::end_request).
+    /// [`end_request`](Self::end_request), or until a newer batch no longer contains it.
     pub(crate) fn begin_request(&mut self, group: GroupId, physical: ClusterTime) -> Option<Lease> {
         let lease = self.batch.lease(self.served_row(group, physical)?);
         *self.requests.get_or_insert_with(group, || 0) += 1;

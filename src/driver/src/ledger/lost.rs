@@ -8,7 +8,7 @@
 //! 1. **A node takes into another term only the leases that it is serving.** These have had no successor. It does not serve
 //!    the other accepted leases of that batch, which are *stale*, and asks for new ones (`stale.rs` of the node).
 //! 2. **A driver begins a term with a wait**, in which it prolongs leases, but publishes no new one. The wait lasts for the
-//!    lease interval and twice the maximum skew, and until each lost lease that a node reports has expired.
+//!    lease interval and twice the maximum skew, and until each lost lease that a node reports meanwhile has expired.
 //! 3. **The wait can end earlier only for a driver that has stayed active, without a long gap in the store's replies.**
 //!    By rule 2, no other driver can have published a lease. So it suffices that the known holders confirm the term.
 //! 4. **A short gap in the store's replies begins no term.** By rules 1 and 2, another driver can only have prolonged leases that
@@ -257,7 +257,8 @@ impl LostLeases {
         let began_at = self.confirmation.sent_at;
         // The other driver's clock may be behind by the maximum skew.
         let length = (env.now - began_at) + env.timings.max_skew;
-        // Dropping the logical part rounds down, which is safe: more leases then count as prolonged.
+        // Dropping the logical part rounds down, which is safe: more leases then count as prolonged. `length` can be a
+        // millisecond too short, but no other driver was active until a takeover time after `began_at`.
         let valid_after = HybridTimestamp::from_time(time.time() - length);
         if self.replaced_expiration > Some(valid_after) {
             return self.begin_term(WaitReason::Gap, Duration::ZERO, env);
@@ -277,7 +278,7 @@ impl LostLeases {
         self.gaps.push(gap);
     }
 
-    /// Until when short gaps delay the successor of a lease at most. `None` if they don't.
+    /// Until when short gaps delay the successor of a lease at most, unless the timings grow. `None` if they don't.
     pub(crate) fn delayed_until(&self, row: &Row, batch: &LeaseBatch) -> Option<LocalTime> {
         self.gaps
             .iter()
@@ -355,7 +356,7 @@ impl LostLeases {
 
     /// Ends the wait, and forgets each short gap, if no lost lease of that time can be valid any more.
     pub(crate) fn end_wait_if_safe(&mut self, env: &mut Environment<'_>) {
-        // Another driver may have had longer timings earlier than this one, so all waits grow with the timings.
+        // Another driver may have switched to longer timings before this one did, so all waits grow with the timings.
         self.gaps.retain_mut(|gap| {
             gap.wait_length = gap.wait_length.max(env.wait_length);
             env.now < gap.ended_at + gap.wait_length && !gap.confirmations.unconfirmed.is_empty()

@@ -1,13 +1,17 @@
 //! The safety rules of a driver. They import no policy: whatever the rest of the driver chooses, no group gets two servers.
 //!
-//! `Ledger` has the committed leases. They change only through a `succession::Draft` whose write the store has committed.
+//! `Ledger` has the committed leases. They change only through a `succession::Draft` whose write the store has committed,
+//! or when they are read from the store again.
 //!
 //! # Times
 //!
 //! * A [`LocalTime`] is on this driver's monotonic clock. It measures waits and gaps, and is never stored or sent.
+//!   Subtracting a later time gives zero.
 //! * A [`HybridTimestamp`] is cluster time in whole milliseconds, with a logical part that orders the events within a millisecond.
 //!   Leases start and expire on that clock. Each process has its own reading of it, and "on every clock" means in all these
-//!   readings, which differ by at most the maximum skew.
+//!   readings, which are assumed to differ by at most the maximum skew.
+//! * An active driver's reading advances with its monotonic clock. So a [`Duration`] has the same length on both, and the drift of
+//!   that clock counts as part of the skew.
 //!
 //! Both clocks are rounded down to a millisecond when they are read, and [`plus`](HybridTimestamp::plus) drops the logical part
 //! of a timestamp. That is harmless for a new expiration, because all processes get the same value. But a wait must not end
@@ -132,6 +136,7 @@ impl Ledger {
         let rows = || stored.delta_log.batch().rows().iter();
         let unprolongable = rows().filter(|row| is_unprolongable(row));
         self.unprolongable = unprolongable.map(Row::group).collect();
+        // `stored.time` is the timestamp of the last write or heartbeat, which may be that of another driver.
         if let Some(latest) = rows().map(Row::start).max().max(stored.time) {
             env.clock.restore(latest);
         }
@@ -314,8 +319,8 @@ impl Ledger {
                 self.delta_log = stored.delta_log.clone();
             }
             _ => {
-                // A copy of the write may have been stored. But nodes can get that batch only in another term, so it gives them no
-                // lease that they are not serving.
+                // A copy of the write may have been stored. But nodes get that batch only after a driver has loaded it, which
+                // begins a term. So it gives them no lease that they are not serving.
                 self.lost.replaced_expiration = None;
                 return false;
             }

@@ -99,8 +99,8 @@ impl Draft<'_> {
             .expiration(row)
             .passed_on_all_clocks(self.timings.max_skew);
         inject!(NoSkewWait, let start = self.expiration(row));
-        // The earliest start is rounded up by 1 ms, so ticks often fall 1 ms before it. The next lease is then granted now,
-        // and starts 1 ms later.
+        // `start` is the expiration plus the skew plus 1 ms. A millisecond before it, every clock has reached the expiration, so
+        // the holder has stopped serving. The driver's periodic check often runs just then, and may already store the next lease.
         (start <= self.time.plus(MILLISECOND)).then_some(self.time.max(start))
     }
 
@@ -114,7 +114,7 @@ impl Draft<'_> {
 
     /// Whether a granted lease can still be published, now or after the wait for lost leases.
     pub(crate) fn is_publishable(&self, row: &Row) -> bool {
-        // This driver ends an unaccepted lease when it denies it, but an imported one may still last.
+        // This driver ends an unaccepted lease when it denies it, but one from a dump of Ignite may still last.
         !row.is_accepted()
             && row.is_prolongable()
             && !self.has_lapsed(self.expiration(row))
@@ -251,7 +251,8 @@ impl Draft<'_> {
         row.expiration(self.batch.common_expiration())
     }
 
-    /// Whether it is too late to prolong a lease with this expiration.
+    /// Whether it is too late to prolong a lease with this expiration. That is so from the expiration on, except under the
+    /// `rules` that simulate Apache Ignite.
     fn has_lapsed(&self, expiration: HybridTimestamp) -> bool {
         self.rules
             .prolongable_until(expiration, self.timings.max_skew)
@@ -269,7 +270,8 @@ impl Draft<'_> {
         self.changes.leases.insert(group, new);
     }
 
-    /// Whether a change keeps the rules at the top of this file. Debug builds assert it.
+    /// Whether a change keeps the rules at the top of this file. Debug builds assert it. It checks the order of
+    /// the leases, but not the waits for the skew, for Done and after a gap.
     fn keeps_rules(&self, group: GroupId, new: Option<&Lease>) -> bool {
         inject!(AnyBug, return true);
         let old = self.batch.get(group).filter(|row| row.is_accepted());

@@ -113,7 +113,8 @@ impl TimingsInForce {
         self.next.is_some() || self.stored.is_some_and(|stored| stored != self.to_store())
     }
 
-    /// Forgets earlier waits whose leases have expired. Call it before each input. A driver that `stores_waits` takes new timings only at a commit, which confirms its epoch.
+    /// Forgets earlier waits whose leases have expired. Call it before each input. The active driver `stores_waits`,
+    /// unless it trusts the store. It then takes new timings only at a commit, which confirms its epoch.
     pub(crate) fn advance(&mut self, now: LocalTime, stores_waits: bool) {
         self.earlier.take_if(|earlier| now >= earlier.until);
         if !stores_waits {
@@ -139,7 +140,7 @@ impl TimingsInForce {
         self.stored = waits.or(self.stored);
     }
 
-    /// Takes the `next` timings, if the stored waits cover them.
+    /// Takes the `next` timings, if the stored waits cover them, or if this driver has not seen any stored waits yet.
     fn switch(&mut self, next: Option<Timings>, now: LocalTime) {
         let is_covered = |next| {
             self.stored

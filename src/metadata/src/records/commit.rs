@@ -2,6 +2,9 @@
 //!
 //! Only the driver that has last written the epoch can write. It can't overwrite a batch that it has not read, or continue
 //! one that the store has lost. Once a batch is stored, its conditions are false, so repeating its request stores nothing.
+//!
+//! Each time in this file is a timestamp of cluster time, from the hybrid clock of the driver that made the write. It only
+//! identifies that write, and is never compared with a clock.
 
 use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{Condition, Revision};
@@ -54,7 +57,7 @@ pub(super) fn batch_conditions(write: &BatchWrite) -> Vec<Condition> {
     // and no later delta.
     conditions.push(Condition::Absent(delta_key(last_delta + 1)));
 
-    // Each batch is stored with a size record, whose key has the time of the batch. A restored store uses revisions again, but
+    // Each batch is stored with a record of its size in bytes, whose key has the time of the batch. A restored store uses revisions again, but
     // that key belongs to one batch only. The driver knows the previous time from the reply to one of its writes.
     if let Some(time) = write.previous_time {
         conditions.push(Condition::ModRevision(
