@@ -406,7 +406,8 @@ impl Driver {
                 self.execute(clocks, id, Ok(snapshot), out);
             }
             DriverInput::Connected(id, allowed_names) => {
-                self.endpoint.add_connection(now, id);
+                let time = self.cluster_time(clocks.wall_clock);
+                self.endpoint.add_connection(now, time, id);
                 if let Some(names) = allowed_names {
                     self.endpoint.set_allowed_names(id, names);
                 }

@@ -33,6 +33,8 @@ pub(crate) struct DriverConnection {
     pub peer: Option<Hello>,
     /// When the connection was opened.
     pub opened_at: LocalTime,
+    /// When the connection was opened, for reports.
+    connected_since: ClusterTime,
     /// The generation of the driver's cluster that the node follows.
     pub generation: u64,
     /// The names that the node's token and certificate allow, if these limit them.
@@ -61,13 +63,14 @@ struct UnsentUpdate {
 }
 
 impl DriverConnection {
-    pub(crate) fn new(now: LocalTime, config: &ConnectionConfig) -> Self {
+    pub(crate) fn new(now: LocalTime, time: ClusterTime, config: &ConnectionConfig) -> Self {
         let versions = config.versions;
         let batching = &config.batching;
         Self {
             inner: Connection::new(now, versions, batching, config.heartbeat),
             peer: None,
             opened_at: now,
+            connected_since: time,
             generation: 0,
             allowed_names: None,
             last_sent: None,
@@ -150,7 +153,7 @@ impl DriverConnection {
     }
 
     /// Describes the node for reports, once it is known.
-    pub(crate) fn to_peer(&self, now: LocalTime) -> Option<Peer> {
+    pub(crate) fn to_peer(&self) -> Option<Peer> {
         let hello = self.peer.as_ref()?;
         Some(Peer {
             name: hello.node.name.clone(),
@@ -162,7 +165,7 @@ impl DriverConnection {
             locality: self.inner.locality,
             version: self.inner.version,
             supported_versions: hello.versions,
-            state: PeerState::Connected(ClusterTime::from_millis(now.millis())),
+            state: PeerState::Connected(self.connected_since),
             queued_bytes: 0,
             sent_revision: 0,
             connections: 0,

@@ -130,9 +130,9 @@ impl Endpoint {
         is_newer
     }
 
-    /// Adds a connection that a node has opened.
-    pub fn add_connection(&mut self, now: LocalTime, id: ConnectionId) {
-        let connection = DriverConnection::new(now, &self.config);
+    /// Adds a connection that a node has opened. `time` is only shown in reports.
+    pub fn add_connection(&mut self, now: LocalTime, time: ClusterTime, id: ConnectionId) {
+        let connection = DriverConnection::new(now, time, &self.config);
         self.connections.insert(id, connection);
     }
 
@@ -260,7 +260,7 @@ impl Endpoint {
         };
         let was_known = connection.peer.is_some();
         connection.receive(now, bytes, &self.config, messages);
-        if !was_known && let Some(peer) = connection.to_peer(now) {
+        if !was_known && let Some(peer) = connection.to_peer() {
             let age = connection
                 .peer
                 .as_ref()

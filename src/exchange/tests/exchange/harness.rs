@@ -141,7 +141,7 @@ impl Harness {
             heartbeat: Duration::from_millis(250),
         });
         driver.set_active(true);
-        driver.add_connection(START, CONNECTION);
+        driver.add_connection(START, ClusterTime::ZERO, CONNECTION);
         let hello = Hello {
             service_address: None,
             availability_zone: None,

@@ -97,7 +97,7 @@ fn new_connection_replaces_the_earlier_one_of_the_node() {
         let mut second = Harness::connect(node, SUPPORTED_VERSIONS, SUPPORTED_VERSIONS);
         harness
             .driver
-            .add_connection(harness.now, SECOND_CONNECTION);
+            .add_connection(harness.now, ClusterTime::ZERO, SECOND_CONNECTION);
         while let Some(bytes) = second.node.poll_transmit(second.now) {
             let messages = &mut harness.node_messages;
             harness
@@ -130,7 +130,9 @@ fn replaced_process_does_not_replace_its_successor() {
     harness.deliver_packets();
     let mut connect = |node, id| {
         let mut other = Harness::connect(node, SUPPORTED_VERSIONS, SUPPORTED_VERSIONS);
-        harness.driver.add_connection(harness.now, id);
+        harness
+            .driver
+            .add_connection(harness.now, ClusterTime::ZERO, id);
         while let Some(bytes) = other.node.poll_transmit(other.now) {
             harness
                 .driver

@@ -86,7 +86,7 @@ pub(super) fn follows_stray_driver(
         .connections(own, ctx.scenario.timings);
     let mut endpoint = Endpoint::new(ConnectionConfig { cluster, ..config });
     let driver_now = exact_local_time(ctx.now);
-    endpoint.add_connection(driver_now, 0);
+    endpoint.add_connection(driver_now, ctx.now, 0);
     node.on_connected(now, index, None);
     let hello = node
         .poll_transmit(now, exact_wall_time(ctx.now), index)

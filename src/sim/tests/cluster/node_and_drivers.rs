@@ -9,6 +9,7 @@ use leasehold_driver::{Driver, DriverClocks, DriverConfig, DriverInput, DriverOu
 use leasehold_exchange::config::BatchingConfig;
 use leasehold_exchange::connection::CloseReason;
 use leasehold_exchange::packet::SUPPORTED_VERSIONS;
+use leasehold_exchange::stats::PeerState;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::identity::ClusterIdentity;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
@@ -411,6 +412,18 @@ fn driver_waits_for_a_lost_lease_that_is_longer_than_its_own() {
             .node
             .leases(harness.now, None)
             .all(|lease| lease.start > lost)
+    );
+}
+
+#[test]
+fn connection_is_reported_in_cluster_time() {
+    let mut harness = Harness::serving();
+    let start = START.to_cluster_time();
+    let so_far = start..=start + uptime(harness.now);
+    let peers = harness.machine(0).driver.endpoint().peers(|_| 0);
+    assert!(
+        matches!(peers[0].state, PeerState::Connected(since) if so_far.contains(&since)),
+        "{peers:?}"
     );
 }
 
