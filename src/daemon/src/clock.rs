@@ -45,9 +45,10 @@ impl FromStr for Speed {
 #[error("`{0}` is not a speed: expected a factor from 0.01 to 100000, or max")]
 pub struct SpeedError(String);
 
-/// The time at which the event loop of a real driver starts. Its clock starts with the value of the wall clock, but is never set.
-pub(crate) fn initial_loop_time() -> LocalTime {
-    LocalTime::from_micros(wall_clock().micros())
+/// The monotonic clock of a real driver: the [`uptime`] plus a year. The driver takes the origin of its clock for "long ago",
+/// which the start of the machine need not be.
+pub(crate) fn driver_time() -> LocalTime {
+    uptime() + Duration::from_secs(365 * 86_400)
 }
 
 /// Maps real time to the time of the event loop. It follows this machine's [`uptime`]: a step of the wall clock does not

@@ -31,7 +31,7 @@ use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metadata::start::Started;
 use tracing::{field, warn};
 
-use crate::clock::initial_loop_time;
+use crate::clock::driver_time;
 use crate::commands::{AdminRequest, DriverCommand};
 use crate::event::{DaemonEvent, DaemonOutput};
 use crate::settings::ProcessSettings;
@@ -76,7 +76,7 @@ struct Connection {
 impl DriverRuntime {
     /// Starts a driver. At most `queue_bytes` wait to be sent to each node.
     pub fn start(driver: Driver, settings: ProcessSettings, queue_bytes: u64) -> Self {
-        let now = initial_loop_time();
+        let now = driver_time();
         let mut process = Self {
             catalog: driver.catalog().clone(),
             driver,
@@ -88,7 +88,7 @@ impl DriverRuntime {
             timers: BTreeSet::new(),
             started_at: now,
             now,
-            clock_offset: SignedDuration::ZERO,
+            clock_offset: wall_clock().offset_from(now),
             is_outdated: false,
             logged_refusal: None,
             served: ServedGroups::default(),
@@ -230,7 +230,7 @@ impl DriverRuntime {
         }
         self.next_tick_at = self.now + self.driver.placement().tick_interval();
         if self.driver.must_read_wall_clock() {
-            self.clock_offset = wall_clock().offset_from(self.now);
+            self.clock_offset = wall_clock().offset_from(driver_time());
         }
         self.step(DriverInput::Placement(Input::Tick));
     }

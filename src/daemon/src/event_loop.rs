@@ -18,7 +18,7 @@ use leasehold_text::time::short_duration;
 use tracing::warn;
 
 use crate::DaemonError;
-use crate::clock::{ScaledClock, Speed, initial_loop_time};
+use crate::clock::{ScaledClock, Speed, driver_time};
 use crate::commands::{AdminReply, AdminRequest, Command, CommandQueue};
 use crate::event::{DaemonEvent, DaemonOutput};
 use crate::sample_recorder::SampleRecorder;
@@ -86,7 +86,7 @@ impl EventLoop {
             recovered.machine.now()
         } else {
             // The time since the driver was created must not be missing on its clock.
-            initial_loop_time().max(recovered.machine.now())
+            driver_time()
         };
         // Before the store is called, which may take seconds.
         let clock = ScaledClock::new(start, speed);

@@ -967,6 +967,7 @@ fn held_at(batch: &LeaseBatch, time: ClusterTime) -> Option<LeasesByHolder> {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_embed::clock::wall_clock;
     use leasehold_format::model::time::MILLISECOND;
     use leasehold_format::model::workload::Workload;
     use leasehold_metadata::start::{InitRequest, initialize, start_driver};
@@ -974,6 +975,7 @@ mod tests {
     use leasehold_metastorage::mvcc::Limits;
 
     use super::*;
+    use crate::clock::driver_time;
     use crate::driver::DriverRuntime;
     use crate::environment::SystemEnvironment;
 
@@ -987,6 +989,15 @@ mod tests {
         let view = Arc::new(View::new(store, Status::default()));
         let updater = ViewUpdater::new(view.clone(), &mut driver, None, Speed::Times(1.0));
         (driver, updater.unwrap(), view)
+    }
+
+    #[test]
+    fn cluster_time_of_a_new_driver_is_the_wall_clock() {
+        let before = wall_clock().to_cluster_time().floor_millis();
+        let (driver, ..) = new_driver();
+        let after = wall_clock().to_cluster_time();
+        assert!((before..=after).contains(&driver.cluster_time(driver.started_at())));
+        assert!(driver.started_at() <= driver_time());
     }
 
     #[test]

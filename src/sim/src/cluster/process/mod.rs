@@ -67,14 +67,17 @@ pub(super) fn exact_wall_time(now: ClusterTime) -> WallTime {
     WallTime::from_micros(now.micros())
 }
 
+/// How far [`exact_local_time`] is ahead of true time. The clocks differ, so that a driver that confuses them fails.
+const LOCAL_CLOCK_OFFSET: SignedDuration = SignedDuration::from_millis(1_000_000_000_000);
+
 /// What a monotonic clock shows at a true time, if it never drifts or stands still. Drivers have such a clock.
 pub(super) fn exact_local_time(now: ClusterTime) -> LocalTime {
-    LocalTime::from_micros(now.micros())
+    LocalTime::from_micros(now.micros()) + LOCAL_CLOCK_OFFSET
 }
 
 /// The true time at which [`exact_local_time`] is `local`.
 pub(super) fn true_time_of_exact(local: LocalTime) -> ClusterTime {
-    ClusterTime::from_offset(local, SignedDuration::ZERO)
+    ClusterTime::from_offset(local, -LOCAL_CLOCK_OFFSET)
 }
 
 /// The clock of a process. It is ahead of cluster time by its initial offset, its steps and its drift. The
@@ -210,7 +213,8 @@ impl MonotonicClock {
     /// Its time. That differs from cluster time, so that a node that confuses them fails.
     pub(crate) fn read(&self, now: ClusterTime) -> LocalTime {
         let running = self.frozen_since.unwrap_or(now) + self.offset;
-        let without_drift = exact_local_time(running) + Duration::from_micros(1 << 40);
+        let without_drift =
+            LocalTime::from_micros(running.micros()) + Duration::from_micros(1 << 40);
         if self.drift_ppm == 0 {
             return without_drift;
         }
