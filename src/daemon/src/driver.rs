@@ -516,8 +516,10 @@ impl StateMachine for DriverRuntime {
         if let Err(reason) = self.driver.endpoint().check_generation() {
             status.error = Some(reason.to_string());
         }
-        let reported_at = oldest_report.map_or(status.cluster_time(), |at| self.cluster_time(at));
-        self.served.update(self.now, reported_at, status);
+        let reported_at = oldest_report.unwrap_or(self.now);
+        let mut served = self.served;
+        served.update(self.now, reported_at, |at| self.cluster_time(at), status);
+        self.served = served;
         self.served.missing_since
     }
 
@@ -531,12 +533,12 @@ impl StateMachine for DriverRuntime {
 }
 
 /// Finds the periods in which the nodes report fewer served groups than before.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 struct ServedGroups {
     /// The highest number so far, without groups that were dropped.
     highest: u64,
     /// The last time at which the nodes have reported that number.
-    complete_at: Option<ClusterTime>,
+    complete_at: Option<LocalTime>,
     /// The highest number of groups that were certainly not served since then.
     lost: u64,
     /// Since when some group is certainly not served, also one that is new.
@@ -546,14 +548,22 @@ struct ServedGroups {
 impl ServedGroups {
     /// Writes the present period into the status, or one that has just ended. `reported_at` is the time of the oldest
     /// report in `status.served`.
-    fn update(&mut self, now: LocalTime, reported_at: ClusterTime, status: &mut Status) {
+    fn update(
+        &mut self,
+        now: LocalTime,
+        reported_at: LocalTime,
+        cluster_time: impl Fn(LocalTime) -> ClusterTime,
+        status: &mut Status,
+    ) {
         let possible = status.served + status.unknown;
         self.missing_since = (possible < status.groups).then(|| self.missing_since.unwrap_or(now));
         self.highest = self.highest.max(status.served).min(status.groups);
         self.lost = self.lost.max(self.highest.saturating_sub(possible));
-        let from = *self.complete_at.get_or_insert(reported_at);
+        let complete_at = *self.complete_at.get_or_insert(reported_at);
         let to = (status.served >= self.highest).then_some(status.time);
         if self.lost > 0 {
+            // The driver may have moved its clock since then.
+            let from = cluster_time(complete_at);
             status.outage = Some(UnservedPeriod {
                 from: from.millis(),
                 to,
@@ -566,5 +576,28 @@ impl ServedGroups {
             self.complete_at = Some(reported_at);
             self.lost = 0;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unserved_period_does_not_include_a_move_of_the_clock() {
+        let mut groups = ServedGroups::default();
+        let mut status = Status {
+            groups: 1,
+            ..Status::default()
+        };
+        for (now_ms, offset_ms, served) in [(1_000, 0, 1), (3_000, 60_000, 0)] {
+            let now = LocalTime::from_millis(now_ms);
+            let cluster_time =
+                |at| ClusterTime::from_offset(at, SignedDuration::from_millis(offset_ms));
+            status.time = cluster_time(now).millis();
+            status.served = served;
+            groups.update(now, now, cluster_time, &mut status);
+        }
+        assert_eq!(status.outage.unwrap().longest_ms, 2_000);
     }
 }

@@ -798,6 +798,14 @@ impl Timeline {
                 counts.leases = leases.collect();
             }
         }
+        // The time goes back if this driver's clock was fast and has been corrected.
+        while self
+            .holders
+            .back()
+            .is_some_and(|last| last.time > status.cluster_time())
+        {
+            self.holders.pop_back();
+        }
         let max_holders = MAX_HOLDER_VALUES / status.nodes.len().max(1);
         while self
             .holders
@@ -1043,6 +1051,20 @@ impl HistoryPins {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn timeline_continues_after_the_clock_was_set_back() {
+        let mut timeline = Timeline::default();
+        for time in [90_000, 10_000] {
+            timeline.update(&Status {
+                time,
+                ..Status::default()
+            });
+        }
+        let holders = timeline.into_holders();
+        assert_eq!(holders.len(), 1);
+        assert_eq!(holders[0].time, ClusterTime::from_millis(10_000));
+    }
 
     #[test]
     fn commit_times_are_means() {

@@ -73,7 +73,7 @@ impl Default for PollingConfig {
 /// is dropped.
 pub struct StatisticsPoller {
     context: Arc<PollerContext>,
-    /// The latest window that was requested.
+    /// The window that was requested last.
     window: Option<u64>,
     requests: JoinSet<()>,
 }
@@ -111,8 +111,9 @@ impl StatisticsPoller {
     async fn poll_windows(mut self) {
         loop {
             let time = self.context.directory.view.status().cluster_time();
+            // The time goes back if this driver's clock was fast and has been corrected.
             if let Some(window) = newest_window(time)
-                && self.window < Some(window)
+                && self.window != Some(window)
             {
                 self.window = Some(window);
                 self.request_window(window);

@@ -145,6 +145,22 @@ impl Drop for Driver {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn polling_continues_after_the_clock_was_set_back() {
+    let driver = Driver::start(None, config());
+    let node = TestNode::start(1, true).await;
+    let name = &node.incarnation.name;
+    driver.set_peers(vec![peer(&node)]);
+    node.add_window(8);
+    driver.end_window(8);
+    driver.wait_for_window(name, 8).await;
+    driver.end_window(1_000);
+    driver.wait_for(name, |load| load.error.is_some()).await;
+    node.add_window(9);
+    driver.end_window(9);
+    driver.wait_for_window(name, 9).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn all_combinations_of_binary_and_json_support_work() {
     for use_binary in [true, false] {
         let driver = Driver::start(
