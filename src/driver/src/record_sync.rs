@@ -374,7 +374,9 @@ mod tests {
     #[test]
     fn intact_record_that_is_not_understood_is_not_replaced() {
         let mut sync = with_sent_command();
-        reply_with(&mut sync, &Catalog::new(ClusterRecord::default()));
+        let mut record = sync.catalog.record().clone();
+        record.history.clear();
+        reply_with(&mut sync, &Catalog::new(record));
         assert!(
             matches!(
                 sync.outputs[..],

@@ -87,6 +87,10 @@ mod tests {
                 .collect(),
         );
         record.limits.wave_moves = 8;
+        record
+            .settings
+            .chosen
+            .insert("model".to_owned(), "leasehold".into());
         Catalog::new(record)
     }
 

@@ -44,18 +44,23 @@ impl Scenario {
             || self.config().new_record(),
             |catalog| catalog.record().clone(),
         );
-        let values = serde_json::json!(self.cluster_settings());
-        let chosen = keys().filter_map(|key| Some((key.name.to_owned(), key.read(&values)?)));
-        record.settings = StoredSettings {
-            chosen: chosen.collect(),
-            lowest_max_skew: self.timings.max_skew,
-            ..StoredSettings::default()
-        };
+        record.settings = self.stored_settings();
         record.limits = self.limits;
         record.history = [RecordVersion::default()].into();
         match initial {
             Some(initial) => initial.with_record(record),
             None => Catalog::new(record),
+        }
+    }
+
+    /// The settings that the drivers share, as the cluster record stores them.
+    pub(crate) fn stored_settings(&self) -> StoredSettings {
+        let values = serde_json::json!(self.cluster_settings());
+        let chosen = keys().filter_map(|key| Some((key.name.to_owned(), key.read(&values)?)));
+        StoredSettings {
+            chosen: chosen.collect(),
+            lowest_max_skew: self.timings.max_skew,
+            ..StoredSettings::default()
         }
     }
 

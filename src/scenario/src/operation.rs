@@ -765,8 +765,9 @@ settings! {
 impl Swarm {
     pub(crate) fn validate(&self, heal: Option<Duration>) -> Result<(), ScenarioError> {
         let invalid = |reason: &str| Err(ScenarioError::Invalid(format!("swarm: {reason}")));
-        if self.from >= self.until {
-            return invalid("`from` must be before `until`");
+        // The times of faults are drawn in whole milliseconds.
+        if self.from.as_millis() >= self.until.as_millis() {
+            return invalid("`from` must be before `until`, by at least 1ms");
         }
         if heal.is_some_and(|heal| heal <= self.until) {
             return invalid("`until` must be before the scenario's `heal`");

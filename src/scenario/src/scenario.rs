@@ -355,6 +355,8 @@ impl Scenario {
         check_ranges(world_keys(), self)?;
         self.network.validate()?;
         self.config().validate_timings(self.surroundings())?;
+        // A program can set fields to values that no settings file could have.
+        self.stored_settings().parse()?;
         if self.duration.is_some_and(|duration| duration.is_zero()) {
             return invalid("duration must not be 0".to_owned());
         }
@@ -493,6 +495,21 @@ impl Scenario {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn setting_that_the_cluster_record_cannot_store_is_refused() {
+        let mut scenario = Scenario::default();
+        scenario.balance.cooldown = 2 * MAX_DURATION;
+        let message = scenario.validate().unwrap_err().to_string();
+        assert!(message.contains("balance-cooldown"), "{message}");
+    }
+
+    #[test]
+    fn swarm_within_one_millisecond_is_refused() {
+        let text = "[swarm]\nfrom = '100us'\nuntil = '200us'";
+        let message = Scenario::parse(text).unwrap_err().to_string();
+        assert!(message.contains("by at least 1ms"), "{message}");
+    }
 
     #[test]
     fn empty_file_is_the_default_scenario() {

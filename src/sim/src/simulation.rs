@@ -73,6 +73,9 @@ pub struct Simulation {
 
 impl Simulation {
     /// Creates the cluster of a valid scenario on an empty store.
+    ///
+    /// # Panics
+    /// May panic if [`Scenario::validate`] fails, so call that after you have changed the fields of a scenario.
     pub fn new(scenario: Scenario, store: Arc<dyn CrashableStore>) -> Result<Self, StoreError> {
         let watch = store.watch(b"", 1)?;
         let initial_state = scenario.initial_state.clone();

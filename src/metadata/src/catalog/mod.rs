@@ -50,10 +50,19 @@ pub struct Catalog {
 impl Catalog {
     /// The catalog of a record that was decoded, or made of a configuration.
     ///
-    /// The record is not validated. If its settings can't be parsed, the catalog has the default settings, and
-    /// [`decode`](Self::decode) refuses its encoding.
+    /// The record is not validated, so use [`decode`](Self::decode) for one from outside.
+    ///
+    /// # Panics
+    /// If its settings can't be parsed. Those of a decoded record or a valid configuration always can.
+    #[expect(
+        clippy::expect_used,
+        reason = "settings are parsed before they enter a record"
+    )]
     pub fn new(record: ClusterRecord) -> Self {
-        let settings = record.settings.parse().unwrap_or_default();
+        let settings = record
+            .settings
+            .parse()
+            .expect("the settings were validated");
         Self::with_settings(record, settings)
     }
 

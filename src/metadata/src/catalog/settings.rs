@@ -115,7 +115,7 @@ pub struct StoredSettings {
 
 impl StoredSettings {
     /// The values that drivers follow. They are not validated.
-    pub(super) fn parse(&self) -> Result<ClusterSettings, SettingError> {
+    pub fn parse(&self) -> Result<ClusterSettings, SettingError> {
         let get = |name: &str| {
             [&self.chosen, &self.defaults, &self.assumed]
                 .into_iter()

@@ -182,6 +182,23 @@ impl Timings {
         } else {
             (SHORT_LEASE, MAX_LEASE_INTERVAL)
         };
+        // Timestamps and the store would round a fraction down, which is not safe for the skew.
+        for (name, value) in [
+            ("lease-interval", interval),
+            ("tick", tick),
+            ("acceptance-limit", acceptance_limit),
+            ("max-skew", skew),
+            ("heartbeat", heartbeat),
+            ("takeover", takeover),
+            ("safe-time", safe_time),
+        ] {
+            if value != value.floor_millis() {
+                return Err(TimingsError(format!(
+                    "{name} = {} must be a whole number of milliseconds",
+                    text(value)
+                )));
+            }
+        }
         let given = format!("lease-interval = {}", text(interval));
         check(
             interval >= shortest,
@@ -364,6 +381,18 @@ pub struct TimingsError(String);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fraction_of_a_millisecond_is_refused() {
+        let timings = Timings {
+            max_skew: Duration::from_micros(1_500),
+            ..Timings::default()
+        };
+        assert_eq!(
+            timings.validate().unwrap_err().to_string(),
+            "max-skew = 1500us must be a whole number of milliseconds"
+        );
+    }
 
     #[test]
     fn defaults_have_the_maximum_takeover_time() {

@@ -92,7 +92,11 @@ fn simulated_and_imported_clusters_keep_their_record_without_a_question() {
         kind: ClusterKind::Imported,
         ..catalog(&store).record().clone()
     };
-    for record in [ClusterRecord::default(), imported] {
+    let simulated = ClusterRecord {
+        settings: imported.settings.clone(),
+        ..ClusterRecord::default()
+    };
+    for record in [simulated, imported] {
         let backup = Catalog::new(record.clone());
         let plan: Result<_, LongestLeaseTooShort> =
             RestorePlan::new(backup, None, &TestEnvironment::default(), |_| {
