@@ -118,12 +118,18 @@ impl Default for SidecarOptions {
 /// It runs on a thread of its own, so a busy runtime does not cost it its leases. It reconnects by itself. If all clones are
 /// dropped it leaves in the background; [`leave`](Self::leave) waits for that.
 ///
-/// ```no_run
+/// # Examples
+///
+/// ```
 /// # use leasehold_embed as leasehold;
+/// # mod driver { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/driver.rs")); }
 /// use leasehold::{EmbeddedNode, NodeOptions};
 ///
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let options = NodeOptions::new("a", ["http://127.0.0.1:7117"]);
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let driver_url = driver::start().await?;
+/// // The URL is that of a `leasehold driver`, such as "http://127.0.0.1:7117".
+/// let options = NodeOptions::new("a", [driver_url]);
 /// let (node, _events) = EmbeddedNode::join(options).await?;
 /// let group = "table/1/0".parse()?;
 /// match node.begin_request(group) {
@@ -373,6 +379,33 @@ impl Route {
 /// While a guard exists, the node does not report that it is done with the lease. So the next holder does not begin early,
 /// but it does begin after the [deadline](Self::deadline) and the maximum clock skew. A process can be stopped for longer than
 /// that at any instruction: **only the [token](Self::token) makes a write safe**.
+///
+/// # Examples
+///
+/// ```
+/// # use leasehold_embed as leasehold;
+/// # mod driver { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/driver.rs")); }
+/// use leasehold::{EmbeddedNode, NodeOptions};
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let driver_url = driver::start().await?;
+/// let (node, mut events) = EmbeddedNode::join(NodeOptions::new("a", [driver_url])).await?;
+/// let group = "table/1/0".parse()?;
+/// // Wait until the node has the lease.
+/// let request = loop {
+///     if let Some(request) = node.begin_request(group) {
+///         break request;
+///     }
+///     events.next().await.ok_or("the node has ended")?;
+/// };
+/// assert_eq!(request.lease().group, group);
+///
+/// let write = async { println!("write with token {}", request.token()) };
+/// tokio::time::timeout_at(request.deadline().into(), write).await?;
+/// drop(request);
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "the request ends when the guard is dropped"]
 pub struct RequestGuard {

@@ -32,6 +32,26 @@ pub enum LeaseEvent {
 
 /// The stream of a node's [`LeaseEvent`]s. It ends with the node. Events wait in memory until they are read, so drop it if
 /// they are of no interest.
+///
+/// # Examples
+///
+/// ```
+/// # use leasehold_embed as leasehold;
+/// # mod driver { include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/driver.rs")); }
+/// use leasehold::{EmbeddedNode, LeaseEvent, NodeOptions};
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let driver_url = driver::start().await?;
+/// let (node, mut events) = EmbeddedNode::join(NodeOptions::new("a", [driver_url])).await?;
+/// while let Some(event) = events.next().await {
+///     if let LeaseEvent::Acquired(leases) = event {
+///         assert_eq!(leases[0].group, "table/1/0".parse()?);
+///         break;
+///     }
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct LeaseEvents(UnboundedReceiver<LeaseEvent>);
 

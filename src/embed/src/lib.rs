@@ -29,6 +29,7 @@ pub mod tls;
 use std::pin::Pin;
 
 pub use crate::embedded::{EmbeddedNode, NodeOptions};
+pub use crate::events::LeaseEvent;
 pub use crate::runtime::{NodeError, random_seed};
 
 /// A future that is compiled once, in the crate that boxes it. The future of an `async fn` is compiled in each crate that
