@@ -544,7 +544,7 @@ fn parse_pause(text: &str) -> Result<Duration, String> {
     let pause = parse_millis(text)
         .ok()
         .filter(|pause| (MILLISECOND..=MAX_PAUSE).contains(pause));
-    pause.ok_or_else(|| "expected a time from 1ms to 10m".to_owned())
+    pause.ok_or_else(|| "expected a time from 1ms to 10m, in whole milliseconds".to_owned())
 }
 
 /// The whole text of a forecast for one model.

@@ -47,7 +47,7 @@ impl Form {
             Self::MillisOrNever if text == NEVER => vec![Value::Null],
             Self::MillisOrNever => vec![
                 parse_millis(text)
-                    .map_err(|why| SettingError(format!("{why}, or `{NEVER}`")))?
+                    .map_err(|why| SettingError(format!("{why}. You can also write `{NEVER}`")))?
                     .millis()
                     .into(),
             ],
