@@ -14,8 +14,7 @@ pub fn wall_clock() -> WallTime {
 /// The wall clock, rounded down to a second. The times in a certificate are whole seconds, and it is still valid during the
 /// last one.
 pub fn certificate_clock() -> WallTime {
-    let since_epoch = wall_clock() - WallTime::ZERO;
-    WallTime::ZERO + Duration::from_secs(since_epoch.as_secs())
+    wall_clock().floor_to(Duration::from_secs(1))
 }
 
 /// The monotonic clock, for time-outs and durations.

@@ -25,12 +25,11 @@ use leasehold_scenario::{Action, Process, ProcessSelector};
 
 use crate::check::violation::{
     CheckCounts, CheckResult, Invariant, MAX_EXHAUSTIVE_LEASES, check_failed, describe_lease,
-    format_true_time,
 };
 use crate::cluster::Cluster;
 use crate::cluster::event::Event;
 use crate::cluster::serving::Guard;
-use crate::transcript::format_time;
+use crate::transcript::{format_clock, format_time};
 
 /// Number of groups in each sample.
 const GROUPS_PER_SAMPLE: usize = 3;
@@ -422,13 +421,13 @@ impl ClientCheck {
                 "{} gave a guard with token {}, {when} {}",
                 name(old.node),
                 format_time(old.guard.token),
-                format_true_time(time)
+                format_clock(time)
             ),
             format!(
                 "{} gave a guard with token {} at {}",
                 name(new.node),
                 format_time(guard.token),
-                format_true_time(now)
+                format_clock(now)
             ),
         )
     }
@@ -532,7 +531,7 @@ impl ClientCheck {
                 format!(
                     "it gave a guard with token {}, valid until {}",
                     format_time(guard.token),
-                    format_true_time(deadline)
+                    format_clock(deadline)
                 ),
             );
         }
@@ -547,7 +546,7 @@ impl ClientCheck {
                 format!(
                     "it gave a guard with its token {} again at {}",
                     format_time(guard.token),
-                    format_true_time(cluster.now())
+                    format_clock(cluster.now())
                 ),
             );
         }

@@ -10,10 +10,9 @@ use leasehold_metastorage::store::{Bytes, Metastorage, Range, Revision, WatchEve
 use crate::check::batch_log::LoggedBatch;
 use crate::check::fault_model::FaultModel;
 use crate::check::size_queries;
-use crate::check::violation::{
-    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
-};
+use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
+use crate::transcript::format_clock;
 
 /// Checks the invariants `history-retained` and `store-verified`. All times are true time.
 #[derive(Debug, Default)]
@@ -276,7 +275,7 @@ fn retention_failed(batch: &LoggedBatch, what: &str) -> CheckResult {
     let first = format!(
         "the batch of revision {} was stored at {}",
         batch.revision,
-        format_true_time(batch.stored_at)
+        format_clock(batch.stored_at)
     );
     check_failed(Invariant::HistoryRetained, None, first, what)
 }

@@ -9,11 +9,9 @@ use leasehold_metadata::records::request::StoreRequest;
 use leasehold_metastorage::store::Revision;
 use leasehold_scenario::Process;
 
-use crate::check::violation::{
-    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
-};
+use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
-use crate::transcript::format_time;
+use crate::transcript::{format_clock, format_time};
 
 /// A request that only the active driver may make, or that makes a driver active.
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +89,7 @@ impl LeadershipCheck {
                 counts.count(Invariant::HealthyDriverKept);
                 // Drivers measure time in whole milliseconds.
                 if now + MILLISECOND < last + cluster.first_scenario().takeover() {
-                    let first = format!("a heartbeat was stored at {}", format_true_time(last));
+                    let first = format!("a heartbeat was stored at {}", format_clock(last));
                     return check_failed(
                         Invariant::HealthyDriverKept,
                         None,
@@ -114,7 +112,7 @@ impl LeadershipCheck {
                 counts.count(Invariant::RightTime);
                 let scenario = cluster.first_scenario();
                 if time.time() > now + scenario.clock_bound() + longest_skew {
-                    let first = format!("the true time is {}", format_true_time(now));
+                    let first = format!("the true time is {}", format_clock(now));
                     return check_failed(
                         Invariant::RightTime,
                         None,

@@ -14,11 +14,10 @@ use leasehold_scenario::{Action, Operation, Parameter};
 use crate::check::availability::{GroupOutage, replicas_of};
 use crate::check::fault_model::FaultModel;
 use crate::check::faults::NodeFaults;
-use crate::check::violation::{
-    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
-};
+use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
+use crate::transcript::format_clock;
 
 /// All times are true time.
 #[derive(Debug, Default)]
@@ -142,10 +141,7 @@ impl LivenessCheck {
         counts.count(Invariant::ServedInTime);
         for GroupOutage { group, since, .. } in GroupOutage::lasting(cluster) {
             if now > since + budget && has_successor(cluster, fault_model, group) {
-                let outage = format!(
-                    "no node has served {group} since {}",
-                    format_true_time(since)
-                );
+                let outage = format!("no node has served {group} since {}", format_clock(since));
                 return self.fail(Invariant::ServedInTime, group, outage);
             }
         }
@@ -175,7 +171,7 @@ impl LivenessCheck {
     fn fail(&self, invariant: Invariant, group: GroupId, what: String) -> CheckResult {
         let steady = format!(
             "despite a repeated disturbance, the leases have been renewed in time since {}",
-            format_true_time(self.steady_since)
+            format_clock(self.steady_since)
         );
         check_failed(invariant, Some(group), steady, what)
     }

@@ -18,10 +18,9 @@ use leasehold_metadata::records::request::{BatchWrite, StoreReply, StoreRequest}
 use leasehold_scenario::Process;
 
 use crate::check::fault_model::FaultModel;
-use crate::check::violation::{
-    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
-};
+use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
+use crate::transcript::format_clock;
 
 /// Drivers store the progress of the wait for an earlier generation in steps of at most this length.
 const STORED_STEP: Duration = Duration::from_secs(2);
@@ -164,7 +163,7 @@ impl WaitCheck {
             None,
             format!(
                 "the driver has waited for an earlier generation since {}",
-                format_true_time(since)
+                format_clock(since)
             ),
             format!(
                 "the next driver would still wait for leases of {} ms",
@@ -304,22 +303,22 @@ impl WaitCheck {
                 sent_at < gap.ended_at + expiry(cluster) && gap.may_have_prolonged(group)
             });
             let reason = if sent_at < earlier_generation_until {
-                let until = format_true_time(earlier_generation_until);
+                let until = format_clock(earlier_generation_until);
                 format!("leases of an earlier generation may last until {until}")
             } else if sent_at < driver.unknown_until {
-                let until = format_true_time(driver.unknown_until);
+                let until = format_clock(driver.unknown_until);
                 format!("unknown processes may hold leases until {until}")
             } else if let Some(gap) = gap {
                 format!(
                     "the store's replies paused until {}, and the previous holder has not yet \
                      received a batch that rules out lost leases",
-                    format_true_time(gap.ended_at)
+                    format_clock(gap.ended_at)
                 )
             } else {
                 continue;
             };
             let name = Process::Driver(call.driver);
-            let published = format!("{name} published a lease at {}", format_true_time(sent_at));
+            let published = format!("{name} published a lease at {}", format_clock(sent_at));
             return check_failed(Invariant::LostLeasesAwaited, Some(group), reason, published);
         }
         if published_groups(write).next().is_some() {

@@ -20,10 +20,11 @@ use leasehold_scenario::Action;
 
 use crate::check::fault_model::FaultModel;
 use crate::check::violation::{
-    CheckCounts, CheckResult, Invariant, MAX_EXHAUSTIVE_LEASES, check_failed, format_true_time,
+    CheckCounts, CheckResult, Invariant, MAX_EXHAUSTIVE_LEASES, check_failed,
 };
 use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
+use crate::transcript::format_clock;
 
 /// Shorter outages need not be recorded.
 const MIN_RECORDED: Duration = Duration::from_secs(1);
@@ -99,8 +100,8 @@ impl std::fmt::Display for Period {
         write!(
             f,
             "from {} to {}",
-            format_true_time(self.from),
-            format_true_time(self.to)
+            format_clock(self.from),
+            format_clock(self.to)
         )
     }
 }
@@ -518,7 +519,7 @@ impl OutageLogCheck {
         let mut newer_undisturbed = 0;
         for WrittenOutage { record, at, .. } in self.latest().rev() {
             let number = record.outage.number;
-            let written = || format!("outage {number} was stored at {}", format_true_time(*at));
+            let written = || format!("outage {number} was stored at {}", format_clock(*at));
             let is_open = record.outage.to.is_none();
             match listed.get(&number) {
                 None if is_open || newer < kept => {
@@ -540,7 +541,7 @@ impl OutageLogCheck {
                     return fail(
                         format!(
                             "all partitions have been served since {}",
-                            format_true_time(self.served_at)
+                            format_clock(self.served_at)
                         ),
                         &format!("outage {number} has not ended"),
                     );

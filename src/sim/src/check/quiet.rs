@@ -16,10 +16,9 @@ use leasehold_scenario::{Action, Operation, Parameter, Process};
 use crate::check::availability::replicas_of;
 use crate::check::fault_model::FaultModel;
 use crate::check::messages::MessageLog;
-use crate::check::violation::{
-    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
-};
+use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
+use crate::transcript::format_clock;
 
 /// No lease may move for even shares to a node for this time after its crash.
 const DISTRUST: Duration = Duration::from_secs(60);
@@ -204,7 +203,7 @@ impl QuietCheck {
                     .id()
                     .is_some_and(|id| log.ready_after(old).any(|successor| successor == id))
             {
-                let first = format!("{} crashed at {}", node.name, format_true_time(*at));
+                let first = format!("{} crashed at {}", node.name, format_clock(*at));
                 return check_failed(
                     Invariant::Quiet,
                     Some(new.group),
@@ -292,7 +291,7 @@ impl QuietCheck {
             {
                 let first = format!(
                     "{name} is to hand its leases over, without faults since {}",
-                    format_true_time(since)
+                    format_clock(since)
                 );
                 return check_failed(
                     Invariant::DrainsEnd,
@@ -341,7 +340,7 @@ impl QuietCheck {
             return check_failed(
                 Invariant::EvenShares,
                 None,
-                format!("there has been no fault since {}", format_true_time(since)),
+                format!("there has been no fault since {}", format_clock(since)),
                 format!("the shares of {} are not even", ObjectId::from(row.group())),
             );
         }
@@ -350,7 +349,7 @@ impl QuietCheck {
             Some((min, max)) if max - min > (max / 50).max(1) => check_failed(
                 Invariant::EvenShares,
                 None,
-                format!("there has been no fault since {}", format_true_time(since)),
+                format!("there has been no fault since {}", format_clock(since)),
                 format!("nodes have from {min} to {max} leases"),
             ),
             _ => Ok(()),
@@ -361,7 +360,7 @@ impl QuietCheck {
 fn not_quiet(since: ClusterTime, lease: Option<&Lease>, what: String) -> CheckResult {
     let first = format!(
         "the cluster has had no reason to change since {}",
-        format_true_time(since)
+        format_clock(since)
     );
     check_failed(
         Invariant::Quiet,

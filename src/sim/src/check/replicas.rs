@@ -16,9 +16,10 @@ use crate::check::availability::replicas_of;
 use crate::check::downtime::{DowntimeCheck, may_hold_leases};
 use crate::check::fault_model::FaultModel;
 use crate::check::faults::{DriverFaults, Faults};
-use crate::check::violation::{CheckCounts, CheckResult, check_failed, format_true_time};
+use crate::check::violation::{CheckCounts, CheckResult, check_failed};
 use crate::cluster::Cluster;
 use crate::cluster::process::NodeProcess;
+use crate::transcript::format_clock;
 
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaCheck {
@@ -224,7 +225,7 @@ impl ReplicaCheck {
             return check_failed(
                 Invariant::ReplicasKept,
                 None,
-                format!("there has been no fault since {}", format_true_time(since)),
+                format!("there has been no fault since {}", format_clock(since)),
                 format!("{} {what}", node.name),
             );
         }

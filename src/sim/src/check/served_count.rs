@@ -5,11 +5,10 @@ use leasehold_scenario::Process;
 
 use crate::check::fault_model::FaultModel;
 use crate::check::faults::Health;
-use crate::check::violation::{
-    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
-};
+use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
+use crate::transcript::format_clock;
 
 /// Checks the invariant `served-counted`. All times are true time.
 #[derive(Debug, Default)]
@@ -93,7 +92,7 @@ impl ServedCountCheck {
             None,
             format!(
                 "{served} partitions have been served since {}",
-                format_true_time(self.changed_at)
+                format_clock(self.changed_at)
             ),
             format!("{} reports {reported}", Process::Driver(fault_model.active)),
         )

@@ -14,12 +14,11 @@ use leasehold_scenario::{Action, Operation, Process, Tolerances};
 use crate::check::budgets::election_budget;
 use crate::check::fault_model::FaultModel;
 use crate::check::faults::DriverFaults;
-use crate::check::violation::{
-    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
-};
+use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
 use crate::cluster::serving::ServingStart;
+use crate::transcript::format_clock;
 
 /// All times are true time.
 #[derive(Debug, Default)]
@@ -219,8 +218,8 @@ impl SingleFault {
         let outage = format!(
             "no node has served {} from {} to {}",
             start.group,
-            format_true_time(since),
-            format_true_time(now)
+            format_clock(since),
+            format_clock(now)
         );
         check_failed(
             Invariant::ServedInTime,
@@ -234,13 +233,13 @@ impl SingleFault {
         let fault = format!(
             "the only fault was `{}` at {}",
             self.operation,
-            format_true_time(self.from)
+            format_clock(self.from)
         );
         match self.limit {
             Limit::NoInterruption { .. } => format!("{fault}, which is within the margin"),
             Limit::Election { over_at, .. } => format!(
                 "{fault}, and the election was to end by {}",
-                format_true_time(over_at)
+                format_clock(over_at)
             ),
         }
     }

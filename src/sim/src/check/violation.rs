@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::time::{ClusterTime, as_micros};
+use leasehold_format::model::time::as_micros;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::records::ReadError;
 use leasehold_metastorage::store::StoreError;
 use serde::{Serialize, Serializer};
 
-use crate::transcript::{format_clock, format_time, short_id};
+use crate::transcript::{format_time, short_id};
 
 /// Up to this number of leases, each check covers all of them. Above it, a check covers the leases
 /// that an event concerns, and only samples the others.
@@ -298,9 +298,4 @@ pub(crate) fn describe_lease(lease: Option<&Lease>) -> String {
         format_time(lease.start),
         format_time(lease.expiration)
     )
-}
-
-/// A true time in the text of a violation.
-pub(crate) fn format_true_time(time: ClusterTime) -> String {
-    format_clock(time)
 }

@@ -19,11 +19,10 @@ use crate::check::availability::misplaced::MisplacedLeases;
 pub(crate) use crate::check::availability::misplaced::replicas_of;
 use crate::check::availability::repeated::RepeatedOutages;
 use crate::check::fault_model::FaultModel;
-use crate::check::violation::{
-    CheckCounts, CheckResult, Invariant, check_failed, format_true_time,
-};
+use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
 use crate::cluster::event::ClusterEvent;
+use crate::transcript::format_clock;
 
 /// Time of all partitions between the first fault and the end of all faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
@@ -157,12 +156,12 @@ impl AvailabilityCheck {
             }
             OutageBudget::Until(deadline) if now > deadline => format!(
                 "a driver, the store and a replica were working, and the time allowed for recovery ended at {}",
-                format_true_time(deadline)
+                format_clock(deadline)
             ),
             _ => return Ok(()),
         };
-        let from = format_true_time(first);
-        let to = format_true_time(now);
+        let from = format_clock(first);
+        let to = format_clock(now);
         let what = if first < since {
             format!("{group} was interrupted at each renewal from {from} to {to}")
         } else {
