@@ -806,7 +806,9 @@ impl Node {
     fn finish_expired(&mut self, now: LocalTime) {
         let done_until = self.held.as_mut().and_then(|held| {
             let time = held.time(now)?;
-            held.replica.right.finish_expired(time)
+            held.replica
+                .right
+                .finish_expired(time, |group| held.stale.contains(group))
         });
         if let Some(until) = done_until {
             self.connections()

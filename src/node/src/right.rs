@@ -105,7 +105,7 @@ impl Right {
     }
 
     /// Begins a request, if the node may serve its group. Returns the lease. The node is not done with that lease until
-    /// [`end_request`](Self::end_request), or until a newer batch no longer contains it.
+    /// [`end_request`](Self::end_request), or until the driver has removed it.
     pub(crate) fn begin_request(&mut self, group: GroupId, physical: ClusterTime) -> Option<Lease> {
         let lease = self.batch.lease(self.served_row(group, physical)?);
         *self.requests.get_or_insert_with(group, || 0) += 1;
@@ -139,7 +139,14 @@ impl Right {
     /// Makes the node **done** with the leases that have expired, unless a request runs under one of them. Returns a new
     /// [`done_until`](Self::done_until), which the drivers must get at once. Call it at [`next_expiration`](Self::next_expiration), after
     /// new leases, and after the end of a request.
-    pub(crate) fn finish_expired(&mut self, physical: ClusterTime) -> Option<HybridTimestamp> {
+    ///
+    /// `is_stale` says whether a group has a stale lease. The node's batch lacks such a lease, but the driver still has it, and
+    /// would apply Done to it.
+    pub(crate) fn finish_expired(
+        &mut self,
+        physical: ClusterTime,
+        is_stale: impl Fn(GroupId) -> bool,
+    ) -> Option<HybridTimestamp> {
         let time = self.clock.peek(physical);
         let expired = self
             .expirations()
@@ -148,11 +155,13 @@ impl Right {
         self.expired_until = expired;
         let expired = expired.filter(|expiration| Some(*expiration) > self.done_until)?;
         let common = self.batch.common_expiration();
-        let mut in_use = self
+        let is_in_use = self
             .requests
             .keys()
-            .filter_map(|group| self.batch.get(*group));
-        let is_in_use = in_use.any(|row| row.expiration(common) <= expired);
+            .any(|group| match self.batch.get(*group) {
+                Some(row) => row.expiration(common) <= expired,
+                None => is_stale(*group),
+            });
         inject!(DoneWhileServing, let is_in_use = false);
         if is_in_use {
             return None;

@@ -471,9 +471,9 @@ impl ClientCheck {
         counts.count(Invariant::FinalDone);
         view.requests.retain(|(.., end)| *end > cluster.now());
         let is_covered = |(group, token, _): &&(GroupId, HybridTimestamp, ClusterTime)| {
-            replica.batch().get(*group).is_some_and(|row| {
-                row.start() == *token
-                    && row.expiration(replica.batch().common_expiration()) <= until
+            // The received batch also has the stale leases, which the replica does not see.
+            view.batch.get(*group).is_some_and(|row| {
+                row.start() == *token && row.expiration(view.batch.common_expiration()) <= until
             })
         };
         let group = view
