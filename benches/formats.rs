@@ -104,6 +104,10 @@ fn compare(sample: Sample, budget: Duration) -> Vec<Measurement> {
 
     let columnar = encode(Format::Columnar, batch).unwrap();
     let table = batch.rows().get(batch.len() / 2).unwrap().group();
+    let compact = Format::Compact.variant_for(batch);
+    let compact_size = encode(compact, batch).unwrap().len();
+    let compress = || zstd::bulk::compress(&encode(compact, batch).unwrap(), 1).unwrap();
+    let compressed = compress();
     let mut tasks = vec![task(|| {
         let view = LeaseBatchView::open(&columnar).unwrap();
         view.leases_of(table.kind(), table.object()).unwrap()
@@ -119,8 +123,17 @@ fn compare(sample: Sample, budget: Duration) -> Vec<Measurement> {
         tasks.push(task(|| encode(*format, batch).unwrap()));
         tasks.push(task(|| decode_as(*format, bytes).unwrap()));
     }
-    sizes.extend([("bitcode+zstd", bitcode.len()), ("pco", pco.concat().len())]);
+    sizes.extend([
+        ("compact+zstd", compressed.len()),
+        ("bitcode+zstd", bitcode.len()),
+        ("pco", pco.concat().len()),
+    ]);
     tasks.extend([
+        task(compress),
+        task(|| {
+            let bytes = zstd::bulk::decompress(&compressed, compact_size).unwrap();
+            decode_as(compact, &bytes).unwrap()
+        }),
         task(|| peers::write_bitcode(&rows)),
         task(|| peers::read_bitcode(&bitcode)),
         task(|| peers::write_pco(&columns)),

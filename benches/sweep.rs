@@ -27,17 +27,17 @@ fn main() {
     let options = Options::from_args();
     let arguments = std::env::args().skip(1);
     let words: Vec<String> = arguments.filter(|word| !word.starts_with('-')).collect();
-    let mut shapes = shapes::all();
+    let mut batches = shapes::batches();
     if !words.is_empty() {
-        shapes.retain(|(name, _)| words.iter().any(|word| name.contains(word)));
+        batches.retain(|(name, _)| words.iter().any(|word| name.contains(word)));
     }
     let mut budget = BUDGET;
     if options.test {
-        shapes.truncate(2);
+        batches.truncate(2);
         budget = Duration::ZERO;
     }
-    let measure = |(name, shape)| sweep::measure_case(name, shape, budget);
-    let cases: Vec<_> = shapes.into_iter().map(measure).collect();
+    let measure = |(name, batch)| sweep::measure_case(name, &batch, budget);
+    let cases: Vec<_> = batches.into_iter().map(measure).collect();
     if options.json {
         println!("{}", serde_json::to_string_pretty(&cases).unwrap());
     } else {

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | read and write leases | [`decode`], [`encode`], [`LeaseBatch`] |
 //! | store only the changes between batches | [`DeltaLog`] |
+//! | measure a format of your own | `compare`, with the feature of that name |
 //! | simulate a cluster and check it | [`Scenario`], [`Simulation`], [`MetricsCollector`], [`Checker`] |
 //! | forecast outages and stored bytes | [`plan`] |
 //! | import a dump of Apache Ignite 3 | `import`, with the feature of that name |
@@ -16,7 +17,8 @@
 //!
 //! | feature | adds | its build needs |
 //! |---|---|---|
-//! | `program` (default) | the `leasehold` program: commands, daemon, HTTP server, leases stored on disk. Includes `import`, `node`, `simulator` and `tls` | a C compiler |
+//! | `program` (default) | the `leasehold` program: commands, daemon, HTTP server, leases stored on disk. Includes `compare`, `import`, `node`, `simulator` and `tls` | a C compiler |
+//! | `compare` | the benchmark of `leasehold compare`, for codecs of your own | a C compiler |
 //! | `import` | the import of Apache Ignite 3, and the store on disk. Includes `simulator` | a C compiler |
 //! | `node` | `EmbeddedNode`, on tokio. Includes `zstd` | a C compiler |
 //! | `simulator` | simulations, forecasts and the store in memory | |
@@ -47,7 +49,7 @@
 //! let bytes = encode(Format::CompactV2, &LeaseBatch::from_leases([&lease])?)?;
 //! let decoded = decode(&bytes)?;
 //! assert_eq!(decoded.format, Format::CompactV2);
-//! assert_eq!(decoded.batch.leases().next(), Some(lease));
+//! assert!(decoded.batch.leases().eq([lease]));
 //! # Ok(())
 //! # }
 //! ```
@@ -84,8 +86,9 @@
 //! # }
 //! ```
 //!
-//! This package has two short programs that show more. Run them with `cargo run --example NAME`:
+//! This package has three short programs that show more. Run them with `cargo run --example NAME`:
 //!
+//! * `codec`: measure JSON beside leasehold's formats. Add `--release` to get meaningful times
 //! * `counter`: a sharded counter with fenced writes, on an `EmbeddedNode`
 //! * `failure`: simulate the crash of a node, and measure for how long partitions were without a lease
 //!
@@ -108,10 +111,48 @@ pub use leasehold_format::model::identity::ClusterId;
 pub use leasehold_format::model::ids::{
     GroupId, GroupKind, IdError, Incarnation, NodeId, NodeName,
 };
-pub use leasehold_format::model::lease::{Lease, LeaseId, LeaseState};
+pub use leasehold_format::model::lease::{Lease, LeaseId, LeaseRef, LeaseState};
 pub use leasehold_format::model::row::Row;
 pub use leasehold_format::model::rows::Rows;
 pub use leasehold_format::model::time::{ClusterTime, SignedDuration};
+
+/// Measures a format of your own beside leasehold's formats, with the code of `leasehold compare`.
+///
+/// Make a [`Codec`](compare::Codec) from two functions, choose the leases with a [`Subject`](compare::Subject), and call
+/// [`measure`](compare::measure). It checks that the leases come back equal, and then runs all encoders and decoders in
+/// turn, for many rounds. Build with `--release`, because the times of a debug build mean little.
+///
+/// Each codec encodes from a [`LeaseBatch`] and decodes to one. If yours works on a list of leases, its times include the
+/// conversion. `leasehold compare --all` shows what that conversion adds to leasehold's formats.
+///
+/// # Examples
+///
+/// ```
+/// use leasehold::compare::{Codec, Subject, measure};
+/// use leasehold::{Lease, LeaseBatch};
+///
+/// let json = Codec::new(
+///     "json",
+///     |batch| Ok(serde_json::to_vec(&batch.leases().collect::<Vec<_>>())?),
+///     |bytes| {
+///         let leases: Vec<Lease> = serde_json::from_slice(bytes)?;
+///         Ok(LeaseBatch::from_leases(&leases)?)
+///     },
+/// );
+/// let report = measure(&Subject::workload("restart-storm")?, vec![json])?;
+/// print!("{report}");
+/// for (name, figures) in report.iter() {
+///     println!("{name} decodes {} bytes in {} s", figures.bytes, figures.decode.median);
+/// }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[cfg(feature = "compare")]
+pub mod compare {
+    pub use leasehold_compare::codec::{Codec, CodecError, CodecErrorKind};
+    pub use leasehold_compare::report::{Report, measure};
+    pub use leasehold_compare::subject::{Subject, SubjectError};
+    pub use leasehold_compare::timing::{Measurement, Timing};
+}
 
 // A node in a program of one's own.
 #[cfg(feature = "node")]

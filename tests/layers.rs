@@ -391,6 +391,19 @@ fn library_without_default_features_builds_only_the_formats() {
 }
 
 #[test]
+fn feature_compare_builds_no_daemon_and_no_simulator() {
+    let packages = cargo_tree(&[
+        "--package=leasehold",
+        "--no-default-features",
+        "--features=compare",
+    ]);
+    assert!(packages.contains("leasehold-compare"));
+    for package in ["leasehold-daemon", "leasehold-sim", "tokio", "sled", "clap"] {
+        assert!(!packages.contains(package), "{package}");
+    }
+}
+
+#[test]
 fn violations_are_found() {
     for (module, text) in [
         ("format::model::batch", "use crate::codec::Format;"),

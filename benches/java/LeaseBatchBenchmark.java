@@ -16,6 +16,8 @@ import org.openjdk.jmh.annotations.*;
 public class LeaseBatchBenchmark {
     // The seed is fitted, so that the batch has the two sizes in IGNITE-23496.
     long state = 35750;
+    @Param({"false", "true"})
+    boolean shuffled;
     LeaseBatch batch;
     byte[] bytes;
 
@@ -48,6 +50,13 @@ public class LeaseBatchBenchmark {
                         new HybridTimestamp(expiration - period, 0), new HybridTimestamp(expiration, 0),
                         !hasCandidate, true, hasCandidate ? names[candidate] : null,
                         new TablePartitionId(table, partition)));
+            }
+        }
+        if (shuffled) {
+            // benches/ignite.rs makes the same permutation.
+            state = 0;
+            for (int last = leases.size() - 1; last > 0; last--) {
+                Collections.swap(leases, last, random(last + 1));
             }
         }
         batch = new LeaseBatch(leases);

@@ -8,9 +8,10 @@ use crate::table::Table;
 const END: &str = "<!-- end -->";
 
 /// The workloads in the table of formats.
-const WORKLOADS: [&str; 8] = [
+const WORKLOADS: [&str; 9] = [
     "reference",
     "run",
+    "month",
     "ignite",
     "steady",
     "churn",

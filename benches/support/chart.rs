@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use leasehold_test_util::colours::light_rgb;
 use plotters::coord::Shift;
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
@@ -22,9 +23,9 @@ const FONT: &str = "sans-serif";
 const COLORS: [RGBColor; 5] = [
     RGBColor(0, 114, 178),
     RGBColor(213, 94, 0),
-    RGBColor(0, 158, 115),
-    RGBColor(204, 121, 167),
     RGBColor(0, 0, 0),
+    RGBColor(204, 121, 167),
+    RGBColor(0, 158, 115),
 ];
 
 /// One pair of axes.
@@ -40,6 +41,15 @@ pub struct Series {
     pub label: String,
     /// x and y, both above 0.
     pub points: Vec<(f64, f64)>,
+}
+
+impl Panel<'_> {
+    /// The colour of each series. A format has the colour that it has on the dashboard.
+    fn colors(&self) -> impl Iterator<Item = RGBColor> {
+        self.series.iter().zip(COLORS).map(|(series, other)| {
+            light_rgb(&series.label).map_or(other, |[red, green, blue]| RGBColor(red, green, blue))
+        })
+    }
 }
 
 /// Draws panels side by side, with the same y axis, into a file in Cargo's target directory. Returns its path.
@@ -89,7 +99,7 @@ fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel, all: &[Panel]) {
         .light_line_style(BLACK.mix(0.05))
         .draw()
         .unwrap();
-    for (series, color) in panel.series.iter().zip(COLORS) {
+    for (series, color) in panel.series.iter().zip(panel.colors()) {
         let line = LineSeries::new(series.points.clone(), color.filled().stroke_width(2));
         chart.draw_series(line.point_size(4)).unwrap();
     }
@@ -98,7 +108,7 @@ fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel, all: &[Panel]) {
 /// The labels stand below the chart, because they would overlap beside points that are close together.
 fn draw_legend(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel) {
     let style = TextStyle::from((FONT, 17)).pos(Pos::new(HPos::Left, VPos::Center));
-    for (index, (series, color)) in (0..).zip(panel.series.iter().zip(COLORS)) {
+    for (index, (series, color)) in (0..).zip(panel.series.iter().zip(panel.colors())) {
         let x = 76 + index / LEGEND_ROWS * 200;
         let y = 6 + index % LEGEND_ROWS * LEGEND_ROW_HEIGHT;
         area.draw(&Circle::new((x, y), 5, color.filled())).unwrap();

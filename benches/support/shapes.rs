@@ -1,12 +1,25 @@
-//! The batches of the sweep. Each has about 25,000 leases, and differs from the first in a few features.
+//! The batches of the sweep. The generated ones have about 25,000 leases, and differ from the first in a few features.
 
+use leasehold_format::LeaseBatch;
+use leasehold_format::codec::samples::Sample;
 use leasehold_format::model::shape::{Logicals, Shape, Starts};
 
 const DAY: u64 = 86_400_000;
 
-/// The name and the shape of each batch.
+/// Each batch with its name.
+pub fn batches() -> Vec<(&'static str, LeaseBatch)> {
+    let generated = shapes()
+        .into_iter()
+        .map(|(name, shape)| (name, shape.generate()));
+    let month: Sample = "month".parse().unwrap();
+    generated
+        .chain([(month.name(), month.batch().unwrap())])
+        .collect()
+}
+
+/// The name and the shape of each generated batch.
 #[rustfmt::skip]
-pub fn all() -> Vec<(&'static str, Shape)> {
+fn shapes() -> Vec<(&'static str, Shape)> {
     let plain = Shape::PLAIN;
     let logicals = |start_logicals| Shape { start_logicals, ..plain };
     let counter = |step, max| Logicals::Counter { step, max };

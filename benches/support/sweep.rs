@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold::{Format, decode, encode};
+use leasehold::{Format, LeaseBatch, decode, encode};
 use leasehold_compare::timing::{measure, task};
-use leasehold_format::model::shape::Shape;
 use serde::Serialize;
 
 use crate::support::number;
@@ -29,8 +28,7 @@ pub struct Cost {
 }
 
 /// Measures one batch in interleaved rounds that take about `budget`.
-pub fn measure_case(name: &'static str, shape: Shape, budget: Duration) -> Case {
-    let batch = &shape.generate();
+pub fn measure_case(name: &'static str, batch: &LeaseBatch, budget: Duration) -> Case {
     let encoded = FORMATS.map(|format| encode(format, batch).unwrap());
     let mut tasks = Vec::new();
     for (format, bytes) in FORMATS.into_iter().zip(&encoded) {

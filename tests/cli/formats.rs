@@ -418,7 +418,12 @@ fn compare_reads_json_lines_and_csv() {
         String::from_utf8(stdout_of(run(&["compare", "-", "--steps"], input))).unwrap()
     };
     // In `naive`, the first byte of 123 leases is `{`.
-    let leases: Vec<_> = Sample::ALL[0].batch().unwrap().leases().take(123).collect();
+    let leases: Vec<_> = Sample::ALL[0]
+        .batch()
+        .unwrap()
+        .owned_leases()
+        .take(123)
+        .collect();
     let batch = leasehold::LeaseBatch::from_leases(&leases).unwrap();
     let stored = leasehold::encode(Format::Naive, &batch).unwrap();
     assert_eq!(table(&stdout_of(run(&["decode"], &stored))), table(&stored));
@@ -440,6 +445,7 @@ fn compare_shows_octets_against_json() {
     let (cases, _) = compared["sketches"].as_array().unwrap().as_chunks();
     assert_eq!(cases.len(), 8);
     for [json, octet] in cases {
+        assert!(octet["rounds"].is_u64() && octet["machine_was_busy"].is_boolean());
         assert!(json["encoding"] == "json" && octet["encoding"] == "octet");
         assert!(octet["bytes"].as_u64().unwrap() < json["bytes"].as_u64().unwrap());
     }
@@ -522,7 +528,7 @@ fn output_can_be_a_link_or_a_pipe() {
 
 #[test]
 fn small_batch_that_would_be_huge_in_naive_is_refused() {
-    let mut leases: Vec<_> = Workload::Steady.with_tables(800).leases().collect();
+    let mut leases: Vec<_> = Workload::Steady.with_tables(800).owned_leases().collect();
     let name: NodeName = "z".repeat(60_000).as_str().into();
     for lease in &mut leases {
         lease.holder_name = name.clone();

@@ -14,6 +14,7 @@ mod blocked_output;
 mod byte_order_mark;
 mod check;
 mod check_page;
+mod colours;
 mod config_file;
 mod continued_scenario;
 #[cfg(target_os = "linux")]
@@ -49,6 +50,7 @@ mod outages;
 mod output_files;
 #[cfg(target_os = "linux")]
 mod overload;
+mod own_codec;
 mod plan;
 mod plan_verdict;
 mod queries;

@@ -375,7 +375,7 @@ fn watch_prints_events_of_the_selected_group() {
     .unwrap();
     let update = server.view.leases().unwrap();
     wait_for_subscriber(&server.view);
-    for lease in update.batch.leases() {
+    for lease in update.batch.owned_leases() {
         server.view.publish(LiveEvent::Expired(info(lease)));
     }
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -419,7 +419,14 @@ fn interrupt_ends_watch() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let lease = server.view.leases().unwrap().batch.leases().next().unwrap();
+    let lease = server
+        .view
+        .leases()
+        .unwrap()
+        .batch
+        .owned_leases()
+        .next()
+        .unwrap();
     let mut first = String::new();
     wait_for_subscriber(&server.view);
     server.view.publish(LiveEvent::Elected(info(lease)));

@@ -65,7 +65,7 @@ fn restarted_cluster_continues_with_its_leases() {
     let before = rows(&data);
     let store = SledStore::open_existing(store_path(&data)).unwrap();
     let entry = store.get(BATCH_KEY, None).unwrap().unwrap();
-    let leases: Vec<_> = decode_batch(&entry).unwrap().batch.leases().collect();
+    let leases: Vec<_> = decode_batch(&entry).unwrap().batch.owned_leases().collect();
     drop(store);
 
     let (second, text) = output(run(&data, &["--speed", "max", "--for", "60s"]));

@@ -56,6 +56,11 @@ fn bench_says_that_its_batch_is_fitted_and_quotes_only_the_times_of_the_ticket()
             "{report}"
         );
     }
+    assert_eq!(cells(&report, "compact+zstd").len(), 12);
+    assert_eq!(
+        cells(&report, "compact in leasehold, with lease objects").len(),
+        4
+    );
     let ticket = |name| cells(&report, name).join(" ");
     assert_eq!(ticket("naive in Java"), "21,362 µs 68,862 µs");
     assert_eq!(ticket("compact in Java"), "4,019 µs 1,321 µs");
@@ -75,6 +80,13 @@ fn other_batches_have_no_figures_of_the_ticket_and_all_fits_80_columns() {
             "{report}"
         );
         assert!(report.contains("per day"), "{report}");
+        for row in ["compact (borrowed)", "columnar (owned)"] {
+            assert_eq!(cells(&report, row).len(), 12, "{report}");
+        }
+        assert_eq!(
+            report.contains("naive (borrowed)"),
+            !flags.contains("zones")
+        );
     }
     for flags in ["--brief", "--wide", "--steps --all", "--steps --sketches"] {
         stdout_of(Path::new("."), 2, &format!("compare {flags}"));
@@ -87,7 +99,7 @@ fn steps_lead_from_naive_to_compact() {
     let flags = "--tables 3 --nodes 12 --churn 20";
     let steps = json(here, 0, &format!("compare {flags} --steps --json"));
     let compared = json(here, 0, &format!("compare {flags} --json"));
-    let compact = compared["formats"].as_array().unwrap().last().unwrap();
+    let compact = &compared["formats"][2];
     assert_eq!(compact["format"], "compact");
     assert_eq!(compact["variant"], "compact-v1-tables-only");
     let all = steps["steps"].as_array().unwrap();
@@ -154,7 +166,7 @@ fn stored_batch_is_measured_with_its_gaps_unless_they_are_too_many() {
             is_measured,
             "{report}"
         );
-        assert_eq!(report.contains("too many"), !is_measured, "{report}");
+        assert_eq!(report.contains("many to measure"), !is_measured, "{report}");
     }
 }
 
@@ -378,7 +390,9 @@ fn running_cluster_is_compared_and_has_samples_and_metrics() {
             assert!(metrics.contains(&series), "{series} in {metrics}");
         }
     }
-    for source in ["--data mine".to_owned(), format!("--url {url}")] {
+    for source in ["mine", "--data mine", &format!("--url {url}")] {
+        let csv = stdout_of(folder.path(), 0, &format!("compare {source} --csv"));
+        assert!(csv.contains("\n100,naive,17704,"), "{csv}");
         let compared = json(folder.path(), 0, &format!("compare {source} --json"));
         assert_eq!(compared["naive_bytes"], 17_704);
         assert_eq!(compared["writes_per_day"], 86_400.0 / 4.0);

@@ -62,7 +62,7 @@ fn run(store: &OpenStore, setting: Setting, seconds: u64) -> Status {
 
 fn leases(store: &OpenStore) -> Vec<Lease> {
     let state = records::read(&*store.store, None).unwrap().unwrap();
-    state.delta_log.batch().leases().collect()
+    state.delta_log.batch().owned_leases().collect()
 }
 
 fn memory() -> OpenStore {

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
+use leasehold_compare::subject::describe_ambiguity;
 use leasehold_format::bom::strip_bom;
 use leasehold_format::codec::breakdown::{self, SizeBreakdown};
 use leasehold_format::codec::{self, Decoded, Format, record};
@@ -78,6 +79,20 @@ impl Input {
     }
 }
 
+/// Names the right command for the files of leasehold that are not batches.
+pub(crate) fn refuse_delta_or_backup(name: &str, bytes: &[u8]) -> Result<(), CommandError> {
+    if codec::is_delta(bytes) {
+        let why = "this is a delta, which has only changes: `leasehold inspect` shows it, \
+                   `leasehold decode --data DIR` prints the leases after it";
+        return Err(CommandError::with_context(name, why));
+    }
+    if is_backup(bytes) {
+        let why = "this is a backup of a whole store: use `leasehold restore` on it";
+        return Err(CommandError::with_context(name, why));
+    }
+    Ok(())
+}
+
 /// An encoded lease batch, with or without the header of a stored record.
 pub(crate) struct Payload {
     name: String,
@@ -99,15 +114,7 @@ impl Payload {
         bytes: Vec<u8>,
         format: Option<Format>,
     ) -> Result<Self, CommandError> {
-        if codec::is_delta(&bytes) {
-            let why = "this is a delta, which has only changes: `leasehold inspect` shows it, \
-                       `leasehold decode --data DIR` prints the leases after it";
-            return Err(CommandError::with_context(&name, why));
-        }
-        if is_backup(&bytes) {
-            let why = "this is a backup of a whole store: use `leasehold restore` on it";
-            return Err(CommandError::with_context(&name, why));
-        }
+        refuse_delta_or_backup(&name, &bytes)?;
         let mut payload = Self {
             header_size: 0,
             format,
@@ -151,15 +158,10 @@ impl Payload {
     }
 
     fn check_ambiguous(&self, decoded: &Decoded, strict: bool) -> Result<(), CommandError> {
-        if decoded.ambiguous_leases == 0 {
+        let Some(problem) = describe_ambiguity(decoded.ambiguous_leases, decoded.batch.len())
+        else {
             return Ok(());
-        }
-        let problem = format!(
-            "{} of {} leases can be decoded in more than one way: compact-v1 was written with more \
-             than 8 node ids for at most 8 names",
-            decoded.ambiguous_leases,
-            decoded.batch.len()
-        );
+        };
         if strict {
             return Err(CommandError::with_context(&self.name, problem));
         }

@@ -11,9 +11,11 @@ use indicatif::ProgressBar;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
 pub(crate) use leasehold_metadata::counted::{count, counted};
-pub(crate) use leasehold_text::numbers::{against_naive, bytes, decimal, factor};
+pub(crate) use leasehold_text::numbers::{against_naive, bytes, decimal, factor, rounded_time};
+pub(crate) use leasehold_text::table::table;
 use leasehold_text::table::{Column, write_columns};
 pub(crate) use leasehold_text::time::{relative_time, short_duration, utc, utc_seconds};
+pub(crate) use leasehold_text::wrap::{paragraph, wrapped_list, wrapped_text};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -302,17 +304,6 @@ impl<'a, T> Table<'a, T> {
     }
 }
 
-/// Formats a table of texts. The first column is aligned left, the others right.
-pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
-    let rows: Vec<_> = rows.into_iter().collect();
-    let mut table = Table::of(&rows);
-    for (index, name) in header.iter().enumerate() {
-        let cell = move |row: &Vec<String>| row.get(index).cloned().unwrap_or_default();
-        table = table.column(name, index > 0, cell);
-    }
-    table.text()
-}
-
 /// The line below a list that leaves out `omitted` items. Empty if that is 0.
 pub(crate) fn more_in_json(omitted: usize) -> String {
     match omitted {
@@ -322,11 +313,6 @@ pub(crate) fn more_in_json(omitted: usize) -> String {
             count(omitted as u64)
         ),
     }
-}
-
-/// Items in lines of less than 80 columns, two spaces apart.
-pub(crate) fn wrapped_list(items: impl Iterator<Item = String>) -> String {
-    wrap(items, "  ")
 }
 
 /// The first names of a list, and the number of the others: `a, b, c, d and 7 more`.
@@ -341,49 +327,11 @@ pub(crate) fn first_names(names: &[String]) -> String {
     }
 }
 
-/// A paragraph in lines of less than 80 columns.
-pub(crate) fn wrapped_text(text: &str) -> String {
-    wrap(text.split(' ').map(str::to_owned), " ")
-}
-
 /// The paragraph that warns of batches from which Ignite would read wrong holders. `batches` says which ones.
 pub(crate) fn misread_warning(batches: &str) -> String {
     wrapped_text(&format!(
         "MISREAD BY IGNITE: {batches}. {MISREAD_EXPLANATION}"
     ))
-}
-
-/// A paragraph as in [`wrapped_text`], with a line break at its end. A number stays on the line of its unit.
-pub(crate) fn paragraph(text: &str) -> String {
-    const UNITS: [&str; 7] = ["µs", "ms", "s", "%", "kB", "MB", "GB"];
-    let mut words: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        match words.last_mut() {
-            Some(number) if UNITS.contains(&word.trim_end_matches(['.', ','])) => {
-                number.push(' ');
-                number.push_str(word);
-            }
-            _ => words.push(word.to_owned()),
-        }
-    }
-    wrap(words.into_iter(), " ") + "\n"
-}
-
-fn wrap(items: impl Iterator<Item = String>, separator: &str) -> String {
-    const MAX_WIDTH: usize = 78;
-    let mut text = String::new();
-    let mut width = 0;
-    for item in items {
-        let item_width = item.chars().count();
-        if width > 0 {
-            let fits = width + separator.len() + item_width <= MAX_WIDTH;
-            text.push_str(if fits { separator } else { "\n" });
-            width = if fits { width + separator.len() } else { 0 };
-        }
-        text.push_str(&item);
-        width += item_width;
-    }
-    text
 }
 
 /// Formats a duration as µs, ms or s.
@@ -394,21 +342,6 @@ pub(crate) fn precise_duration(time: Duration) -> String {
         1_000..1_000_000 => format!("{} ms", decimal(micros as f64 / 1e3, 1)),
         _ => format!("{} s", decimal(micros as f64 / 1e6, 3)),
     }
-}
-
-/// Formats seconds with two or three digits and a unit, in at most six columns: `160 µs`, `1.5 ms`.
-pub(crate) fn rounded_time(seconds: f64) -> String {
-    let (number, unit) = if seconds < 999.5e-9 {
-        (seconds * 1e9, "ns")
-    } else if seconds < 999.5e-6 {
-        (seconds * 1e6, "µs")
-    } else if seconds < 999.5e-3 {
-        (seconds * 1e3, "ms")
-    } else {
-        (seconds, "s")
-    };
-    let digits = if number < 9.95 { 1 } else { 0 };
-    format!("{} {unit}", decimal(number, digits))
 }
 
 /// [`rounded_time`] of microseconds.
@@ -438,15 +371,6 @@ pub(crate) fn assert_fits_80_columns(text: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn time_is_rounded_before_its_unit_is_chosen() {
-        let texts = [4e-7, 9.96e-6, 160.4e-6, 999.6e-6, 0.0214, 1.94].map(rounded_time);
-        assert_eq!(
-            texts.join(", "),
-            "400 ns, 10 µs, 160 µs, 1.0 ms, 21 ms, 1.9 s"
-        );
-    }
 
     #[test]
     fn table_aligns_columns_under_header_of_several_lines() {

@@ -327,7 +327,7 @@ mod tests {
         let lease = batch.leases().next().unwrap();
         assert_eq!(lease.group.to_string(), "table/7/3");
         assert_eq!(
-            (&*lease.holder_name, lease.expiration.physical()),
+            (lease.holder_name, lease.expiration.physical()),
             ("a,b", 2000)
         );
     }

@@ -21,7 +21,8 @@ use rand::{RngExt, SeedableRng};
 use rand_distr::{Zipf, ZipfError};
 use thiserror::Error;
 
-use crate::timing::{OnProgress, Timing, measure_in_order, task};
+use crate::rounds::Rounds;
+use crate::timing::{Measurement, OnProgress, measure_in_order, task};
 
 /// For the leases, and again for the requests.
 const MAX_MEASURING_TIME: Duration = Duration::from_millis(1_500);
@@ -50,12 +51,16 @@ pub struct Entry {
     pub encoding: PacketEncoding,
     /// The size of all messages before compression.
     pub raw_bytes: u64,
-    /// The size of all messages as they are sent.
-    pub wire_bytes: u64,
-    /// The time to encode all messages.
-    pub encode: Timing,
-    /// The time to decode all messages.
-    pub decode: Timing,
+    /// The size of all messages as they are sent, and the times to encode and to decode them.
+    pub measured: Measurement,
+}
+
+/// The results of all encodings, from the same rounds.
+pub struct ExchangeTimes {
+    /// The first entry is that of version 0.
+    pub entries: Vec<Entry>,
+    /// The rounds behind all times.
+    pub rounds: Rounds,
 }
 
 /// Why the exchange can't be measured.
@@ -79,9 +84,9 @@ pub enum ExchangeError {
 pub fn compare_leases(
     batch: &LeaseBatch,
     on_progress: OnProgress<'_>,
-) -> Result<Vec<Entry>, ExchangeError> {
+) -> Result<ExchangeTimes, ExchangeError> {
     let mut by_holder = BTreeMap::<_, Vec<_>>::new();
-    for lease in batch.leases() {
+    for lease in batch.owned_leases() {
         let holder = Incarnation {
             name: lease.holder_name.clone(),
             id: lease.holder_id,
@@ -131,7 +136,7 @@ pub fn compare_leases(
 }
 
 /// Measures the chunks in which `replay` sends generated requests.
-pub fn compare_requests(on_progress: OnProgress<'_>) -> Result<Vec<Entry>, ExchangeError> {
+pub fn compare_requests(on_progress: OnProgress<'_>) -> Result<ExchangeTimes, ExchangeError> {
     let mut random = ChaCha8Rng::seed_from_u64(1);
     let ranks = Zipf::new(KEYS, ZIPF_EXPONENT)?;
     let request = |_| {
@@ -179,7 +184,7 @@ fn compare(
     write: &dyn Fn(PacketEncoding) -> Result<Vec<Encoded>, ExchangeError>,
     read: &dyn Fn(usize, &[u8]) -> Option<usize>,
     on_progress: OnProgress<'_>,
-) -> Result<Vec<Entry>, ExchangeError> {
+) -> Result<ExchangeTimes, ExchangeError> {
     let newest = SUPPORTED_VERSIONS.max;
     let (mut tasks, mut sizes) = (Vec::new(), Vec::new());
     for (version, level, locality) in [
@@ -199,7 +204,7 @@ fn compare(
         sizes.push((
             encoding,
             stats().map(|packet| packet.raw_bytes).sum(),
-            stats().map(|packet| packet.wire_bytes).sum(),
+            stats().map(|packet| packet.wire_bytes as usize).sum(),
         ));
         let read_all = move || -> Option<usize> {
             messages
@@ -213,13 +218,18 @@ fn compare(
         }
         tasks.extend([task(move || write(encoding)), task(read_all)]);
     }
-    let mut next = measure_in_order(tasks, MAX_MEASURING_TIME, on_progress);
+    let (mut next, rounds) = measure_in_order(tasks, MAX_MEASURING_TIME, on_progress);
     let entry = |(encoding, raw_bytes, wire_bytes)| Entry {
         encoding,
         raw_bytes,
-        wire_bytes,
-        encode: next(),
-        decode: next(),
+        measured: Measurement {
+            bytes: wire_bytes,
+            encode: next(),
+            decode: next(),
+        },
     };
-    Ok(sizes.into_iter().map(entry).collect())
+    Ok(ExchangeTimes {
+        entries: sizes.into_iter().map(entry).collect(),
+        rounds,
+    })
 }

@@ -1,21 +1,16 @@
-//! [`FormatTimes`]: the size of one batch in several formats, and the times to encode and to decode it.
+//! leasehold's own formats as [`Codec`]s: alone, with zstd, and from and to a list of leases.
 
 use std::hint::black_box;
-use std::io;
-use std::time::Duration;
+use std::rc::Rc;
 
-use leasehold_format::codec::{self, EncodeError, Format};
+use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
-use thiserror::Error;
+use zstd::zstd_safe::get_frame_content_size;
 
-use crate::gaps::{TooManyGaps, check_measurable};
-use crate::rounds::Rounds;
-use crate::timing::{OnProgress, Task, Timing, in_order, measure_rounds, task};
+use crate::codec::Codec;
+use crate::gaps::check_measurable;
 
 const ZSTD_LEVEL: i32 = 1;
-
-/// The time for all rounds of a comparison. With 25,000 leases that gives about the 100 rounds that a 99th percentile needs.
-const MEASURING_TIME: Duration = Duration::from_secs(3);
 
 /// A format, with or without zstd compression.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,20 +23,24 @@ pub struct FormatVariant {
 
 impl FormatVariant {
     /// The variants that reports show by default.
-    pub const COMPARED: [Self; 4] = [
+    pub const COMPARED: [Self; 5] = [
         Self::plain(Format::Naive),
         Self {
             format: Format::Naive,
             zstd: true,
         },
         Self::plain(Format::Compact),
+        Self {
+            format: Format::Compact,
+            zstd: true,
+        },
         Self::plain(Format::Columnar),
     ];
 
     /// Each format, first without zstd and then with it.
     pub fn all() -> Vec<Self> {
         let both = |format| [false, true].map(|zstd| Self { format, zstd });
-        Format::ALL.into_iter().flat_map(both).collect()
+        Format::NAMED.into_iter().flat_map(both).collect()
     }
 
     /// A format without zstd.
@@ -57,139 +56,121 @@ impl FormatVariant {
         format!("{}{}", self.format, if self.zstd { "+zstd" } else { "" })
     }
 
-    fn encode(self, batch: &LeaseBatch) -> Result<Vec<u8>, VariantError> {
-        let bytes = codec::encode(self.format, batch)?;
+    /// The codec of this variant, for this batch only.
+    pub fn codec(self, batch: &LeaseBatch) -> Codec<'static> {
+        let plain = plain_codec(self.format, batch);
         if self.zstd {
-            Ok(zstd::bulk::compress(&bytes, ZSTD_LEVEL)?)
+            with_zstd(self.name(), plain)
         } else {
-            Ok(bytes)
+            plain
         }
     }
-
-    /// `size` is that of the uncompressed payload.
-    fn decode(self, bytes: &[u8], size: usize) -> Option<LeaseBatch> {
-        let payload;
-        let bytes = if self.zstd {
-            payload = zstd::bulk::decompress(bytes, size).ok()?;
-            &payload
-        } else {
-            bytes
-        };
-        Some(codec::decode_as(self.format, bytes).ok()?.batch)
-    }
 }
 
-/// Why a variant is not measured.
-#[derive(Debug, Error)]
-pub enum VariantError {
-    /// The format can't store the batch.
-    #[error(transparent)]
-    Encode(#[from] EncodeError),
-    /// The measurement would take too long.
-    #[error(transparent)]
-    Gaps(#[from] TooManyGaps),
-    /// zstd has failed.
-    #[error(transparent)]
-    Compression(#[from] io::Error),
+/// The codecs of [`FormatVariant::COMPARED`], for this batch only.
+pub fn compared_codecs(batch: &LeaseBatch) -> Vec<Codec<'static>> {
+    FormatVariant::COMPARED
+        .map(|variant| variant.codec(batch))
+        .into()
 }
 
-/// The result of one variant.
-#[derive(Clone, Copy)]
-pub struct Entry {
-    /// The size of the payload.
-    pub bytes: usize,
-    /// The time to encode it.
-    pub encode: Timing,
-    /// The time to decode it.
-    pub decode: Timing,
+fn plain_codec(format: Format, batch: &LeaseBatch) -> Codec<'static> {
+    // Choosing the variant of `compact` and counting the gaps are not part of the measured time.
+    let variant = format.variant_for(batch);
+    let measurable = if format.is_compact() {
+        check_measurable(batch)
+    } else {
+        Ok(())
+    };
+    Codec::new(
+        format.name(),
+        move |batch| {
+            measurable?;
+            Ok(codec::encode(variant, batch)?)
+        },
+        move |bytes| Ok(codec::decode_as(variant, bytes)?.batch),
+    )
 }
 
-/// The results of all variants, from the same rounds.
-pub struct FormatTimes {
-    /// One copy of the rows.
-    pub copy: Timing,
-    /// The rounds behind all times.
-    pub rounds: Rounds,
-    /// A format from a list of `Lease` values and back to one, as in Java.
-    pub with_objects: Option<Entry>,
-    /// Each variant with its result, or why it can't store the batch.
-    pub entries: Vec<(FormatVariant, Result<Entry, VariantError>)>,
-}
-
-impl FormatTimes {
-    /// Measures the variants. A variant with zstd must follow the same format without it. `objects_format` is the format of
-    /// [`with_objects`](Self::with_objects), if that is to be measured.
-    pub fn measure(
-        batch: &LeaseBatch,
-        variants: Vec<FormatVariant>,
-        objects_format: Option<Format>,
-        on_progress: OnProgress<'_>,
-    ) -> Self {
-        let encode = |variant: FormatVariant| {
-            if variant.format.is_compact() {
-                check_measurable(batch)?;
-            }
-            variant.encode(batch)
-        };
-        let encoded: Vec<_> = variants
-            .into_iter()
-            .map(|variant| (variant, encode(variant)))
-            .collect();
-        let mut tasks = vec![task(|| black_box(batch.rows()).contiguous().into_owned())];
-        let mut size = 0;
-        for (variant, bytes) in &encoded {
-            let Ok(bytes) = bytes else { continue };
-            if !variant.zstd {
-                size = bytes.len();
-            }
-            // The choice of the variant of `compact` is not measured.
-            let variant = FormatVariant {
-                format: variant.format.variant_for(batch),
-                ..*variant
+fn with_zstd(name: String, plain: Codec<'_>) -> Codec<'_> {
+    let Codec {
+        mut encode,
+        mut decode,
+        ..
+    } = plain;
+    Codec::new(
+        name,
+        move |batch| Ok(zstd::bulk::compress(&encode(batch)?, ZSTD_LEVEL)?),
+        move |bytes| {
+            let Ok(Some(size)) = get_frame_content_size(bytes) else {
+                return Err("the zstd frame does not state its size".into());
             };
-            tasks.push(task(move || variant.encode(black_box(batch))));
-            tasks.push(task(move || variant.decode(black_box(bytes), size)));
-        }
-        let mut object_bytes = None;
-        if let Some(format) = objects_format
-            && let Ok(bytes) = codec::encode(format, batch)
-        {
-            object_bytes = Some(bytes.len());
-            tasks.extend(tasks_with_objects(format, batch, bytes));
-        }
-
-        let (timings, rounds) = measure_rounds(tasks, MEASURING_TIME, on_progress);
-        // The times are in the order of the tasks.
-        let mut next_time = in_order(timings);
-        let copy = next_time();
-        let mut next_entry = |bytes| Entry {
-            bytes,
-            encode: next_time(),
-            decode: next_time(),
-        };
-        let entries = encoded
-            .into_iter()
-            .map(|(variant, bytes)| (variant, bytes.map(|bytes| next_entry(bytes.len()))))
-            .collect();
-        Self {
-            copy,
-            rounds,
-            with_objects: object_bytes.map(next_entry),
-            entries,
-        }
-    }
+            decode(&zstd::bulk::decompress(bytes, size.try_into()?)?)
+        },
+    )
 }
 
-/// Encodes the batch from a list of `Lease` values, and decodes its `bytes` into such a list.
-fn tasks_with_objects(format: Format, batch: &LeaseBatch, bytes: Vec<u8>) -> [Task<'static>; 2] {
-    let leases: Vec<_> = batch.leases().collect();
-    let encode = move || {
-        let batch = LeaseBatch::from_leases(black_box(&leases)).ok()?;
-        codec::encode(format, &batch).ok()
-    };
-    let decode = move || {
-        let batch = codec::decode_as(format, black_box(&bytes)).ok()?.batch;
-        Some(batch.leases().collect::<Vec<_>>())
-    };
-    [task(encode), task(decode)]
+/// A `Vec` of complete leases. Ignite's serializer in Java begins and ends with such a list.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum LeaseList {
+    /// The elements are `LeaseRef`s, which borrow their names.
+    Borrowed,
+    /// The elements are `Lease`s, which count the references to their names.
+    Owned,
+}
+
+impl LeaseList {
+    /// Both kinds of lists.
+    pub const ALL: [Self; 2] = [Self::Borrowed, Self::Owned];
+
+    /// Its name in reports.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Borrowed => "borrowed",
+            Self::Owned => "owned",
+        }
+    }
+
+    /// The name of a format's codec with this list, such as `compact (borrowed)`.
+    pub fn codec_name(self, format: Format) -> String {
+        format!("{format} ({})", self.name())
+    }
+
+    /// A codec for each format. Its encoder first builds a batch from a list of the leases, and its decoder also builds and
+    /// frees such a list.
+    pub fn codecs<'a>(self, formats: &[Format], batch: &'a LeaseBatch) -> Vec<Codec<'a>> {
+        // The codecs share one list, because it can take hundreds of megabytes.
+        let build_batch: Rc<dyn Fn() -> _> = match self {
+            Self::Borrowed => {
+                let leases: Vec<_> = batch.leases().collect();
+                Rc::new(move || LeaseBatch::from_leases(black_box(&leases)))
+            }
+            Self::Owned => {
+                let leases: Vec<_> = batch.owned_leases().collect();
+                Rc::new(move || LeaseBatch::from_leases(black_box(&leases)))
+            }
+        };
+        let mut codecs = Vec::new();
+        for &format in formats {
+            let Codec {
+                mut encode,
+                mut decode,
+                ..
+            } = plain_codec(format, batch);
+            let build_batch = Rc::clone(&build_batch);
+            codecs.push(Codec::new(
+                self.codec_name(format),
+                move |_| encode(&build_batch()?),
+                move |bytes| {
+                    let batch = decode(bytes)?;
+                    match self {
+                        Self::Borrowed => drop(black_box(batch.leases().collect::<Vec<_>>())),
+                        Self::Owned => drop(black_box(batch.owned_leases().collect::<Vec<_>>())),
+                    }
+                    Ok(batch)
+                },
+            ));
+        }
+        codecs
+    }
 }

@@ -9,12 +9,14 @@ use leasehold_format::codec::breakdown::count_gaps;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::lease::LeaseId;
-use leasehold_metadata::counted::count;
+use leasehold_metadata::counted::{count, counted};
+use leasehold_text::table::table;
+use leasehold_text::wrap::wrapped_text;
 use serde::Serialize;
 use thiserror::Error;
 
 /// The sizes of a batch with gaps, and without them.
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Gaps {
     /// Number of partitions without a lease, below the highest one of their table or zone.
     pub partitions: usize,
@@ -25,7 +27,7 @@ pub struct Gaps {
 }
 
 /// The sizes in one format. Each size is `None` if the format can't store that batch.
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Sizes {
     /// The batch as it is.
     pub bytes: Option<usize>,
@@ -34,7 +36,7 @@ pub struct Sizes {
 }
 
 /// The formats whose size depends on the gaps.
-pub const FORMATS: [Format; 2] = [Format::Compact, Format::Columnar];
+const FORMATS: [Format; 2] = [Format::Compact, Format::Columnar];
 
 /// With more gaps, the rounds of a measurement would take minutes and gigabytes.
 const MAX_MEASURED_GAPS: usize = 10_000_000;
@@ -89,6 +91,29 @@ impl Gaps {
             ..gaps
         })
     }
+}
+
+/// A paragraph and a table, after an empty line.
+pub(crate) fn describe_gaps(gaps: &Gaps) -> String {
+    let partitions = counted(gaps.partitions as u64, "partition");
+    let paragraph = if gaps.is_renumbered {
+        format!(
+            "The figures above number the partitions of each table from 0. The file's own numbers \
+             leave gaps of {partitions}, which would take a byte each in compact:"
+        )
+    } else {
+        format!(
+            "The figures above include gaps of {partitions} without a lease, which take a byte each in compact:"
+        )
+    };
+    let size = |bytes: Option<usize>| bytes.map_or("-".to_owned(), |bytes| count(bytes as u64));
+    let rows = FORMATS.iter().filter_map(|format| {
+        let sizes = gaps.formats.get(format.name())?;
+        let cells = [sizes.consecutive_bytes, sizes.bytes].map(size);
+        Some([&[format.to_string()], &cells[..]].concat())
+    });
+    let header = ["format", "bytes without gaps", "with gaps"];
+    format!("\n{}\n\n{}", wrapped_text(&paragraph), table(&header, rows))
 }
 
 /// A copy of a batch in which the partitions of each table and zone are numbered from 0.

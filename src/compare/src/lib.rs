@@ -1,10 +1,14 @@
 //! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
 //!
-//! The measurements of `leasehold compare`. The command chooses a batch, calls this crate, and prints the results.
+//! The measurements of the command `leasehold compare` and of the module `leasehold::compare`.
 //!
 //! Begin at [`timing`], the method behind all times, which the benchmarks use too. [`rounds`] decides whether the machine
-//! was too busy for a measurement. [`formats`], [`renewals`], [`exchange`] and [`sketches`] each build their tasks and
-//! measure them. [`steps`] and [`gaps`] give only sizes. [`csv_leases`], [`scaled`] and [`zones`] make batches to measure.
+//! was too busy for a measurement. [`codec`] checks and measures pairs of an encoder and a decoder, and [`formats`] has
+//! leasehold's own pairs. [`renewals`], [`exchange`] and [`sketches`] measure other things than whole batches. [`steps`] and
+//! [`gaps`] give only sizes.
+//!
+//! A [`subject`] is the batch to measure, which can come from [`csv_leases`], [`scaled`] or [`zones`]. The results are
+//! printed as a [`table`] within an [`overview`]. [`report`] is the entry point of the library.
 //!
 //! The commands are compiled without optimisation, and generic code is compiled in the crate that calls it. So the functions
 //! that a command calls are not generic, and no task is built outside of this crate.
@@ -12,14 +16,19 @@
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
+pub mod codec;
 pub mod csv_leases;
 pub mod exchange;
 pub mod formats;
 pub mod gaps;
+pub mod overview;
 pub mod renewals;
+pub mod report;
 pub mod rounds;
 pub mod scaled;
 pub mod sketches;
 pub mod steps;
+pub mod subject;
+pub mod table;
 pub mod timing;
 pub mod zones;

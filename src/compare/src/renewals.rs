@@ -8,6 +8,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::workload::{GeneratedRenewal, RenewalGenerator};
 use thiserror::Error;
 
+use crate::rounds::Rounds;
 use crate::timing::{OnProgress, Timing, measure_in_order, task};
 
 /// For one series of renewals.
@@ -41,6 +42,8 @@ pub struct DeltaSeries {
     pub make: Timing,
     /// The time to apply the last delta.
     pub apply: Timing,
+    /// The rounds behind both times.
+    pub rounds: Rounds,
 }
 
 impl DeltaSeries {
@@ -65,14 +68,14 @@ impl DeltaSeries {
             last = Some((delta_log, renewal, frame));
             delta_log = next;
         }
-        let [make, apply] = match &last {
+        let (make, apply, rounds) = match &last {
             Some((delta_log, GeneratedRenewal { batch, changed }, frame)) => {
                 let tasks = vec![
                     task(|| delta_log.make_delta(batch.clone(), changed)),
                     task(|| delta_log.apply(frame)),
                 ];
-                let mut next = measure_in_order(tasks, MAX_SERIES_TIME, on_progress);
-                [next(), next()]
+                let (mut next, rounds) = measure_in_order(tasks, MAX_SERIES_TIME, on_progress);
+                (next(), next(), rounds)
             }
             None => Default::default(),
         };
@@ -83,6 +86,7 @@ impl DeltaSeries {
             last_batch: delta_log.batch().clone(),
             make,
             apply,
+            rounds,
         })
     }
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use leasehold_text::numbers::factor;
+
 /// A shorter measurement is not judged, because a few interruptions, which a quiet machine has too, would decide.
 const MIN_JUDGED_TIME: Duration = Duration::from_millis(500);
 
@@ -44,6 +46,25 @@ pub(crate) struct RoundTime {
 }
 
 impl Rounds {
+    /// Says in two lines why the times of these rounds can't be trusted. `None` if they can.
+    pub fn busy_warning(self) -> Option<String> {
+        let reason = match self.interference? {
+            Interference::Preempted { cpu_share } => {
+                let percent = 100.0 * (1.0 - cpu_share);
+                format!("The rounds waited for a core {percent:.0} % of the time")
+            }
+            Interference::Uneven { slowdown } => {
+                format!(
+                    "Most rounds were {} slower than the fastest",
+                    factor(slowdown)
+                )
+            }
+        };
+        Some(format!(
+            "the machine was too busy to trust these times. The sizes are exact.\n{reason}. Try again when it is idle."
+        ))
+    }
+
     pub(crate) fn of(rounds: &[RoundTime]) -> Self {
         Self {
             count: rounds.len(),
@@ -115,6 +136,24 @@ mod tests {
             let times = [rounds(90, 30, cpu_ms), rounds(10, 10, Some(10))];
             let expected = Interference::Uneven { slowdown: 3.0 };
             assert_eq!(find_interference(&times.concat()), Some(expected));
+        }
+    }
+
+    #[test]
+    fn warning_gives_its_reason_in_two_lines() {
+        assert_eq!(Rounds::default().busy_warning(), None);
+        for (interference, figure) in [
+            (Interference::Preempted { cpu_share: 0.25 }, "75 %"),
+            (Interference::Uneven { slowdown: 2.5 }, "2.5×"),
+        ] {
+            let rounds = Rounds {
+                count: 5,
+                interference: Some(interference),
+            };
+            let warning = format!("warning: {}", rounds.busy_warning().unwrap());
+            assert!(warning.contains(figure), "{warning}");
+            assert_eq!(warning.lines().count(), 2);
+            assert!(warning.lines().all(|line| line.chars().count() <= 80));
         }
     }
 

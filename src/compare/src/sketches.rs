@@ -6,7 +6,8 @@ use leasehold_sketch::benchmark::{SketchSample, SketchTransfer};
 use leasehold_sketch::encoding::{Encoding, SketchError};
 use thiserror::Error;
 
-use crate::timing::{OnProgress, Timing, measure_in_order, task};
+use crate::rounds::Rounds;
+use crate::timing::{Measurement, OnProgress, measure_in_order, task};
 
 /// For both encodings of one sample.
 const MAX_SAMPLE_TIME: Duration = Duration::from_millis(700);
@@ -17,14 +18,12 @@ pub struct Entry {
     pub sample: SketchSample,
     /// The name of the encoding.
     pub encoding: &'static str,
-    /// The size of all chunks.
-    pub bytes: usize,
-    /// That size divided by the size as JSON.
+    /// The size of all chunks, and the times to encode and to decode them.
+    pub measured: Measurement,
+    /// The size divided by the size as JSON.
     pub ratio_to_json: f64,
-    /// The time to encode the chunks.
-    pub encode: Timing,
-    /// The time to decode the chunks.
-    pub decode: Timing,
+    /// The rounds behind the times.
+    pub rounds: Rounds,
 }
 
 /// The decoder of an encoding refuses what its encoder has written.
@@ -51,17 +50,20 @@ pub fn compare(
         })?;
         tasks.extend([task(|| transfer.write()), task(|| transfer.read())]);
     }
-    let mut next = measure_in_order(tasks, MAX_SAMPLE_TIME, on_progress);
+    let (mut next, rounds) = measure_in_order(tasks, MAX_SAMPLE_TIME, on_progress);
     let json_bytes = transfers[0].write();
     Ok(transfers.map(|transfer| {
         let bytes = transfer.write();
         Entry {
             sample,
             encoding: transfer.name(),
-            bytes,
+            measured: Measurement {
+                bytes,
+                encode: next(),
+                decode: next(),
+            },
             ratio_to_json: bytes as f64 / json_bytes as f64,
-            encode: next(),
-            decode: next(),
+            rounds,
         }
     }))
 }

@@ -42,6 +42,17 @@ impl Timing {
     }
 }
 
+/// The size of an encoding, and the times to write and to read it.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Measurement {
+    /// The number of encoded bytes.
+    pub bytes: usize,
+    /// The time to encode, including the time to free the bytes.
+    pub encode: Timing,
+    /// The time to decode, including the time to free the result.
+    pub decode: Timing,
+}
+
 /// A function to measure.
 pub type Task<'a> = Box<dyn FnMut() + 'a>;
 
@@ -62,7 +73,7 @@ pub fn measure(
 }
 
 /// Returns the time of each task as [`measure`] does, and how the rounds went.
-pub(crate) fn measure_rounds(
+fn measure_rounds(
     mut tasks: Vec<Task<'_>>,
     budget: Duration,
     on_progress: OnProgress<'_>,
@@ -105,23 +116,23 @@ pub(crate) fn measure_rounds(
 /// Gets the finished share of a measurement, 0 to 1, after each round.
 pub type OnProgress<'a> = &'a mut dyn FnMut(f64);
 
-/// Measures the tasks. Each call of the result returns the time of the next task.
-pub(crate) fn measure_in_order(
-    tasks: Vec<Task<'_>>,
-    budget: Duration,
-    on_progress: OnProgress<'_>,
-) -> impl FnMut() -> Timing + use<> {
-    in_order(measure(tasks, budget, on_progress))
-}
-
-/// Each call of the result returns the next time. It must be called at most once for each task.
+/// Measures the tasks. Each call of the returned function gives the time of the next task, so it must be called at most
+/// once for each task.
 #[expect(
     clippy::expect_used,
     reason = "callers take one time for each of their tasks"
 )]
-pub(crate) fn in_order(timings: Vec<Timing>) -> impl FnMut() -> Timing {
+pub(crate) fn measure_in_order(
+    tasks: Vec<Task<'_>>,
+    budget: Duration,
+    on_progress: OnProgress<'_>,
+) -> (impl FnMut() -> Timing + use<>, Rounds) {
+    let (timings, rounds) = measure_rounds(tasks, budget, on_progress);
     let mut timings = timings.into_iter();
-    move || timings.next().expect("each task has a time")
+    (
+        move || timings.next().expect("each task has a time"),
+        rounds,
+    )
 }
 
 /// Returns how often the task must run for one sample.

@@ -1042,7 +1042,7 @@ mod tests {
         assert_eq!(held_at(&batch, end), Some(LeasesByHolder::new()));
         batch.set_common_expiration(batch.common_expiration().plus(Duration::from_millis(2500)));
         assert_eq!(held_at(&batch, end), None);
-        let mut leases: Vec<_> = batch.leases().collect();
+        let mut leases: Vec<_> = batch.owned_leases().collect();
         leases[0].expiration = leases[0].start.plus(MILLISECOND);
         let batch = LeaseBatch::from_leases(&leases).unwrap();
         let held = held_at(&batch, end).unwrap();

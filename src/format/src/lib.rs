@@ -13,5 +13,5 @@ pub use crate::codec::{DecodeError, Decoded, DeltaLog, EncodeError, Format, deco
 pub use crate::model::batch::LeaseBatch;
 pub use crate::model::hlc::HybridTimestamp;
 pub use crate::model::ids::{GroupId, Incarnation, NodeId};
-pub use crate::model::lease::Lease;
+pub use crate::model::lease::{Lease, LeaseRef};
 pub use crate::model::time::ClusterTime;

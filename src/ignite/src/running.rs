@@ -64,7 +64,7 @@ impl RunningCluster {
     ) -> Result<Option<String>, String> {
         let difference = self.match_zones(assignments);
         let mut holders = leases.leases().map(|lease| lease.holder_name);
-        let unknown = holders.find(|name| !self.nodes.contains_key(name));
+        let unknown = holders.find(|name| !self.nodes.contains_key(*name));
         let difference = unknown
             .map(|name| format!("its node {name} is not in the cluster"))
             .or(difference);

@@ -649,7 +649,7 @@ mod tests {
 
     #[test]
     fn gap_begins_at_expiration_of_a_lease_excluded_from_renewals() {
-        let mut leases: Vec<Lease> = Workload::Steady.with_tables(1).leases().collect();
+        let mut leases: Vec<Lease> = Workload::Steady.with_tables(1).owned_leases().collect();
         let end = leases[0].expiration.time();
         let mut lease_gaps = LeaseGaps::default();
         let mut gaps = Distribution::default();

@@ -56,6 +56,21 @@ pub fn bytes(mut number: f64) -> String {
     format!("{number:.2} PB")
 }
 
+/// Formats seconds with two or three digits and a unit, in at most six columns: `160 µs`, `1.5 ms`.
+pub fn rounded_time(seconds: f64) -> String {
+    let (number, unit) = if seconds < 999.5e-9 {
+        (seconds * 1e9, "ns")
+    } else if seconds < 999.5e-6 {
+        (seconds * 1e6, "µs")
+    } else if seconds < 999.5e-3 {
+        (seconds * 1e3, "ms")
+    } else {
+        (seconds, "s")
+    };
+    let digits = if number < 9.95 { 1 } else { 0 };
+    format!("{} {unit}", decimal(number, digits))
+}
+
 #[cfg(test)]
 mod tests {
     use leasehold_metadata::counted::counted;
@@ -83,6 +98,15 @@ mod tests {
         assert_eq!(against_naive(100, 2_910), "29× smaller than naive");
         assert_eq!(against_naive(1_001, 1_000), "about as large as naive");
         assert_eq!(against_naive(300, 100), "3.0× larger than naive");
+    }
+
+    #[test]
+    fn time_is_rounded_before_its_unit_is_chosen() {
+        let texts = [4e-7, 9.96e-6, 160.4e-6, 999.6e-6, 0.0214, 1.94].map(rounded_time);
+        assert_eq!(
+            texts.join(", "),
+            "400 ns, 10 µs, 160 µs, 1.0 ms, 21 ms, 1.9 s"
+        );
     }
 
     #[test]

@@ -45,3 +45,31 @@ pub fn write_columns(out: &mut dyn Write, columns: &[Column<'_>], rows: usize) -
     }
     Ok(())
 }
+
+/// Formats a table of texts. The first column is aligned left, the others right.
+pub fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let rows: &Vec<_> = &rows.into_iter().collect();
+    let mut columns = Vec::new();
+    for (index, name) in header.iter().enumerate() {
+        columns.push(Column {
+            name,
+            is_aligned_right: index > 0,
+            cell: Box::new(move |row| rows[row].get(index).cloned().unwrap_or_default()),
+        });
+    }
+    let mut text = Vec::new();
+    // Writing to memory can't fail.
+    let _ = write_columns(&mut text, &columns, rows.len());
+    String::from_utf8_lossy(&text).into_owned()
+}
+
+/// Returns the table with all columns if it fits 80 columns. Otherwise returns it without the optional ones: `table` then
+/// gets false.
+pub fn widest_that_fits(table: impl Fn(bool) -> String) -> String {
+    let wide = table(true);
+    if wide.lines().all(|line| line.chars().count() <= 80) {
+        wide
+    } else {
+        table(false)
+    }
+}

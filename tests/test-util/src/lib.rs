@@ -9,6 +9,7 @@
     reason = "processes, servers and stores take real time"
 )]
 
+pub mod colours;
 #[cfg(feature = "sled")]
 pub mod database;
 #[cfg(feature = "etcd")]

@@ -34,6 +34,12 @@ impl NamedFiles {
         if let Ok(Some(data)) = matches.try_get_one::<PathBuf>("data") {
             files.add_data_directory(data);
         }
+        // `compare DIR` means `compare --data DIR`.
+        if let Ok(Some(file)) = matches.try_get_one::<PathBuf>("file")
+            && file.is_dir()
+        {
+            files.add_data_directory(file);
+        }
         files.add("stdin", ["/dev/stdin"]);
         files
     }

@@ -319,7 +319,7 @@ impl Harness {
     }
 
     pub(crate) fn leases(&self) -> Vec<Lease> {
-        self.store.stored.delta_log.batch().leases().collect()
+        self.store.stored.delta_log.batch().owned_leases().collect()
     }
 
     pub(crate) fn lease(&self, partition: i64) -> Lease {

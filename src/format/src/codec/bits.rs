@@ -19,7 +19,7 @@ const MIN_ALIGNED_BITS: usize = 256;
 #[derive(Debug, Default)]
 pub struct BitWriter {
     out: Vec<u8>,
-    /// The last `filled` bits, fewer than 8, which are not in `out` yet.
+    /// The last `filled` bits, fewer than 64, which are not in `out` yet.
     pending: u64,
     filled: u32,
 }
@@ -45,6 +45,7 @@ impl BitWriter {
         fields: impl Iterator<Item = (u64, u32)>,
         max_bits: usize,
     ) {
+        self.flush_whole_bytes();
         let start = self.out.len();
         // Each field writes 8 bytes; the next field overwrites those that are not full.
         self.out.resize(start + max_bits / 8 + 9, 0);
@@ -64,22 +65,32 @@ impl BitWriter {
     }
 
     /// Writes the lowest `width` bits of `value`, at most 64. All higher bits must be 0.
+    #[inline]
     pub(crate) fn write_bits(&mut self, value: u64, width: u32) {
         debug_assert!(width >= bit_length(value) && width <= 64);
-        let bits = u128::from(self.pending) | u128::from(value) << self.filled;
-        let len = self.out.len();
-        let filled = self.filled + width;
-        self.out.extend_from_slice(&(bits as u64).to_le_bytes());
-        self.out.truncate(len + filled as usize / 8);
-        self.pending = (bits >> (filled & !7)) as u64;
-        self.filled = filled & 7;
+        self.pending |= value << self.filled;
+        self.filled += width;
+        if self.filled >= u64::BITS {
+            self.out.extend_from_slice(&self.pending.to_le_bytes());
+            self.filled -= u64::BITS;
+            self.pending = value.unbounded_shr(width - self.filled);
+        }
+    }
+
+    /// Leaves fewer than 8 bits pending.
+    fn flush_whole_bytes(&mut self) {
+        let bytes = self.filled / 8;
+        self.out
+            .extend_from_slice(&self.pending.to_le_bytes()[..bytes as usize]);
+        self.pending >>= 8 * bytes;
+        self.filled %= 8;
     }
 
     /// Writes numbers of `width` bits each (at most 64).
     pub(crate) fn write_packed(&mut self, numbers: impl ExactSizeIterator<Item = u64>, width: u32) {
         let size = numbers.len() * width as usize;
-        if size >= MIN_ALIGNED_BITS && self.filled > 0 {
-            self.write_bits(0, 8 - self.filled);
+        if size >= MIN_ALIGNED_BITS {
+            self.write_bits(0, self.filled.next_multiple_of(8) - self.filled);
         }
         match width {
             0 => {}
@@ -109,14 +120,31 @@ impl BitWriter {
     }
 
     /// Writes the Elias delta code of `value` + 1.
+    #[inline(always)]
     pub(crate) fn write_number(&mut self, value: u64) {
-        let len = successor_bit_length(value);
-        let value = value.wrapping_add(1);
-        let prefix = bit_length(len.into());
-        let zeros = prefix - 1;
-        let head = 1 << zeros | low_bits(len.into(), zeros) << (zeros + 1);
-        self.write_bits(head, 2 * zeros + 1);
-        self.write_bits(low_bits(value, len - 1), len - 1);
+        /// The codes of small numbers, which are the most frequent ones, with their widths.
+        static SMALL: [(u64, u32); 64] = {
+            let mut codes = [(0, 0); 64];
+            let mut value = 0;
+            while value < codes.len() {
+                let [(head, head_width), (rest, width)] = number_fields(value as u64);
+                codes[value] = (head | rest << head_width, head_width + width);
+                value += 1;
+            }
+            codes
+        };
+        if value < SMALL.len() as u64 {
+            let (code, width) = SMALL[value as usize];
+            self.write_bits(code, width);
+        } else {
+            self.write_large_number(value);
+        }
+    }
+
+    fn write_large_number(&mut self, value: u64) {
+        for (field, width) in number_fields(value) {
+            self.write_bits(field, width);
+        }
     }
 
     /// Writes the zigzag mapping of a number, see [`write_number`](Self::write_number).
@@ -126,6 +154,7 @@ impl BitWriter {
 
     /// Fills the last byte up with zeros and returns all bytes.
     pub fn finish(mut self) -> Vec<u8> {
+        self.flush_whole_bytes();
         if self.filled > 0 {
             self.out.push(self.pending as u8);
         }
@@ -419,6 +448,17 @@ pub(crate) fn check_max(
 /// Number of bits of a value without its leading zeros.
 pub(crate) const fn bit_length(value: u64) -> u32 {
     u64::BITS - value.leading_zeros()
+}
+
+/// The Elias delta code of `value` + 1, as two fields with their widths: its bit length, and its bits below the highest one.
+const fn number_fields(value: u64) -> [(u64, u32); 2] {
+    let len = successor_bit_length(value);
+    let zeros = len.ilog2();
+    let head = 1 << zeros | low_bits(len as u64, zeros) << (zeros + 1);
+    [
+        (head, 2 * zeros + 1),
+        (low_bits(value.wrapping_add(1), len - 1), len - 1),
+    ]
 }
 
 /// Number of bits that [`BitWriter::write_number`] writes.

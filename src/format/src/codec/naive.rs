@@ -13,7 +13,7 @@ use crate::codec::reader::{Reader, invalid, out_of_range};
 use crate::model::batch::{BatchError, LeaseBatch};
 use crate::model::dictionary::DictionaryBuilder;
 use crate::model::hlc::HybridTimestamp;
-use crate::model::ids::{GroupId, GroupKind, IdError, NodeId, NodeName};
+use crate::model::ids::{GroupId, GroupKind, IdError, NodeId};
 use crate::model::row::Row;
 
 /// A Java serialization stream of Ignite's class for a table's partition, up to its two numbers.
@@ -157,11 +157,15 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Decoded, DecodeError> {
     let count = read_count(&mut reader)?;
     let mut nodes = NodeInterner::default();
     let mut rows = Vec::with_capacity(count);
+    let mut first_expiration = None;
     for _ in 0..count {
-        rows.push(read_record(&mut reader, &mut nodes)?);
+        let row = read_record(&mut reader, &mut nodes)?;
+        let expiration = row.expiration(HybridTimestamp::MIN);
+        rows.push(row.with_expiration(expiration, *first_expiration.get_or_insert(expiration)));
     }
+    let common = first_expiration.unwrap_or(HybridTimestamp::MIN);
     reader.finish("end")?;
-    let batch = LeaseBatch::from_unsorted_rows(nodes.dictionary.finish(), rows);
+    let batch = LeaseBatch::from_unsorted_rows(common, nodes.dictionary.finish(), rows);
     Ok(Decoded {
         batch: batch.map_err(|BatchError::DuplicateGroup(group)| duplicate_error(bytes, group))?,
         format: Format::Naive,
@@ -295,7 +299,7 @@ impl<'a> NodeInterner<'a> {
         let parsed_id: NodeId = parse_text(id, id_offset + 4, "holder id")?
             .parse()
             .map_err(|error: IdError| invalid(id_offset + 4, "holder id", error.to_string()))?;
-        let index = self.dictionary.intern_node(parsed_id, &parsed_name);
+        let index = self.dictionary.intern_node(parsed_id, parsed_name);
         self.holders.insert(holder, index);
         Ok(index)
     }
@@ -311,15 +315,19 @@ impl<'a> NodeInterner<'a> {
             return Ok(Some(*index));
         }
         let parsed_name = parse_text(name, offset + 4, "candidate")?;
-        let index = self.dictionary.intern_name(&parsed_name);
+        let index = self.dictionary.intern_name(parsed_name);
         self.candidates.insert(name, index);
         Ok(Some(index))
     }
 }
 
-fn parse_text(bytes: &[u8], offset: usize, field: &'static str) -> Result<NodeName, DecodeError> {
+fn parse_text<'a>(
+    bytes: &'a [u8],
+    offset: usize,
+    field: &'static str,
+) -> Result<&'a str, DecodeError> {
     match std::str::from_utf8(bytes) {
-        Ok(text) => Ok(text.into()),
+        Ok(text) => Ok(text),
         Err(error) => {
             let offset = offset + error.valid_up_to();
             Err(invalid(offset, field, "malformed UTF-8"))

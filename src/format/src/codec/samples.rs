@@ -26,7 +26,7 @@ pub enum Sample {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct LiveBatch {
     name: &'static str,
-    /// The batch in `compact-v2`.
+    /// The encoded batch.
     bytes: &'static [u8],
 }
 
@@ -41,7 +41,7 @@ macro_rules! live {
 
 impl Sample {
     /// All samples, the synthetic ones first.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Synthetic(Workload::Reference),
         Self::Synthetic(Workload::Steady),
         Self::Synthetic(Workload::Churn),
@@ -49,6 +49,7 @@ impl Sample {
         Self::Synthetic(Workload::Large),
         Self::Ignite,
         live!("run"),
+        live!("month"),
         live!("pauses"),
         live!("forty-nodes"),
         live!("table-churn"),

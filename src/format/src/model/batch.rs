@@ -11,8 +11,9 @@ use thiserror::Error;
 use crate::model::dictionary::{Dictionary, DictionaryBuilder, DictionaryNode, UsedEntries};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, NodeId};
-use crate::model::lease::Lease;
+use crate::model::lease::{Lease, LeaseRef};
 use crate::model::row::Row;
+use crate::model::row_builder::RowBuilder;
 use crate::model::rows::{HolderCounts, Rows};
 
 /// Leases sorted by group, at most one for each group.
@@ -55,50 +56,45 @@ impl Default for LeaseBatch {
 }
 
 impl LeaseBatch {
-    /// Builds a batch from leases in any order, which the dictionary follows. The most frequent
-    /// expiration becomes the common one, the earliest of equally frequent ones.
+    /// Builds a batch from leases in any order. They can be [`LeaseRef`] values, or references to those or to owned leases.
+    ///
+    /// The dictionary follows the order of the leases. The most frequent expiration becomes the common one, or the earliest
+    /// of equally frequent ones. Fails if two leases have the same group.
     pub fn from_leases<'a>(
-        leases: impl IntoIterator<Item = &'a Lease>,
+        leases: impl IntoIterator<Item: Into<LeaseRef<'a>>>,
     ) -> Result<Self, BatchError> {
-        let leases = leases.into_iter();
-        let mut dictionary = DictionaryBuilder::default();
-        let mut rows = Vec::with_capacity(leases.size_hint().0);
-        for lease in leases {
-            rows.push(Row::of(lease, None, &mut dictionary));
-        }
-        Self::from_unsorted_rows(dictionary.finish(), rows)
+        let mut builder = RowBuilder::new();
+        let mut first_expiration = None;
+        let rows = leases.into_iter().map(|lease| {
+            let lease = lease.into();
+            let common = *first_expiration.get_or_insert(lease.expiration);
+            builder.build(lease, common)
+        });
+        let rows = rows.collect();
+        let common = first_expiration.unwrap_or(HybridTimestamp::MIN);
+        Self::from_unsorted_rows(common, builder.finish(), rows)
     }
 
-    /// Builds a batch from rows in any order, each with an own expiration.
+    /// Builds a batch from rows in any order. `common` is the expiration of the rows without an own one. If it is not the
+    /// most frequent one, all rows are rewritten.
     #[doc(hidden)]
     pub fn from_unsorted_rows(
+        mut common: HybridTimestamp,
         dictionary: Dictionary,
         mut rows: Vec<Row>,
     ) -> Result<Self, BatchError> {
         let mut arrival_order = None;
-        if !rows.is_sorted_by_key(Row::group) {
-            let mut by_group: Vec<u32> = (0..rows.len() as u32).collect();
-            by_group.sort_by_key(|arrival| rows[*arrival as usize].group());
-            let mut order = vec![0; rows.len()];
-            for (position, arrival) in by_group.iter().enumerate() {
-                order[*arrival as usize] = position as u32;
+        if !rows.is_sorted_by(|a, b| a.group() < b.group()) {
+            arrival_order = Some(sort_by_group(&mut rows)?.into());
+        }
+        let own_expirations = rows.iter().filter_map(Row::own_expiration).count();
+        if 2 * own_expirations >= rows.len() {
+            let old = common;
+            common = most_frequent(rows.iter().map(|row| row.expiration(old)))
+                .map_or(HybridTimestamp::MIN, |(common, _)| common);
+            for row in &mut rows {
+                *row = row.with_expiration(row.expiration(old), common);
             }
-            rows = by_group
-                .iter()
-                .map(|arrival| rows[*arrival as usize])
-                .collect();
-            arrival_order = Some(order.into());
-        }
-        if let Some(pair) = rows
-            .windows(2)
-            .find(|pair| pair[0].group() == pair[1].group())
-        {
-            return Err(BatchError::DuplicateGroup(pair[0].group()));
-        }
-        let common = most_frequent(rows.iter().filter_map(Row::own_expiration))
-            .map_or(HybridTimestamp::MIN, |(common, _)| common);
-        for row in &mut rows {
-            *row = row.with_expiration(row.expiration(common), common);
         }
         Ok(Self {
             arrival_order,
@@ -298,34 +294,51 @@ impl LeaseBatch {
     /// The rows in the order in which the leases were given to [`from_leases`](Self::from_leases)
     /// or stored in a `naive` batch; otherwise by group.
     pub fn rows_in_arrival_order(&self) -> impl Iterator<Item = &Row> {
-        self.rows_from(0)
-    }
-
-    fn rows_from(&self, first: usize) -> impl Iterator<Item = &Row> {
         let order = self.arrival_order.as_deref();
-        let by_group = order.is_none().then(|| self.rows.iter_from(first));
-        let positions = order
-            .and_then(|order| order.get(first..))
-            .unwrap_or_default();
-        let by_arrival = positions
-            .iter()
-            .filter_map(|position| self.rows.get(*position as usize));
+        let by_group = order.is_none().then(|| self.rows.iter());
+        let positions = order.unwrap_or_default().iter();
+        let by_arrival = positions.map(|position| &self.rows[*position as usize]);
         by_group.into_iter().flatten().chain(by_arrival)
     }
 
-    /// The self-contained form of a row of this batch.
+    /// The rows in arrival order, without the first `first` ones. The iterator maps a range, because `collect` then needs no
+    /// check of the capacity for each item.
+    #[inline]
+    fn rows_from(&self, first: usize) -> impl ExactSizeIterator<Item = &Row> {
+        let rows = self.rows();
+        let order = self.arrival_order.as_deref();
+        let undivided = rows.as_slice().unwrap_or_default();
+        (first..rows.len()).map(move |arrival| {
+            let position = order.map_or(arrival, |order| order[arrival] as usize);
+            undivided.get(position).unwrap_or_else(|| &rows[position])
+        })
+    }
+
+    /// The owned form of a row of this batch.
+    #[inline]
     pub fn lease(&self, row: &Row) -> Lease {
         row.to_lease(&self.dictionary, self.common)
     }
 
-    /// All leases, in arrival order.
-    pub fn leases(&self) -> impl Iterator<Item = Lease> + '_ {
+    /// All leases, in [arrival order](Self::rows_in_arrival_order). They borrow their names from the batch.
+    #[inline]
+    pub fn leases(&self) -> impl ExactSizeIterator<Item = LeaseRef<'_>> {
         self.leases_from(0)
     }
-
     /// The leases in arrival order, without the first `first` ones. Skipping is O(1).
-    pub fn leases_from(&self, first: usize) -> impl Iterator<Item = Lease> + '_ {
-        self.rows_from(first).map(|row| self.lease(row))
+    #[inline]
+    pub fn leases_from(&self, first: usize) -> impl ExactSizeIterator<Item = LeaseRef<'_>> {
+        let dictionary = self.dictionary();
+        let common = self.common;
+        self.rows_from(first)
+            .map(move |row| row.to_lease_ref(dictionary, common))
+    }
+
+    /// All leases in arrival order, as values that can outlive the batch. This is slower than [`leases`](Self::leases),
+    /// because it counts the references to each name.
+    #[inline]
+    pub fn owned_leases(&self) -> impl ExactSizeIterator<Item = Lease> {
+        self.rows_from(0).map(|row| self.lease(row))
     }
 
     /// Sets the expiration of all rows without an own one. O(1).
@@ -354,7 +367,7 @@ impl LeaseBatch {
         }
         let mut dictionary =
             DictionaryBuilder::from_dictionary(Dictionary::clone(&self.dictionary));
-        let mut to_row = |lease| Row::of(lease, Some(self.common), &mut dictionary);
+        let mut to_row = |lease| Row::of(LeaseRef::from(lease), self.common, &mut dictionary);
         let edits = changes.map(|(group, lease)| (*group, lease.as_ref().map(&mut to_row)));
         let edits: Vec<_> = edits.collect();
         *self = self.edited(Arc::new(dictionary.finish()), &edits);
@@ -439,6 +452,24 @@ impl PartialEq for LeaseBatch {
         };
         self.len() == other.len() && self.rows.iter().zip(other.rows.iter()).all(same)
     }
+}
+
+/// Sorts rows by group. Returns the new position of each row, in their old order.
+fn sort_by_group(rows: &mut Vec<Row>) -> Result<Vec<u32>, BatchError> {
+    let mut groups: Vec<(GroupId, u32)> = rows.iter().map(Row::group).zip(0..).collect();
+    groups.sort_unstable_by_key(|(group, _)| *group);
+    if let Some(pair) = groups.windows(2).find(|pair| pair[0].0 == pair[1].0) {
+        return Err(BatchError::DuplicateGroup(pair[0].0));
+    }
+    let mut positions = vec![0; rows.len()];
+    for (position, (_, arrival)) in (0..).zip(&groups) {
+        positions[*arrival as usize] = position;
+    }
+    *rows = groups
+        .iter()
+        .map(|(_, arrival)| rows[*arrival as usize])
+        .collect();
+    Ok(positions)
 }
 
 /// The expirations of a node's accepted leases in one batch. They stay valid for each batch that shares the rows of that
@@ -527,6 +558,40 @@ mod tests {
     }
 
     #[test]
+    fn borrowed_leases_equal_the_owned_ones_and_build_the_same_batch() {
+        let mut leases: Vec<_> = (0..40).map(|table| lease(table * 7 % 40, "a", 9)).collect();
+        leases[0].expiration = ts(8);
+        leases[1].proposed_candidate = Some("b".into());
+        leases[2].accepted = false;
+        leases[3].prolongable = false;
+        let mut batch = LeaseBatch::from_leases(&leases).unwrap();
+        assert_eq!(batch.common_expiration(), ts(9));
+        assert!(batch.leases().map(LeaseRef::to_lease).eq(leases.clone()));
+        let borrowed: Vec<_> = batch.leases().collect();
+        assert_eq!(
+            serde_json::to_string(&borrowed).unwrap(),
+            serde_json::to_string(&leases).unwrap()
+        );
+        assert!(
+            LeaseBatch::from_leases(&borrowed)
+                .unwrap()
+                .owned_leases()
+                .eq(leases.clone())
+        );
+
+        // An edit divides the rows into chunks, and forgets the arrival order.
+        batch.apply(&BTreeMap::from([(leases.remove(9).group, None)]));
+        leases.sort_by_key(|lease| lease.group);
+        for first in 0..45 {
+            assert!(
+                batch
+                    .leases_from(first)
+                    .eq(leases.iter().skip(first).cloned())
+            );
+        }
+    }
+
+    #[test]
     fn earliest_of_equally_frequent_expirations_is_common() {
         let leases = [lease(1, "a", 9), lease(2, "a", 8)];
         let batch = LeaseBatch::from_leases(&leases).unwrap();
@@ -546,6 +611,7 @@ mod tests {
             LeaseBatch::from_leases(&twice),
             Err(BatchError::DuplicateGroup(twice[0].group))
         );
+        assert!(LeaseBatch::from_leases([&twice[0], &twice[2]]).is_err());
     }
 
     #[test]

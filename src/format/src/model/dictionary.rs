@@ -1,11 +1,11 @@
 //! The names and incarnations that the rows of a batch refer to by index.
 
-use std::collections::BTreeMap;
+use foldhash::HashMap;
 
 use crate::model::ids::{NodeId, NodeName};
 
 /// An incarnation of a node.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct DictionaryNode {
     /// Id of the incarnation.
     pub id: NodeId,
@@ -59,15 +59,9 @@ impl Dictionary {
 #[derive(Debug, Default)]
 pub(crate) struct DictionaryBuilder {
     dictionary: Dictionary,
-    names: BTreeMap<NodeName, u32>,
-    nodes: BTreeMap<DictionaryNode, u32>,
-    /// A cache of the node index that was returned last, by the remainder of its id. It saves comparing names with those of
-    /// other nodes.
-    recent: Vec<u32>,
+    names: HashMap<NodeName, u32>,
+    nodes: HashMap<DictionaryNode, u32>,
 }
-
-/// Length of [`DictionaryBuilder::recent`].
-const RECENT_NODES: usize = 1_021;
 
 impl DictionaryBuilder {
     /// Starts with all entries of a dictionary.
@@ -76,42 +70,34 @@ impl DictionaryBuilder {
             names: dictionary.names.iter().cloned().zip(0..).collect(),
             nodes: dictionary.nodes.iter().copied().zip(0..).collect(),
             dictionary,
-            recent: Vec::new(),
         }
     }
 
     /// Returns the index of a name, and adds it if it is new.
-    pub(crate) fn intern_name(&mut self, name: &NodeName) -> u32 {
+    pub(crate) fn intern_name(&mut self, name: &str) -> u32 {
         if let Some(index) = self.names.get(name) {
             return *index;
         }
+        let name = NodeName::from(name);
         let index = self.dictionary.names.len() as u32;
         self.dictionary.names.push(name.clone());
-        self.names.insert(name.clone(), index);
+        self.names.insert(name, index);
         index
     }
 
     /// Returns the index of an incarnation, and adds it if it is new.
-    pub(crate) fn intern_node(&mut self, id: NodeId, name: &NodeName) -> u32 {
-        self.recent.resize(RECENT_NODES, 0);
-        let (high, low) = id.halves();
-        let slot = ((high ^ low) % RECENT_NODES as u64) as usize;
-        if let Some(node) = self.dictionary.nodes.get(self.recent[slot] as usize)
-            && node.id == id
-            && self.dictionary.name(node.name) == name
-        {
-            return self.recent[slot];
+    pub(crate) fn intern_node(&mut self, id: NodeId, name: &str) -> u32 {
+        let node = DictionaryNode {
+            id,
+            name: self.intern_name(name),
+        };
+        if let Some(index) = self.nodes.get(&node) {
+            return *index;
         }
-        let name = self.intern_name(name);
-        let nodes = &mut self.dictionary.nodes;
-        self.recent[slot] = *self
-            .nodes
-            .entry(DictionaryNode { id, name })
-            .or_insert_with(|| {
-                nodes.push(DictionaryNode { id, name });
-                nodes.len() as u32 - 1
-            });
-        self.recent[slot]
+        let index = self.dictionary.nodes.len() as u32;
+        self.dictionary.nodes.push(node);
+        self.nodes.insert(node, index);
+        index
     }
 
     /// The dictionary.

@@ -313,7 +313,7 @@ mod tests {
     #[test]
     fn diff_ignores_dictionary_order() {
         let batch = Workload::Churn.with_tables(4);
-        let leases: Vec<Lease> = batch.leases().collect();
+        let leases: Vec<Lease> = batch.owned_leases().collect();
         let reversed = LeaseBatch::from_leases(leases.iter().rev());
         let reversed = reversed.expect("the same leases");
         assert_eq!(diff(&batch, &reversed), []);
@@ -353,7 +353,7 @@ mod tests {
         let mut renewed = batch.clone();
         renewed.set_common_expiration(batch.common_expiration().plus_millis(2500));
         assert_eq!(diff(&batch, &renewed), []);
-        let leases: Vec<Lease> = renewed.leases().collect();
+        let leases: Vec<Lease> = renewed.owned_leases().collect();
         let decoded = LeaseBatch::from_leases(&leases).expect("the same leases");
         assert_eq!(diff(&batch, &decoded), []);
     }
@@ -371,7 +371,7 @@ mod tests {
         );
         // Most leases belong to a dead node, so the prolonged ones are not on the common
         // expiration.
-        let mut leases: Vec<Lease> = batch.leases().collect();
+        let mut leases: Vec<Lease> = batch.owned_leases().collect();
         for lease in &mut leases[..40] {
             lease.expiration = common.plus_millis(10);
         }

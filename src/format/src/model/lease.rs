@@ -12,7 +12,7 @@ use crate::model::time::{ClusterTime, DurationExt, as_millis};
 
 /// The right of one node to serve a partition until the expiration.
 ///
-/// This is the self-contained form for JSON and tests. Batches store leases as [rows](crate::model::row::Row).
+/// This form owns its names. A batch stores leases as [rows](crate::model::row::Row), and yields them as [`LeaseRef`].
 /// `leasehold decode` prints this form and `leasehold encode` reads it.
 ///
 /// # Examples
@@ -78,6 +78,93 @@ impl Lease {
     }
 }
 
+/// A complete lease that borrows its names, usually from a [`LeaseBatch`](crate::LeaseBatch).
+///
+/// It has the fields of a [`Lease`], and is serialized in the same way. Creating, copying and dropping it is cheaper, because
+/// no references are counted.
+///
+/// # Examples
+///
+/// ```
+/// use leasehold_format::{LeaseBatch, LeaseRef};
+///
+/// # use leasehold_format::{HybridTimestamp, Incarnation, Lease, NodeId};
+/// # let holder = Incarnation { name: "node1".into(), id: NodeId::from_halves(1, 2) };
+/// # let start = HybridTimestamp::new(1_700_000_000_000, 0)?;
+/// # let lease = Lease::new("table/1/0".parse()?, &holder, start, start.plus_millis(5_000));
+/// # let batch = LeaseBatch::from_leases([&lease])?;
+/// let leases = batch.leases().map(|lease| LeaseRef { proposed_candidate: Some("node2"), ..lease });
+/// let changed = LeaseBatch::from_leases(leases)?;
+/// assert!(changed.leases().all(|lease| lease.proposed_candidate == Some("node2")));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename = "Lease")]
+pub struct LeaseRef<'a> {
+    /// The partition.
+    pub group: GroupId,
+    /// Name of the leaseholder.
+    pub holder_name: &'a str,
+    /// Incarnation of the leaseholder. After a restart, the node does not hold the lease any more.
+    pub holder_id: NodeId,
+    /// Time of the grant. It is the fencing token and does not change when the lease is renewed.
+    pub start: HybridTimestamp,
+    /// End of the lease.
+    pub expiration: HybridTimestamp,
+    /// Whether the holder has accepted the lease.
+    pub accepted: bool,
+    /// Whether the driver may renew the lease.
+    pub prolongable: bool,
+    /// Proposed holder of the partition's next lease.
+    pub proposed_candidate: Option<&'a str>,
+}
+
+impl LeaseRef<'_> {
+    /// Copies the names into an owned lease. For all leases of a batch,
+    /// [`owned_leases`](crate::LeaseBatch::owned_leases) is faster, because it shares the names.
+    pub fn to_lease(self) -> Lease {
+        Lease {
+            group: self.group,
+            holder_name: self.holder_name.into(),
+            holder_id: self.holder_id,
+            start: self.start,
+            expiration: self.expiration,
+            accepted: self.accepted,
+            prolongable: self.prolongable,
+            proposed_candidate: self.proposed_candidate.map(NodeName::from),
+        }
+    }
+}
+
+impl<'a> From<&'a Lease> for LeaseRef<'a> {
+    #[inline]
+    fn from(lease: &'a Lease) -> Self {
+        Self {
+            group: lease.group,
+            holder_name: &lease.holder_name,
+            holder_id: lease.holder_id,
+            start: lease.start,
+            expiration: lease.expiration,
+            accepted: lease.accepted,
+            prolongable: lease.prolongable,
+            proposed_candidate: lease.proposed_candidate.as_deref(),
+        }
+    }
+}
+
+impl From<&Self> for LeaseRef<'_> {
+    #[inline]
+    fn from(lease: &Self) -> Self {
+        *lease
+    }
+}
+
+impl PartialEq<Lease> for LeaseRef<'_> {
+    fn eq(&self, other: &Lease) -> bool {
+        *self == LeaseRef::from(other)
+    }
+}
+
 /// State of a lease at a certain time, for display.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
@@ -96,7 +183,8 @@ pub enum LeaseState {
 
 impl LeaseState {
     /// Returns the state of a lease at a time.
-    pub fn at(lease: &Lease, time: ClusterTime) -> Self {
+    pub fn at<'a>(lease: impl Into<LeaseRef<'a>>, time: ClusterTime) -> Self {
+        let lease = lease.into();
         Self::of(lease.expiration, lease.accepted, lease.prolongable, time)
     }
 
@@ -337,7 +425,7 @@ pub fn window_start(window: u64) -> ClusterTime {
 pub struct LoadReport {
     /// The sender.
     pub node: Incarnation,
-    /// Number of the window, which ends at `(window + 1) * WINDOW_MS`.
+    /// Number of the window, which ends at `(window + 1) * WINDOW`.
     pub window: u64,
     /// Number of the report, counted from 1 in each incarnation. The latest report replaces earlier
     /// ones.

@@ -17,6 +17,7 @@ mod pages;
 #[doc(hidden)]
 pub mod random;
 pub mod row;
+mod row_builder;
 pub mod rows;
 #[cfg(feature = "measure")]
 pub mod shape;

@@ -1,9 +1,11 @@
 //! [`Row`]: a lease in 32 bytes.
 
+use std::hint::select_unpredictable;
+
 use crate::model::dictionary::{Dictionary, DictionaryBuilder};
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
-use crate::model::lease::{Lease, LeaseId, LeaseState};
+use crate::model::lease::{Lease, LeaseId, LeaseRef, LeaseState};
 use crate::model::time::ClusterTime;
 
 /// One lease of a [`LeaseBatch`](crate::LeaseBatch).
@@ -78,19 +80,21 @@ impl Row {
 
     /// The row of a lease in a batch with this common expiration. Adds its names and nodes to the
     /// dictionary.
+    #[inline]
     pub(crate) fn of(
-        lease: &Lease,
-        common: Option<HybridTimestamp>,
+        lease: LeaseRef<'_>,
+        common: HybridTimestamp,
         dictionary: &mut DictionaryBuilder,
     ) -> Self {
-        let holder = dictionary.intern_node(lease.holder_id, &lease.holder_name);
-        let candidate = lease.proposed_candidate.as_ref();
+        let holder = dictionary.intern_node(lease.holder_id, lease.holder_name);
         Self::new(
             lease.group,
             lease.start,
-            Some(lease.expiration).filter(|own| Some(*own) != common),
+            Some(lease.expiration).filter(|own| *own != common),
             holder,
-            candidate.map(|name| dictionary.intern_name(name)),
+            lease
+                .proposed_candidate
+                .map(|name| dictionary.intern_name(name)),
             lease.accepted,
             lease.prolongable,
         )
@@ -198,7 +202,32 @@ impl Row {
         self.start as u16
     }
 
-    /// The self-contained form, given the batch's dictionary and common expiration.
+    /// The complete lease with borrowed names, given the batch's dictionary and common expiration.
+    #[inline]
+    pub(crate) fn to_lease_ref(
+        self,
+        dictionary: &Dictionary,
+        common: HybridTimestamp,
+    ) -> LeaseRef<'_> {
+        let (holder_id, holder_name) = dictionary.node(self.holder());
+        // A branch on whether there is a candidate would often be mispredicted. So a name is read in any case.
+        let has_candidate = self.candidate().is_some();
+        let (_, candidate, _) = self.raw_fields();
+        let name = dictionary.name(select_unpredictable(has_candidate, candidate, 0));
+        LeaseRef {
+            group: self.group,
+            holder_name,
+            holder_id,
+            start: self.start(),
+            expiration: self.expiration(common),
+            accepted: self.is_accepted(),
+            prolongable: self.is_prolongable(),
+            proposed_candidate: select_unpredictable(has_candidate, Some(name), None),
+        }
+    }
+
+    /// The owned lease, given the batch's dictionary and common expiration.
+    #[inline]
     pub(crate) fn to_lease(self, dictionary: &Dictionary, common: HybridTimestamp) -> Lease {
         let (holder_id, holder_name) = dictionary.node(self.holder());
         Lease {

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Index, Range};
 use std::slice;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -144,7 +144,7 @@ impl Rows {
 
     /// The rows in one piece, if no edit has divided them.
     #[inline]
-    fn as_slice(&self) -> Option<&[Row]> {
+    pub(crate) fn as_slice(&self) -> Option<&[Row]> {
         self.is_undivided
             .then(|| self.chunks.first().map_or(&[][..], |chunk| &chunk.vector))
     }
@@ -367,6 +367,19 @@ fn merge(mut rows: &[Row], edits: &[(GroupId, Option<Row>)], out: &mut Vec<Row>)
         out.extend(edit);
     }
     out.extend_from_slice(rows);
+}
+
+impl Index<usize> for Rows {
+    type Output = Row;
+
+    /// The row at a position. Panics if the position is not below the number of rows, as a slice does.
+    #[inline]
+    fn index(&self, position: usize) -> &Row {
+        match self.as_slice() {
+            Some(rows) => &rows[position],
+            None => &self.iter_from(position).rows.as_slice()[0],
+        }
+    }
 }
 
 impl PartialEq for Rows {

@@ -8,7 +8,7 @@ use crate::model::batch::LeaseBatch;
 use crate::model::dictionary::DictionaryBuilder;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::{GroupId, GroupKind, Incarnation, NodeId};
-use crate::model::lease::Lease;
+use crate::model::lease::{Lease, LeaseRef};
 use crate::model::random::SplitMix64;
 use crate::model::row::Row;
 
@@ -109,7 +109,7 @@ fn reference(tables: u32, seed: u64) -> LeaseBatch {
                 proposed_candidate: has_candidate.then(|| nodes[candidate].name.clone()),
                 ..Lease::new(group(table, partition), &nodes[holder], start, common)
             };
-            rows.push(Row::of(&lease, Some(common), &mut dictionary));
+            rows.push(Row::of(LeaseRef::from(&lease), common, &mut dictionary));
         }
     }
     LeaseBatch::from_checked(common, dictionary.finish(), rows)
@@ -205,7 +205,7 @@ impl WorkloadConfig {
                     proposed_candidate: candidate.map(|node| nodes[node as usize].name.clone()),
                     ..Lease::new(group, &nodes[holder as usize], start, expiration)
                 };
-                rows.push(Row::of(&lease, Some(common), &mut dictionary));
+                rows.push(Row::of(LeaseRef::from(&lease), common, &mut dictionary));
             }
         }
         LeaseBatch::from_checked(common, dictionary.finish(), rows)

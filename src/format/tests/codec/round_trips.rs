@@ -11,7 +11,7 @@ use crate::arbitrary::any_batch;
 /// The leases that a format supports. The compact formats write a byte for each missing partition.
 fn supported_leases(format: Format, batch: &LeaseBatch) -> Vec<Lease> {
     let tables_only = matches!(format, Format::Naive | Format::CompactV1TablesOnly);
-    let leases = batch.leases().filter(|lease| {
+    let leases = batch.owned_leases().filter(|lease| {
         let group = lease.group;
         let is_supported = !tables_only || group.kind() == GroupKind::Table;
         is_supported && (format == Format::Columnar || group.partition() < 1000)

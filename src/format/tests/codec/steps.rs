@@ -197,7 +197,8 @@ fn draw(title: &str, bars: &[Bar]) -> String {
     const LINE_HEIGHT: i32 = 24;
     const BARS_FROM: i32 = 310;
     const BARS_WIDTH: f64 = 550.0;
-    let (blue, pale) = (RGBColor(0, 114, 178), RGBColor(200, 224, 240));
+    const STEP: [u8; 3] = [196, 160, 96];
+    const SAVING: [u8; 3] = [240, 230, 210];
     let x =
         |bytes: usize| BARS_FROM + (BARS_WIDTH * bytes as f64 / bars[0].bytes as f64).ceil() as i32;
     let style =
@@ -213,7 +214,9 @@ fn draw(title: &str, bars: &[Bar]) -> String {
     for (bar, line) in bars.iter().zip(2..) {
         let y = LINE_HEIGHT * line + 4;
         let (end, before) = (x(bar.bytes), x(bar.bytes + bar.saved));
-        for (to, color) in [(before, pale), (end, blue)] {
+        let rgb = leasehold_test_util::colours::light_rgb(&bar.label).unwrap_or(STEP);
+        for (to, [red, green, blue]) in [(before, SAVING), (end, rgb)] {
+            let color = RGBColor(red, green, blue);
             let corners = [(BARS_FROM, y - 8), (to, y + 8)];
             area.draw(&Rectangle::new(corners, color.filled())).unwrap();
         }

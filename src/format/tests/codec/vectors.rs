@@ -72,7 +72,7 @@ fn decoded_batches_equal_the_vectors() {
                 let encoded = codec::encode(format, &decoded.batch).unwrap();
                 assert_eq!(encoded, bytes, "{name}");
             }
-            let leases: Vec<_> = decoded.batch.leases().collect();
+            let leases: Vec<_> = decoded.batch.owned_leases().collect();
             if format == Format::Naive {
                 assert_eq!(leases, vector.leases, "{name}: stored order");
                 continue;
@@ -122,7 +122,7 @@ fn ambiguous_v1_leases_are_counted() {
         };
         compared += 1;
         let decoded = codec::decode(&bytes).unwrap();
-        let read: Vec<_> = decoded.batch.leases().collect();
+        let read: Vec<_> = decoded.batch.owned_leases().collect();
         let expected = sorted(vector.leases);
         assert_eq!(read.len(), expected.len());
         let mut with_candidate = 0;
@@ -184,7 +184,7 @@ fn encoder_replaces_an_unsuitable_common_expiration() {
 fn batch_of_the_real_driver_keeps_its_leases_but_not_its_bytes() {
     let original = include_bytes!("../../../../tests/data/metastorage/3.1.0-driver.bin");
     let leases =
-        |bytes: &[u8]| -> Vec<_> { codec::decode(bytes).unwrap().batch.leases().collect() };
+        |bytes: &[u8]| -> Vec<_> { codec::decode(bytes).unwrap().batch.owned_leases().collect() };
     let rewrite = |bytes: &[u8]| {
         let batch = LeaseBatch::from_leases(&leases(bytes)).unwrap();
         codec::encode(Format::CompactV1, &batch).unwrap()

@@ -59,6 +59,7 @@ fn sample_batches_round_trip_in_every_supporting_format() {
     let expected = [
         ("ignite", 25_000),
         ("run", 25_000),
+        ("month", 34_000),
         ("pauses", 25_000),
         ("forty-nodes", 50_000),
         ("table-churn", 25_025),

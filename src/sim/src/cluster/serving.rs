@@ -593,7 +593,7 @@ mod tests {
 
     impl Nodes {
         fn new() -> Self {
-            let leases: Vec<Lease> = Workload::Steady.with_tables(1).leases().collect();
+            let leases: Vec<Lease> = Workload::Steady.with_tables(1).owned_leases().collect();
             let ids = [1, 2].map(|half| NodeId::from_halves(half, half));
             let held = leases.into_iter().map(|lease| Lease {
                 holder_id: ids[0],
@@ -643,7 +643,7 @@ mod tests {
         /// Gives all leases to the second node.
         fn replace(&mut self, seconds: u32) {
             let start = HybridTimestamp::from_time(self.start + seconds * SECOND);
-            let replaced = self.batch.leases().map(|lease| Lease {
+            let replaced = self.batch.owned_leases().map(|lease| Lease {
                 holder_id: self.ids[1],
                 start,
                 expiration: start.plus(5 * SECOND),
@@ -695,7 +695,7 @@ mod tests {
     fn a_lease_that_alone_is_renewed_too_late_is_served_again() {
         let mut nodes = Nodes::new();
         nodes.update(0, [true; 2]);
-        let mut lease = nodes.batch.leases().next().unwrap();
+        let mut lease = nodes.batch.owned_leases().next().unwrap();
         // At first it has the common expiration, then an own one.
         for seconds in [6, 11] {
             assert_eq!(nodes.update(seconds, [true; 2]), (0, 0.0));

@@ -158,8 +158,9 @@ impl GrownLeases {
             *row = row.with_expiration(last_start.plus(MILLISECOND), HybridTimestamp::MIN);
         }
         #[expect(clippy::expect_used, reason = "each added table has an unused id")]
-        let grown = LeaseBatch::from_unsorted_rows(batch.dictionary().clone(), grown)
-            .expect("the groups are distinct");
+        let grown =
+            LeaseBatch::from_unsorted_rows(HybridTimestamp::MIN, batch.dictionary().clone(), grown)
+                .expect("the groups are distinct");
         Self {
             leases: grown.normalized(),
             added_tables: added.max(1) as f64,
@@ -176,7 +177,11 @@ mod tests {
 
     #[test]
     fn added_tables_get_unused_ids_after_the_highest_id() {
-        let mut leases: Vec<_> = Workload::Steady.with_tables(1).leases().take(2).collect();
+        let mut leases: Vec<_> = Workload::Steady
+            .with_tables(1)
+            .owned_leases()
+            .take(2)
+            .collect();
         leases[0].group = GroupId::first_of(GroupKind::Table, i32::MIN);
         leases[1].group = GroupId::first_of(GroupKind::Table, i32::MAX);
         let grown = GrownLeases::new(

@@ -192,14 +192,14 @@ impl RecordedRun {
     /// The leases that are stored at the end.
     pub(crate) fn leases(&self) -> Vec<Lease> {
         let (_, update) = self.log.updates.last().unwrap();
-        update.batch.leases().collect()
+        update.batch.owned_leases().collect()
     }
 
     /// The number of accepted leases of a node at a time.
     pub(crate) fn lease_count(&self, node: &str, at: f64) -> usize {
         let updates = self.log.updates.iter();
         let (_, update) = updates.take_while(|(time, _)| *time <= at).last().unwrap();
-        let leases = update.batch.leases();
+        let leases = update.batch.owned_leases();
         leases
             .filter(|lease| lease.accepted && *lease.holder_name == *node)
             .count()

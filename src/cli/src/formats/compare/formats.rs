@@ -1,76 +1,58 @@
-//! [`Comparison`]: the size of one batch in several formats, and the times to encode and to decode it.
+//! [`Comparison`]: the figures of `compare --all` for whole batches.
 
-use leasehold_compare::formats::{Entry, FormatTimes, FormatVariant, VariantError};
-use leasehold_compare::rounds::Rounds;
-use leasehold_compare::timing::Timing;
+use leasehold_compare::codec::CodecTimes;
+use leasehold_compare::formats::{FormatVariant, LeaseList};
+use leasehold_compare::timing::Measurement;
 use leasehold_format::codec::{Format, breakdown, naive_size};
+use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_scenario::Scenario;
 use leasehold_sim::plan::volume::Written;
 use leasehold_text::numbers::factor;
+use leasehold_text::table::widest_that_fits;
 use serde_json::{Value, json};
 
-use crate::formats::compare::subject::Subject;
-use crate::formats::compare::times::{micros_json, widest_that_fits, with_progress};
-use crate::output::{Table, bytes, count, decimal, rounded_time, wrapped_text};
+use crate::formats::compare::times::{micros_json, result_json, with_rounds};
+use crate::output::{Table, bytes, count, decimal, paragraph, rounded_time};
 
-/// For reports on a batch that needs `compact-v2`.
-pub(super) const COMPACT_V2_NOTE: &str = "compact is compact-v2 here, a proposed fix that no release of Ignite has. The batch has \
-     more than 8 node ids under at most 8 names, which Ignite 3.1.0 misreads.";
+const LISTS_NOTE: &str = "\
+The rows above encode from and decode to a batch, in which a lease refers to its
+nodes by index. The rows below use a Vec of complete leases, in the order of the
+input. To encode, they build a batch from the Vec, sort it if necessary, and
+write it. To decode, they read a batch, build the Vec, and free both. A borrowed
+lease only points to its names, whereas an owned one counts references to them.";
 
 /// The measurements of one batch.
 pub(super) struct Comparison {
-    pub leases: usize,
-    pub naive_bytes: usize,
+    leases: usize,
+    naive_bytes: usize,
     /// Estimated lower limit for the size of this batch.
-    pub entropy_bytes: u64,
-    pub writes_per_day: f64,
+    entropy_bytes: u64,
+    writes_per_day: f64,
     /// What a cluster with these leases writes in the next day, in each measured format.
-    pub next_day: Vec<(Format, Written)>,
-    pub rules: Rules,
+    next_day: Vec<(Format, Written)>,
+    rules: Rules,
     /// The oldest variant of `compact` that can store the batch.
-    pub compact: Format,
-    /// One copy of the rows.
-    pub copy: Timing,
-    pub rounds: Rounds,
-    /// For the workload `reference`: `compact` from a list of `Lease` values and back to one, as in Java.
-    pub with_objects: Option<Entry>,
-    /// Each variant with its result, or why it can't store the batch.
-    pub entries: Vec<(FormatVariant, Result<Entry, VariantError>)>,
+    compact: Format,
+    times: CodecTimes,
 }
 
 impl Comparison {
-    /// A variant with zstd must follow the same format without it.
-    pub(crate) fn measure(
-        subject: &Subject,
-        variants: Vec<FormatVariant>,
-        scenario: &Scenario,
-    ) -> Self {
-        let batch = &subject.batch;
-        let compact = Format::Compact.variant_for(batch);
-        let objects_format = subject.is_reference.then_some(compact);
-        let FormatTimes {
-            copy,
-            rounds,
-            with_objects,
-            entries,
-        } = with_progress(|on_progress| {
-            FormatTimes::measure(batch, variants, objects_format, on_progress)
-        });
+    /// Adds the estimates for a cluster with this batch to the measured times.
+    pub(crate) fn new(batch: &LeaseBatch, times: CodecTimes, scenario: &Scenario) -> Self {
         let mut next_day = Vec::new();
-        // A format without a result may be far too large for this batch.
-        for (variant, _) in entries
-            .iter()
-            .filter(|(variant, result)| !variant.zstd && result.is_ok())
-        {
+        for format in Format::ALL {
             let storage = StorageFormat {
-                format: variant.format,
+                format,
                 snapshot_every: 1,
             };
-            if let Some(written) = Written::in_next_day(scenario, batch, storage) {
-                next_day.push((variant.format, written));
+            // A format without a result may be far too large for this batch.
+            if times.get(format.name()).is_some()
+                && let Some(written) = Written::in_next_day(scenario, batch, storage)
+            {
+                next_day.push((format, written));
             }
         }
         Self {
@@ -80,50 +62,30 @@ impl Comparison {
             writes_per_day: writes_per_day(scenario),
             next_day,
             rules: scenario.model.rules(),
-            compact,
-            copy,
-            rounds,
-            with_objects,
-            entries,
+            compact: Format::Compact.variant_for(batch),
+            times,
         }
-    }
-
-    /// The result of a variant. `compact` also finds the format that it stands for. `None` if it was not measured.
-    pub(crate) fn result_of(&self, variant: FormatVariant) -> Option<&Result<Entry, VariantError>> {
-        let mut entries = self.entries.iter();
-        let (_, result) = entries
-            .find(|(measured, _)| *measured == variant || self.shown_as(*measured) == variant)?;
-        Some(result)
-    }
-
-    /// The entry of a format without zstd. `None` if it was not measured, or can't store the batch.
-    pub(crate) fn entry_of(&self, format: Format) -> Option<&Entry> {
-        self.result_of(FormatVariant::plain(format))?.as_ref().ok()
-    }
-
-    /// The variant as reports name it. The compact format that was chosen for this batch is called just `compact`.
-    fn shown_as(&self, mut variant: FormatVariant) -> FormatVariant {
-        if variant.format == self.compact {
-            variant.format = Format::Compact;
-        }
-        variant
     }
 
     /// Whether this is another compact format whose size differs from that of `compact` by at most a byte.
     fn is_like_compact(&self, format: Format) -> bool {
-        let both = self.entry_of(format).zip(self.entry_of(self.compact));
+        let both = self
+            .times
+            .get(format.name())
+            .zip(self.times.get(Format::Compact.name()));
         format.is_compact()
+            && format != Format::Compact
             && format != self.compact
             && both.is_some_and(|(entry, compact)| entry.bytes.abs_diff(compact.bytes) <= 1)
     }
 
-    fn per_lease(&self, entry: &Entry) -> Option<f64> {
+    fn per_lease(&self, entry: &Measurement) -> Option<f64> {
         (self.leases > 0).then(|| entry.bytes as f64 / self.leases as f64)
     }
 
     /// What a cluster writes in the next day, during which its leases get older. No cluster stores compressed batches, so
     /// those keep their present size.
-    fn written(&self, variant: FormatVariant, entry: &Entry) -> Written {
+    fn written(&self, variant: FormatVariant, entry: &Measurement) -> Written {
         let stored_format = match variant.format {
             Format::Compact => self.compact,
             format => format,
@@ -137,75 +99,73 @@ impl Comparison {
         written
     }
 
-    fn stored_per_day(&self, variant: FormatVariant, entry: &Entry) -> f64 {
+    fn stored_per_day(&self, variant: FormatVariant, entry: &Measurement) -> f64 {
         self.written(variant, entry).total()
     }
 
     /// Bytes that the driver sends to the store in a day.
-    fn sent_per_day(&self, variant: FormatVariant, entry: &Entry) -> f64 {
+    fn sent_per_day(&self, variant: FormatVariant, entry: &Measurement) -> f64 {
         let written = self.written(variant, entry);
         f64::from(self.rules.batches_per_request()) * written.records + written.bookkeeping
     }
 
     pub(crate) fn json(&self) -> Value {
-        let entries = self.entries.iter();
-        let mut formats: Vec<_> = entries
-            .map(|(variant, result)| self.result_json(*variant, result))
+        let variants = FormatVariant::all().into_iter();
+        let formats: Vec<_> = variants
+            .filter_map(|variant| self.variant_json(variant))
             .collect();
-        if let Some(result) = self.result_of(FormatVariant::plain(Format::Compact)) {
-            let mut compact = self.result_json(FormatVariant::plain(Format::Compact), result);
-            compact["variant"] = json!(self.compact.name());
-            formats.push(compact);
+        let mut lists = Vec::new();
+        for list in LeaseList::ALL {
+            for format in Format::COMPARED {
+                if let Some(result) = self.times.result_of(&list.codec_name(format)) {
+                    let mut json = result_json(format.name(), result);
+                    json["names"] = json!(list.name());
+                    lists.push(json);
+                }
+            }
         }
-        let with_objects = self.with_objects.map(|entry| {
-            json!({
-                "encode_us": micros_json(entry.encode),
-                "decode_us": micros_json(entry.decode),
-            })
-        });
-        json!({
+        let figures = json!({
             "leases": self.leases,
             "naive_bytes": self.naive_bytes,
             "entropy_bytes": self.entropy_bytes,
-            "rounds": self.rounds.count,
-            "machine_was_busy": self.rounds.interference.is_some(),
-            "copy_of_rows_us": micros_json(self.copy),
-            "compact_with_objects": with_objects,
+            "copy_of_rows_us": micros_json(self.times.copy),
+            "lease_lists": lists,
             "writes_per_day": self.writes_per_day,
             "formats": formats,
-        })
+        });
+        with_rounds(self.times.rounds, figures)
     }
 
-    fn result_json(&self, variant: FormatVariant, result: &Result<Entry, VariantError>) -> Value {
-        let name = variant.name();
-        match result {
-            Ok(entry) => json!({
-                "format": name,
-                "bytes": entry.bytes,
-                "bytes_per_lease": self.per_lease(entry),
-                "ratio_to_naive": entry.bytes as f64 / self.naive_bytes as f64,
-                "encode_us": micros_json(entry.encode),
-                "decode_us": micros_json(entry.decode),
-                "bytes_per_day": self.stored_per_day(variant, entry).round() as u64,
-                "sent_bytes_per_day": self.sent_per_day(variant, entry).round() as u64,
-            }),
-            Err(error) => json!({"format": name, "error": error.to_string()}),
+    fn variant_json(&self, variant: FormatVariant) -> Option<Value> {
+        let result = self.times.result_of(&variant.name())?;
+        let mut json = result_json(&variant.name(), result);
+        if variant.format == Format::Compact {
+            json["variant"] = json!(self.compact.name());
         }
+        if let Ok(entry) = result {
+            json["bytes_per_lease"] = json!(self.per_lease(entry));
+            json["ratio_to_naive"] = json!(entry.bytes as f64 / self.naive_bytes as f64);
+            json["bytes_per_day"] = json!(self.stored_per_day(variant, entry).round() as u64);
+            json["sent_bytes_per_day"] = json!(self.sent_per_day(variant, entry).round() as u64);
+        }
+        Some(json)
     }
 
     /// The tables of the sizes and the times of all variants.
     pub(crate) fn text(&self) -> String {
         let mut rows = Vec::new();
         let mut notes = String::new();
-        for (variant, result) in &self.entries {
-            match result {
-                Ok(_) if self.is_like_compact(variant.format) => {}
-                Ok(entry) => rows.push((self.shown_as(*variant), *entry)),
-                Err(_) if variant.zstd => {}
-                Err(error) => {
-                    notes += &wrapped_text(&format!("{}: {error}", variant.name()));
-                    notes.push('\n');
-                }
+        for variant in FormatVariant::all() {
+            if variant.format == self.compact || self.is_like_compact(variant.format) {
+                continue;
+            }
+            if let Some(entry) = self.times.get(&variant.name()) {
+                rows.push((variant, *entry));
+            }
+        }
+        for codec in &self.times.results {
+            if let Some(note) = self.times.describe_failure(&codec.name) {
+                notes += &paragraph(&note);
             }
         }
         let merged = Format::ALL
@@ -218,30 +178,43 @@ impl Comparison {
                 merged.join(", ")
             );
         }
-        let times = Table::of(&rows)
-            .left("\nformat", |(variant, _)| variant.name())
+        let names = rows.iter().map(|(variant, _)| variant.name());
+        let list_names = LeaseList::ALL
+            .into_iter()
+            .flat_map(|list| Format::COMPARED.map(|format| list.codec_name(format)));
+        format!(
+            "layout full: {} whole batches are stored in a day.\nThe variant of compact is {}.\n\n{}{notes}\
+             The bytes per day are estimated as in `plan`, for leases that get older.\n\
+             The estimated entropy of the batch is {} bytes.\n\n{}\
+             Just copying the leases in memory takes at least {} (median {}).\n\n{LISTS_NOTE}\n\n{}",
+            decimal(self.writes_per_day, 0),
+            self.compact,
+            widest_that_fits(|is_wide| self.size_table(&rows, is_wide)),
+            count(self.entropy_bytes),
+            self.time_table(names),
+            rounded_time(self.times.copy.min),
+            rounded_time(self.times.copy.median),
+            self.time_table(list_names),
+        )
+    }
+
+    /// The times of the codecs with these names.
+    fn time_table(&self, names: impl Iterator<Item = String>) -> String {
+        let rows: Vec<_> = names
+            .filter_map(|name| self.times.get(&name).map(|entry| (name, entry)))
+            .collect();
+        Table::of(&rows)
+            .left("\nformat", |(name, _)| name.clone())
             .right("encode\nmin", |(_, entry)| rounded_time(entry.encode.min))
             .right("\nmedian", |(_, entry)| rounded_time(entry.encode.median))
             .right("\np99", |(_, entry)| rounded_time(entry.encode.p99))
             .right("decode\nmin", |(_, entry)| rounded_time(entry.decode.min))
             .right("\nmedian", |(_, entry)| rounded_time(entry.decode.median))
-            .right("\np99", |(_, entry)| rounded_time(entry.decode.p99));
-        format!(
-            "layout full: {} whole batches are stored in a day.\nThe variant of compact is {}.\n\n{}{notes}\
-             The bytes per day are estimated as in `plan`, for leases that get older.\n\
-             The estimated entropy of the batch is {} bytes.\n\n{}\
-             Just copying the leases in memory takes at least {} (median {}).\n",
-            decimal(self.writes_per_day, 0),
-            self.compact,
-            widest_that_fits(|is_wide| self.size_table(&rows, is_wide)),
-            count(self.entropy_bytes),
-            times.text(),
-            rounded_time(self.copy.min),
-            rounded_time(self.copy.median),
-        )
+            .right("\np99", |(_, entry)| rounded_time(entry.decode.p99))
+            .text()
     }
 
-    fn size_table(&self, rows: &[(FormatVariant, Entry)], is_wide: bool) -> String {
+    fn size_table(&self, rows: &[(FormatVariant, Measurement)], is_wide: bool) -> String {
         let sends_more = self.rules.sends_previous_batch;
         Table::of(rows)
             .left("format", |(variant, _)| variant.name())
@@ -271,20 +244,23 @@ pub(super) fn writes_per_day(scenario: &Scenario) -> f64 {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
+    use leasehold_compare::codec::CodecResult;
+    use leasehold_compare::rounds::Rounds;
+    use leasehold_compare::timing::Timing;
     use leasehold_metadata::catalog::rules::Model;
 
     use super::*;
     use crate::output::assert_fits_80_columns;
 
     /// The largest figures that the command can show.
-    pub(crate) fn largest_comparison(model: Model) -> Comparison {
+    fn largest_comparison(model: Model) -> Comparison {
         let time = Timing {
             min: 0.9,
             median: 1.9,
             p99: 2.9,
         };
-        let entry = Entry {
+        let entry = Measurement {
             bytes: 711_680_764,
             encode: time,
             decode: time,
@@ -302,10 +278,16 @@ pub(super) mod tests {
             next_day: Format::ALL.map(|format| (format, written)).into(),
             rules: model.rules(),
             compact: Format::CompactV1TablesOnly,
-            copy: time,
-            rounds: Rounds::default(),
-            with_objects: None,
-            entries: variants.map(|variant| (variant, Ok(entry))).collect(),
+            times: CodecTimes {
+                copy: time,
+                rounds: Rounds::default(),
+                results: variants
+                    .map(|variant| CodecResult {
+                        name: variant.name(),
+                        result: Ok(entry),
+                    })
+                    .collect(),
+            },
         }
     }
 
@@ -323,10 +305,10 @@ pub(super) mod tests {
     #[test]
     fn compact_variant_has_its_own_rows_only_if_it_differs_by_more_than_a_byte() {
         let mut comparison = largest_comparison(Model::Leasehold);
-        for (variant, result) in &mut comparison.entries {
-            result.as_mut().unwrap().bytes += match variant.format {
-                Format::CompactV1 => 1,
-                Format::CompactV2 => 2,
+        for CodecResult { name, result } in &mut comparison.times.results {
+            result.as_mut().unwrap().bytes += match name.as_str() {
+                "compact-v1" => 1,
+                "compact-v2" => 2,
                 _ => 0,
             };
         }

@@ -1,6 +1,7 @@
 //! [`RenewalComparison`]: sizes and times of renewals that are stored as deltas.
 
 use leasehold_compare::renewals::DeltaSeries;
+use leasehold_compare::rounds::Rounds;
 use leasehold_compare::timing::Timing;
 use leasehold_format::codec::Format;
 use leasehold_format::model::batch::LeaseBatch;
@@ -11,8 +12,8 @@ use leasehold_sim::plan::volume::Written;
 use serde_json::{Value, json};
 
 use crate::formats::compare::formats::writes_per_day;
-use crate::formats::compare::times::{micros_json, with_progress};
-use crate::output::{Table, bytes, count, decimal, wrapped_text};
+use crate::formats::compare::times::{describe_rounds, micros_json, with_progress, with_rounds};
+use crate::output::{Table, bytes, count, decimal, rounded_time, wrapped_text};
 
 /// Sizes and times of the renewals between two snapshots.
 struct RenewalSeries {
@@ -24,6 +25,7 @@ struct RenewalSeries {
     mean_renewal_bytes: f64,
     make: Timing,
     apply: Timing,
+    rounds: Rounds,
 }
 
 impl RenewalSeries {
@@ -47,6 +49,7 @@ impl RenewalSeries {
             mean_renewal_bytes,
             make: series.make,
             apply: series.apply,
+            rounds: series.rounds,
         })
     }
 }
@@ -81,6 +84,14 @@ impl RenewalComparison {
         }
     }
 
+    pub(crate) fn rounds(&self) -> Vec<Rounds> {
+        self.series
+            .iter()
+            .flatten()
+            .map(|series| series.rounds)
+            .collect()
+    }
+
     pub(crate) fn json(&self) -> Value {
         let series = match &self.series {
             Ok(series) => series,
@@ -89,7 +100,7 @@ impl RenewalComparison {
         let renewals: Vec<_> = series
             .iter()
             .map(|series| {
-                json!({
+                let figures = json!({
                     "changed": series.changed,
                     "snapshot_bytes": series.snapshot_bytes,
                     "mean_delta_bytes": series.mean_delta_bytes,
@@ -97,7 +108,8 @@ impl RenewalComparison {
                     "make_us": micros_json(series.make),
                     "apply_us": micros_json(series.apply),
                     "bytes_per_day": self.stored_per_day(series).round() as u64,
-                })
+                });
+                with_rounds(series.rounds, figures)
             })
             .collect();
         json!({
@@ -126,9 +138,13 @@ impl RenewalComparison {
             })
             .right("stored\nper day", |row| bytes(self.stored_per_day(row)));
         let times = Table::of(series)
-            .left("leases granted", |row| count(row.changed as u64))
-            .time("encode µs", |row| row.make)
-            .time("decode µs", |row| row.apply);
+            .left("leases granted\nper renewal", |row| {
+                count(row.changed as u64)
+            })
+            .right("encode\nmedian", |row| rounded_time(row.make.median))
+            .right("\np99", |row| rounded_time(row.make.p99))
+            .right("decode\nmedian", |row| rounded_time(row.apply.median))
+            .right("\np99", |row| rounded_time(row.apply.p99));
         let bookkeeping = if self.bookkeeping_bytes_per_day > 0.0 {
             format!(
                 "The bytes per day include {} for keys, size records and heartbeats.\n",
@@ -138,10 +154,12 @@ impl RenewalComparison {
             String::new()
         };
         format!(
-            "layout delta: a snapshot (columnar) every {} renewals that change leases\n\n{}{bookkeeping}\n{}",
+            "layout delta: a snapshot (columnar) every {} renewals that change leases\n\n{}{bookkeeping}\n{}\
+             The times are those of one delta, from {}.\n",
             self.snapshot_every,
             sizes.text(),
             times.text(),
+            describe_rounds(&self.rounds()),
         )
     }
 
@@ -181,6 +199,7 @@ mod tests {
             mean_renewal_bytes: 1_696_334.5,
             make: time,
             apply: time,
+            rounds: Rounds::default(),
         };
         let renewals = RenewalComparison {
             snapshot_every: 1_024,

@@ -2,15 +2,15 @@
 
 use indicatif::ProgressBar;
 use leasehold_compare::gaps::check_measurable;
+use leasehold_compare::overview::COMPACT_V2_NOTE;
 use leasehold_compare::steps::verified_size;
+use leasehold_compare::subject::Subject;
 use leasehold_format::codec::steps::{LayoutStep, LayoutSteps};
 use leasehold_format::codec::{self, Format};
 use leasehold_sim::plan::batch_sizes::renewal_delta_bytes;
+use leasehold_text::table::widest_that_fits;
 use serde_json::{Value, json};
 
-use crate::formats::compare::formats::COMPACT_V2_NOTE;
-use crate::formats::compare::subject::Subject;
-use crate::formats::compare::times::widest_that_fits;
 use crate::output::{CommandError, Context, Table, count, decimal, wrapped_text};
 
 /// The size of a batch after each step, bytes.
@@ -57,11 +57,11 @@ struct Line {
 impl StepSizes {
     /// Writes the batch in each layout, and verifies that it is read back unchanged.
     pub(crate) fn measure(subject: &Subject) -> Result<Self, CommandError> {
-        let batch = &subject.batch;
-        check_measurable(batch).context(&subject.name)?;
+        let batch = subject.batch();
+        check_measurable(batch).context(subject.name())?;
         let progress = ProgressBar::new(2 * LayoutStep::ALL.len() as u64 + 1);
         let size = |layout: LayoutSteps| {
-            let bytes = verified_size(layout, batch).context(&subject.name)?;
+            let bytes = verified_size(layout, batch).context(subject.name())?;
             progress.inc(1);
             Ok::<_, CommandError>(bytes)
         };
@@ -83,7 +83,7 @@ impl StepSizes {
             naive,
             steps: sizes,
             columnar: codec::encode(Format::Columnar, batch)
-                .context(&subject.name)?
+                .context(subject.name())?
                 .len(),
             delta: renewal_delta_bytes(batch),
         })

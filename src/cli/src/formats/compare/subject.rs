@@ -1,34 +1,30 @@
-//! [`Subject`]: the batch that `compare` measures, and the flags that select it.
+//! [`SubjectArgs`]: the flags that select the batch of `compare`.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use leasehold_compare::csv_leases;
-use leasehold_compare::gaps::Gaps;
-use leasehold_compare::zones::with_zones;
-use leasehold_format::bom::strip_bom;
-use leasehold_format::codec::breakdown::BatchProfile;
+use leasehold_compare::scaled::{PARTITIONS_PER_TABLE, with_leases};
+use leasehold_compare::subject::{MAX_LEASES, REFERENCE, Subject, SubjectError};
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::MILLISECOND;
-use leasehold_format::model::workload::{Workload, WorkloadConfig};
+use leasehold_format::model::workload::Workload;
 use leasehold_metadata::catalog::settings::ClusterSettings;
-use leasehold_metadata::config::ClusterShape;
 use leasehold_metadata::config::{Origin, Settings};
-use leasehold_metadata::records::capacity::check_name_bytes;
 use leasehold_scenario::{Scenario, key_named};
-use leasehold_text::json_lines;
 use serde_json::Value;
 
 use crate::args::given::Given;
+use crate::args::leases::parse_count;
 use crate::args::tls::TlsFileArgs;
 use crate::basis::Basis;
-use crate::input::{Input, Payload};
+use crate::formats::compare::generator::Generator;
+use crate::input::{Input, refuse_delta_or_backup};
 use crate::live;
-use crate::output::{CommandError, Context, count, counted, short_duration, wrapped_text};
+use crate::output::{CommandError, Context, warn};
 use crate::query::{Client, Source, open_data};
 
 /// The flags that describe the cluster of a generated batch.
@@ -47,19 +43,15 @@ pub(super) const GENERATOR_FLAGS: [&str; 9] = [
 /// The settings that change a generated batch.
 const SIZE_SETTINGS: [&str; 5] = ["tables", "partitions", "zones", "zone-partitions", "nodes"];
 
-/// The default batch, which is fitted to the sizes in IGNITE-23496.
-const REFERENCE: Sample = Sample::Synthetic(Workload::Reference);
-
-pub(super) const MAX_LEASES: u64 = 4_000_000;
-const DEFAULT_AGE: Duration = Duration::from_secs(10 * 86_400);
-/// 50 years. The clock of the generator starts in 1970.
-const MAX_AGE: Duration = Duration::from_secs(50 * 365 * 86_400);
+/// Each batch of `--leases` takes seconds to measure.
+const MAX_BATCHES: usize = 20;
 
 /// Selects a batch.
 #[derive(Debug, Args)]
 pub(super) struct SubjectArgs {
-    /// File with a stored batch, the JSON lines of `leasehold decode`, or a CSV. `-` is standard input
-    #[arg(conflicts_with = "workload", conflicts_with_all = GENERATOR_FLAGS)]
+    /// A stored batch, the JSON lines of `leasehold decode`, a CSV, or a data directory as with --data. `-` is standard
+    /// input
+    #[arg(value_name = "FILE|DIR", conflicts_with = "workload", conflicts_with_all = GENERATOR_FLAGS)]
     file: Option<PathBuf>,
     /// Measure the latest leases in this data directory. An instance may be running on it
     #[arg(long, value_name = "DIR",
@@ -74,9 +66,15 @@ pub(super) struct SubjectArgs {
     token_file: Option<PathBuf>,
     /// Measure a named workload. These are generated: reference (fitted to the sizes in IGNITE-23496), steady,
     /// churn, failover, large and ignite. These were taken from simulated clusters: run, pauses, forty-nodes,
-    /// table-churn, restart-storm, creations and zones
+    /// table-churn, restart-storm, creations, zones and month
     #[arg(long, conflicts_with_all = GENERATOR_FLAGS)]
     workload: Option<Sample>,
+    /// Generate a batch for each of these numbers of leases: up to 20 numbers from 1 to 4000000. The batches are those
+    /// of --workload, or have the shape that flags such as --nodes give. With --tables, the tables grow instead of
+    /// their number
+    #[arg(long, value_name = "N,…", value_delimiter = ',', value_parser = parse_leases,
+          conflicts_with_all = ["file", "data", "url"])]
+    leases: Vec<u32>,
     /// Maximum age of the tables in a generated batch [default: 10d]
     #[arg(long, hide_short_help = true, value_name = "DURATION", value_parser = humantime::parse_duration)]
     age: Option<Duration>,
@@ -87,28 +85,49 @@ pub(super) struct SubjectArgs {
     tls: TlsFileArgs,
 }
 
-/// A batch and its origin.
-pub(super) struct Subject {
-    /// Its file, directory, URL or workload.
-    pub name: String,
-    pub batch: LeaseBatch,
-    /// Whether it is the workload `reference`.
-    pub is_reference: bool,
-    /// The gaps between the partitions of the given batch, if it has any.
-    pub gaps: Option<Gaps>,
-}
-
 impl SubjectArgs {
-    /// The workload of `--workload`, or else `reference`.
-    pub(crate) fn workload(&self) -> Sample {
-        self.workload.unwrap_or(REFERENCE)
+    /// The numbers of `--leases`, ascending and without repetitions.
+    pub(crate) fn lease_counts(&self) -> Result<Vec<u32>, CommandError> {
+        let leases: BTreeSet<_> = self.leases.iter().copied().collect();
+        if leases.len() > MAX_BATCHES {
+            return Err(CommandError::Usage(format!(
+                "--leases has {} numbers: give at most {MAX_BATCHES}",
+                leases.len()
+            )));
+        }
+        Ok(leases.into_iter().collect())
     }
 
-    /// Returns the batch, and the settings of its cluster below the given ones.
-    pub(crate) fn load(&self, given: &Given) -> Result<(Subject, Basis), CommandError> {
-        // A settings file may name a cluster although the command line names a batch.
-        let has_batch = self.file.is_some() || self.workload.is_some();
-        let cluster = if has_batch {
+    pub(crate) fn has_workload(&self) -> bool {
+        self.workload.is_some()
+    }
+
+    /// Whether there are flags for a connection, but no `--url`.
+    pub(crate) fn has_unused_credentials(&self) -> Result<bool, CommandError> {
+        Ok(self.url.is_none() && (self.token_file.is_some() || self.tls.files()?.is_some()))
+    }
+
+    /// The argument, if it is a directory.
+    fn directory(&self) -> Option<&Path> {
+        self.file
+            .as_deref()
+            .filter(|path| *path != Path::new("-") && path.is_dir())
+    }
+
+    /// Returns the batch, and the settings of its cluster below the given ones. `leases` is one of the
+    /// [`lease_counts`](Self::lease_counts).
+    pub(crate) fn load(
+        &self,
+        given: &Given,
+        leases: Option<u32>,
+    ) -> Result<(Subject, Basis), CommandError> {
+        // A settings file may name a cluster or a workload although the command line describes another batch.
+        let has_shape_flag = SIZE_SETTINGS
+            .iter()
+            .any(|name| given.settings.origin(name) == Origin::Flag);
+        let has_batch = self.directory().is_none()
+            && (self.file.is_some() || self.workload.is_some() || leases.is_some());
+        let cluster = if has_batch || has_shape_flag {
             None
         } else {
             self.read_cluster()?
@@ -116,6 +135,7 @@ impl SubjectArgs {
         let (stored, basis) = cluster.unzip();
         let mut basis = basis.unwrap_or_default().with(&given.settings)?;
         basis.scenario.swarm = None;
+        let shape = basis.scenario.cluster;
         if has_batch {
             basis.scenario.cluster.tables = 0;
         }
@@ -136,29 +156,36 @@ impl SubjectArgs {
         scenario.availability_zones.clear();
         scenario.validate().map_err(|error| given.error(error))?;
 
-        let is_generated = self.age.is_some()
-            || self.churn.is_some()
+        let has_history = self.age.is_some() || self.churn.is_some();
+        let is_named =
+            stored.is_some() || self.file.is_some() || (self.workload.is_some() && !has_shape_flag);
+        if has_history && is_named {
+            warn("--age and --churn have no effect on a workload, a file or a cluster");
+        }
+        let has_shape = has_history
             || SIZE_SETTINGS
                 .iter()
                 .any(|name| given.settings.is_given(name));
-        let subject = match (stored, &self.file, self.workload) {
-            (Some(stored), ..) => stored,
-            (None, Some(file), _) => Subject::read(&Input::new(file.clone()))?,
-            (None, None, None) if is_generated => Subject::new(
-                "A generated batch".to_owned(),
-                self.generate(&scenario.cluster)?,
-            )?,
-            (None, None, _) => Subject::of_workload(self.workload())?,
+        let subject = if let Some(stored) = stored {
+            stored
+        } else if let Some(file) = &self.file {
+            read_file(&Input::new(file.clone()))?
+        } else if has_shape && !is_named {
+            Generator::new(&shape, &given.settings, self.age, self.churn)?.generate(leases)?
+        } else {
+            load_workload(self.workload.unwrap_or(REFERENCE), leases)?
         };
         Ok((subject, basis))
     }
 
     /// The latest batch and the settings of the cluster of `--url` or `--data`.
     fn read_cluster(&self) -> Result<Option<(Subject, Basis)>, CommandError> {
-        let (name, source) = if let Some(url) = &self.url {
+        let (name, source) = if let Some(url) = &self.url
+            && self.file.is_none()
+        {
             let client = Client::new(url, self.token_file.as_deref(), &self.tls.load()?)?;
             (url.clone(), Source::Instance(client))
-        } else if let Some(data) = &self.data {
+        } else if let Some(data) = self.directory().or(self.data.as_deref()) {
             (data.display().to_string(), open_data(data)?)
         } else {
             return Ok(None);
@@ -176,43 +203,41 @@ impl SubjectArgs {
         };
         live::abort_on_signal()?;
         // After deltas, the dictionary can have nodes that a whole batch would leave out.
-        Ok(Some((Subject::new(name, batch.normalized())?, basis)))
+        Ok(Some((Subject::new(&name, batch.normalized())?, basis)))
     }
+}
 
-    fn generate(&self, cluster: &ClusterShape) -> Result<LeaseBatch, CommandError> {
-        let age = self.age.unwrap_or(DEFAULT_AGE);
-        if age > MAX_AGE {
-            let message = "--age must be at most 50 years";
-            return Err(CommandError::Usage(message.to_owned()));
-        }
-        let config = WorkloadConfig {
-            tables: cluster.tables,
-            partitions: cluster.partitions,
-            nodes: cluster.nodes,
-            age: age.as_millis() as u64,
-            start_spread: 1,
-            churn: self.churn.map(|percent| percent * 10),
-            ..WorkloadConfig::new(43)
-        };
-        let zones = WorkloadConfig {
-            tables: cluster.zones,
-            partitions: cluster.zone_partitions,
-            ..config.clone()
-        };
-        let leases = cluster.objects().into_values().map(u64::from).sum();
-        if leases > MAX_LEASES {
-            let leases = count(leases);
-            let limit = count(MAX_LEASES);
-            return Err(CommandError::Usage(format!(
-                "the cluster has {leases} leases, above the limit of this command, {limit}"
-            )));
-        }
-        let tables = config.generate();
-        if cluster.zones == 0 {
-            return Ok(tables);
-        }
-        with_zones(&tables, &zones.generate()).context("--zones")
+fn parse_leases(text: &str) -> Result<u32, String> {
+    parse_count(text, MAX_LEASES).ok_or_else(|| {
+        format!("expected numbers from 1 to {MAX_LEASES} without thousands separators, such as 1000,25000")
+    })
+}
+
+fn read_file(input: &Input) -> Result<Subject, CommandError> {
+    let bytes = input.read()?;
+    refuse_delta_or_backup(&input.name(), &bytes)?;
+    let subject = Subject::parse(&input.name(), &bytes)?;
+    if let Some(warning) = subject.warning() {
+        warn(warning);
     }
+    Ok(subject)
+}
+
+/// A workload with this number of leases, or else in its usual size.
+fn load_workload(sample: Sample, leases: Option<u32>) -> Result<Subject, CommandError> {
+    let Some(leases) = leases else {
+        return Ok(Subject::workload(sample.name())?);
+    };
+    let Sample::Synthetic(workload) = sample else {
+        let names = Workload::ALL.map(Workload::name).join(", ");
+        return Err(CommandError::Usage(format!(
+            "the workload {sample} has a fixed size: with --leases, choose one of {names}"
+        )));
+    };
+    let subject = Subject::new(workload.name(), with_leases(workload, leases))?;
+    Ok(subject.with_description(format!(
+        "The generated workload {workload}, in tables of {PARTITIONS_PER_TABLE} partitions"
+    )))
 }
 
 /// The latest batch of a running instance.
@@ -238,94 +263,8 @@ fn fetch_settings(client: &Client) -> Result<Basis, CommandError> {
     })
 }
 
-impl Subject {
-    /// Refuses a batch with too many leases, or with names that are too long for its number of leases.
-    fn new(name: String, batch: LeaseBatch) -> Result<Self, CommandError> {
-        if batch.len() as u64 > MAX_LEASES {
-            let leases = count(batch.len() as u64);
-            let limit = count(MAX_LEASES);
-            let why = format!("{leases} leases are above the limit of this command, {limit}");
-            return Err(CommandError::with_context(name, why));
-        }
-        check_name_bytes(&batch).context(&name)?;
-        Ok(Self {
-            name,
-            gaps: Gaps::of(&batch),
-            batch,
-            is_reference: false,
-        })
-    }
-
-    /// Reads a stored batch, JSON lines or a CSV.
-    fn read(input: &Input) -> Result<Self, CommandError> {
-        let bytes = input.read()?;
-        let text = csv_leases::to_utf8(&bytes);
-        // Each stored form has a version or a length in its first bytes.
-        let is_binary = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
-        if text.iter().take(64).any(is_binary) {
-            let payload = Payload::new(input.name(), bytes, None)?;
-            return Self::new(input.name(), payload.decode(false)?.batch);
-        }
-        let text = strip_bom(&text);
-        if matches!(text.trim_ascii_start().first(), Some(b'{' | b'[')) {
-            return Self::new(input.name(), json_lines::parse(text).context(input.name())?);
-        }
-        // A CSV comes from another system, whose numbers often count through the whole cluster. Their gaps would hide
-        // what the formats save.
-        let mut batch = csv_leases::parse(text).context(input.name())?;
-        let gaps = Gaps::remove_from(&mut batch);
-        Ok(Self {
-            gaps,
-            ..Self::new(input.name(), batch)?
-        })
-    }
-
-    pub(crate) fn of_workload(workload: Sample) -> Result<Self, CommandError> {
-        let is_reference = workload == REFERENCE;
-        let name = match workload {
-            REFERENCE => {
-                format!(
-                    "The workload {workload}, generated and fitted to the sizes in IGNITE-23496"
-                )
-            }
-            Sample::Live(_) => format!("The workload {workload}, from a simulated cluster"),
-            _ => format!("The workload {workload}, generated"),
-        };
-        let batch = workload.batch().context(workload)?;
-        Ok(Self {
-            is_reference,
-            ..Self::new(name, batch)?
-        })
-    }
-
-    /// The lines with which a report begins: the name, and the size of the cluster.
-    pub(crate) fn title(&self) -> String {
-        let profile = BatchProfile::of(&self.batch);
-        let mut parts = vec![counted(self.batch.len() as u64, "lease")];
-        for (number, noun) in [(profile.tables, "table"), (profile.zones, "zone")] {
-            if number > 0 {
-                parts.push(counted(number as u64, noun));
-            }
-        }
-        let names: BTreeSet<_> = self
-            .batch
-            .lease_counts()
-            .map(|(node, _)| node.name)
-            .collect();
-        parts.push(counted(names.len() as u64, "node"));
-        parts.push(match profile.granted_within_ms {
-            0 => "granted at once".to_owned(),
-            time => format!(
-                "granted within {}",
-                short_duration(Duration::from_secs(time.div_ceil(1_000)))
-            ),
-        });
-        format!("{}:\n{}\n", self.name, wrapped_text(&parts.join(", ")))
-    }
-
-    /// Time between the start of the oldest lease and that of the newest. The more starts differ, the
-    /// larger is the batch.
-    pub(crate) fn granted_within_ms(&self) -> u64 {
-        BatchProfile::of(&self.batch).granted_within_ms
+impl From<SubjectError> for CommandError {
+    fn from(error: SubjectError) -> Self {
+        Self::Failed(error.to_string())
     }
 }

@@ -3,13 +3,13 @@
 use std::time::SystemTime;
 
 use indicatif::ProgressBar;
-use leasehold_compare::rounds::{Interference, Rounds};
-use leasehold_compare::timing::{OnProgress, Timing};
-use leasehold_text::numbers::factor;
+use leasehold_compare::codec::CodecErrorKind;
+use leasehold_compare::rounds::Rounds;
+use leasehold_compare::timing::{Measurement, OnProgress, Timing};
 use serde_json::{Value, json};
 
 use crate::build_info;
-use crate::output::{CommandError, Table, decimal, print_json, warn};
+use crate::output::{CommandError, print_json, warn};
 
 /// Shows a progress bar while `measure` runs.
 pub(super) fn with_progress<T>(measure: impl FnOnce(OnProgress<'_>) -> T) -> T {
@@ -19,53 +19,47 @@ pub(super) fn with_progress<T>(measure: impl FnOnce(OnProgress<'_>) -> T) -> T {
     result
 }
 
-impl<'a, T> Table<'a, T> {
-    /// Adds two columns of microseconds: the minimum under `name`, such as `encode µs`, and the median.
-    pub(super) fn time(self, name: &'a str, timing: impl Fn(&T) -> Timing + Copy + 'a) -> Self {
-        self.right(name, move |row| micros(timing(row).min))
-            .right("median", move |row| micros(timing(row).median))
-    }
-}
-
-/// Returns the table with all columns if it fits 80 columns. Otherwise returns it without the optional ones: `table` then
-/// gets false.
-pub(super) fn widest_that_fits(table: impl Fn(bool) -> String) -> String {
-    let wide = table(true);
-    if wide.lines().all(|line| line.chars().count() <= 80) {
-        wide
+/// The number of rounds of several measurements: `301 rounds`, or `5 to 301 rounds`.
+pub(super) fn describe_rounds(rounds: &[Rounds]) -> String {
+    let counts = rounds.iter().map(|rounds| rounds.count);
+    let fewest = counts.clone().min().unwrap_or_default();
+    let most = counts.max().unwrap_or_default();
+    if fewest == most {
+        format!("{most} rounds")
     } else {
-        table(false)
+        format!("{fewest} to {most} rounds")
     }
 }
 
-/// Formats seconds as microseconds, without the unit.
-pub(super) fn micros(seconds: f64) -> String {
-    decimal(seconds * 1e6, 1)
-}
-
-/// Says in two lines why the times of these rounds can't be trusted. `None` if they can.
-pub(super) fn busy_warning(rounds: Rounds) -> Option<String> {
-    let reason = match rounds.interference? {
-        Interference::Preempted { cpu_share } => {
-            let percent = 100.0 * (1.0 - cpu_share);
-            format!("The rounds waited for a core {percent:.0} % of the time")
-        }
-        Interference::Uneven { slowdown } => {
-            format!(
-                "Most rounds were {} slower than the fastest",
-                factor(slowdown)
-            )
-        }
-    };
-    Some(format!(
-        "the machine was too busy to trust these times. The sizes are exact.\n{reason}. Try again when it is idle."
-    ))
+/// The warning for the first measurement during which the machine was busy.
+pub(super) fn busy_warning(rounds: &[Rounds]) -> Option<String> {
+    rounds.iter().find_map(|rounds| rounds.busy_warning())
 }
 
 /// Prints the [`busy_warning`] to standard error, if there is one.
-pub(super) fn warn_if_busy(rounds: Rounds) {
+pub(super) fn warn_if_busy(rounds: &[Rounds]) {
     if let Some(warning) = busy_warning(rounds) {
         warn(warning);
+    }
+}
+
+/// Adds the fields `rounds` and `machine_was_busy` to a JSON object.
+pub(super) fn with_rounds(rounds: Rounds, mut object: Value) -> Value {
+    object["rounds"] = json!(rounds.count);
+    object["machine_was_busy"] = json!(rounds.interference.is_some());
+    object
+}
+
+/// A JSON object with the name of a format, and its figures or why it has none.
+pub(super) fn result_json(name: &str, result: &Result<Measurement, CodecErrorKind>) -> Value {
+    match result {
+        Ok(measured) => json!({
+            "format": name,
+            "bytes": measured.bytes,
+            "encode_us": micros_json(measured.encode),
+            "decode_us": micros_json(measured.decode),
+        }),
+        Err(error) => json!({"format": name, "error": error.to_string()}),
     }
 }
 
@@ -93,28 +87,4 @@ fn processor() -> String {
     model
         .map_or(std::env::consts::ARCH, |(_, name)| name.trim())
         .to_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::output::assert_fits_80_columns;
-
-    #[test]
-    fn warning_gives_its_reason_in_two_lines() {
-        assert_eq!(busy_warning(Rounds::default()), None);
-        for (interference, figure) in [
-            (Interference::Preempted { cpu_share: 0.25 }, "75 %"),
-            (Interference::Uneven { slowdown: 2.5 }, "2.5×"),
-        ] {
-            let rounds = Rounds {
-                count: 5,
-                interference: Some(interference),
-            };
-            let warning = format!("warning: {}", busy_warning(rounds).unwrap());
-            assert!(warning.contains(figure), "{warning}");
-            assert_eq!(warning.lines().count(), 2);
-            assert_fits_80_columns(&warning);
-        }
-    }
 }

@@ -20,9 +20,9 @@ import { onChange } from './redraw.js';
 
 /** The rows of the table, and the lines of the charts. */
 const LINES = [
-  { name: 'naive', ink: '--soft' },
-  { name: 'compact', ink: '--late' },
-  { name: 'columnar', ink: '--accent' },
+  { name: 'naive', ink: '--naive' },
+  { name: 'compact', ink: '--compact' },
+  { name: 'columnar', ink: '--columnar' },
   { name: 'stored', ink: '--good' },
 ];
 

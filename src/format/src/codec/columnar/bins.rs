@@ -134,7 +134,9 @@ pub(crate) struct Bins {
 impl Bins {
     /// Chooses the bins with the lowest cost for some keys, which must ascend. No bin has fewer raw bits than `rounding`
     /// has dropped from its keys. The keys have at most [`MAX_BINS`] classes.
-    pub(crate) fn of(keys: &[DistinctKey], rounding: Rounding) -> Self {
+    ///
+    /// Also returns the symbols of the bins, in the order of their keys.
+    pub(crate) fn of(keys: &[DistinctKey], rounding: Rounding) -> (Self, Vec<u16>) {
         let total = count_all(keys);
         let mut costs = CostModel {
             bin_cost: if rounding.is_exact() {
@@ -150,27 +152,33 @@ impl Bins {
             costs.bin_cost += costs.bin_cost / 2;
             bins = costs.choose(keys, total);
         }
-        bins.sort_unstable_by_key(|(bin, ..)| (bin.number(), bin.width, bin.class()));
-        let counts: Vec<u32> = bins.iter().map(|(_, count, _)| *count).collect();
+        // The bins ascend by key, so a stable sort only has to merge the classes.
+        let ranges = bins
+            .iter()
+            .map(|(bin, ..)| bin.number() << 8 | u64::from(bin.width));
+        let mut order: Vec<(u64, usize)> = ranges.zip(0..).collect();
+        order.sort_by_key(|(range, _)| *range);
+        let mut symbols = vec![0; bins.len()];
+        for (symbol, (_, rank)) in (0..).zip(&order) {
+            symbols[*rank] = symbol;
+        }
+        let bins = order.iter().map(|(_, rank)| bins[*rank]);
+        let counts: Vec<u32> = bins.clone().map(|(_, count, _)| count).collect();
         let min_scale = index_width(bins.len() as u64);
         let scales = (min_scale..=MAX_SCALE.min(min_scale + 4))
             .map(|scale| (scale, scale_frequencies(&counts, scale)));
         let best =
             scales.min_by_key(|(scale, frequencies)| coding_cost(&counts, frequencies, *scale));
         let (scale, frequencies) = best.unwrap_or_default();
-        let bins = bins.into_iter().zip(frequencies);
+        let bins = bins.zip(frequencies);
         let all = bins.map(|((bin, ..), frequency)| Bin { frequency, ..bin });
-        Self {
-            scale,
-            all: all.collect(),
-        }
+        let all = all.collect();
+        (Self { scale, all }, symbols)
     }
 
-    /// The smallest key and the symbol of each bin, ascending by key.
-    pub(crate) fn by_key(&self) -> Vec<(u64, u16)> {
-        let mut bins: Vec<_> = self.all.iter().map(|bin| bin.first).zip(0..).collect();
-        bins.sort_unstable();
-        bins
+    /// The largest number of raw bits of a key.
+    pub(crate) fn max_width(&self) -> u32 {
+        self.all.iter().map(|bin| bin.width).max().unwrap_or(0)
     }
 
     /// Appends the table of bins.
@@ -303,16 +311,19 @@ impl CostModel {
     fn choose(&self, keys: &[DistinctKey], total: u32) -> Vec<CostedBin> {
         let class = |key: &DistinctKey| key.key >> NUMBER_BITS;
         // Candidates: ranges of keys, one bin per distinct key, and one bin for all keys.
-        let mut ranges = Vec::new();
+        let mut ranges = Vec::with_capacity(keys.len());
         let classes = keys.chunk_by(|a, b| class(a) == class(b));
-        let range_costs = classes.map(|class| self.split(class, count_all(class), &mut ranges));
+        let range_costs = classes.map(|class| self.merge_ranges(class, &mut ranges));
         let range_cost =
             range_costs.sum::<u64>() + u64::from(total) * RAW_BITS_KEY_PENALTY + CODER_STATE_COST;
-        let single = |key: &DistinctKey| self.one_bin(std::slice::from_ref(key), key.count);
+        let single = |key: &DistinctKey| self.one_bin(key.key, key.key, key.count);
         let singles = keys.iter().map(single);
         let single_cost =
             || singles.clone().map(|(_, _, cost)| cost).sum::<u64>() + CODER_STATE_COST;
-        let whole = self.one_bin(keys, total);
+        let (Some(first), Some(last)) = (keys.first(), keys.last()) else {
+            return ranges;
+        };
+        let whole = self.one_bin(first.key, last.key, total);
         if whole.0.width <= NUMBER_BITS && whole.2 <= range_cost && whole.2 <= single_cost() {
             vec![whole]
         } else if self.rounding.is_exact() && single_cost() <= range_cost {
@@ -322,16 +333,13 @@ impl CostModel {
         }
     }
 
-    /// Creates one bin for some keys, which must ascend. `count` is the sum of their counts.
+    /// Creates one bin for `count` keys, of which `first` is the smallest and `last` the largest.
     #[inline]
-    fn one_bin(&self, keys: &[DistinctKey], count: u32) -> CostedBin {
-        let (Some(first), Some(last)) = (keys.first(), keys.last()) else {
-            return Default::default();
-        };
-        let width = bit_length(first.key ^ last.key).max(self.rounding.dropped_bits(last.key));
+    fn one_bin(&self, first: u64, last: u64, count: u32) -> CostedBin {
+        let width = bit_length(first ^ last).max(self.rounding.dropped_bits(last));
         let entropy = u64::from(self.log2_total - log2(count));
         let bin = Bin {
-            first: first.key & u64::MAX.checked_shl(width).unwrap_or_default(),
+            first: first & u64::MAX.checked_shl(width).unwrap_or_default(),
             width,
             frequency: 0,
         };
@@ -340,30 +348,54 @@ impl CostModel {
     }
 
     /// Appends the bins with the lowest cost for some keys of one class, which must ascend. Returns that
-    /// cost. `count` is the sum of their counts.
-    fn split(&self, keys: &[DistinctKey], count: u32, bins: &mut Vec<CostedBin>) -> u64 {
-        let whole = self.one_bin(keys, count);
-        let (bin, _, cost) = whole;
-        let start = bins.len();
-        // Splitting the bin can save at most its raw bits.
-        let min_width = keys
-            .first()
-            .map_or(0, |first| self.rounding.dropped_bits(first.key));
-        let saving = u64::from(count) * u64::from(bin.width - min_width) * RAW_BIT_COST;
-        if saving > self.bin_cost {
-            let half = bin.first + (1 << (bin.width - 1));
-            let (low, high) = keys.split_at(keys.partition_point(|key| key.key < half));
-            let low_count = count_all(low);
-            let halves =
-                self.split(low, low_count, bins) + self.split(high, count - low_count, bins);
-            if halves < cost {
-                return halves;
+    /// cost.
+    ///
+    /// The possible bins form a binary tree over the bits of the keys. Starting from the leaves, the bins of two subtrees are
+    /// replaced by one if that costs no more.
+    fn merge_ranges(&self, keys: &[DistinctKey], bins: &mut Vec<CostedBin>) -> u64 {
+        // The subtrees whose right sibling is not complete yet.
+        let mut open: Vec<Subtree> = Vec::new();
+        for (position, key) in keys.iter().enumerate() {
+            let leaf = self.one_bin(key.key, key.key, key.count);
+            let (_, count, cost) = leaf;
+            let mut tree = Subtree {
+                first_key: key.key,
+                first_bin: bins.len(),
+                count,
+                cost,
+            };
+            bins.push(leaf);
+            let to_next = keys
+                .get(position + 1)
+                .map_or(u64::MAX, |next| key.key ^ next.key);
+            while let Some(left) = open.pop_if(|left| left.first_key ^ key.key < to_next) {
+                let whole = self.one_bin(left.first_key, key.key, left.count + tree.count);
+                let (_, count, whole_cost) = whole;
+                let cost = whole_cost.min(left.cost + tree.cost);
+                if cost == whole_cost {
+                    bins.truncate(left.first_bin);
+                    bins.push(whole);
+                }
+                tree = Subtree {
+                    count,
+                    cost,
+                    ..left
+                };
             }
+            open.push(tree);
         }
-        bins.truncate(start);
-        bins.push(whole);
-        cost
+        open.pop().map_or(0, |root| root.cost)
     }
+}
+
+/// The keys that have the same high bits, and the best bins for them.
+struct Subtree {
+    first_key: u64,
+    /// The position of its first bin among all chosen bins.
+    first_bin: usize,
+    /// The sum of the counts of its keys.
+    count: u32,
+    cost: u64,
 }
 
 fn count_all(keys: &[DistinctKey]) -> u32 {
@@ -410,6 +442,7 @@ fn coding_cost(counts: &[u32], frequencies: &[u16], scale: u32) -> u64 {
 }
 
 /// Binary logarithm of a number above 0 in units of 1/256, rounded down.
+#[inline]
 pub(crate) fn log2(number: u32) -> u32 {
     /// Logarithms of small numbers, which are needed most often.
     static SMALL: [u16; 256] = {
@@ -467,10 +500,10 @@ mod tests {
         };
         let keys: Vec<_> = (0..5000).map(key).collect();
         assert_eq!(
-            Bins::of(&keys[..MAX_BINS], Rounding::EXACT).all.len(),
+            Bins::of(&keys[..MAX_BINS], Rounding::EXACT).0.all.len(),
             MAX_BINS
         );
-        assert!(Bins::of(&keys, Rounding::EXACT).all.len() <= MAX_BINS);
+        assert!(Bins::of(&keys, Rounding::EXACT).0.all.len() <= MAX_BINS);
     }
 
     #[test]

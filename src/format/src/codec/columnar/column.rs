@@ -5,8 +5,6 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use foldhash::{HashMap, HashMapExt};
-
 use crate::codec::bits::{BitReader, BitWriter, bit_length, load_u64, read_field};
 use crate::codec::columnar::bins::{Bin, Bins, DistinctKey, Rounding, class};
 use crate::codec::columnar::counting::{KeyCounts, max_distinct};
@@ -23,8 +21,8 @@ const MAX_NARROW_COUNTERS: u64 = 256;
 
 /// Appends a column. The keys have at most [`MAX_BINS`](super::bins::MAX_BINS) classes.
 ///
-/// Choosing bins needs the count of each key, and counting takes most of the time. So it uses the fastest of three ways
-/// that suits the keys: an array, a small hash table that drops random low bits, or a hash table that grows.
+/// Choosing bins needs the count of each key, and counting takes most of the time. So it uses an array if the keys are
+/// close together, and otherwise a hash table. If many keys are distinct, their random low bits are not counted.
 pub(crate) fn write(keys: &[u64], out: &mut Vec<u8>) {
     let Some(first) = keys.first() else { return };
     if keys[1..] == keys[..keys.len() - 1] {
@@ -33,15 +31,10 @@ pub(crate) fn write(keys: &[u64], out: &mut Vec<u8>) {
     if let Some(range) = narrow_range(keys) {
         return write_narrow(keys, range, out);
     }
-    let counts = KeyCounts::of(
-        keys.len(),
-        max_distinct(keys.len()),
-        |counts| counts.extend(keys, |key| (0, *key)),
-        |bits| round_all_or_large(keys, bits),
-    );
-    if counts.overflowed() {
-        return write_exact(keys, out);
-    }
+    let add = |counts: &mut KeyCounts| counts.extend(keys, |key| (0, *key));
+    let round = |bits| round_all_or_large(keys, bits);
+    let mut counts = KeyCounts::of(keys.len(), max_distinct(keys.len()), add, round);
+    counts.finish(add);
     let distinct = counts.distinct.iter().map(|((_, key), _)| *key);
     write_counted(&counts, distinct, || keys, out);
 }
@@ -67,7 +60,8 @@ pub(crate) fn write_constant(key: u64, out: &mut Vec<u8>) {
         count: 1,
         index: 0,
     };
-    Bins::of(&[distinct], Rounding::EXACT).write(out);
+    let (bins, _) = Bins::of(&[distinct], Rounding::EXACT);
+    bins.write(out);
 }
 
 /// The largest difference between `len` keys at which an array counts them faster than a hash table.
@@ -116,13 +110,14 @@ fn write_narrow<K: Copy + Into<u64>>(keys: &[K], range: RangeInclusive<u64>, out
     });
     let (bins, symbols) = choose_bins(distinct.collect(), rounding, counters);
     if are_counters_few {
-        return write_binned(&bins, &symbols, &indexes, || keys, out);
+        return write_binned(&bins, &symbols, &indexes, keys, out);
     }
     // The tables of the entropy coder would be too large for the cache with an entry for each counter.
     for index in &mut indexes {
         *index = symbols[usize::from(*index)];
     }
-    write_symbols(&bins, &indexes, keys, out);
+    let all_symbols: Vec<u16> = (0..bins.all.len() as u16).collect();
+    write_binned(&bins, &all_symbols, &indexes, keys, out);
 }
 
 /// The indexes that occur, ascending, with their counts. All are below `limit`. For each index `LANES` counters take turns,
@@ -142,65 +137,45 @@ fn count_indexes<const LANES: usize>(indexes: &[u16], limit: usize) -> Vec<(u32,
     (0..).zip(totals).filter(|(_, total)| *total > 0).collect()
 }
 
-/// Like [`write()`], but drops no bits however many keys are distinct. There must be a key.
-fn write_exact(keys: &[u64], out: &mut Vec<u8>) {
-    let mut known = HashMap::with_capacity(keys.len() / 2);
-    let mut distinct: Vec<DistinctKey> = Vec::new();
-    let mut indexes = vec![0; keys.len()];
-    for (key, index) in keys.iter().zip(&mut indexes) {
-        *index = match known.get(key) {
-            Some(index) => *index,
-            None => {
-                let index = distinct.len() as u32;
-                known.insert(*key, index);
-                distinct.push(DistinctKey {
-                    key: *key,
-                    count: 0,
-                    index,
-                });
-                index
-            }
-        };
-        distinct[*index as usize].count += 1;
-    }
-    let len = distinct.len();
-    let (bins, symbols) = choose_bins(distinct, Rounding::EXACT, len);
-    let symbols: Vec<u16> = indexes
-        .iter()
-        .map(|index| symbols[*index as usize])
-        .collect();
-    write_symbols(&bins, &symbols, keys, out);
-}
-
-/// Replaces the bytes from `begin` on if `write` gives fewer.
-pub(crate) fn replace_if_smaller(
-    out: &mut Vec<u8>,
-    begin: usize,
-    write: impl FnOnce(&mut Vec<u8>),
-) {
-    let mut other = Vec::new();
-    write(&mut other);
-    if other.len() < out.len() - begin {
-        out.splice(begin.., other);
-    }
-}
-
 /// Appends a column whose keys have been counted. `distinct` contains the key of each distinct pair in
-/// `counts`, `numbers` returns all keys of the column, with or without their classes.
+/// `counts`, and several pairs may have the same key. `numbers` returns all keys of the column, with or without their classes.
 pub(crate) fn write_counted<'a>(
     counts: &KeyCounts,
-    distinct: impl Iterator<Item = u64>,
+    distinct: impl Iterator<Item = u64> + Clone,
     numbers: impl FnOnce() -> &'a [u64],
     out: &mut Vec<u8>,
 ) {
-    let counted = distinct.zip(&counts.distinct).zip(0..);
+    let counted = distinct.clone().zip(&counts.distinct).zip(0..);
     let counted = counted.map(|((key, (_, count)), index)| DistinctKey {
         key,
         count: *count,
         index,
     });
     let (bins, symbols) = choose_bins(counted.collect(), counts.rounding, counts.distinct.len());
-    write_binned(&bins, &symbols, &counts.indexes, numbers, out);
+    if !counts.rounding.is_exact() {
+        return write_binned(&bins, &symbols, &counts.indexes, numbers(), out);
+    }
+    // The distinct keys have all their bits, so the other keys need not be read again.
+    let offsets = distinct.zip(&symbols).map(|(key, symbol)| {
+        let bin = bins.all[usize::from(*symbol)];
+        (key - bin.first, bin.width)
+    });
+    let offsets: Vec<_> = offsets.collect();
+    let has_bits: Vec<bool> = offsets.iter().map(|(_, width)| *width > 0).collect();
+    let max_bits = bins.max_width() as usize;
+    write_blocks(&bins, &symbols, &counts.indexes, out, |block, bits| {
+        // Frequent keys have a bin of their own, so most keys have no raw bits. This loop drops them without a branch.
+        let mut with_bits = [0; BLOCK_SIZE];
+        let mut len = 0;
+        for index in &counts.indexes[block] {
+            with_bits[len] = *index;
+            len += usize::from(has_bits[*index as usize]);
+        }
+        let fields = with_bits[..len]
+            .iter()
+            .map(|index| offsets[*index as usize]);
+        bits.write_fields(fields, max_bits * len);
+    });
 }
 
 /// Chooses the bins of counted keys. Also returns the symbol for each [`DistinctKey::index`] below `index_count`.
@@ -210,54 +185,73 @@ fn choose_bins(
     index_count: usize,
 ) -> (Bins, Vec<u16>) {
     distinct.sort_unstable_by_key(|distinct| distinct.key);
-    let bins = Bins::of(&distinct, rounding);
-    let mut next_bins = bins.by_key().into_iter().peekable();
-    let mut symbols = vec![0; index_count];
-    let mut symbol = 0;
-    for key in &distinct {
-        while let Some((_, next)) = next_bins.next_if(|(first, _)| *first <= key.key) {
-            symbol = next;
+    let mut merged = distinct.clone();
+    merged.dedup_by(|next, previous| {
+        let is_same = next.key == previous.key;
+        if is_same {
+            previous.count += next.count;
         }
-        symbols[key.index as usize] = symbol;
+        is_same
+    });
+    let (bins, symbols_by_key) = Bins::of(&merged, rounding);
+    let mut symbols = vec![0; index_count];
+    let last_keys: Vec<u64> = symbols_by_key
+        .iter()
+        .map(|symbol| bins.all[usize::from(*symbol)].last())
+        .collect();
+    let mut rank = 0;
+    for key in &distinct {
+        // No bin is empty, so a key is in the bin of the previous key or in the next bin.
+        rank += usize::from(key.key > last_keys[rank]);
+        symbols[key.index as usize] = symbols_by_key[rank];
     }
     (bins, symbols)
 }
 
-/// Appends the table of bins and the blocks. `symbols` has the symbol of each key.
-fn write_symbols<K: Copy + Into<u64>>(bins: &Bins, symbols: &[u16], keys: &[K], out: &mut Vec<u8>) {
-    let all_symbols: Vec<u16> = (0..bins.all.len() as u16).collect();
-    write_binned(bins, &all_symbols, symbols, || keys, out);
+/// Like [`write_blocks`], with the raw bits of `numbers`.
+fn write_binned(
+    bins: &Bins,
+    symbols: &[u16],
+    indexes: &[impl Copy + Into<u32>],
+    numbers: &[impl Copy + Into<u64>],
+    out: &mut Vec<u8>,
+) {
+    let widths = symbols
+        .iter()
+        .map(|symbol| bins.all[usize::from(*symbol)].width);
+    let fields: Vec<_> = widths.map(|width| ((1 << width) - 1, width)).collect();
+    let write_offsets = match bins.max_width() {
+        0..=14 => write_offsets::<4, _, _>,
+        15..=28 => write_offsets::<2, _, _>,
+        _ => write_offsets::<1, _, _>,
+    };
+    write_blocks(bins, symbols, indexes, out, |block, bits| {
+        write_offsets(&fields, &indexes[block.clone()], &numbers[block], bits);
+    });
 }
 
 /// Appends the table of bins and the blocks. `indexes` has for each key the position of its symbol in `symbols`.
-fn write_binned<'a, K: Copy + Into<u64> + 'a>(
+/// `write_raw_bits` gets the positions of the keys of a block.
+fn write_blocks(
     bins: &Bins,
     symbols: &[u16],
-    indexes: &[u16],
-    numbers: impl FnOnce() -> &'a [K],
+    indexes: &[impl Copy + Into<u32>],
     out: &mut Vec<u8>,
+    write_raw_bits: impl Fn(Range<usize>, &mut BitWriter),
 ) {
     bins.write(out);
     let encoder = (bins.all.len() > 1).then(|| Encoder::new(bins, symbols));
-    let width = |symbol: &u16| bins.all.get(*symbol as usize).map_or(0, |bin| bin.width);
-    let widths = symbols.iter().map(width);
-    let max_width = widths.clone().max().unwrap_or_default();
-    let fields: Vec<_> = widths.map(|width| ((1 << width) - 1, width)).collect();
-    let numbers = (max_width > 0).then(numbers);
-    let mut numbers = numbers.iter().flat_map(|all| all.chunks(BLOCK_SIZE));
-    for indexes in indexes.chunks(BLOCK_SIZE) {
+    let has_raw_bits = bins.max_width() > 0;
+    for start in (0..indexes.len()).step_by(BLOCK_SIZE) {
+        let block = start..indexes.len().min(start + BLOCK_SIZE);
         if let Some(encoder) = &encoder {
             let mut symbols = Vec::new();
-            encoder.write(indexes, &mut symbols);
+            encoder.write(&indexes[block.clone()], &mut symbols);
             write_with_length(&symbols, out);
         }
-        if let Some(numbers) = numbers.next() {
+        if has_raw_bits {
             let mut bits = BitWriter::default();
-            match max_width {
-                0..=14 => write_offsets::<4, K>(&fields, indexes, numbers, &mut bits),
-                15..=28 => write_offsets::<2, K>(&fields, indexes, numbers, &mut bits),
-                _ => write_offsets::<1, K>(&fields, indexes, numbers, &mut bits),
-            }
+            write_raw_bits(block, &mut bits);
             write_with_length(&bits.finish(), out);
         }
     }
@@ -265,15 +259,15 @@ fn write_binned<'a, K: Copy + Into<u64> + 'a>(
 
 /// Writes the raw bits of keys, `N` at a time: at most 56 bits. `fields` has mask and width for each index.
 #[inline(never)]
-fn write_offsets<const N: usize, K: Copy + Into<u64>>(
+fn write_offsets<const N: usize, I: Copy + Into<u32>, K: Copy + Into<u64>>(
     fields: &[(u64, u32)],
-    indexes: &[u16],
+    indexes: &[I],
     numbers: &[K],
     bits: &mut BitWriter,
 ) {
-    let join = |indexes: &[u16], numbers: &[K]| {
+    let join = |indexes: &[I], numbers: &[K]| {
         (0..indexes.len()).rfold((0, 0), |(joined, total), key| {
-            let (mask, width) = fields[indexes[key] as usize];
+            let (mask, width) = fields[indexes[key].into() as usize];
             (joined << width | numbers[key].into() & mask, total + width)
         })
     };
@@ -327,8 +321,7 @@ impl<'a> Column<'a> {
         }
         let mut bits = BitReader::at(column.bytes, reader.offset());
         column.bins = Bins::read(&mut bits, field)?;
-        let widths = column.bins().iter().map(|bin| bin.width);
-        column.max_raw_bits = widths.max().unwrap_or_default();
+        column.max_raw_bits = column.bins.max_width();
         if let Some(bin) = column.bins().iter().find(|bin| class(bin.first) >= classes) {
             let what = format!("class {}, but only {classes} exist", class(bin.first));
             return Err(invalid(reader.offset(), field, what));

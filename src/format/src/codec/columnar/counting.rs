@@ -1,10 +1,13 @@
 //! Counting the distinct keys of a column, from which the encoder chooses bins.
 
+use std::hash::BuildHasher;
 use std::hint::select_unpredictable;
+
+use foldhash::fast::RandomState;
 
 use crate::codec::columnar::bins::{NUMBER_BITS, Rounding, number};
 
-/// Maximum number of distinct keys that are counted for a column of `keys` keys.
+/// The number of distinct keys above which the encoder tries to drop low bits, for a column of `keys` keys.
 pub(crate) fn max_distinct(keys: usize) -> usize {
     match keys {
         200_000.. => 4000,
@@ -16,54 +19,90 @@ pub(crate) fn max_distinct(keys: usize) -> usize {
 /// pairs, the lowest bits of the second word are dropped.
 type Pair = (u64, u64);
 
-/// Size of the hash table. It is a constant, so that indexing needs no bounds check.
-const SLOTS: usize = 1 << 13;
+/// A new hash table has this many slots for each expected pair, because the branch after a collision is often mispredicted.
+/// The table grows when it is half full.
+const SLOTS_PER_PAIR: usize = 8;
+
+/// Marks a slot of the hash table that has no pair.
+const FREE: u32 = u32::MAX;
 
 /// The distinct keys of a column and their counts.
 pub(crate) struct KeyCounts {
     /// The distinct pairs with their numbers of occurrences, in order of first appearance.
     pub(crate) distinct: Vec<(Pair, u32)>,
     /// For each key of the column, the index of its pair in `distinct`.
-    pub(crate) indexes: Vec<u16>,
+    pub(crate) indexes: Vec<u32>,
     /// The bits that were dropped to get at most `limit` distinct pairs.
     pub(crate) rounding: Rounding,
     /// Number of keys that were added.
     added: usize,
+    /// Number of keys that [`extend`](Self::extend) skips, because they were added before [`finish`](Self::finish).
+    to_skip: usize,
     /// Maximum number of distinct pairs.
     limit: usize,
-    /// An open-addressing hash table of indexes; `u16::MAX` marks a free slot.
-    slots: Vec<u16>,
+    /// An open-addressing hash table of indexes into `distinct`. Its length is a power of two.
+    slots: Vec<u32>,
+    /// The seed is random, so that a batch can't be made to collide. The result does not depend on it.
+    hasher: RandomState,
 }
 
 impl KeyCounts {
-    /// Counts `keys` keys, which `add` adds with [`extend`](Self::extend). If more than `limit` (at most
-    /// half of [`SLOTS`]) of them are distinct, `round` is asked how to drop some number of low bits, and `add` is
-    /// called again. The result has overflowed if `round` refused, or if dropping bits is not enough.
+    fn new(keys: usize, limit: usize) -> Self {
+        let limit = limit.min(keys);
+        Self {
+            distinct: Vec::with_capacity(limit + 1),
+            indexes: vec![0; keys],
+            rounding: Rounding::EXACT,
+            added: 0,
+            to_skip: 0,
+            limit,
+            slots: vec![FREE; (SLOTS_PER_PAIR * (limit + 1)).next_power_of_two()],
+            hasher: RandomState::default(),
+        }
+    }
+
+    /// Counts `keys` keys, which `add` adds with [`extend`](Self::extend). If far more than `limit` of them are
+    /// distinct, `round` is asked how to drop some number of low bits, and `add` is called again. The result has
+    /// overflowed if no bits were dropped that bring the keys below the limit.
     pub(crate) fn of(
         keys: usize,
         limit: usize,
         add: impl Fn(&mut Self),
         round: impl Fn(u32) -> Option<Rounding>,
     ) -> Self {
-        let limit = limit.min(keys);
-        let mut rounding = Rounding::EXACT;
+        let mut counts = Self::new(keys, limit);
         loop {
-            let mut counts = Self {
-                distinct: Vec::with_capacity(limit + 1),
-                indexes: vec![0; keys],
-                added: 0,
-                rounding,
-                limit,
-                slots: vec![u16::MAX; SLOTS],
-            };
             add(&mut counts);
-            if !counts.overflowed() {
+            if !counts.overflowed() || (counts.rounding.is_exact() && !counts.expects_many_more()) {
                 return counts;
             }
             match counts.next_dropped_bits().and_then(&round) {
-                Some(coarser) => rounding = coarser,
+                Some(coarser) => counts.restart(coarser),
                 None => return counts,
             }
+        }
+    }
+
+    fn restart(&mut self, rounding: Rounding) {
+        self.rounding = rounding;
+        self.added = 0;
+        self.distinct.clear();
+        self.slots.fill(FREE);
+    }
+
+    /// Counts the pair of each item, without dropping bits. The result has overflowed if more than `limit` are distinct.
+    pub(crate) fn exact<T>(items: &[T], limit: usize, pair: impl Fn(&T) -> Pair + Copy) -> Self {
+        let mut counts = Self::new(items.len(), limit);
+        counts.extend(items, pair);
+        counts
+    }
+
+    /// After an overflow, counts the remaining keys without a limit. `add` must add the same keys as before.
+    pub(crate) fn finish(&mut self, add: impl Fn(&mut Self)) {
+        if self.overflowed() {
+            self.limit = self.indexes.len();
+            self.to_skip = self.added;
+            add(self);
         }
     }
 
@@ -75,6 +114,8 @@ impl KeyCounts {
     /// Adds the pair of each item, until the counts overflow.
     #[inline(always)]
     pub(crate) fn extend<T>(&mut self, items: &[T], pair: impl Fn(&T) -> Pair + Copy) {
+        let (skipped, items) = items.split_at(self.to_skip.min(items.len()));
+        self.to_skip -= skipped.len();
         let kept_bits = u64::MAX << self.rounding.bits;
         let exact_below = self.rounding.exact_below;
         // Most columns are spared the comparison.
@@ -96,13 +137,53 @@ impl KeyCounts {
     fn extend_rounded<T>(&mut self, mut items: &[T], pair: impl Fn(&T) -> Pair + Copy) {
         while !self.overflowed() {
             let indexes = &mut self.indexes[self.added..];
-            let (known, free) = count_known(items, pair, &self.slots, &mut self.distinct, indexes);
+            let (known, free) = count_known(
+                items,
+                pair,
+                &self.hasher,
+                &self.slots,
+                &mut self.distinct,
+                indexes,
+            );
             self.added += known;
             items = &items[known..];
-            let Some(new) = items.first() else { return };
-            self.slots[free] = self.distinct.len() as u16;
-            self.distinct.push((pair(new), 0));
+            let Some(new) = items.split_off_first() else {
+                return;
+            };
+            let index = self.distinct.len() as u32;
+            self.slots[free] = index;
+            self.distinct.push((pair(new), 1));
+            self.indexes[self.added] = index;
+            self.added += 1;
+            if 2 * self.distinct.len() > self.slots.len() {
+                self.grow();
+            }
         }
+    }
+
+    #[cold]
+    fn grow(&mut self) {
+        self.slots = vec![FREE; 4 * self.slots.len()];
+        let mask = self.slots.len() - 1;
+        for (index, (pair, _)) in (0..).zip(&self.distinct) {
+            let mut at = self.hasher.hash_one(pair) as usize & mask;
+            while self.slots[at] != FREE {
+                at = (at + 1) & mask;
+            }
+            self.slots[at] = index;
+        }
+    }
+
+    /// Whether the remaining keys will probably double the number of distinct pairs. The chance that a key is new is about
+    /// the share of the keys that have occurred only once (Good, 1953).
+    fn expects_many_more(&self) -> bool {
+        let singles = self
+            .distinct
+            .iter()
+            .filter(|(_, count)| *count == 1)
+            .count();
+        let remaining = self.indexes.len() - self.added;
+        singles as u64 * remaining as u64 > self.distinct.len() as u64 * self.added as u64
     }
 
     /// The number of low bits to drop so that the number of distinct pairs becomes about half the limit. `None` if
@@ -136,24 +217,51 @@ impl KeyCounts {
 fn count_known<T>(
     items: &[T],
     pair: impl Fn(&T) -> Pair,
-    slots: &[u16],
+    hasher: &RandomState,
+    slots: &[u32],
     distinct: &mut [(Pair, u32)],
-    indexes: &mut [u16],
+    indexes: &mut [u32],
 ) -> (usize, usize) {
-    let slots = &slots[..SLOTS];
+    // This spares the loop its bounds checks.
+    assert!(!slots.is_empty());
+    let mask = slots.len() - 1;
     for (done, (item, index)) in items.iter().zip(indexes).enumerate() {
         let pair = pair(item);
-        // Rotates the low bits of starts to where assignments have few bits set. This avoids most collisions.
-        let mixed = pair.0 ^ pair.1.rotate_left(17);
-        let mut at = (mixed.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (64 - SLOTS.ilog2())) as usize;
+        let mut at = hasher.hash_one(pair) as usize & mask;
         loop {
             match distinct.get_mut(slots[at] as usize) {
                 Some((known, count)) if *known == pair => break *count += 1,
-                Some(_) => at = (at + 1) % SLOTS,
+                Some(_) => at = (at + 1) & mask,
                 None => return (done, at),
             }
         }
         *index = slots[at];
     }
     (items.len(), 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finish_counts_each_key_once_while_the_table_grows() {
+        let keys: Vec<u64> = (0..210_000).map(|position| position % 70_000).collect();
+        let add = |counts: &mut KeyCounts| {
+            for run in keys.chunks(25) {
+                counts.extend(run, |key| (0, *key));
+            }
+        };
+        let mut counts = KeyCounts::of(keys.len(), 512, add, |_| None);
+        assert!(counts.overflowed());
+        counts.finish(add);
+        assert!(!counts.overflowed());
+        assert!(
+            counts
+                .distinct
+                .into_iter()
+                .eq((0..70_000).map(|key| ((0, key), 3)))
+        );
+        assert!(counts.indexes.into_iter().map(u64::from).eq(keys));
+    }
 }

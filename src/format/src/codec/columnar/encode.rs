@@ -3,11 +3,12 @@
 use std::cell::LazyCell;
 
 use crate::codec::bits::{bit_length, zigzag};
-use crate::codec::columnar::bins::{MAX_BINS, Rounding, key};
+use crate::codec::columnar::bins::{MAX_BINS, key};
 use crate::codec::columnar::column;
 use crate::codec::columnar::counting::{KeyCounts, max_distinct};
 use crate::codec::columnar::estimate::{
-    depends_on_holder, estimate_cost, round_all, round_all_or_large, sample, sample_positions,
+    depends_on_holder, estimate_cost, is_joint_smaller, round_all, round_all_or_large, sample,
+    sample_positions,
 };
 use crate::codec::columnar::header::{self, HEADER_SIZE};
 use crate::codec::columnar::rans::BLOCK_SIZE;
@@ -111,8 +112,7 @@ impl Runs {
     }
 
     /// Writes the bases of the runs, then the leases. All runs share one base if all starts are near it. If that rule may
-    /// have chosen the larger layout and the leases fill a block, an estimate of both sizes decides, or both
-    /// layouts are written.
+    /// have chosen the larger layout and the leases fill a block, an estimate of both sizes decides.
     fn write_starts(&mut self, rows: &[Row], nodes: usize, out: &mut Vec<u8>) {
         let earliest = self.bases.iter().copied().min().unwrap_or_default();
         let all_within = |time| {
@@ -131,25 +131,16 @@ impl Runs {
                 // In a young batch, own bases can turn equal starts into different offsets.
                 all_within(16 * MAX_START_OFFSET) && !self.runs_start_apart(rows, earliest)
             };
-        let mut other_bases = vec![earliest; self.bases.len()];
-        // The estimate ignores holders, so it can't tell how well they predict the starts.
-        let tries_both = is_doubtful && depends_on_holder(rows, nodes, Row::physical_start);
-        if is_doubtful && !tries_both {
-            is_shared = self.is_shared_base_smaller(rows, earliest);
+        if is_doubtful {
+            // The estimate ignores holders. If they predict the starts, they do so best with one base for all runs.
+            is_shared = depends_on_holder(rows, nodes, Row::physical_start)
+                || self.is_shared_base_smaller(rows, earliest);
         }
         if is_shared {
-            std::mem::swap(&mut self.bases, &mut other_bases);
+            self.bases.fill(earliest);
         }
-        let begin = out.len();
         self.write_bases(earliest, out);
         self.write_leases(rows, nodes, out);
-        if tries_both && other_bases != self.bases {
-            self.bases = other_bases;
-            column::replace_if_smaller(out, begin, |other| {
-                self.write_bases(earliest, other);
-                self.write_leases(rows, nodes, other);
-            });
-        }
     }
 
     /// Whether the starts probably take fewer bytes with the base `earliest` for all runs than with their own bases.
@@ -199,12 +190,7 @@ impl Runs {
             (None, self.bases.clone())
         }
     }
-
     /// Writes the table of assignments, then assignment and start of each lease as one key.
-    ///
-    /// Each assignment needs its own bins. With many assignments or many distinct starts, separate columns for
-    /// holders and candidates are usually smaller. If that is doubtful, both layouts are written, and the smaller one
-    /// is kept.
     fn write_leases(&self, rows: &[Row], nodes: usize, out: &mut Vec<u8>) {
         let starts = LazyCell::new(|| {
             let mut starts = Vec::with_capacity(rows.len());
@@ -213,35 +199,71 @@ impl Runs {
             }
             starts
         });
-        let max = max_cheap_assignments(rows.len());
-        // If there are far too many assignments, the first leases show it.
-        let first_rows = &rows[..rows.len().min(2 * max)];
-        let first_assignments = count_assignments(first_rows, max, Row::assignment);
-        let are_very_few = first_assignments.distinct.len() <= MAX_FEW_ASSIGNMENTS;
-        if !first_assignments.overflowed() {
-            let counts = self.count_pairs(rows, |bits| {
-                if are_very_few {
-                    round_all_or_large(&starts, bits)
-                } else {
-                    round_all(&starts, bits)
-                }
-            });
-            let assignments = count_assignments(&counts.distinct, max, |((key, _), _)| *key);
-            if !assignments.overflowed() && !counts.overflowed() {
-                write_assignments(&distinct_assignments(&assignments), nodes, false, out);
-                let keys = assignments.indexes.iter().zip(&counts.distinct);
-                let keys = keys.map(|(class, ((_, start), _))| key((*class).into(), *start));
-                return column::write_counted(&counts, keys, || &starts, out);
+        let (mut layout, counts) = self.count_pairs(rows, nodes, || &starts);
+        let mut assignments = layout.assignments(&counts);
+        if layout == Layout::Joint && !suits_joint_layout(&counts, &assignments) {
+            layout = Layout::Separate;
+            assignments = layout.assignments(&counts);
+        }
+        write_assignments(&assignments, nodes, layout, out);
+        if layout == Layout::Separate {
+            write_indexes(rows, Row::holder, out);
+            write_indexes(rows, |row| row.raw_fields().1.wrapping_add(1), out);
+        }
+        let keys = assignments.indexes.iter().zip(&counts.distinct);
+        let keys = keys.map(|(class, ((_, start), _))| key(*class as usize, *start));
+        column::write_counted(&counts, keys, || &starts, out);
+    }
+
+    /// Counts the pairs of assignment and start, and returns the layout for which they were counted. That is the joint one,
+    /// unless there are obviously too many assignments. Its counts also serve for the separate layout.
+    fn count_pairs<'a>(
+        &self,
+        rows: &[Row],
+        nodes: usize,
+        starts: impl Fn() -> &'a [u64],
+    ) -> (Layout, KeyCounts) {
+        let max_cheap = max_cheap_assignments(rows.len());
+        let limit = max_distinct(rows.len());
+        let first_rows = &rows[..rows.len().min(2 * max_cheap)];
+        let first_assignments = count_assignments(first_rows, max_cheap, Row::assignment);
+        let are_few = first_assignments.distinct.len() <= MAX_FEW_ASSIGNMENTS;
+        let are_too_many = LazyCell::new(|| {
+            !are_few
+                && count_assignments(rows, max_joint_assignments(rows, nodes), Row::assignment)
+                    .overflowed()
+        });
+        if !first_assignments.overflowed() || !*are_too_many {
+            let add = |counts: &mut KeyCounts| self.add_pairs(rows, Row::assignment, counts);
+            let round = if are_few {
+                round_all_or_large
+            } else {
+                round_all
+            };
+            let mut counts = KeyCounts::of(rows.len(), limit, add, |bits| round(starts(), bits));
+            if !counts.overflowed() || !*are_too_many {
+                counts.finish(add);
+                return (Layout::Joint, counts);
             }
         }
-        let begin = out.len();
-        write_separate(rows, &starts, nodes, out);
-        let assignments =
-            count_assignments(rows, max_joint_assignments(rows, nodes), Row::assignment);
-        if !assignments.overflowed() {
-            column::replace_if_smaller(out, begin, |other| {
-                write_joint(&assignments, &starts, nodes, other);
-            });
+        let flags = |row: &Row| Layout::Separate.stored_assignment(row.assignment());
+        let add = |counts: &mut KeyCounts| self.add_pairs(rows, flags, counts);
+        let mut counts = KeyCounts::of(rows.len(), limit, add, |bits| {
+            round_all_or_large(starts(), bits)
+        });
+        counts.finish(add);
+        (Layout::Separate, counts)
+    }
+
+    /// Adds the assignment and the stored start of each lease to `counts`.
+    fn add_pairs(
+        &self,
+        rows: &[Row],
+        assignment: impl Fn(&Row) -> u64 + Copy,
+        counts: &mut KeyCounts,
+    ) {
+        for (run, base) in self.runs(rows) {
+            counts.extend(run, move |row| (assignment(row), stored_start(row, base)));
         }
     }
 
@@ -254,16 +276,41 @@ impl Runs {
             (run, *base)
         })
     }
+}
 
-    /// Counts the distinct pairs of assignment and start.
-    fn count_pairs(&self, rows: &[Row], round: impl Fn(u32) -> Option<Rounding>) -> KeyCounts {
-        let add = |counts: &mut KeyCounts| {
-            for (run, base) in self.runs(rows) {
-                counts.extend(run, move |row| (row.assignment(), stored_start(row, base)));
-            }
-        };
-        KeyCounts::of(rows.len(), max_distinct(rows.len()), add, round)
+/// Where the holder and the candidate of a lease are stored. The numbers are stored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    /// In its assignment, which shares a key with the start. This is smaller if the start predicts the holder.
+    Joint = 0,
+    /// In two columns of their own, so that an assignment has only flags. This needs fewer bins.
+    Separate = 1,
+}
+
+impl Layout {
+    /// The stored assignments of counted pairs. The result has overflowed if the format can't store so many.
+    fn assignments(self, pairs: &KeyCounts) -> KeyCounts {
+        count_assignments(&pairs.distinct, MAX_BINS, move |((assignment, _), _)| {
+            self.stored_assignment(*assignment)
+        })
     }
+
+    /// The part of a row's assignment that the table of assignments has.
+    fn stored_assignment(self, assignment: u64) -> u64 {
+        let (_, _, flags) = Row::unpack_assignment(assignment);
+        match self {
+            Self::Joint => assignment,
+            Self::Separate => Row::pack_assignment((0, Row::NO_CANDIDATE, flags)),
+        }
+    }
+}
+
+/// Whether to choose the joint layout. It is faster to write and to read, so it is always chosen if it needs few bins.
+fn suits_joint_layout(pairs: &KeyCounts, assignments: &KeyCounts) -> bool {
+    let leases = pairs.indexes.len();
+    let are_bins_few = pairs.distinct.len() <= max_distinct(leases)
+        && assignments.distinct.len() <= max_cheap_assignments(leases);
+    are_bins_few || (!assignments.overflowed() && is_joint_smaller(pairs, assignments))
 }
 
 /// The start of a lease as stored, see [`MAX_START_OFFSET`].
@@ -298,25 +345,6 @@ fn max_joint_assignments(rows: &[Row], nodes: usize) -> usize {
     (candidates / 2).clamp(MAX_FEW_ASSIGNMENTS, MAX_BINS)
 }
 
-/// Writes assignments that have only flags, columns of holders and candidates, and the stored starts.
-fn write_separate(rows: &[Row], starts: &[u64], nodes: usize, out: &mut Vec<u8>) {
-    let mut assignments = Vec::new();
-    let mut class_of_flags = [None; 4];
-    let leases = rows.iter().zip(starts).map(|(row, start)| {
-        let (_, _, flags) = row.raw_fields();
-        let class = class_of_flags[usize::from(flags)].get_or_insert_with(|| {
-            assignments.push(Row::pack_assignment((0, Row::NO_CANDIDATE, flags)));
-            assignments.len() - 1
-        });
-        key(*class, *start)
-    });
-    let leases: Vec<u64> = leases.collect();
-    write_assignments(&assignments, nodes, true, out);
-    write_indexes(rows, Row::holder, out);
-    write_indexes(rows, |row| row.raw_fields().1.wrapping_add(1), out);
-    column::write(&leases, out);
-}
-
 /// Writes a column with an index into the dictionary for each row.
 fn write_indexes(rows: &[Row], index: impl Fn(&Row) -> u32, out: &mut Vec<u8>) {
     let mut all_bits = 0;
@@ -333,33 +361,19 @@ fn write_indexes(rows: &[Row], index: impl Fn(&Row) -> u32, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes the counted assignments of all leases, and the column of leases with their stored starts.
-fn write_joint(assignments: &KeyCounts, starts: &[u64], nodes: usize, out: &mut Vec<u8>) {
-    write_assignments(&distinct_assignments(assignments), nodes, false, out);
-    let leases = assignments.indexes.iter().zip(starts);
-    let keys = leases.map(|(class, start)| key((*class).into(), *start));
-    column::write(&keys.collect::<Vec<_>>(), out);
-}
-
-fn distinct_assignments(counts: &KeyCounts) -> Vec<u64> {
-    counts
-        .distinct
-        .iter()
-        .map(|((assignment, _), _)| *assignment)
-        .collect()
-}
-
 /// Counts the distinct assignments of items. The result has overflowed if there are more than `max`.
 fn count_assignments<T>(items: &[T], max: usize, assignment: impl Fn(&T) -> u64) -> KeyCounts {
-    let add = |counts: &mut KeyCounts| counts.extend(items, |item| (assignment(item), 0));
-    KeyCounts::of(items.len(), max, add, |_| None)
+    KeyCounts::exact(items, max, |item| (assignment(item), 0))
 }
 
 /// Writes the layout and the table of assignments: the combinations of holder, flags and candidate that occur.
-fn write_assignments(assignments: &[u64], nodes: usize, separate: bool, out: &mut Vec<u8>) {
+fn write_assignments(assignments: &KeyCounts, nodes: usize, layout: Layout, out: &mut Vec<u8>) {
     let nodes = nodes as u64;
-    reader::put(out, separate.into());
-    let assignments = assignments.iter().copied().map(Row::unpack_assignment);
+    reader::put(out, layout as i64);
+    let assignments = assignments
+        .distinct
+        .iter()
+        .map(|((assignment, _), _)| Row::unpack_assignment(*assignment));
     reader::put(out, assignments.len() as i64);
     // Most holders are the node after the previous holder. Their step is 0.
     let mut expected = 0;

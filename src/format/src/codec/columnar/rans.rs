@@ -42,13 +42,14 @@ struct Span {
 }
 
 impl Span {
-    fn new(start: u32, frequency: u32, scale: u32) -> Self {
+    /// A range that starts at 0.
+    fn new(frequency: u32, scale: u32) -> Self {
         let shift = frequency.ilog2();
         let inverse = (((1 << (64 + shift)) - 1) / u128::from(frequency)) as u64;
         let rounds_down = inverse.wrapping_mul(frequency.into()).wrapping_neg() <= 1 << shift;
         Self {
             frequency,
-            start,
+            start: 0,
             others: (1 << scale) - u64::from(frequency),
             inverse: inverse + u64::from(!rounds_down),
             increment: rounds_down.into(),
@@ -76,21 +77,29 @@ impl Encoder {
     /// `symbols` maps each value to its symbol, the index of a bin.
     pub(crate) fn new(bins: &Bins, symbols: &[u16]) -> Self {
         let mut start = 0;
+        // A span takes a slow division, and most of many bins have the same few frequencies.
+        let mut by_frequency = [None; 32];
         let spans = bins.all.iter().map(|bin| {
             let frequency = u32::from(bin.frequency).max(1);
+            let compute = || Span::new(frequency, bins.scale);
+            let mut span = match by_frequency.get_mut(frequency as usize) {
+                Some(known) => *known.get_or_insert_with(compute),
+                None => compute(),
+            };
+            span.start = start;
             start += frequency;
-            Span::new(start - frequency, frequency, bins.scale)
+            span
         });
         let spans: Vec<Span> = spans.collect();
-        let of_value = |symbol: &u16| spans.get(*symbol as usize).copied();
+        let of_value = |symbol: &u16| spans[usize::from(*symbol)];
         Self {
             scale: bins.scale,
-            spans: symbols.iter().filter_map(of_value).collect(),
+            spans: symbols.iter().map(of_value).collect(),
         }
     }
 
     /// Appends an encoded block.
-    pub(crate) fn write(&self, values: &[u16], out: &mut Vec<u8>) {
+    pub(crate) fn write<V: Copy + Into<u32>>(&self, values: &[V], out: &mut Vec<u8>) {
         let spans = self.spans.as_slice();
         let lanes = lane_count(values.len());
         let mut states = [MIN_STATE; LANES];
@@ -98,9 +107,9 @@ impl Encoder {
         let mut words = [[0; 4]; BLOCK_SIZE / 2];
         let mut first = words.len();
         let shift = 64 - 2 * self.scale;
-        let mut push_pair = |state: u64, pair: &[u16; 2]| {
-            let one = &spans[pair[0] as usize];
-            let two = &spans[pair[1] as usize];
+        let mut push_pair = |state: u64, pair: &[V; 2]| {
+            let one = &spans[pair[0].into() as usize];
+            let two = &spans[pair[1].into() as usize];
             // Moves 32 bits out of the state if the symbols would not fit.
             words[(first - 1) % words.len()] = (state as u32).to_le_bytes();
             let full = state >> shift >= u64::from(one.frequency * two.frequency);
@@ -109,7 +118,7 @@ impl Encoder {
         };
         let (pairs, last) = values.as_chunks::<2>();
         if let [value] = last {
-            states[pairs.len() % lanes] = spans[*value as usize].push(MIN_STATE);
+            states[pairs.len() % lanes] = spans[(*value).into() as usize].push(MIN_STATE);
         }
         let (groups, rest) = match lanes {
             1 => (Default::default(), pairs),

@@ -270,7 +270,7 @@ fn invalid_own_expirations_are_rejected() {
         ];
         decode_with(&fields, &zeros)
     };
-    let last = one(3, 77, &zeros).unwrap().leases().last().unwrap();
+    let last = one(3, 77, &zeros).unwrap().owned_leases().last().unwrap();
     assert_eq!(last.expiration.physical(), 77);
     let common = FOUR_LEASES.generate().common_expiration().physical();
     for (result, field) in [

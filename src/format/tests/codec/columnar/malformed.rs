@@ -16,7 +16,11 @@ fn encoded_churn() -> Vec<u8> {
 
 /// Leases of one table that differ only in their partition. They take no bytes each.
 fn uniform_leases(leases: u32) -> LeaseBatch {
-    let lease = Workload::Steady.with_tables(1).leases().next().unwrap();
+    let lease = Workload::Steady
+        .with_tables(1)
+        .owned_leases()
+        .next()
+        .unwrap();
     let leases: Vec<Lease> = (0..leases)
         .map(|partition| Lease {
             group: lease.group.with_partition(partition),

@@ -34,6 +34,26 @@ fn workloads_are_near_their_entropy() {
     }
 }
 
+/// The writer chooses the layout of holders from an estimate. Each file has the better layout, and the other
+/// layout takes 3 to 15 % more.
+#[test]
+fn aged_batches_get_the_smaller_layout() {
+    // Each file is a batch of a simulated cluster whose nodes keep giving up leases.
+    let files: [&[u8]; 4] = [
+        include_bytes!("../../../samples/month.bin"),
+        include_bytes!("../../data/aged/month-day-5.bin"),
+        include_bytes!("../../data/aged/small.bin"),
+        include_bytes!("../../data/aged/large.bin"),
+    ];
+    for bytes in files {
+        let batch = codec::decode(bytes).unwrap().batch;
+        let written = codec::encode(Format::Columnar, &batch).unwrap();
+        assert!(codec::decode(&written).unwrap().batch == batch);
+        let limit = bytes.len() + bytes.len() / 100;
+        assert!(written.len() <= limit, "{} > {limit}", written.len());
+    }
+}
+
 #[test]
 fn small_batch_has_little_overhead() {
     let one = Workload::Steady.with_tables(1);

@@ -53,7 +53,7 @@ fn digest_values_are_stable() {
 #[test]
 fn digest_is_independent_of_dictionary_order() {
     let batch = Workload::Churn.with_tables(20);
-    let leases: Vec<Lease> = batch.leases().collect();
+    let leases: Vec<Lease> = batch.owned_leases().collect();
     let reversed = LeaseBatch::from_leases(leases.iter().rev()).unwrap();
     assert_ne!(reversed.dictionary(), batch.dictionary());
     assert_eq!(Digest::of(&reversed), Digest::of(&batch));
@@ -92,7 +92,11 @@ fn digest_depends_on_every_field() {
         }),
     ];
     // Five other leases determine the common expiration.
-    let others: Vec<Lease> = Workload::Steady.with_tables(1).leases().take(5).collect();
+    let others: Vec<Lease> = Workload::Steady
+        .with_tables(1)
+        .owned_leases()
+        .take(5)
+        .collect();
     let common = others[0].expiration;
     let mut seen = BTreeSet::new();
     for expiration in [
@@ -121,7 +125,7 @@ fn digest_depends_on_every_field() {
 #[test]
 fn row_hashes_and_their_pairwise_sums_are_unique() {
     let batch = Workload::Steady.with_tables(40);
-    let leases: Vec<Lease> = batch.leases().collect();
+    let leases: Vec<Lease> = batch.owned_leases().collect();
     let empty = {
         let mut empty = LeaseBatch::default();
         empty.set_common_expiration(batch.common_expiration());

@@ -185,7 +185,7 @@ proptest! {
         batch.set_common_expiration(timestamp(edits[0].common));
         batch.apply(&changes(&batch, &first));
         let mut writer = DeltaLog::new(base, batch.clone());
-        let leases: Vec<_> = batch.leases().collect();
+        let leases: Vec<_> = batch.owned_leases().collect();
         // A decoded batch can have another dictionary and another common expiration.
         let read = if shuffled {
             LeaseBatch::from_leases(leases.iter().rev()).unwrap()
@@ -303,7 +303,7 @@ fn snapshot_of_new_leases_starts_equal_chains() {
     let mut reader = DeltaLog::new(7, codec::decode(&stored).unwrap().batch);
     // The accepted lease gets the common expiration. The others keep their own.
     let accepted = table(1, 4);
-    let leases = writer.batch().leases().map(|mut lease| {
+    let leases = writer.batch().owned_leases().map(|mut lease| {
         if lease.group == accepted {
             lease.accepted = true;
             lease.expiration = ts(6000);

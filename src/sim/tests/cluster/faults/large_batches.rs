@@ -203,7 +203,7 @@ fn tables_above_an_unknown_limit_cost_no_old_lease() {
     simulation
         .run_for(Duration::from_secs(120), &mut log)
         .unwrap();
-    let old_lease = |update: &LeaseUpdate| update.batch.leases().next().unwrap();
+    let old_lease = |update: &LeaseUpdate| update.batch.owned_leases().next().unwrap();
     let mut updates = log.updates.iter().filter(|(at, _)| *at > 10.0);
     let first = old_lease(&updates.next().unwrap().1);
     assert!(updates.all(|(_, update)| old_lease(update).start == first.start));

@@ -330,7 +330,11 @@ fn only_the_active_driver_merges_old_size_records() {
 fn batch_that_the_format_cannot_encode_is_not_stored() {
     let (store, epoch) = store_with_deltas();
     let before = store.revision().unwrap();
-    let mut lease = Workload::Steady.with_tables(1).leases().next().unwrap();
+    let mut lease = Workload::Steady
+        .with_tables(1)
+        .owned_leases()
+        .next()
+        .unwrap();
     lease.group = "zone/1/0".parse().unwrap();
     let batch = LeaseBatch::from_leases([&lease]).unwrap();
     let kind = RecordKind::Snapshot;

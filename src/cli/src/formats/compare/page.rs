@@ -1,15 +1,22 @@
-//! A [`Growth`] as an HTML page: charts of the size and the times, and the table.
+//! [`Results`] as an HTML page: charts of the size and the times, and the table.
 
-use leasehold_compare::formats::{Entry, FormatVariant};
+use leasehold_compare::formats::{FormatVariant, LeaseList};
+use leasehold_compare::overview::Overview;
+use leasehold_format::codec::Format;
 
-use crate::formats::compare::growth::report::{Growth, HEADER, Point};
+use crate::formats::compare::results::{HEADER, Results};
+use crate::formats::compare::times::busy_warning;
 use crate::output::{bytes, counted, rounded_time};
 use crate::page::{Page, table_row, x_tick, x_title, y_tick};
 
-/// A figure over the number of leases, with a line for each format.
+const LISTS_NOTE: &str = "The rows marked borrowed or owned begin and end with a list of complete leases, which borrow or \
+    own their names.";
+
+/// One figure of each format: as bars for one batch, and as lines over the number of leases for several.
 struct Chart {
     title: &'static str,
-    value: fn(&Entry) -> f64,
+    /// The figure of the format with this name. `None` if the format can't store the batch.
+    value: fn(&Overview, &str) -> Option<f64>,
     /// Formats a value with its unit.
     label: fn(f64) -> String,
 }
@@ -17,35 +24,61 @@ struct Chart {
 const CHARTS: [Chart; 3] = [
     Chart {
         title: "Size of a batch",
-        value: |entry| entry.bytes as f64,
+        value: size,
         label: bytes,
     },
     Chart {
         title: "Time to encode it",
-        value: |entry| entry.encode.median,
+        value: |batch, name| Some(batch.times.get(name)?.encode.median),
         label: rounded_time,
     },
     Chart {
         title: "Time to decode it",
-        value: |entry| entry.decode.median,
+        value: |batch, name| Some(batch.times.get(name)?.decode.median),
         label: rounded_time,
     },
 ];
 
-pub(super) fn to_html(growth: &Growth) -> String {
-    let mut lines = vec![
-        growth.title(),
-        growth.note() + " All axes are logarithmic, and lower is better.",
-    ];
-    if let Some(warning) = growth.busy_warning() {
+fn size(batch: &Overview, name: &str) -> Option<f64> {
+    if name == Format::Naive.name() {
+        return Some(batch.naive_bytes as f64);
+    }
+    Some(batch.times.get(name)?.bytes as f64)
+}
+
+pub(super) fn to_html(results: &Results) -> String {
+    let mut lines = match results.batches.as_slice() {
+        [batch] => batch.title.lines().map(str::to_owned).collect(),
+        _ => vec![format!(
+            "{}. All axes are logarithmic, and lower is better.",
+            results.description
+        )],
+    };
+    lines.extend(results.notes());
+    let list_row = LeaseList::Borrowed.codec_name(Format::Compact);
+    if results
+        .batches
+        .iter()
+        .any(|batch| batch.times.result_of(&list_row).is_some())
+    {
+        lines.push(LISTS_NOTE.to_owned());
+    }
+    if let Some(warning) = busy_warning(&results.rounds()) {
         lines.push(format!("Warning: {warning}"));
     }
     let mut sections = String::new();
     for chart in CHARTS {
-        sections += &chart.section(&growth.points);
+        let drawing = match results.batches.as_slice() {
+            [batch] => chart.bars(batch),
+            batches => chart.lines(batches),
+        };
+        sections += &format!(
+            "<section>\n<h2>{}</h2>\n{drawing}\n</section>\n",
+            chart.title
+        );
     }
     let mut rows = table_row("th", &HEADER);
-    for cells in growth.table_rows() {
+    for cells in results.table_rows() {
         rows += &table_row("td", &cells);
     }
     sections += &format!(
@@ -61,9 +94,38 @@ pub(super) fn to_html(growth: &Growth) -> String {
 }
 
 impl Chart {
-    fn section(&self, points: &[Point]) -> String {
-        let x_axis = LogAxis::around(points.iter().map(|point| f64::from(point.leases)));
-        let y_axis = LogAxis::around(points.iter().map(|point| (self.value)(&point.entry)));
+    /// The figures of all formats that can store the batch.
+    fn values(&self, batch: &Overview) -> Vec<f64> {
+        let variants = FormatVariant::COMPARED.into_iter();
+        variants
+            .filter_map(|variant| (self.value)(batch, &variant.name()))
+            .collect()
+    }
+
+    fn bars(&self, batch: &Overview) -> String {
+        // A coarse clock can measure times of 0.
+        let longest = self
+            .values(batch)
+            .into_iter()
+            .fold(f64::MIN_POSITIVE, f64::max);
+        let mut rows = String::new();
+        for name in FormatVariant::COMPARED.map(FormatVariant::name) {
+            let cells = match (self.value)(batch, &name) {
+                Some(value) => format!(
+                    "<td>{}</td><td><i style='width: {:.2}%'></i></td>",
+                    (self.label)(value),
+                    100.0 * value / longest
+                ),
+                None => "<td>–</td><td></td>".to_owned(),
+            };
+            rows += &format!("<tr data-format='{name}'><th scope='row'>{name}</th>{cells}</tr>\n");
+        }
+        format!("<table class='bars'>\n{rows}</table>")
+    }
+
+    fn lines(&self, batches: &[Overview]) -> String {
+        let x_axis = LogAxis::around(batches.iter().map(|batch| batch.leases as f64));
+        let y_axis = LogAxis::around(batches.iter().flat_map(|batch| self.values(batch)));
         let mut svg = x_title("leases");
         for tick in x_axis.ticks() {
             svg += &x_tick(x_axis.percent(tick), &short_count(tick));
@@ -75,12 +137,13 @@ impl Chart {
         let mut legend = String::new();
         for variant in FormatVariant::COMPARED {
             let name = variant.name();
-            legend += &format!("<li data-format='{name}'><i></i>{name}</li>");
             svg += &format!("<g data-format='{name}'>\n");
             let mut previous = None;
-            for point in points.iter().filter(|point| point.variant == variant) {
-                let value = (self.value)(&point.entry);
-                let x = x_axis.percent(point.leases.into());
+            for batch in batches {
+                let Some(value) = (self.value)(batch, &name) else {
+                    continue;
+                };
+                let x = x_axis.percent(batch.leases as f64);
                 let y = 100.0 - y_axis.percent(value);
                 if let Some((x1, y1)) = previous {
                     svg +=
@@ -88,17 +151,20 @@ impl Chart {
                 }
                 svg += &format!(
                     "<circle cx='{x:.2}%' cy='{y:.2}%' r='4'><title>{name}, {}: {}</title></circle>\n",
-                    counted(point.leases.into(), "lease"),
+                    counted(batch.leases as u64, "lease"),
                     (self.label)(value),
                 );
                 previous = Some((x, y));
             }
             svg += "</g>\n";
+            if previous.is_some() {
+                legend += &format!("<li data-format='{name}'><i></i>{name}</li>");
+            }
         }
         let title = self.title;
         format!(
-            "<section>\n<h2>{title}</h2>\n<ul>{legend}</ul>\n\
-             <svg role='img' aria-label='{title}, by the number of leases'>{svg}</svg>\n</section>\n"
+            "<ul>{legend}</ul>\n\
+             <svg role='img' aria-label='{title}, by the number of leases'>{svg}</svg>"
         )
     }
 }

@@ -1,0 +1,70 @@
+//! The times in the ticket IGNITE-23496, which `compare` shows for the workload `reference`.
+
+use leasehold_compare::codec::CodecTimes;
+use leasehold_compare::formats::LeaseList;
+use leasehold_format::codec::Format;
+use serde::Serialize;
+
+use crate::output::{count, decimal, table};
+
+/// A result of the benchmark in IGNITE-23496. The times are means of JMH on the machine of the ticket's author.
+#[derive(Clone, Copy, Serialize)]
+pub(super) struct TicketResult {
+    format: &'static str,
+    encode_us: u64,
+    decode_us: u64,
+}
+
+/// The results before and after the ticket's change.
+pub(super) const TICKET: [TicketResult; 2] = [
+    TicketResult {
+        format: Format::Naive.name(),
+        encode_us: 21_362,
+        decode_us: 68_862,
+    },
+    TicketResult {
+        format: Format::Compact.name(),
+        encode_us: 4_019,
+        decode_us: 1_321,
+    },
+];
+
+const FITTED_NOTE: &str = "\
+The ticket lists no leases, so we chose the shape and the seed of this batch to
+give its two sizes. Older leases save less, as --workload steady shows.";
+
+/// Follows the number of rounds on its line.
+const TICKET_NOTE: &str = "\
+Java's are means from
+another machine. The last row encodes from and decodes to a sorted Vec of leases
+that borrow their names. Our naive is fast because it copies constant bytes.";
+
+/// The table and its notes.
+pub(super) fn text(times: &CodecTimes) -> String {
+    format!(
+        "{}\n{FITTED_NOTE}\nleasehold's times are from {} rounds, without a store. {TICKET_NOTE}\n",
+        ticket_table(times),
+        times.rounds.count
+    )
+}
+
+/// The ticket's times with all their digits, and our medians for the same work. Its sizes are left out, because the
+/// batch is fitted to them.
+fn ticket_table(times: &CodecTimes) -> String {
+    let mut rows = Vec::new();
+    for result in TICKET {
+        rows.push(vec![
+            format!("{} in Java", result.format),
+            format!("{} µs", count(result.encode_us)),
+            format!("{} µs", count(result.decode_us)),
+        ]);
+    }
+    if let Some(entry) = times.get(&LeaseList::Borrowed.codec_name(Format::Compact)) {
+        rows.push(vec![
+            "compact in leasehold, with lease objects".to_owned(),
+            format!("{} µs", decimal(entry.encode.median * 1e6, 0)),
+            format!("{} µs", decimal(entry.decode.median * 1e6, 0)),
+        ]);
+    }
+    table(&["compared with the ticket", "encode", "decode"], rows)
+}

@@ -1,0 +1,276 @@
+//! [`Codec`]: an encoder and a decoder of batches. leasehold's formats and a user's own are checked and measured alike.
+
+use std::cell::OnceCell;
+use std::error::Error;
+use std::fmt;
+use std::hint::black_box;
+use std::time::Duration;
+
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::hlc::HybridTimestamp;
+use leasehold_format::model::ids::GroupId;
+use leasehold_format::model::lease::LeaseRef;
+use thiserror::Error;
+
+use crate::rounds::Rounds;
+use crate::timing::{Measurement, OnProgress, Timing, measure_in_order, task};
+
+/// The time for all rounds of a comparison. With 25,000 leases that gives about the 100 rounds that a 99th percentile needs.
+const MEASURING_TIME: Duration = Duration::from_secs(3);
+
+type Encoder<'a> = Box<dyn FnMut(&LeaseBatch) -> Result<Vec<u8>, Box<dyn Error>> + 'a>;
+type Decoder<'a> = Box<dyn FnMut(&[u8]) -> Result<LeaseBatch, Box<dyn Error>> + 'a>;
+
+/// A format to measure: its name, and the functions that encode and decode a batch.
+pub struct Codec<'a> {
+    pub(crate) name: String,
+    pub(crate) encode: Encoder<'a>,
+    pub(crate) decode: Decoder<'a>,
+}
+
+impl<'a> Codec<'a> {
+    /// Creates a codec. A name of up to 12 characters fits the table.
+    ///
+    /// `decode` gets the bytes of the first call of `encode`, and must return the same leases, in any order. Both functions
+    /// are called many times, and all that they do is measured. They may keep buffers between the calls.
+    pub fn new(
+        name: impl Into<String>,
+        encode: impl FnMut(&LeaseBatch) -> Result<Vec<u8>, Box<dyn Error>> + 'a,
+        decode: impl FnMut(&[u8]) -> Result<LeaseBatch, Box<dyn Error>> + 'a,
+    ) -> Self {
+        Self {
+            name: name.into(),
+            encode: Box::new(encode),
+            decode: Box::new(decode),
+        }
+    }
+
+    /// Encodes the batch, and checks that the bytes are decoded to the same leases.
+    fn encode_checked(&mut self, batch: &LeaseBatch) -> Result<Vec<u8>, CodecErrorKind> {
+        let bytes =
+            (self.encode)(batch).map_err(|error| CodecErrorKind::Encode(error.to_string()))?;
+        let decoded =
+            (self.decode)(&bytes).map_err(|error| CodecErrorKind::Decode(error.to_string()))?;
+        check_equal(batch, &decoded)?;
+        Ok(bytes)
+    }
+}
+
+impl fmt::Debug for Codec<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Codec")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Why a codec has no result.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[error("{codec} {kind}")]
+pub struct CodecError {
+    /// The name of the codec.
+    pub codec: String,
+    /// What went wrong.
+    pub kind: CodecErrorKind,
+}
+
+/// What went wrong with a codec. The message continues a sentence that begins with the codec's name.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
+pub enum CodecErrorKind {
+    /// Another codec or one of leasehold's formats has the same name.
+    #[error("is the name of two codecs: choose another name")]
+    DuplicateName,
+    /// The encoder has returned an error with this message.
+    #[error("can't encode this batch: {0}")]
+    Encode(String),
+    /// The decoder has returned an error with this message.
+    #[error("can't decode its own bytes: {0}")]
+    Decode(String),
+    /// The decoded batch lacks the lease of this partition.
+    #[error("loses the lease of {0}")]
+    LostLease(GroupId),
+    /// The decoded batch has a lease for this partition, but the original has none.
+    #[error("adds a lease for {0}, which the batch does not have")]
+    AddedLease(GroupId),
+    /// A decoded lease differs from the original.
+    #[error("changes the lease of {group}: {field} was {expected}, but is decoded as {found}")]
+    ChangedLease {
+        /// The partition of the lease.
+        group: GroupId,
+        /// The first field that differs.
+        field: &'static str,
+        /// The original value.
+        expected: String,
+        /// The decoded value.
+        found: String,
+    },
+}
+
+/// Fails with the first difference, in the order of the partitions.
+fn check_equal(original: &LeaseBatch, decoded: &LeaseBatch) -> Result<(), CodecErrorKind> {
+    if original == decoded {
+        return Ok(());
+    }
+    let mut decoded = sorted_leases(decoded).into_iter();
+    for lease in sorted_leases(original) {
+        let group = lease.group;
+        let Some(other) = decoded.next().filter(|other| other.group <= group) else {
+            return Err(CodecErrorKind::LostLease(group));
+        };
+        if other.group < group {
+            return Err(CodecErrorKind::AddedLease(other.group));
+        }
+        for ((field, expected), (_, found)) in fields(lease).into_iter().zip(fields(other)) {
+            if expected != found {
+                return Err(CodecErrorKind::ChangedLease {
+                    group,
+                    field,
+                    expected,
+                    found,
+                });
+            }
+        }
+    }
+    match decoded.next() {
+        Some(lease) => Err(CodecErrorKind::AddedLease(lease.group)),
+        None => Ok(()),
+    }
+}
+
+fn sorted_leases(batch: &LeaseBatch) -> Vec<LeaseRef<'_>> {
+    let mut leases: Vec<_> = batch.leases().collect();
+    leases.sort_by_key(|lease| lease.group);
+    leases
+}
+
+/// The name and the exact value of each field but the group.
+fn fields(lease: LeaseRef<'_>) -> [(&'static str, String); 7] {
+    let LeaseRef {
+        group: _,
+        holder_name,
+        holder_id,
+        start,
+        expiration,
+        accepted,
+        prolongable,
+        proposed_candidate,
+    } = lease;
+    let time =
+        |time: HybridTimestamp| format!("{} ms (logical {})", time.physical(), time.logical());
+    [
+        ("holder_name", format!("{holder_name:?}")),
+        ("holder_id", holder_id.to_string()),
+        ("start", time(start)),
+        ("expiration", time(expiration)),
+        ("accepted", accepted.to_string()),
+        ("prolongable", prolongable.to_string()),
+        ("proposed_candidate", format!("{proposed_candidate:?}")),
+    ]
+}
+
+/// The result of one codec.
+#[derive(Clone, Debug)]
+pub struct CodecResult {
+    /// The name of the codec.
+    pub name: String,
+    /// Its figures, or why it has none.
+    pub result: Result<Measurement, CodecErrorKind>,
+}
+
+/// The results of several codecs, from the same rounds.
+#[derive(Clone, Debug)]
+pub struct CodecTimes {
+    /// The time of one copy of the rows.
+    pub copy: Timing,
+    /// The rounds behind all times.
+    pub rounds: Rounds,
+    /// The results, in the order of the codecs.
+    pub results: Vec<CodecResult>,
+}
+
+struct CheckedCodec<'a> {
+    codec: Codec<'a>,
+    bytes: Result<Vec<u8>, CodecErrorKind>,
+    /// The first error during the rounds. A function that fails early must not count as a fast one.
+    late_error: OnceCell<CodecErrorKind>,
+}
+
+impl CodecTimes {
+    /// Measures each codec that returns the leases unchanged.
+    pub fn measure(
+        batch: &LeaseBatch,
+        codecs: Vec<Codec<'_>>,
+        on_progress: OnProgress<'_>,
+    ) -> Self {
+        let mut checked = Vec::new();
+        for mut codec in codecs {
+            checked.push(CheckedCodec {
+                bytes: codec.encode_checked(batch),
+                codec,
+                late_error: OnceCell::new(),
+            });
+        }
+
+        let mut tasks = vec![task(|| black_box(batch.rows()).contiguous().into_owned())];
+        for entry in &mut checked {
+            let Ok(bytes) = &entry.bytes else { continue };
+            let Codec { encode, decode, .. } = &mut entry.codec;
+            let late_error = &entry.late_error;
+            tasks.push(task(move || {
+                encode(black_box(batch)).inspect_err(|error| {
+                    late_error.get_or_init(|| CodecErrorKind::Encode(error.to_string()));
+                })
+            }));
+            tasks.push(task(move || {
+                decode(black_box(bytes)).inspect_err(|error| {
+                    late_error.get_or_init(|| CodecErrorKind::Decode(error.to_string()));
+                })
+            }));
+        }
+
+        let (mut next_time, rounds) = measure_in_order(tasks, MEASURING_TIME, on_progress);
+        let copy = next_time();
+        let mut results = Vec::new();
+        for entry in checked {
+            let measured = entry.bytes.map(|bytes| Measurement {
+                bytes: bytes.len(),
+                encode: next_time(),
+                decode: next_time(),
+            });
+            results.push(CodecResult {
+                name: entry.codec.name,
+                result: entry.late_error.into_inner().map_or(measured, Err),
+            });
+        }
+        Self {
+            copy,
+            rounds,
+            results,
+        }
+    }
+
+    /// The result of the codec with this name.
+    pub fn result_of(&self, name: &str) -> Option<&Result<Measurement, CodecErrorKind>> {
+        let found = self.results.iter().find(|codec| codec.name == name)?;
+        Some(&found.result)
+    }
+
+    /// A sentence on why this codec has no figures. `None` if it has figures, or if it only adds zstd or a list of leases to
+    /// a format that has the same error.
+    pub fn describe_failure(&self, name: &str) -> Option<String> {
+        let error = self.result_of(name)?.as_ref().err()?;
+        if let Some((format, _)) = name.split_once(['+', ' '])
+            && let Some(Err(error_of_format)) = self.result_of(format)
+            && error_of_format == error
+        {
+            return None;
+        }
+        Some(format!("{name} {error}."))
+    }
+
+    /// The figures of the codec with this name, if it has any.
+    pub fn get(&self, name: &str) -> Option<&Measurement> {
+        self.result_of(name)?.as_ref().ok()
+    }
+}

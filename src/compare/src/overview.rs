@@ -1,0 +1,94 @@
+//! [`Overview`]: the parts of a report on one batch, for the terminal, the page and the library.
+
+use leasehold_format::codec::{Format, naive_size};
+use leasehold_metadata::counted::count;
+use leasehold_text::numbers::{against_naive, factor};
+use leasehold_text::wrap::paragraph;
+
+use crate::codec::{CodecResult, CodecTimes};
+use crate::subject::Subject;
+use crate::table::{TableRow, format_table};
+
+/// For reports on a batch that needs `compact-v2`.
+pub const COMPACT_V2_NOTE: &str = "compact is compact-v2 here, a proposed fix that no release of Ignite has. The batch has \
+     more than 8 node ids under at most 8 names, which Ignite 3.1.0 misreads.";
+
+const ZONES_NOTE: &str = "naive can't store distribution zones, so its size counts them as tables.";
+
+/// The results of codecs, compared with `naive`.
+#[derive(Clone, Debug)]
+pub struct Overview {
+    /// Lines that describe the batch, and the saving of `compact`.
+    pub title: String,
+    /// The number of leases in the batch.
+    pub leases: usize,
+    /// The size in `naive`, which is known even if that format can't store the batch.
+    pub naive_bytes: usize,
+    /// The figures behind the rows.
+    pub times: CodecTimes,
+    /// A row for `naive`, and for each other codec that has figures.
+    pub rows: Vec<TableRow>,
+    /// Sentences on the codecs, such as why one has no row.
+    pub notes: Vec<String>,
+}
+
+impl Overview {
+    /// Describes all results in `times`.
+    pub fn new(subject: &Subject, times: CodecTimes) -> Self {
+        let batch = subject.batch();
+        let naive_bytes = naive_size(batch);
+        let naive = times.get(Format::Naive.name());
+        let mut rows = Vec::new();
+        let mut notes = Vec::new();
+        for CodecResult { name, result } in &times.results {
+            let is_naive = name == Format::Naive.name();
+            match result {
+                Ok(measured) if is_naive => rows.push(TableRow::new(name, measured, None)),
+                Ok(measured) => rows.push(TableRow {
+                    smaller: factor(naive_bytes as f64 / measured.bytes as f64),
+                    ..TableRow::new(name, measured, naive)
+                }),
+                Err(_) if is_naive && batch.first_zone().is_some() => {
+                    rows.push(TableRow {
+                        name: name.clone(),
+                        bytes: count(naive_bytes as u64),
+                        ..TableRow::default()
+                    });
+                    notes.push(ZONES_NOTE.to_owned());
+                }
+                Err(_) => notes.extend(times.describe_failure(name)),
+            }
+        }
+        if Format::Compact.variant_for(batch) == Format::CompactV2 {
+            notes.push(COMPACT_V2_NOTE.to_owned());
+        }
+        let mut title = subject.title();
+        if let Some(compact) = times.get(Format::Compact.name()) {
+            let saving = against_naive(compact.bytes as u64, naive_bytes as u64);
+            title += &format!("compact is {saving}.\n");
+        }
+        Self {
+            title,
+            leases: batch.len(),
+            naive_bytes,
+            times,
+            rows,
+            notes,
+        }
+    }
+
+    /// The title, the table, the number of rounds and the notes.
+    pub fn text(&self) -> String {
+        let rounds = self.times.rounds.count;
+        self.text_with(&format!(
+            "The times are from {rounds} rounds, without a store.\n"
+        ))
+    }
+
+    /// The title, the table, these lines about the times, and the notes.
+    pub fn text_with(&self, lines: &str) -> String {
+        let table = format_table("format", &self.rows);
+        let notes: String = self.notes.iter().map(|note| paragraph(note)).collect();
+        format!("{}\n{table}\n{lines}{notes}", self.title)
+    }
+}

@@ -1,0 +1,257 @@
+//! [`Subject`]: the batch that is measured, and where it comes from.
+
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use std::time::Duration;
+
+use leasehold_format::bom::strip_bom;
+use leasehold_format::codec::breakdown::BatchProfile;
+use leasehold_format::codec::samples::Sample;
+use leasehold_format::codec::{self, record};
+use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::workload::Workload;
+use leasehold_metadata::counted::{count, counted};
+use leasehold_metadata::records::capacity::check_name_bytes;
+use leasehold_text::json_lines;
+use leasehold_text::time::short_duration;
+use leasehold_text::wrap::wrapped_text;
+use thiserror::Error;
+
+use crate::csv_leases;
+use crate::gaps::{Gaps, describe_gaps};
+
+/// The default batch, which is fitted to the sizes in IGNITE-23496.
+pub const REFERENCE: Sample = Sample::Synthetic(Workload::Reference);
+
+/// A larger batch would take too much time and memory.
+pub const MAX_LEASES: u64 = 4_000_000;
+
+/// Enough for [`MAX_LEASES`] in the largest format.
+const MAX_FILE_BYTES: u64 = 1 << 30;
+
+/// The leases to measure: a named workload, a file, or a batch that you have built.
+#[derive(Clone, Debug)]
+pub struct Subject {
+    name: String,
+    /// The first line of a report.
+    description: String,
+    batch: LeaseBatch,
+    is_reference: bool,
+    gaps: Option<Gaps>,
+    /// The number of leases in the file that can be decoded in more than one way.
+    ambiguous_leases: usize,
+}
+
+/// Why leases can't be measured. The message names the file or the workload, and the position of an error in a file.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[error("{0}")]
+pub struct SubjectError(String);
+
+impl Subject {
+    /// A batch of your own. The report begins with its name.
+    ///
+    /// # Errors
+    /// If the batch has more than 4,000,000 leases, or if their names would take more than 256 MB in `naive`.
+    pub fn new(name: &str, batch: LeaseBatch) -> Result<Self, SubjectError> {
+        Self::checked(name, batch).map_err(|error| SubjectError(format!("{name}: {error}")))
+    }
+
+    /// A workload of `leasehold compare --workload`, such as `reference`, `steady` or `month`.
+    ///
+    /// # Errors
+    /// If no workload has this name. The error lists all names.
+    pub fn workload(name: &str) -> Result<Self, SubjectError> {
+        let sample = name
+            .parse::<Sample>()
+            .map_err(|error| SubjectError(error.to_string()))?;
+        let origin = match sample {
+            REFERENCE => "generated and fitted to the sizes in IGNITE-23496",
+            Sample::Live(_) => "from a simulated cluster",
+            _ => "generated",
+        };
+        let batch = sample
+            .batch()
+            .map_err(|error| SubjectError(format!("{name}: {error}")))?;
+        Ok(Self {
+            description: format!("The workload {name}, {origin}"),
+            is_reference: sample == REFERENCE,
+            ..Self::new(name, batch)?
+        })
+    }
+
+    /// Reads a file as `leasehold compare FILE` does.
+    ///
+    /// The file can be a stored batch in any format, the JSON lines of `leasehold decode`, or a CSV with the columns
+    /// `table,partition,holder,start,expiration`. In a CSV, the partitions of each table are renumbered from 0.
+    ///
+    /// # Errors
+    /// If the file can't be read, is invalid, or is larger than 1 GiB. The limits of [`new`](Self::new) apply too.
+    pub fn read(path: impl AsRef<Path>) -> Result<Self, SubjectError> {
+        let name = path.as_ref().display().to_string();
+        let bytes =
+            read_file(path.as_ref()).map_err(|error| SubjectError(format!("{name}: {error}")))?;
+        Self::parse(&name, &bytes)
+    }
+
+    /// Parses the content of a file, as [`read`](Self::read) does.
+    #[doc(hidden)]
+    pub fn parse(name: &str, bytes: &[u8]) -> Result<Self, SubjectError> {
+        Self::detect_and_parse(name, bytes)
+            .map_err(|error| SubjectError(format!("{name}: {error}")))
+    }
+
+    fn detect_and_parse(name: &str, bytes: &[u8]) -> Result<Self, Box<dyn Error>> {
+        let text = csv_leases::to_utf8(bytes);
+        // Each stored form has a version or a length in its first bytes.
+        let is_binary = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
+        if text.iter().take(64).any(is_binary) {
+            let decoded = if record::is_record(bytes) {
+                record::decode_record(bytes)?.decode()?
+            } else {
+                codec::decode(bytes)?
+            };
+            return Ok(Self {
+                ambiguous_leases: decoded.ambiguous_leases,
+                ..Self::checked(name, decoded.batch)?
+            });
+        }
+        let text = strip_bom(&text);
+        if matches!(text.trim_ascii_start().first(), Some(b'{' | b'[')) {
+            return Self::checked(name, json_lines::parse(text)?);
+        }
+        // A CSV comes from another system, whose numbers often count through the whole cluster. Their gaps would hide
+        // what the formats save.
+        let mut batch = csv_leases::parse(text)?;
+        let gaps = Gaps::remove_from(&mut batch);
+        Ok(Self {
+            gaps,
+            ..Self::checked(name, batch)?
+        })
+    }
+
+    fn checked(name: &str, batch: LeaseBatch) -> Result<Self, Box<dyn Error>> {
+        if batch.len() as u64 > MAX_LEASES {
+            let leases = count(batch.len() as u64);
+            let limit = count(MAX_LEASES);
+            return Err(
+                format!("{leases} leases are above the limit of a comparison, {limit}").into(),
+            );
+        }
+        check_name_bytes(&batch)?;
+        Ok(Self {
+            name: name.to_owned(),
+            description: name.to_owned(),
+            gaps: Gaps::of(&batch),
+            batch,
+            is_reference: false,
+            ambiguous_leases: 0,
+        })
+    }
+
+    /// The name of the workload, the file or the batch.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The leases that the encoders get.
+    pub fn batch(&self) -> &LeaseBatch {
+        &self.batch
+    }
+
+    /// Replaces the first line of a report.
+    #[doc(hidden)]
+    pub fn with_description(self, description: String) -> Self {
+        Self {
+            description,
+            ..self
+        }
+    }
+
+    /// The first line of a report.
+    #[doc(hidden)]
+    pub fn description(&self) -> &str {
+        &self.description
+    }
+
+    /// Whether this is the workload `reference`.
+    #[doc(hidden)]
+    pub fn is_reference(&self) -> bool {
+        self.is_reference
+    }
+
+    /// The gaps between the partitions of the given batch, if it has any.
+    #[doc(hidden)]
+    pub fn gaps(&self) -> Option<&Gaps> {
+        self.gaps.as_ref()
+    }
+
+    /// The end of a report, which says what the gaps cost. It is empty for a batch without gaps.
+    #[doc(hidden)]
+    pub fn gaps_text(&self) -> String {
+        self.gaps().map(describe_gaps).unwrap_or_default()
+    }
+
+    /// A warning if the leases may not be those that were written to the file.
+    #[doc(hidden)]
+    pub fn warning(&self) -> Option<String> {
+        let problem = describe_ambiguity(self.ambiguous_leases, self.batch.len())?;
+        Some(format!("{}: {problem}", self.name))
+    }
+
+    /// The lines with which a report begins: the name, and the size of the cluster.
+    #[doc(hidden)]
+    pub fn title(&self) -> String {
+        let profile = BatchProfile::of(&self.batch);
+        let mut parts = vec![counted(self.batch.len() as u64, "lease")];
+        for (number, noun) in [(profile.tables, "table"), (profile.zones, "zone")] {
+            if number > 0 {
+                parts.push(counted(number as u64, noun));
+            }
+        }
+        let names: BTreeSet<_> = self
+            .batch
+            .lease_counts()
+            .map(|(node, _)| node.name)
+            .collect();
+        parts.push(counted(names.len() as u64, "node"));
+        parts.push(match profile.granted_within_ms {
+            0 => "granted at once".to_owned(),
+            time => format!(
+                "granted within {}",
+                short_duration(Duration::from_secs(time.div_ceil(1_000)))
+            ),
+        });
+        format!(
+            "{}:\n{}\n",
+            self.description,
+            wrapped_text(&parts.join(", "))
+        )
+    }
+}
+
+/// Explains that some leases of a decoded batch are ambiguous. `None` if their number is 0.
+pub fn describe_ambiguity(ambiguous: usize, leases: usize) -> Option<String> {
+    if ambiguous == 0 {
+        return None;
+    }
+    Some(format!(
+        "{ambiguous} of {leases} leases can be decoded in more than one way: compact-v1 was written with more \
+         than 8 node ids for at most 8 names"
+    ))
+}
+
+fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?
+        .take(MAX_FILE_BYTES + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(io::Error::other(
+            "the file is larger than 1 GiB, the limit of a comparison",
+        ));
+    }
+    Ok(bytes)
+}
