@@ -64,6 +64,7 @@ impl LeaseBatch {
         leases: impl IntoIterator<Item: Into<LeaseRef<'a>>>,
     ) -> Result<Self, BatchError> {
         let mut builder = RowBuilder::new();
+        // The first expiration is a guess for the common one, which is usually right.
         let mut first_expiration = None;
         let rows = leases.into_iter().map(|lease| {
             let lease = lease.into();
@@ -88,6 +89,7 @@ impl LeaseBatch {
             arrival_order = Some(sort_by_group(&mut rows)?.into());
         }
         let own_expirations = rows.iter().filter_map(Row::own_expiration).count();
+        // If more than half of the rows have the common expiration, no other one can be more frequent.
         if 2 * own_expirations >= rows.len() {
             let old = common;
             common = most_frequent(rows.iter().map(|row| row.expiration(old)))

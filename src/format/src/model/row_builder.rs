@@ -17,9 +17,9 @@ const CACHE_SLOTS: usize = 509;
 /// bytes. That is correct because all names stay borrowed for `'a`, so no address is used again for another name.
 pub(crate) struct RowBuilder<'a> {
     dictionary: DictionaryBuilder,
-    /// Recent holders with their node indexes, by the remainder of their id.
+    /// Recent holders with their node indexes, each at its id modulo [`CACHE_SLOTS`].
     holders: Vec<Option<(NodeId, &'a str, u32)>>,
-    /// Recent candidates with their name indexes, by the remainder of their address.
+    /// Recent candidates with their name indexes, each at its address modulo [`CACHE_SLOTS`].
     candidates: Vec<Option<(&'a str, u32)>>,
 }
 

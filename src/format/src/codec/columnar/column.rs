@@ -7,7 +7,7 @@ use std::ops::{Range, RangeInclusive};
 
 use crate::codec::bits::{BitReader, BitWriter, bit_length, load_u64, read_field};
 use crate::codec::columnar::bins::{Bin, Bins, DistinctKey, Rounding, class};
-use crate::codec::columnar::counting::{KeyCounts, max_distinct};
+use crate::codec::columnar::counting::KeyCounts;
 use crate::codec::columnar::estimate::{round_all, round_all_or_large};
 use crate::codec::columnar::rans::{BLOCK_SIZE, Decoder, DecoderState, Encoder};
 use crate::codec::format::DecodeError;
@@ -33,7 +33,7 @@ pub(crate) fn write(keys: &[u64], out: &mut Vec<u8>) {
     }
     let add = |counts: &mut KeyCounts| counts.extend(keys, |key| (0, *key));
     let round = |bits| round_all_or_large(keys, bits);
-    let mut counts = KeyCounts::of(keys.len(), max_distinct(keys.len()), add, round);
+    let mut counts = KeyCounts::of(keys.len(), add, round);
     counts.finish(add);
     let distinct = counts.distinct.iter().map(|((_, key), _)| *key);
     write_counted(&counts, distinct, || keys, out);

@@ -61,16 +61,15 @@ impl KeyCounts {
         }
     }
 
-    /// Counts `keys` keys, which `add` adds with [`extend`](Self::extend). If far more than `limit` of them are
+    /// Counts `keys` keys, which `add` adds with [`extend`](Self::extend). If far more than [`max_distinct`] of them are
     /// distinct, `round` is asked how to drop some number of low bits, and `add` is called again. The result has
     /// overflowed if no bits were dropped that bring the keys below the limit.
     pub(crate) fn of(
         keys: usize,
-        limit: usize,
         add: impl Fn(&mut Self),
         round: impl Fn(u32) -> Option<Rounding>,
     ) -> Self {
-        let mut counts = Self::new(keys, limit);
+        let mut counts = Self::new(keys, max_distinct(keys));
         loop {
             add(&mut counts);
             if !counts.overflowed() || (counts.rounding.is_exact() && !counts.expects_many_more()) {
@@ -252,7 +251,7 @@ mod tests {
                 counts.extend(run, |key| (0, *key));
             }
         };
-        let mut counts = KeyCounts::of(keys.len(), 512, add, |_| None);
+        let mut counts = KeyCounts::of(keys.len(), add, |_| None);
         assert!(counts.overflowed());
         counts.finish(add);
         assert!(!counts.overflowed());

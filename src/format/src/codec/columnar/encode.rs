@@ -3,12 +3,12 @@
 use std::cell::LazyCell;
 
 use crate::codec::bits::{bit_length, zigzag};
+use crate::codec::columnar::assignments::{self, Layout, MAX_FEW_ASSIGNMENTS};
 use crate::codec::columnar::bins::{MAX_BINS, key};
 use crate::codec::columnar::column;
-use crate::codec::columnar::counting::{KeyCounts, max_distinct};
+use crate::codec::columnar::counting::KeyCounts;
 use crate::codec::columnar::estimate::{
-    depends_on_holder, estimate_cost, is_joint_smaller, round_all, round_all_or_large, sample,
-    sample_positions,
+    depends_on_holder, estimate_cost, round_all, round_all_or_large, sample, sample_positions,
 };
 use crate::codec::columnar::header::{self, HEADER_SIZE};
 use crate::codec::columnar::rans::BLOCK_SIZE;
@@ -18,9 +18,6 @@ use crate::codec::{dictionary, reader};
 use crate::model::batch::LeaseBatch;
 use crate::model::hlc::HybridTimestamp;
 use crate::model::row::Row;
-
-/// The number of assignments up to which each can have its own bins even for scattered starts.
-const MAX_FEW_ASSIGNMENTS: usize = 24;
 
 /// Appends an encoded batch to `out`.
 pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), EncodeError> {
@@ -132,9 +129,7 @@ impl Runs {
                 all_within(16 * MAX_START_OFFSET) && !self.runs_start_apart(rows, earliest)
             };
         if is_doubtful {
-            // The estimate ignores holders. If they predict the starts, they do so best with one base for all runs.
-            is_shared = depends_on_holder(rows, nodes, Row::physical_start)
-                || self.is_shared_base_smaller(rows, earliest);
+            is_shared = self.is_shared_base_smaller(rows, nodes, earliest);
         }
         if is_shared {
             self.bases.fill(earliest);
@@ -144,7 +139,17 @@ impl Runs {
     }
 
     /// Whether the starts probably take fewer bytes with the base `earliest` for all runs than with their own bases.
-    fn is_shared_base_smaller(&self, rows: &[Row], earliest: u64) -> bool {
+    fn is_shared_base_smaller(&self, rows: &[Row], nodes: usize, earliest: u64) -> bool {
+        // If the holder predicts the start, the estimate must see both.
+        let has_holders = depends_on_holder(rows, nodes, Row::physical_start);
+        let key_of = |row: &Row, base| {
+            let class = if has_holders {
+                row.holder() as usize % MAX_BINS
+            } else {
+                0
+            };
+            key(class, stored_start(row, base))
+        };
         let mut shared = Vec::new();
         let mut own = Vec::new();
         let mut positions = sample_positions(rows.len()).peekable();
@@ -152,8 +157,8 @@ impl Runs {
         for (run, base) in self.runs(rows) {
             end += run.len();
             while let Some(position) = positions.next_if(|position| *position < end) {
-                shared.push(stored_start(&rows[position], earliest));
-                own.push(stored_start(&rows[position], base));
+                shared.push(key_of(&rows[position], earliest));
+                own.push(key_of(&rows[position], base));
             }
         }
         let (_, bases) = self.base_keys(earliest);
@@ -199,60 +204,52 @@ impl Runs {
             }
             starts
         });
-        let (mut layout, counts) = self.count_pairs(rows, nodes, || &starts);
-        let mut assignments = layout.assignments(&counts);
-        if layout == Layout::Joint && !suits_joint_layout(&counts, &assignments) {
-            layout = Layout::Separate;
-            assignments = layout.assignments(&counts);
-        }
-        write_assignments(&assignments, nodes, layout, out);
-        if layout == Layout::Separate {
-            write_indexes(rows, Row::holder, out);
-            write_indexes(rows, |row| row.raw_fields().1.wrapping_add(1), out);
-        }
-        let keys = assignments.indexes.iter().zip(&counts.distinct);
+        let (layout, counts) = match self.count_joint_keys(rows, nodes, || &starts) {
+            Some(counts) => (Layout::Joint, counts),
+            None => (Layout::Separate, self.count_separate_keys(rows, || &starts)),
+        };
+        let classes = assignments::write(rows, nodes, &counts, layout, out);
+        let keys = classes.iter().zip(&counts.distinct);
         let keys = keys.map(|(class, ((_, start), _))| key(*class as usize, *start));
         column::write_counted(&counts, keys, || &starts, out);
     }
 
-    /// Counts the pairs of assignment and start, and returns the layout for which they were counted. That is the joint one,
-    /// unless there are obviously too many assignments. Its counts also serve for the separate layout.
-    fn count_pairs<'a>(
+    /// Counts the pairs of assignment and start. Gives up early if there are too many assignments for the joint layout.
+    fn count_joint_keys<'a>(
         &self,
         rows: &[Row],
         nodes: usize,
         starts: impl Fn() -> &'a [u64],
-    ) -> (Layout, KeyCounts) {
-        let max_cheap = max_cheap_assignments(rows.len());
-        let limit = max_distinct(rows.len());
-        let first_rows = &rows[..rows.len().min(2 * max_cheap)];
-        let first_assignments = count_assignments(first_rows, max_cheap, Row::assignment);
+    ) -> Option<KeyCounts> {
+        let first_assignments = assignments::count_first(rows);
         let are_few = first_assignments.distinct.len() <= MAX_FEW_ASSIGNMENTS;
-        let are_too_many = LazyCell::new(|| {
-            !are_few
-                && count_assignments(rows, max_joint_assignments(rows, nodes), Row::assignment)
-                    .overflowed()
-        });
-        if !first_assignments.overflowed() || !*are_too_many {
-            let add = |counts: &mut KeyCounts| self.add_pairs(rows, Row::assignment, counts);
-            let round = if are_few {
-                round_all_or_large
-            } else {
-                round_all
-            };
-            let mut counts = KeyCounts::of(rows.len(), limit, add, |bits| round(starts(), bits));
-            if !counts.overflowed() || !*are_too_many {
-                counts.finish(add);
-                return (Layout::Joint, counts);
-            }
+        let are_too_many = LazyCell::new(|| !are_few && assignments::are_too_many(rows, nodes));
+        if first_assignments.overflowed() && *are_too_many {
+            return None;
         }
+        let add = |counts: &mut KeyCounts| self.add_pairs(rows, Row::assignment, counts);
+        let round = |bits| {
+            if are_few {
+                round_all_or_large(starts(), bits)
+            } else {
+                round_all(starts(), bits)
+            }
+        };
+        let mut counts = KeyCounts::of(rows.len(), add, round);
+        if counts.overflowed() && *are_too_many {
+            return None;
+        }
+        counts.finish(add);
+        Some(counts)
+    }
+
+    /// Counts the pairs of flags and start.
+    fn count_separate_keys<'a>(&self, rows: &[Row], starts: impl Fn() -> &'a [u64]) -> KeyCounts {
         let flags = |row: &Row| Layout::Separate.stored_assignment(row.assignment());
         let add = |counts: &mut KeyCounts| self.add_pairs(rows, flags, counts);
-        let mut counts = KeyCounts::of(rows.len(), limit, add, |bits| {
-            round_all_or_large(starts(), bits)
-        });
+        let mut counts = KeyCounts::of(rows.len(), add, |bits| round_all_or_large(starts(), bits));
         counts.finish(add);
-        (Layout::Separate, counts)
+        counts
     }
 
     /// Adds the assignment and the stored start of each lease to `counts`.
@@ -278,41 +275,6 @@ impl Runs {
     }
 }
 
-/// Where the holder and the candidate of a lease are stored. The numbers are stored.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Layout {
-    /// In its assignment, which shares a key with the start. This is smaller if the start predicts the holder.
-    Joint = 0,
-    /// In two columns of their own, so that an assignment has only flags. This needs fewer bins.
-    Separate = 1,
-}
-
-impl Layout {
-    /// The stored assignments of counted pairs. The result has overflowed if the format can't store so many.
-    fn assignments(self, pairs: &KeyCounts) -> KeyCounts {
-        count_assignments(&pairs.distinct, MAX_BINS, move |((assignment, _), _)| {
-            self.stored_assignment(*assignment)
-        })
-    }
-
-    /// The part of a row's assignment that the table of assignments has.
-    fn stored_assignment(self, assignment: u64) -> u64 {
-        let (_, _, flags) = Row::unpack_assignment(assignment);
-        match self {
-            Self::Joint => assignment,
-            Self::Separate => Row::pack_assignment((0, Row::NO_CANDIDATE, flags)),
-        }
-    }
-}
-
-/// Whether to choose the joint layout. It is faster to write and to read, so it is always chosen if it needs few bins.
-fn suits_joint_layout(pairs: &KeyCounts, assignments: &KeyCounts) -> bool {
-    let leases = pairs.indexes.len();
-    let are_bins_few = pairs.distinct.len() <= max_distinct(leases)
-        && assignments.distinct.len() <= max_cheap_assignments(leases);
-    are_bins_few || (!assignments.overflowed() && is_joint_smaller(pairs, assignments))
-}
-
 /// The start of a lease as stored, see [`MAX_START_OFFSET`].
 #[inline(always)]
 fn stored_start(row: &Row, base: u64) -> u64 {
@@ -322,71 +284,6 @@ fn stored_start(row: &Row, base: u64) -> u64 {
     } else {
         row.physical_start()
     }
-}
-
-/// The number of assignments up to which their bins are a small part of the batch. The counting table then has room for a
-/// relative and an absolute start of each assignment.
-fn max_cheap_assignments(leases: usize) -> usize {
-    (leases / 128).clamp(128, max_distinct(leases) / 4)
-}
-
-/// The number of assignments up to which they may be smaller than separate columns for holders and candidates.
-fn max_joint_assignments(rows: &[Row], nodes: usize) -> usize {
-    let start_and_state = |row: &Row| {
-        let (_, candidate, flags) = row.raw_fields();
-        row.physical_start() ^ Row::pack_assignment((0, candidate, flags))
-    };
-    // A small batch has too few leases of each holder to show a dependence.
-    if rows.len() < BLOCK_SIZE || depends_on_holder(rows, nodes, start_and_state) {
-        return MAX_BINS;
-    }
-    // A lease with a candidate is mostly not prolongable. Separate columns say that twice, in a few bits for each.
-    let candidates = rows.iter().filter(|row| row.candidate().is_some()).count();
-    (candidates / 2).clamp(MAX_FEW_ASSIGNMENTS, MAX_BINS)
-}
-
-/// Writes a column with an index into the dictionary for each row.
-fn write_indexes(rows: &[Row], index: impl Fn(&Row) -> u32, out: &mut Vec<u8>) {
-    let mut all_bits = 0;
-    let low_halves = rows.iter().map(|row| {
-        all_bits |= index(row);
-        index(row) as u16
-    });
-    let low_halves: Vec<u16> = low_halves.collect();
-    if all_bits <= u16::MAX.into() {
-        column::write_small(&low_halves, out);
-    } else {
-        let indexes = rows.iter().map(|row| index(row).into());
-        column::write(&indexes.collect::<Vec<_>>(), out);
-    }
-}
-
-/// Counts the distinct assignments of items. The result has overflowed if there are more than `max`.
-fn count_assignments<T>(items: &[T], max: usize, assignment: impl Fn(&T) -> u64) -> KeyCounts {
-    KeyCounts::exact(items, max, |item| (assignment(item), 0))
-}
-
-/// Writes the layout and the table of assignments: the combinations of holder, flags and candidate that occur.
-fn write_assignments(assignments: &KeyCounts, nodes: usize, layout: Layout, out: &mut Vec<u8>) {
-    let nodes = nodes as u64;
-    reader::put(out, layout as i64);
-    let assignments = assignments
-        .distinct
-        .iter()
-        .map(|((assignment, _), _)| Row::unpack_assignment(*assignment));
-    reader::put(out, assignments.len() as i64);
-    // Most holders are the node after the previous holder. Their step is 0.
-    let mut expected = 0;
-    let holders = assignments.clone().map(|(holder, ..)| {
-        let holder = u64::from(holder);
-        let step = (nodes + holder - expected) % nodes;
-        expected = (holder + 1) % nodes;
-        step
-    });
-    column::write(&holders.collect::<Vec<_>>(), out);
-    let states = assignments
-        .map(|(_, candidate, flags)| u64::from(candidate.wrapping_add(1)) << 2 | u64::from(flags));
-    column::write(&states.collect::<Vec<_>>(), out);
 }
 
 fn too_large(what: &'static str, size: usize, limit: usize) -> EncodeError {

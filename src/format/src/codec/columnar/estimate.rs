@@ -5,8 +5,7 @@
 
 use crate::codec::bits::bit_length;
 use crate::codec::columnar::MAX_START_OFFSET;
-use crate::codec::columnar::bins::{BIN_COST, MAX_BINS, Rounding, log2, number};
-use crate::codec::columnar::counting::KeyCounts;
+use crate::codec::columnar::bins::{BIN_COST, Rounding, log2, number};
 use crate::codec::columnar::rans::BLOCK_SIZE;
 use crate::model::digest::mix;
 use crate::model::random::SplitMix64;
@@ -65,41 +64,6 @@ pub(crate) fn estimate_cost(mut sample: Vec<u64>, len: usize) -> u64 {
         previous = Some(key);
     }
     keys_cost * len as u64 / sample.len() as u64 + bins_cost
-}
-
-/// Whether the leases probably take fewer bytes with one key for assignment and start than with a column for each.
-/// `pairs` are the counts of these keys, and `assignments` has the assignment of each distinct pair.
-///
-/// An assignment takes fewer bits if the start is known, but a start needs a bin for each of its assignments. The
-/// costs of these bins are fitted to batches of simulated clusters with 3 to 40 nodes.
-pub(crate) fn is_joint_smaller(pairs: &KeyCounts, assignments: &KeyCounts) -> bool {
-    const FURTHER_BIN_COST: u64 = 12 << 8;
-    /// Above [`MAX_BINS`], keys have to share a bin, and get raw bits.
-    const EXCESS_BIN_COST: u64 = 32 << 8;
-    // A few starts share a counter, which is precise enough.
-    let mut by_start = vec![0; (4 * pairs.distinct.len()).next_power_of_two()];
-    let mask = by_start.len() - 1;
-    let counter_of = |start: u64| mix(start) as usize & mask;
-    let mut by_assignment = vec![0; assignments.distinct.len()];
-    let mut used_counters = 0;
-    for (((_, start), count), assignment) in pairs.distinct.iter().zip(&assignments.indexes) {
-        used_counters += u64::from(by_start[counter_of(*start)] == 0);
-        by_start[counter_of(*start)] += count;
-        by_assignment[*assignment as usize] += count;
-    }
-    let cost = |count: u32, total: u32| u64::from(count) * u64::from(log2(total) - log2(count));
-    let leases = pairs.indexes.len() as u32;
-    let separate_cost: u64 = by_assignment.iter().map(|count| cost(*count, leases)).sum();
-    let given_start = pairs
-        .distinct
-        .iter()
-        .map(|((_, start), count)| cost(*count, by_start[counter_of(*start)]));
-    // The second term is the expected number of starts that found their counter in use.
-    let starts = used_counters + used_counters.pow(2) / (2 * by_start.len() as u64);
-    let bins = pairs.distinct.len() as u64;
-    let bins_cost = bins.saturating_sub(starts) * FURTHER_BIN_COST
-        + bins.saturating_sub(starts.max(MAX_BINS as u64)) * EXCESS_BIN_COST;
-    given_start.sum::<u64>() + bins_cost < separate_cost
 }
 
 /// Drops `bits` bits of all keys, if a sample of the keys shows that these bits can't be compressed.

@@ -10,10 +10,11 @@
 //!
 //! * **run**: leases of consecutive partitions of one table or zone;
 //! * **base**: the time to which the starts of a run are relative;
-//! * **assignment**: a combination of holder, candidate and flags.
+//! * **assignment**: a combination of holder, candidate and flags (`assignments`).
 //!
 //! Own expirations (`expirations`) and the logical parts of timestamps (`logicals`) follow the leases.
 
+mod assignments;
 mod bins;
 mod column;
 mod counting;

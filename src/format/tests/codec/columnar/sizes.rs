@@ -34,16 +34,17 @@ fn workloads_are_near_their_entropy() {
     }
 }
 
-/// The writer chooses the layout of holders from an estimate. Each file has the better layout, and the other
-/// layout takes 3 to 15 % more.
+/// The writer chooses the bases and the layout of holders from estimates. Each file was written with the better choice.
 #[test]
-fn aged_batches_get_the_smaller_layout() {
-    // Each file is a batch of a simulated cluster whose nodes keep giving up leases.
-    let files: [&[u8]; 4] = [
+fn estimates_find_the_smaller_layout() {
+    // The first four files are from simulated clusters whose nodes keep giving up leases. The others are generated.
+    let files: [&[u8]; 6] = [
         include_bytes!("../../../samples/month.bin"),
-        include_bytes!("../../data/aged/month-day-5.bin"),
-        include_bytes!("../../data/aged/small.bin"),
-        include_bytes!("../../data/aged/large.bin"),
+        include_bytes!("../../data/layouts/month-day-5.bin"),
+        include_bytes!("../../data/layouts/small.bin"),
+        include_bytes!("../../data/layouts/large.bin"),
+        include_bytes!("../../data/layouts/one-holder-per-table.bin"),
+        include_bytes!("../../data/layouts/many-candidates.bin"),
     ];
     for bytes in files {
         let batch = codec::decode(bytes).unwrap().batch;
