@@ -69,6 +69,7 @@ fn wrong_arguments_are_refused_with_their_reason() {
         ("--leases 5 --sketches", "cannot be used with"),
         ("--tables 0 --partitions 4", "set --tables"),
         (". --data .", "cannot be used with"),
+        ("http://127.0.0.1:7117", "use --url"),
         ("--steps --force", "--html"),
         ("--leases 5 batch.bin", "cannot be used with"),
         ("--leases 5 --csv --json", "cannot be used with"),

@@ -185,6 +185,7 @@ impl Comparison {
         format!(
             "layout full: {} whole batches are stored in a day.\nThe variant of compact is {}.\n\n{}{notes}\
              The bytes per day are estimated as in `plan`, for leases that get older.\n\
+             The rows with zstd assume that the batch keeps its present size.\n\
              The estimated entropy of the batch is {} bytes.\n\n{}\
              Just copying the leases in memory takes at least {} (median {}).\n\n{LISTS_NOTE}\n\n{}",
             decimal(self.writes_per_day, 0),

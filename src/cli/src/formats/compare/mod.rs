@@ -92,7 +92,8 @@ pub(crate) struct Compare {
     #[arg(long, conflicts_with_all = ["all", "exchange", "changed", "snapshot-every", "lease-interval"])]
     steps: bool,
     /// Also show each format with zstd, the minimum times, lists of leases, deltas, and the bytes per day. This is
-    /// implied by --changed, --lease-interval, --model and --snapshot-every. With --exchange or --sketches, it shows all cases
+    /// implied by --changed, --lease-interval and --snapshot-every, and without --leases by --model. With --exchange or
+    /// --sketches, it shows all cases
     #[arg(long)]
     all: bool,
     /// Number of leases that are newly granted in each renewal, for the measurement of deltas [default: 0.1 % of
@@ -107,10 +108,10 @@ pub(crate) struct Compare {
     #[arg(long, conflicts_with_all = ["file", "data", "url", "workload", "changed", "steps", "max-skew", "leases", "config"],
           conflicts_with_all = GENERATOR_FLAGS, conflicts_with_all = ["model", "lease-interval", "snapshot-every"])]
     sketches: bool,
-    /// Print JSON. Without --leases, it includes everything that --all shows
+    /// Print JSON. Without --leases, it includes everything that --all shows, and takes as long
     #[arg(long)]
     json: bool,
-    /// Print CSV, with one line for each batch and format. With --all, there are lines for more formats
+    /// Print CSV, with one line for each batch and format. For a single batch, --all adds lines for more formats
     #[arg(long, conflicts_with_all = ["json", "changed", "snapshot-every", "lease-interval"])]
     csv: bool,
     /// Also write a page with charts of the main formats: bars for one batch, or lines for several --leases

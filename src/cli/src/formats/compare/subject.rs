@@ -214,9 +214,15 @@ fn parse_leases(text: &str) -> Result<u32, String> {
 }
 
 fn read_file(input: &Input) -> Result<Subject, CommandError> {
+    let name = input.name();
+    if name.starts_with("http://") || name.starts_with("https://") {
+        return Err(CommandError::Usage(format!(
+            "{name} is not a file: to measure a running cluster, use --url"
+        )));
+    }
     let bytes = input.read()?;
-    refuse_delta_or_backup(&input.name(), &bytes)?;
-    let subject = Subject::parse(&input.name(), &bytes)?;
+    refuse_delta_or_backup(&name, &bytes)?;
+    let subject = Subject::parse(&name, &bytes)?;
     if let Some(warning) = subject.warning() {
         warn(warning);
     }

@@ -78,8 +78,8 @@ fn id_with_two_names_is_rejected() {
     let batch = WorkloadConfig::new(9).generate();
     let mut leases: Vec<_> = batch.leases().take(2).collect();
     leases[1].holder_id = leases[0].holder_id;
-    leases[0].holder_name = "one".into();
-    leases[1].holder_name = "two".into();
+    leases[0].holder_name = "one";
+    leases[1].holder_name = "two";
     let batch = LeaseBatch::from_leases(&leases).unwrap();
     let error = codec::encode(Format::Columnar, &batch).unwrap_err();
     assert_eq!(
