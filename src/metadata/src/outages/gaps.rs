@@ -7,6 +7,7 @@
 //! * An outage lasts from the first start of its gaps to their last end.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -120,6 +121,26 @@ impl Gaps {
             }
         }
         joined
+    }
+
+    /// Moves the start of a group's open gap back to `at`, if that start is within `recorded`. Does not go back beyond the
+    /// earlier gaps of its span's groups.
+    pub(super) fn start_earlier(
+        &mut self,
+        group: GroupId,
+        recorded: RangeInclusive<ClusterTime>,
+        at: ClusterTime,
+    ) {
+        if let Some(gap) = self.last.get_mut(&group)
+            && gap.to.is_none()
+            && recorded.contains(&gap.from)
+            && let Some(span) = self.open.get_mut(&gap.span)
+        {
+            gap.from = gap
+                .from
+                .min(at.max(span.not_before).max(self.forgotten_until));
+            span.from = span.from.min(gap.from);
+        }
     }
 
     /// Ends the gap of each of the groups that has one. The ends within a span never go back.
