@@ -4,6 +4,9 @@
 //! time-out is still valid. Meanwhile the request is repeated under the same id, because the
 //! request or its reply may be lost. Repeating a write is safe: its conditions hold at most once.
 //!
+//! A refusal ends a write only if no other copy of it is on its way. If the driver missed the success of such a copy, its next
+//! write would conflict, and it would have to begin a new term.
+//!
 //! The back-off is for a store that may still be working on the request. It does not apply to one that has failed.
 
 use std::collections::BTreeMap;
@@ -42,9 +45,22 @@ struct PendingRequest {
     timer: ResendTimer,
     /// A failure before this time is repeated only at the next tick.
     retry_at: LocalTime,
+    /// Number of the sent copies that the store may still execute.
+    open_copies: u32,
+    /// Whether a copy of this write was refused. The other copies then get a tick for their reply, before they count as lost.
+    has_refused_copy: bool,
 }
 
 impl PendingRequest {
+    fn resend(&mut self, id: RequestId, out: &mut Vec<Output>) {
+        if self.has_refused_copy {
+            self.has_refused_copy = false;
+            self.open_copies = 0;
+        }
+        self.open_copies += 1;
+        out.push(Output::Store(id, self.request.clone()));
+    }
+
     /// Whether later requests of its kind follow anyway.
     fn is_periodic(&self) -> bool {
         matches!(
@@ -76,6 +92,8 @@ impl StoreLink {
                 request,
                 timer,
                 retry_at: LocalTime::ZERO,
+                open_copies: 1,
+                has_refused_copy: false,
             },
         );
     }
@@ -111,7 +129,7 @@ impl StoreLink {
         reply: &StoreReply,
         out: &mut Vec<Output>,
     ) -> Option<Finished> {
-        let pending = self.pending.get(&id)?;
+        let pending = self.pending.get_mut(&id)?;
         let is_write = matches!(pending.request, StoreRequest::Write(_));
         if let StoreReply::Unknown(reason) = reply {
             if is_write {
@@ -124,10 +142,15 @@ impl StoreLink {
             // The contents may have been damaged in transit.
             StoreReply::Unreadable(_) if self.read_failures + 1 < MAX_READ_ATTEMPTS => {
                 self.read_failures += 1;
-                out.push(Output::Store(id, pending.request.clone()));
+                pending.resend(id, out);
                 return None;
             }
             StoreReply::Unavailable(_) if !is_write => return None,
+            StoreReply::Unavailable(_) if pending.open_copies > 1 => {
+                pending.open_copies -= 1;
+                pending.has_refused_copy = true;
+                return None;
+            }
             StoreReply::Read(_) | StoreReply::Conflict(_) => self.read_failures = 0,
             _ => {}
         }
@@ -164,9 +187,11 @@ impl StoreLink {
         else {
             return;
         };
-        if now >= pending.retry_at {
+        if pending.has_refused_copy {
+            pending.timer.due_at = now + tick;
+        } else if now >= pending.retry_at {
             pending.retry_at = now + tick;
-            out.push(Output::Store(id, pending.request.clone()));
+            pending.resend(id, out);
         } else {
             pending.timer.due_at = now;
         }
@@ -205,7 +230,7 @@ impl StoreLink {
         self.pending.retain(|id, pending| {
             let is_due = pending.timer.restart_if_due(now, max_pause);
             if is_due && !pending.is_periodic() {
-                out.push(Output::Store(*id, pending.request.clone()));
+                pending.resend(*id, out);
             }
             !(is_due && pending.is_periodic())
         });

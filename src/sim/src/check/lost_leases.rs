@@ -45,6 +45,8 @@ struct ActiveDriver {
     pending: BTreeMap<RequestId, PendingRequest>,
     /// The last batch that has got a final reply. Replies to further copies of it don't count.
     finished_write: RequestId,
+    /// The request of the last refusal. It need not have reached the store.
+    last_refused: RequestId,
     /// When the newest request with a reply was sent.
     sent_at: ClusterTime,
     answered_at: ClusterTime,
@@ -198,6 +200,11 @@ impl WaitCheck {
         let Some(driver) = self.drivers.get_mut(&index) else {
             return;
         };
+        // A refusal is not final while the driver waits for the reply to another copy of the request.
+        if matches!(reply, StoreReply::Unavailable(_)) {
+            driver.last_refused = id;
+            return;
+        }
         let Some(&request) = driver.pending.get(&id) else {
             return;
         };
@@ -258,6 +265,13 @@ impl WaitCheck {
         }
         driver.answered_at = now;
         driver.sent_at = driver.sent_at.max(request.sent_at);
+    }
+
+    /// Records that a driver has given up a write, after the refusal that it has just received.
+    pub(crate) fn on_write_failed(&mut self, index: usize) {
+        if let Some(driver) = self.drivers.get_mut(&index) {
+            driver.finished_write = driver.finished_write.max(driver.last_refused);
+        }
     }
 
     /// Checks a request that arrives at the store.

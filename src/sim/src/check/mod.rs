@@ -569,6 +569,9 @@ impl Observer for Checker {
             ClusterEvent::Driver(driver, DriverEvent::Active { .. }) => {
                 self.waits.on_active(cluster, *driver);
             }
+            ClusterEvent::Driver(driver, DriverEvent::WriteFailed(_)) => {
+                self.waits.on_write_failed(*driver);
+            }
             ClusterEvent::TermChanged(node) => self.clients.on_term_changed(cluster, *node),
             ClusterEvent::NewGeneration => self.waits.on_new_generation(cluster),
             ClusterEvent::DriverUp(_) => {
