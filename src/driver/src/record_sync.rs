@@ -52,8 +52,6 @@ pub(crate) struct RecordSync {
     pending: Option<StoreRequest>,
     id: RequestId,
     sent_at: LocalTime,
-    /// Whether the pending request was sent more than once. A refusal is then about one copy only.
-    is_repeated: bool,
     /// Why the pending request has failed last.
     error: Option<String>,
 }
@@ -67,6 +65,9 @@ struct Queued {
     arrived_after: RequestId,
     /// The number of the version as which it was last sent to the store.
     sent_version: Option<u64>,
+    /// Whether its write was sent more than once. A refusal or a conflict is then about one copy only. Another copy can
+    /// still succeed, for example after the driver has restored a lost record.
+    is_repeated: bool,
 }
 
 #[derive(Debug)]
@@ -87,7 +88,6 @@ impl RecordSync {
             pending: None,
             id: FIRST_REQUEST_ID,
             sent_at: LocalTime::ZERO,
-            is_repeated: false,
             error: None,
         }
     }
@@ -103,6 +103,7 @@ impl RecordSync {
             deadline: now + COMMAND_TIMEOUT,
             arrived_after: self.id,
             sent_version: None,
+            is_repeated: false,
         });
         self.poll(now, Duration::ZERO);
     }
@@ -127,7 +128,11 @@ impl RecordSync {
                 self.send(now, StoreRequest::ReadRecord);
             }
             Some(request) if now >= self.sent_at + RESEND_AFTER => {
-                self.is_repeated = true;
+                if let Some(command) = self.commands.front_mut()
+                    && command.sent_version.is_some()
+                {
+                    command.is_repeated = true;
+                }
                 self.sent_at = now;
                 self.outputs
                     .push(SyncOutput::Store(self.id, request.clone()));
@@ -138,7 +143,6 @@ impl RecordSync {
 
     fn send(&mut self, now: LocalTime, request: StoreRequest) {
         self.id += 1;
-        self.is_repeated = false;
         self.sent_at = now;
         self.error = None;
         self.outputs
@@ -256,8 +260,8 @@ impl RecordSync {
 
     /// Refuses the command that was sent, because it would make the cluster too large.
     fn on_refused(&mut self, now: LocalTime, reason: String) {
-        if !self.is_repeated
-            && let Some(command) = self.commands.front_mut()
+        if let Some(command) = self.commands.front_mut()
+            && !command.is_repeated
         {
             command.sent_version = None;
         }
@@ -289,6 +293,7 @@ impl RecordSync {
                     "the reply of the store was lost".to_owned(),
                 )));
             }
+            _ if command.is_repeated => {}
             _ => command.sent_version = None,
         }
     }
