@@ -256,6 +256,16 @@ impl MemberChanges {
                     .set_availability_zone(name, peer.availability_zone.clone());
             }
         }
+        // Downtimes are stored even if the record has just changed, so that a series of commands can't delay them.
+        if is_active && let Some(limit) = catalog.settings().failures.replace_after {
+            for (name, downtime) in &self.downtimes {
+                if old.get(name).is_some_and(|state| state.is_in_cluster())
+                    && downtime.must_replace(old.downtime(name), limit)
+                {
+                    members.to_mut().set_downtime(name, downtime.total());
+                }
+            }
+        }
         let mut earlier_lease = catalog.record().earlier_lease;
         if is_active
             && self
@@ -274,13 +284,6 @@ impl MemberChanges {
                 .get_or_init(|| self.to_replace_for_stops(catalog, topology))
             {
                 members.to_mut().replace(name);
-            }
-            if let Some(limit) = catalog.settings().failures.replace_after {
-                for (name, downtime) in &self.downtimes {
-                    if downtime.must_replace(old.downtime(name), limit) {
-                        members.to_mut().set_downtime(name, downtime.total());
-                    }
-                }
             }
             for name in self.overdue(now, catalog) {
                 match old.of(name) {

@@ -135,8 +135,9 @@ impl<'a> RenewalPlanner<'a> {
             self.leases.steady_count() > 0 || self.exceptions().len() < self.leases.batch().len();
         if self.is_renewal_due(&plan, has_steady, &prolongable) {
             let exceptions = self.exceptions();
-            plan.cause.renewal = !self.are_all_denied(&plan, &exceptions);
             self.draft.prolong(&prolongable, &exceptions);
+            // The batch may deny all leases that were due.
+            plan.cause.renewal = plan.cause.denied == 0 || self.draft.prolongs_any();
         } else if has_new && !has_steady {
             // The new leases become steady.
             self.draft.prolong(&[], &self.leases.dirty);
@@ -150,19 +151,6 @@ impl<'a> RenewalPlanner<'a> {
         let dictionary = self.leases.batch().dictionary();
         !row.is_prolongable() && row.candidate().map(|name| dictionary.name(name)) == candidate
     }
-
-    /// Whether the batch denies all leases that a renewal would prolong.
-    fn are_all_denied(&self, plan: &RenewalPlan, exceptions: &GroupSet) -> bool {
-        let common = self.leases.batch().common_expiration();
-        let mut rows = self.leases.batch().rows().iter();
-        plan.cause.denied > 0
-            && rows.all(|row| {
-                self.draft.is_changed(row)
-                    || (exceptions.contains(&row.group()) && !self.may_be_prolonged(row))
-                    || row.expiration(common) >= self.renewed_expiration()
-            })
-    }
-
     fn has_room(&self, plan: &RenewalPlan) -> bool {
         self.max_changes
             .is_none_or(|max| plan.cause.changed() < max)

@@ -259,6 +259,20 @@ impl Draft<'_> {
             <= self.time
     }
 
+    /// Whether the draft gives any accepted lease a later expiration. This can read all leases.
+    pub(crate) fn prolongs_any(&self) -> bool {
+        let common = self
+            .changes
+            .common_expiration
+            .unwrap_or(self.batch.common_expiration());
+        let mut accepted = self.batch.rows().iter().filter(|row| row.is_accepted());
+        accepted.any(|row| match self.changes.leases.get(&row.group()) {
+            Some(Some(new)) => new.start == row.start() && new.expiration > self.expiration(row),
+            Some(None) => false,
+            None => row.expiration(common) > self.expiration(row),
+        })
+    }
+
     /// Whether the draft changes the lease of this row.
     pub(crate) fn is_changed(&self, row: &Row) -> bool {
         self.changes.leases.contains_key(&row.group())
