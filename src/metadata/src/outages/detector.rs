@@ -241,11 +241,10 @@ impl OutageDetector {
         }
         node.paused_until = to;
         // A lease can expire between the end of the pause and its report. Its gap then includes the pause.
-        let batch = self.leases.batch();
-        for row in batch.rows() {
-            if row.is_accepted() && batch.holder_id(row) == id && row.start().time() < from {
+        for (span, outage) in &self.open {
+            if outage.holders.contains(&id) {
                 self.gaps
-                    .start_earlier(row.group(), latest_start..=to + min_reported, from);
+                    .start_earlier(*span, latest_start..=to + min_reported, from);
             }
         }
         // The node can have got further leases since the pause.

@@ -122,24 +122,25 @@ impl Gaps {
         }
         joined
     }
-
-    /// Moves the start of a group's open gap back to `at`, if that start is within `recorded`. Does not go back beyond the
-    /// earlier gaps of its span's groups.
+    /// Moves the start of a span's open gaps back to `at`, if that start is within `recorded`. No gap goes back beyond the
+    /// earlier gaps of the span's groups.
     pub(super) fn start_earlier(
         &mut self,
-        group: GroupId,
+        id: SpanId,
         recorded: RangeInclusive<ClusterTime>,
         at: ClusterTime,
     ) {
-        if let Some(gap) = self.last.get_mut(&group)
-            && gap.to.is_none()
-            && recorded.contains(&gap.from)
-            && let Some(span) = self.open.get_mut(&gap.span)
-        {
-            gap.from = gap
-                .from
-                .min(at.max(span.not_before).max(self.forgotten_until));
-            span.from = span.from.min(gap.from);
+        let Some(span) = self.open.get_mut(&id) else {
+            return;
+        };
+        let from = at.max(span.not_before).max(self.forgotten_until);
+        for group in span.waiting.iter() {
+            if let Some(gap) = self.last.get_mut(&group)
+                && recorded.contains(&gap.from)
+            {
+                gap.from = gap.from.min(from);
+                span.from = span.from.min(from);
+            }
         }
     }
 

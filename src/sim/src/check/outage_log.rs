@@ -399,6 +399,7 @@ impl OutageLogCheck {
             let present = cluster
                 .serving()
                 .unserved_since(group)
+                .or_else(|| cluster.serving().expired_since_update(group, now))
                 .map(|from| Period { from, to: now });
             let past = self.periods.get(&group).into_iter().flatten().copied();
             let mut near = past

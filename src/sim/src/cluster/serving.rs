@@ -372,6 +372,23 @@ impl ServingState {
         Some(self.unserved.get(&group)?.since)
     }
 
+    /// When the last lease of a group has expired, if that was between the last update and `now`.
+    pub(crate) fn expired_since_update(
+        &self,
+        group: GroupId,
+        now: ClusterTime,
+    ) -> Option<ClusterTime> {
+        let servers = self.nodes.iter().filter(|node| node.serves(group));
+        let ends = servers.filter_map(|node| {
+            let expiration = node
+                .batch
+                .get(group)?
+                .expiration(node.batch.common_expiration());
+            Some(node.at + (expiration.time() - node.clock))
+        });
+        ends.max().filter(|end| *end <= now)
+    }
+
     /// Number of times that a running node has stopped serving a group because no renewal had arrived.
     pub(crate) fn expiries(&self) -> u64 {
         self.expiries
