@@ -25,6 +25,8 @@ pub(crate) struct Recorder {
     check: Option<RequestId>,
     /// The time of the last check.
     checked_at: LocalTime,
+    /// Number of ended outages that this driver has stored since it last deleted old ones.
+    ended_since_pruning: u64,
 }
 
 impl Recorder {
@@ -35,6 +37,7 @@ impl Recorder {
             ticked_at: None,
             check: None,
             checked_at: LocalTime::ZERO,
+            ended_since_pruning: 0,
         }
     }
 
@@ -122,10 +125,17 @@ impl Recorder {
                 };
                 let outage = &write.record.outage;
                 let kept = limits.kept_outages;
-                // A long outage can end when it is already among those to delete.
-                let is_pruning_due = outage.number.is_multiple_of(PRUNE_EVERY.min(kept as u64))
+                let interval = PRUNE_EVERY.min(kept as u64);
+                if outage.to.is_some() {
+                    self.ended_since_pruning += 1;
+                }
+                // The numbers continue across drivers, but outages don't end in their order. A long outage can even end when it
+                // is already among those to delete.
+                let is_pruning_due = outage.number.is_multiple_of(interval)
+                    || self.ended_since_pruning >= interval
                     || write.progress.number.saturating_sub(outage.number) >= kept as u64;
                 if outage.to.is_some() && is_pruning_due {
+                    self.ended_since_pruning = 0;
                     out.push(Output::Store(
                         store.next_id(),
                         StoreRequest::PruneOutages(kept),

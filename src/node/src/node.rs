@@ -435,7 +435,13 @@ impl Node {
                 NodeEvent::Dismissed(dismissal, reason) => {
                     self.on_dismissed(now, driver, dismissal, reason);
                 }
-                NodeEvent::Time(heartbeat) => self.on_time(now, driver, &heartbeat),
+                NodeEvent::Time(heartbeat) => {
+                    self.on_time(now, driver, &heartbeat);
+                    // The time can confirm a freeze, which the next heartbeat should report.
+                    if self.pauses.is_freeze_suspected() {
+                        self.detect_pause(now);
+                    }
+                }
                 NodeEvent::Leases(update, term) => self.on_leases(now, driver, update, term),
                 NodeEvent::Offers(offers) => {
                     let offers = offers.into_iter().map(|offer| Input::Offered {

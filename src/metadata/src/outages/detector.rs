@@ -231,8 +231,7 @@ impl OutageDetector {
 
     fn on_pause(&mut self, id: NodeId, pause: Pause, sent: ClusterTime, groups: Groups<'_>) {
         let to = sent - pause.ended_ago;
-        let min_reported = self.evidence.timings.scaled(MIN_REPORTED);
-        let latest_start = to - min_reported;
+        let latest_start = to - self.evidence.timings.scaled(MIN_REPORTED);
         let node = self.evidence.node_mut(id);
         let recorded_until = node.paused_until.max(self.recorded_until);
         let from = (to - pause.duration).max(recorded_until);
@@ -240,13 +239,6 @@ impl OutageDetector {
             return;
         }
         node.paused_until = to;
-        // A lease can expire between the end of the pause and its report. Its gap then includes the pause.
-        for (span, outage) in &self.open {
-            if outage.holders.contains(&id) {
-                self.gaps
-                    .start_earlier(*span, latest_start..=to + min_reported, from);
-            }
-        }
         // The node can have got further leases since the pause.
         let was_held = |row: &Row| {
             row.start().time() < to && self.gaps.served_since(row.group()) <= Some(latest_start)
@@ -254,8 +246,8 @@ impl OutageDetector {
         if let Some((holder, held)) = self.served_by(id, was_held, groups) {
             self.lost(&held, from, Symptom::Paused(&holder), sent);
             self.served(&held, to);
+            self.publish(sent);
         }
-        self.publish(sent);
     }
 
     /// Finds the holders that are still in the topology, but have stopped confirming renewals. The driver prolongs their

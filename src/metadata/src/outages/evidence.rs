@@ -64,6 +64,10 @@ pub(super) struct NodeEvidence {
     /// Whether it is in the topology.
     pub is_up: bool,
     left_at: Option<ClusterTime>,
+    /// When it probably stopped reporting, before it last left the topology.
+    silent_since: Option<ClusterTime>,
+    /// When it last joined the topology.
+    joined_at: ClusterTime,
     /// When another incarnation took its place.
     pub replaced_at: Option<ClusterTime>,
     /// When its clock was last found wrong.
@@ -94,6 +98,15 @@ impl NodeEvidence {
     /// When the node left the topology, if it is still away or has left since `since`.
     pub(super) fn absence(&self, since: ClusterTime) -> Option<ClusterTime> {
         self.left_at.filter(|time| !self.is_up || *time >= since)
+    }
+
+    /// When the node fell silent, if it came back too shortly before `time` to say why. A node reports that its machine was
+    /// frozen only after it has measured the time again.
+    pub(super) fn unexplained_silence(&self, time: ClusterTime) -> Option<ClusterTime> {
+        let has_just_returned =
+            self.is_up && !self.is_leaving && time < self.joined_at + MAX_REPORT_INTERVAL / 2;
+        self.silent_since
+            .filter(|since| has_just_returned && self.paused_until <= *since)
     }
 
     /// When the service of a node that has stayed in the topology went down, if it was down at any time since `since`.
@@ -258,6 +271,9 @@ impl Evidence {
             let known = self.node_mut(node.id);
             known.is_up = false;
             known.left_at = Some(now);
+            known.silent_since = known
+                .reported_at
+                .map(|time| time + (known.report_interval / 2).floor_millis());
             known.replaced_at = None;
             self.absent.insert(node.name, node.id);
         }
@@ -265,7 +281,11 @@ impl Evidence {
             if let Some(previous) = self.absent.remove(&node.name).filter(|id| *id != node.id) {
                 self.node_mut(previous).replaced_at = Some(now);
             }
-            self.node_mut(node.id).is_up = true;
+            let known = self.node_mut(node.id);
+            if !known.is_up {
+                known.is_up = true;
+                known.joined_at = now;
+            }
         }
         let oldest = Some(now - FORGET_NODE_AFTER);
         self.nodes

@@ -7,7 +7,6 @@
 //! * An outage lasts from the first start of its gaps to their last end.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -121,27 +120,6 @@ impl Gaps {
             }
         }
         joined
-    }
-    /// Moves the start of a span's open gaps back to `at`, if that start is within `recorded`. No gap goes back beyond the
-    /// earlier gaps of the span's groups.
-    pub(super) fn start_earlier(
-        &mut self,
-        id: SpanId,
-        recorded: RangeInclusive<ClusterTime>,
-        at: ClusterTime,
-    ) {
-        let Some(span) = self.open.get_mut(&id) else {
-            return;
-        };
-        let from = at.max(span.not_before).max(self.forgotten_until);
-        for group in span.waiting.iter() {
-            if let Some(gap) = self.last.get_mut(&group)
-                && recorded.contains(&gap.from)
-            {
-                gap.from = gap.from.min(from);
-                span.from = span.from.min(from);
-            }
-        }
     }
 
     /// Ends the gap of each of the groups that has one. The ends within a span never go back.

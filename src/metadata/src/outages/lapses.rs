@@ -94,6 +94,10 @@ impl Lapse {
         let node = evidence.node(self.holder.id);
         let estimate = if let Some(time) = node.service_failure(self.renewed_at) {
             time
+        } else if let Some(time) = node.unexplained_silence(self.at)
+            && node.absence(self.renewed_at).is_some()
+        {
+            time
         } else if let Some(time) = self.last_sign_of_life(evidence)
             && node.has_stopped_reporting(now)
         {

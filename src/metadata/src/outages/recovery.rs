@@ -36,7 +36,7 @@ pub(super) struct OpenOutage {
     /// Whether nothing can change until the leases or the assignments do.
     pub is_idle: bool,
     /// The holders that its groups had.
-    pub holders: BTreeSet<NodeId>,
+    holders: BTreeSet<NodeId>,
     /// When the last of its groups lost its server.
     last_lapse: ClusterTime,
     obstacle: Option<Obstacle>,
