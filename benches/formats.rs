@@ -58,7 +58,7 @@ fn main() {
         samples.extend(
             Sample::ALL
                 .into_iter()
-                .filter(|sample| !options.test || sample.name() == "churn"),
+                .filter(|sample| !options.test || sample.name() == "reference"),
         );
     }
     let mut results = Vec::new();

@@ -20,12 +20,13 @@ const LEGEND_ROWS: i32 = COLORS.len().div_ceil(2) as i32;
 const FONT: &str = "sans-serif";
 
 /// From the palette of Okabe and Ito, which colour-blind readers can tell apart.
-const COLORS: [RGBColor; 5] = [
+const COLORS: [RGBColor; 6] = [
     RGBColor(0, 114, 178),
     RGBColor(213, 94, 0),
     RGBColor(0, 0, 0),
     RGBColor(204, 121, 167),
     RGBColor(0, 158, 115),
+    RGBColor(86, 180, 233),
 ];
 
 /// One pair of axes.
@@ -44,10 +45,17 @@ pub struct Series {
 }
 
 impl Panel<'_> {
-    /// The colour of each series. A format has the colour that it has on the dashboard.
-    fn colors(&self) -> impl Iterator<Item = RGBColor> {
+    /// The style of each series. A format has the colour that it has on the dashboard, and a hollow dot if it is compressed.
+    fn styles(&self) -> impl Iterator<Item = ShapeStyle> {
         self.series.iter().zip(COLORS).map(|(series, other)| {
-            light_rgb(&series.label).map_or(other, |[red, green, blue]| RGBColor(red, green, blue))
+            let format = series.label.trim_end_matches("+zstd");
+            let color =
+                light_rgb(format).map_or(other, |[red, green, blue]| RGBColor(red, green, blue));
+            ShapeStyle {
+                color: color.into(),
+                filled: format == series.label,
+                stroke_width: 2,
+            }
         })
     }
 }
@@ -99,8 +107,8 @@ fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel, all: &[Panel]) {
         .light_line_style(BLACK.mix(0.05))
         .draw()
         .unwrap();
-    for (series, color) in panel.series.iter().zip(panel.colors()) {
-        let line = LineSeries::new(series.points.clone(), color.filled().stroke_width(2));
+    for (series, style) in panel.series.iter().zip(panel.styles()) {
+        let line = LineSeries::new(series.points.clone(), style);
         chart.draw_series(line.point_size(4)).unwrap();
     }
 }
@@ -108,10 +116,10 @@ fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel, all: &[Panel]) {
 /// The labels stand below the chart, because they would overlap beside points that are close together.
 fn draw_legend(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel) {
     let style = TextStyle::from((FONT, 17)).pos(Pos::new(HPos::Left, VPos::Center));
-    for (index, (series, color)) in (0..).zip(panel.series.iter().zip(panel.colors())) {
+    for (index, (series, dot)) in (0..).zip(panel.series.iter().zip(panel.styles())) {
         let x = 76 + index / LEGEND_ROWS * 200;
         let y = 6 + index % LEGEND_ROWS * LEGEND_ROW_HEIGHT;
-        area.draw(&Circle::new((x, y), 5, color.filled())).unwrap();
+        area.draw(&Circle::new((x, y), 5, dot)).unwrap();
         area.draw_text(&series.label, &style, (x + 12, y)).unwrap();
     }
 }
