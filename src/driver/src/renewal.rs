@@ -151,6 +151,7 @@ impl<'a> RenewalPlanner<'a> {
         let dictionary = self.leases.batch().dictionary();
         !row.is_prolongable() && row.candidate().map(|name| dictionary.name(name)) == candidate
     }
+
     fn has_room(&self, plan: &RenewalPlan) -> bool {
         self.max_changes
             .is_none_or(|max| plan.cause.changed() < max)

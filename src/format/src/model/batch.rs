@@ -327,6 +327,7 @@ impl LeaseBatch {
     pub fn leases(&self) -> impl ExactSizeIterator<Item = LeaseRef<'_>> {
         self.leases_from(0)
     }
+
     /// The leases in arrival order, without the first `first` ones. Skipping is O(1).
     #[inline]
     pub fn leases_from(&self, first: usize) -> impl ExactSizeIterator<Item = LeaseRef<'_>> {

@@ -195,6 +195,7 @@ impl Runs {
             (None, self.bases.clone())
         }
     }
+
     /// Writes the table of assignments, then assignment and start of each lease as one key.
     fn write_leases(&self, rows: &[Row], nodes: usize, out: &mut Vec<u8>) {
         let starts = LazyCell::new(|| {
