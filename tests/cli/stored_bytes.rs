@@ -3,6 +3,7 @@
 use std::fs;
 
 use leasehold_format::model::random::SplitMix64;
+use leasehold_test_util::send_signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -100,7 +101,12 @@ impl Cluster {
         let (process, url, log) = start_run(command.args(arguments.split(' ')));
         // The server answers only after the announcement.
         ureq::get(format!("{url}/livez")).call().unwrap();
-        drop(process);
+        // The announcement can still be in the queue of the log, which only a clean exit empties.
+        if cfg!(unix) {
+            send_signal(process.0.id(), "TERM");
+        } else {
+            drop(process);
+        }
 
         let log = log.join().unwrap().join(" ");
         let (_, amount) = log.split_once("this run stores about ").expect(&log);
