@@ -31,6 +31,10 @@ fn put_large(store: &dyn Metastorage) {
         (state >> 56) as u8
     };
     let value: Vec<u8> = std::iter::repeat_with(noise).take(40 << 20).collect();
+    put(store, value);
+}
+
+fn put(store: &dyn Metastorage, value: Vec<u8>) {
     let transaction = Transaction {
         success: vec![Op::Put(b"z".as_slice().into(), value.into())],
         ..Transaction::default()
@@ -46,8 +50,8 @@ fn backup_contains_one_revision_during_writes() {
     let revision = store.revision().unwrap();
     let entries = store.range(&Range::default()).unwrap();
     let reader = start_backup(&server.url);
-    // The server now waits for the client.
-    put_large(&**store);
+    // The server now waits for the client, but only until its time-out. So this write must be quick.
+    put(&**store, b"changed".to_vec());
     assert!(server.view.history_pins().is_pinned());
     assert_eq!(reader.revision(), revision);
     assert!(read_entries(reader) == entries);

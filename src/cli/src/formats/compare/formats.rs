@@ -299,7 +299,7 @@ mod tests {
             let naive = &comparison.json()["formats"][0];
             let stored = naive["bytes_per_day"].as_u64().unwrap();
             assert_eq!(naive["sent_bytes_per_day"], copies * stored);
-            assert_eq!(comparison.text().contains("sent"), copies > 1);
+            assert_eq!(comparison.text().contains(" sent"), copies > 1);
         }
     }
 
