@@ -39,7 +39,7 @@ pub(crate) enum Layout {
 }
 
 impl Layout {
-    /// The stored assignments of counted pairs. The result has overflowed if the format can't store so many.
+    /// The stored assignments of counted pairs. The result has overflowed if there are more than [`MAX_BINS`].
     fn assignments(self, pairs: &KeyCounts) -> KeyCounts {
         count_assignments(&pairs.distinct, MAX_BINS, move |((assignment, _), _)| {
             self.stored_assignment(*assignment)
@@ -139,7 +139,7 @@ pub(crate) fn count_first(rows: &[Row]) -> KeyCounts {
     count_assignments(&rows[..rows.len().min(2 * max)], max, Row::assignment)
 }
 
-/// Whether there are so many assignments that the joint layout need not be estimated. This can read all rows.
+/// Whether the number of assignments exceeds [`max_joint_assignments`]. This can read all rows.
 pub(crate) fn are_too_many(rows: &[Row], nodes: usize) -> bool {
     count_assignments(rows, max_joint_assignments(rows, nodes), Row::assignment).overflowed()
 }
