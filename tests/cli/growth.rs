@@ -74,6 +74,7 @@ fn wrong_arguments_are_refused_with_their_reason() {
         ("--leases 5 batch.bin", "cannot be used with"),
         ("--leases 5 --csv --json", "cannot be used with"),
         ("--steps --csv", "cannot be used with"),
+        ("--leases 5 --changed 6", "give at most 5"),
         ("--csv --changed 3", "cannot be used with"),
         ("--exchange --html page.html", "cannot be used with"),
         ("--config my.toml", "`leases`"),

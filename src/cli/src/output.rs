@@ -180,7 +180,7 @@ pub(crate) fn print_message(message: &str) {
     if is_json() {
         return tracing::info!("{message}");
     }
-    print_above_status(message);
+    print_above_status(&escape_control(message));
 }
 
 /// Prints a warning to standard error, or logs it if the log is JSON.
@@ -195,7 +195,7 @@ pub(crate) fn warn(message: impl Display) {
 /// Escapes control characters: a file name may contain terminal commands.
 fn escape_control(message: &str) -> String {
     let escape = |c: char| match c {
-        '\n' => c.to_string(),
+        '\n' | '\t' => c.to_string(),
         c if c.is_control() => c.escape_default().to_string(),
         c => c.to_string(),
     };
@@ -211,8 +211,13 @@ pub(crate) fn print_with(
     written.map_err(CommandError::from_output_error)
 }
 
-/// Writes text to standard output.
+/// Writes text to standard output. Control characters are escaped on a terminal, but a file or a pipe gets the exact text.
 pub(crate) fn print(text: &str) -> Result<(), CommandError> {
+    let text = if stdout_is_terminal() {
+        &escape_control(text)
+    } else {
+        text
+    };
     print_with(|out| out.write_all(text.as_bytes()))
 }
 

@@ -175,7 +175,14 @@ impl Parser {
         const NAME: &str = "a name or a number, in UTF-8";
         const TIME: &str =
             "a time such as 2026-03-20T09:30:00Z, or seconds or milliseconds since 1970";
-        let name = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        for (column, value) in [("table", table), ("holder", holder)] {
+            if is_null(value) {
+                return Err(format!(
+                    "{column}: it is empty or NULL: fill it in, or remove the line"
+                ));
+            }
+        }
+        let name = |text: &str| Some(text.to_owned());
         let next = self.tables.len() as i32;
         let table = field("table", table, NAME, name)?;
         let table = *self.tables.entry(table).or_insert(next);
@@ -192,10 +199,7 @@ impl Parser {
             id: NodeId::from_halves(random.next(), random.next()),
         });
         let start = field("start", start, TIME, parse_timestamp)?;
-        if NULLS
-            .iter()
-            .any(|null| expiration.eq_ignore_ascii_case(null))
-        {
+        if is_null(expiration) {
             let lease = Lease::new(group, holder, start, start);
             self.without_expiration.push(lease);
             return Ok(group);
@@ -247,6 +251,10 @@ impl Parser {
         }
         LeaseBatch::from_leases(&self.leases).map_err(|error| error.to_string())
     }
+}
+
+fn is_null(field: &[u8]) -> bool {
+    NULLS.iter().any(|null| field.eq_ignore_ascii_case(null))
 }
 
 fn field<T>(
@@ -391,6 +399,8 @@ mod tests {
             ),
             (b",0,a,1,2", "line 1, table: "),
             (b"1,0,\xff,1,2", "line 1, holder: "),
+            (b"\\N,0,a,1,2", "line 1, table: it is empty or NULL"),
+            (b"1,0,NULL,1,2", "line 1, holder: it is empty or NULL"),
             (b"1,0,a,now,2", "line 1, start: found `now`"),
             (b"1,0,a,2,1", "line 1, expiration: it is before"),
             (

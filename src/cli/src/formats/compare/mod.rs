@@ -139,6 +139,14 @@ impl Compare {
             return self.compare_sizes(given, &lease_counts);
         }
         let (subject, basis) = self.subject.load(given, lease_counts.first().copied())?;
+        let leases = subject.batch().len();
+        if let Some(changed) = self.changed
+            && changed > leases
+        {
+            return Err(CommandError::Usage(format!(
+                "--changed {changed} is above the number of leases: give at most {leases}"
+            )));
+        }
         if self.exchange {
             let has_batch = self.subject.has_workload() || !subject.is_reference();
             return exchange::run(subject.batch(), self.all || has_batch, self.json);

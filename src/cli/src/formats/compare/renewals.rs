@@ -66,7 +66,7 @@ pub(super) struct RenewalComparison {
 impl RenewalComparison {
     pub(crate) fn measure(batch: &LeaseBatch, changed: usize, scenario: &Scenario) -> Self {
         let snapshot_every = scenario.store.snapshot_every;
-        let mut changes = vec![0, changed.min(batch.len())];
+        let mut changes = vec![0, changed];
         changes.dedup();
         let series = changes
             .into_iter()

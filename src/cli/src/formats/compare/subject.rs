@@ -70,8 +70,8 @@ pub(super) struct SubjectArgs {
     #[arg(long, conflicts_with_all = GENERATOR_FLAGS)]
     workload: Option<Sample>,
     /// Generate a batch for each of these numbers of leases: up to 20 numbers from 1 to 4000000. The batches are those
-    /// of --workload, or have the shape that flags such as --nodes give. With --tables, the tables grow instead of
-    /// their number
+    /// of --workload. With a flag such as --nodes, they resemble those of `leasehold run` instead. With --tables, the
+    /// tables grow instead of their number
     #[arg(long, value_name = "N,…", value_delimiter = ',', value_parser = parse_leases,
           conflicts_with_all = ["file", "data", "url"])]
     leases: Vec<u32>,
