@@ -336,7 +336,7 @@ fn compare_has_the_sizes_that_reference_was_fitted_to() {
     let compared = compare(&["--workload", "reference"], b"");
     assert_eq!(compared["leases"], 25_000);
     assert_eq!(compared["is_fitted_to_ticket"], true);
-    assert!(compared["rounds"].is_u64() && compared["machine_was_busy"].is_boolean());
+    assert!(compared["rounds"].is_u64() && compared.get("machine_was_busy").is_some());
     assert_eq!(compared["version"], env!("CARGO_PKG_VERSION"));
     humantime::parse_rfc3339(compared["date"].as_str().unwrap()).unwrap();
     assert_ne!(compared["processor"].as_str().unwrap(), "");
@@ -445,7 +445,7 @@ fn compare_shows_octets_against_json() {
     let (cases, _) = compared["sketches"].as_array().unwrap().as_chunks();
     assert_eq!(cases.len(), 8);
     for [json, octet] in cases {
-        assert!(octet["rounds"].is_u64() && octet["machine_was_busy"].is_boolean());
+        assert!(octet["rounds"].is_u64() && octet.get("machine_was_busy").is_some());
         assert!(json["encoding"] == "json" && octet["encoding"] == "octet");
         assert!(octet["bytes"].as_u64().unwrap() < json["bytes"].as_u64().unwrap());
     }

@@ -18,6 +18,8 @@ mod colours;
 mod config_file;
 mod continued_scenario;
 #[cfg(target_os = "linux")]
+mod control_characters;
+#[cfg(target_os = "linux")]
 mod documents;
 #[cfg(all(unix, feature = "etcd"))]
 mod drivers;

@@ -246,7 +246,9 @@ fn comparison_has_each_encoding_of_leases_and_requests() {
     let results: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(results["leases"]["rows"], 1_000);
     for kind in ["leases", "requests"] {
-        assert!(results[kind]["rounds"].is_u64() && results[kind]["machine_was_busy"].is_boolean());
+        assert!(
+            results[kind]["rounds"].is_u64() && results[kind].get("machine_was_busy").is_some()
+        );
         let [version_0, none, lz4, zstd, local] = [0, 1, 2, 3, 4].map(|row| {
             results[kind]["encodings"][row]["wire_bytes"]
                 .as_u64()

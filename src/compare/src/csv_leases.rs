@@ -22,6 +22,9 @@ const DELIMITERS: [u8; 4] = [b'|', b'\t', b';', b','];
 /// A smaller Unix time is in seconds. As milliseconds it would be before 1974.
 const MIN_UNIX_MILLIS: f64 = 1e11;
 
+/// As milliseconds, a larger number would be after 2286. It is rather a date without separators, such as 20260320093000.
+const MAX_UNIX_MILLIS: f64 = 1e13;
+
 /// How databases export a missing value.
 const NULLS: [&[u8]; 3] = [b"", b"NULL", b"\\N"];
 
@@ -275,7 +278,8 @@ fn parse_timestamp(text: &str) -> Option<HybridTimestamp> {
     // Negative numbers become 0, which is no timestamp.
     let millis = match text.parse::<f64>() {
         Ok(seconds @ ..MIN_UNIX_MILLIS) => (seconds * 1e3).round() as u64,
-        Ok(millis) => millis as u64,
+        Ok(millis @ ..MAX_UNIX_MILLIS) => millis as u64,
+        Ok(_) => return None,
         Err(_) => parse_date(text)?.millis(),
     };
     HybridTimestamp::new(millis, 0).ok()
@@ -314,6 +318,7 @@ mod tests {
             "nan",
             "inf",
             "1e30",
+            "20260320093000",
             "2023-02-30",
             "9999-01-01",
             "2023-11-14 22:13:20 CET",

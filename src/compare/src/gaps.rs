@@ -106,7 +106,9 @@ pub(crate) fn describe_gaps(gaps: &Gaps) -> String {
             "The figures above include gaps of {partitions} without a lease, which take a byte each in compact:"
         )
     };
-    let size = |bytes: Option<usize>| bytes.map_or("-".to_owned(), |bytes| count(bytes as u64));
+    let size = |bytes: Option<usize>| {
+        bytes.map_or("can't be stored".to_owned(), |bytes| count(bytes as u64))
+    };
     let rows = FORMATS.iter().filter_map(|format| {
         let sizes = gaps.formats.get(format.name())?;
         let cells = [sizes.consecutive_bytes, sizes.bytes].map(size);

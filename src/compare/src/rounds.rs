@@ -18,6 +18,8 @@ const MAX_SLOWDOWN: f64 = 1.5;
 pub struct Rounds {
     /// The number of rounds, which is the number of samples of each task.
     pub count: usize,
+    /// Whether the rounds took long enough to show other load.
+    pub is_judged: bool,
     /// `None` if there was no sign of other load.
     pub interference: Option<Interference>,
 }
@@ -46,6 +48,11 @@ pub(crate) struct RoundTime {
 }
 
 impl Rounds {
+    /// Whether other load has distorted the times. `None` if the measurement was too short to tell.
+    pub fn was_busy(self) -> Option<bool> {
+        self.is_judged.then_some(self.interference.is_some())
+    }
+
     /// Says in two lines why the times of these rounds can't be trusted. `None` if they can.
     pub fn busy_warning(self) -> Option<String> {
         let reason = match self.interference? {
@@ -66,9 +73,12 @@ impl Rounds {
     }
 
     pub(crate) fn of(rounds: &[RoundTime]) -> Self {
+        let total: Duration = rounds.iter().map(|round| round.elapsed).sum();
+        let is_judged = total >= MIN_JUDGED_TIME;
         Self {
             count: rounds.len(),
-            interference: find_interference(rounds),
+            is_judged,
+            interference: find_interference(rounds).filter(|_| is_judged),
         }
     }
 }
@@ -76,9 +86,6 @@ impl Rounds {
 fn find_interference(rounds: &[RoundTime]) -> Option<Interference> {
     let mut elapsed: Vec<_> = rounds.iter().map(|round| round.elapsed).collect();
     let total: Duration = elapsed.iter().sum();
-    if total < MIN_JUDGED_TIME {
-        return None;
-    }
     let cpu: Option<Duration> = rounds.iter().map(|round| round.cpu).sum();
     if let Some(cpu_share) = cpu.map(|cpu| cpu.div_duration_f64(total))
         && cpu_share < MIN_CPU_SHARE
@@ -148,6 +155,7 @@ mod tests {
         ] {
             let rounds = Rounds {
                 count: 5,
+                is_judged: true,
                 interference: Some(interference),
             };
             let warning = format!("warning: {}", rounds.busy_warning().unwrap());
@@ -159,7 +167,11 @@ mod tests {
 
     #[test]
     fn short_measurement_is_not_judged() {
-        assert_eq!(find_interference(&rounds(5, 4, Some(1))), None);
-        assert_eq!(find_interference(&[]), None);
+        let short = Rounds::of(&rounds(5, 4, Some(1)));
+        assert_eq!(short.busy_warning(), None);
+        assert_eq!(short.was_busy(), None);
+        assert_eq!(Rounds::of(&[]).was_busy(), None);
+        assert_eq!(Rounds::of(&rounds(200, 4, Some(1))).was_busy(), Some(true));
+        assert_eq!(Rounds::of(&rounds(200, 4, Some(4))).was_busy(), Some(false));
     }
 }

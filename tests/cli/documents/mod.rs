@@ -2,7 +2,7 @@
 
 mod comparison;
 mod session;
-mod terminal;
+pub mod terminal;
 
 use std::collections::BTreeSet;
 use std::fs;

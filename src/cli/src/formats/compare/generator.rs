@@ -9,7 +9,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::workload::WorkloadConfig;
 use leasehold_metadata::config::{ClusterShape, Origin, Settings};
 
-use crate::output::{CommandError, Context, count, counted};
+use crate::output::{CommandError, Context, count, counted, short_duration};
 
 const DEFAULT_AGE: Duration = Duration::from_secs(10 * 86_400);
 /// 50 years. The clock of the generator starts in 1970.
@@ -84,8 +84,9 @@ impl Generator {
         let mut description = "A generated batch".to_owned();
         let (mut batch, zones) = match leases {
             Some(leases) => {
-                description +=
-                    &format!(" for {}", counted(self.tables.config.nodes.into(), "node"));
+                let nodes = counted(self.tables.config.nodes.into(), "node");
+                let age = short_duration(Duration::from_millis(self.tables.config.age));
+                description += &format!(" for {nodes}, with leases up to {age} old");
                 self.resized(leases)?
             }
             None => self.as_configured()?,

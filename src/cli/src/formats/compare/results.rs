@@ -109,7 +109,10 @@ impl Results {
         let mut csv = CSV_HEADER.to_owned();
         for batch in &self.batches {
             let rounds = batch.times.rounds;
-            let was_busy = rounds.interference.is_some();
+            let was_busy = rounds
+                .was_busy()
+                .map(|was_busy| was_busy.to_string())
+                .unwrap_or_default();
             for CodecResult { name, result } in &batch.times.results {
                 csv += &format!("{},{name},", batch.leases);
                 match result {

@@ -46,7 +46,7 @@ pub(super) fn warn_if_busy(rounds: &[Rounds]) {
 /// Adds the fields `rounds` and `machine_was_busy` to a JSON object.
 pub(super) fn with_rounds(rounds: Rounds, mut object: Value) -> Value {
     object["rounds"] = json!(rounds.count);
-    object["machine_was_busy"] = json!(rounds.interference.is_some());
+    object["machine_was_busy"] = json!(rounds.was_busy());
     object
 }
 
