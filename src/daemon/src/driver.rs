@@ -123,8 +123,10 @@ impl DriverRuntime {
     }
 
     fn clocks(&self) -> DriverClocks {
+        let machine_offset = wall_clock().offset_from(driver_time());
         DriverClocks {
             wall_clock: WallTime::from_offset(self.now, self.clock_offset),
+            machine_clock: WallTime::from_offset(self.now, machine_offset),
             monotonic: self.now,
         }
     }

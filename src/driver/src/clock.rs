@@ -37,6 +37,8 @@ pub(crate) struct DriverClock {
     pub state: ClockState,
     /// The latest time that is known to have been stored, from the store or from a node's report.
     stored: ClusterTime,
+    /// The least by which the machine's clock has been ahead of the driver's since its last jump.
+    machine_ahead: SignedDuration,
 }
 
 impl DriverClock {
@@ -45,6 +47,21 @@ impl DriverClock {
         if let Some(timestamp) = timestamp {
             self.stored = self.stored.max(timestamp.time());
         }
+    }
+
+    /// Takes the time by which the machine's clock is ahead of the driver's. Returns its growth
+    /// once that is above the maximum skew, so several short freezes add up.
+    pub(crate) fn detect_jump(
+        &mut self,
+        ahead: SignedDuration,
+        max_skew: Duration,
+    ) -> Option<Duration> {
+        let jump = (ahead - self.machine_ahead).positive_part();
+        let has_jumped = jump > max_skew;
+        if has_jumped || ahead < self.machine_ahead {
+            self.machine_ahead = ahead;
+        }
+        has_jumped.then_some(jump)
     }
 
     /// Judges the clock, which shows `time`. Changes `added` if `may_change` and the machine's clock is right.
@@ -107,6 +124,16 @@ mod tests {
 
     fn wrong_by_ms(ahead: i64) -> ClockState {
         ClockState::Wrong(SignedDuration::from_millis(ahead))
+    }
+
+    #[test]
+    fn short_freezes_add_up_to_a_jump_but_errors_of_reading_do_not() {
+        let mut clock = DriverClock::default();
+        let jumps = [300, 0, 300, 600, 600, -9_000, -8_000].map(|ahead_ms| {
+            let jump = clock.detect_jump(SignedDuration::from_millis(ahead_ms), DEFAULT_MAX_SKEW);
+            jump.unwrap_or_default().as_millis()
+        });
+        assert_eq!(jumps, [0, 0, 0, 600, 0, 0, 1_000]);
     }
 
     #[test]

@@ -23,6 +23,7 @@ use leasehold_format::model::time::{
     ClusterTime, DurationExt, LocalTime, SignedDuration, WallTime,
 };
 use leasehold_format::model::topology::Topology;
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::command::{
     AdminCommand, AdminError, AdminResult, Answer, CommandId,
@@ -90,6 +91,7 @@ impl DriverConfig {
             nodes: catalog.members().count(),
             has_other_drivers: self.has_other_drivers,
             earlier_lease: catalog.record().earlier_lease,
+            replaced_timings: catalog.record().replaced_timings,
         }
     }
 
@@ -109,8 +111,11 @@ impl DriverConfig {
 /// The clocks of the driver's machine.
 #[derive(Clone, Copy, Debug)]
 pub struct DriverClocks {
-    /// The wall clock. It may be set forwards and backwards.
+    /// The source of cluster time: the machine's clock when the owner [last read
+    /// it](Driver::must_read_wall_clock), plus the monotonic time since then.
     pub wall_clock: WallTime,
+    /// What the machine's clock shows now. It only serves to notice that the machine was frozen.
+    pub machine_clock: WallTime,
     /// The monotonic clock. It never goes back.
     pub monotonic: LocalTime,
 }
@@ -328,6 +333,7 @@ impl Driver {
         out: &mut Vec<DriverOutput>,
     ) {
         self.advance(clocks);
+        self.check_for_freeze(clocks, out);
         let tick = self.placement.tick_interval();
         let now = clocks.monotonic;
         match input {
@@ -640,6 +646,43 @@ impl Driver {
         }
     }
 
+    /// Handles a jump of the machine's clock. Either that clock was set, or the machine was frozen
+    /// and the driver's clock is now behind. A node that was frozen too would take the old time,
+    /// and serve leases that another driver has replaced.
+    ///
+    /// So an active driver gives no time until it has stored a new write. Any other driver closes
+    /// its connections, which makes the nodes stop following it.
+    fn check_for_freeze(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
+        inject!(FrozenDriverGivesTime, return);
+        if !self.config.has_other_drivers {
+            return;
+        }
+        let ahead = clocks
+            .machine_clock
+            .signed_duration_since(clocks.wall_clock);
+        if let Some(jump) = self
+            .clock
+            .detect_jump(ahead, self.placement.timings().max_skew)
+        {
+            self.step_placement(clocks, Input::ClockJumped(jump), out);
+            if !self.placement.role().is_active() {
+                self.on_clock_set(clocks);
+            }
+        }
+    }
+
+    /// Withholds the time while a freeze is suspected: see [`Self::check_for_freeze`].
+    fn update_withheld_time(&mut self, clocks: DriverClocks) {
+        let has_ended = self
+            .endpoint
+            .set_time_withheld(self.placement.has_unmeasured_time());
+        if has_ended && self.placement.role().is_active() {
+            self.ready.extend(self.endpoint.connections());
+        } else if has_ended {
+            self.on_clock_set(clocks);
+        }
+    }
+
     /// Lets the nodes measure the clock again. A status does not say from when its measurement is, and waiting until it must be a
     /// new one takes as long as the leases may have left. So a driver that sends no leases yet closes its connections.
     fn on_clock_set(&mut self, clocks: DriverClocks) {
@@ -869,6 +912,7 @@ impl Driver {
         };
         let mut outputs = Vec::new();
         self.placement.step(readings, input, &mut outputs);
+        self.update_withheld_time(clocks);
         if outputs.is_empty() {
             return;
         }

@@ -13,8 +13,11 @@
 //!
 //! A driver that has tried for two lease intervals to read or store the leases sends no more heartbeats.
 
+use std::time::Duration;
+
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::LocalTime;
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::records::request::{Epoch, StoreContents, StoreReply, StoreRequest};
 use leasehold_metastorage::store::Revision;
 
@@ -142,6 +145,16 @@ impl Election {
         }
     }
 
+    /// Handles a time for which the machine may have been frozen.
+    pub(crate) fn on_clock_jump(&mut self, length: Duration, roster: &Roster, step: &mut Step<'_>) {
+        match &mut self.state {
+            State::Active(leadership) => leadership.on_clock_jump(length, roster, step),
+            // A pending read may be from before another takeover. The next tick sends a new one.
+            State::Reading(..) => step.store.clear(),
+            State::Unknown | State::Standby | State::Halted => {}
+        }
+    }
+
     /// Handles a new epoch or heartbeat that the store's watch has delivered.
     pub(crate) fn observe(
         &mut self,
@@ -174,7 +187,7 @@ impl Election {
         roster: &mut Roster,
         step: &mut Step<'_>,
     ) {
-        let Some(finished) = step.store.on_reply(id, &reply, step.outputs) else {
+        let Some(finished) = step.store.on_reply(id, &reply, step.now, step.outputs) else {
             // Ignite's driver writes only at ticks.
             if matches!(reply, StoreReply::Unknown(_) | StoreReply::Unavailable(_))
                 && !step.rules.sends_previous_batch
@@ -192,14 +205,14 @@ impl Election {
         if let Some(sent_at) = finished.success_sent_at {
             self.takeover.check_latency(sent_at, step);
         }
-        if let (Some(leadership), Some(sent_at)) = (self.leadership_mut(), finished.success_sent_at)
-            && !matches!(finished.request, StoreRequest::Probe)
+        if let (Some(leadership), Some(confirmation)) =
+            (self.leadership_mut(), finished.confirmation)
         {
-            leadership.confirm_epoch(sent_at, step);
+            leadership.confirm_epoch(id, confirmation, step);
             if let (StoreRequest::Heartbeat { .. }, StoreReply::Committed(revision)) =
                 (&finished.request, &reply)
             {
-                leadership.on_heartbeat_stored(*revision, sent_at);
+                leadership.on_heartbeat_stored(*revision, confirmation.sent_at);
             }
         }
         match (finished.request, reply) {
@@ -279,10 +292,11 @@ impl Election {
                 }
                 let epoch = own.epoch.revision;
                 step.emit(DriverEvent::Active { epoch });
-                let confirmation = EpochConfirmation {
-                    sent_at: step.store.last_success_sent_at.unwrap_or(LocalTime::ZERO),
+                let confirmation = step.store.last_confirmation;
+                inject!(ReadConfirmsEpoch, let confirmation = EpochConfirmation {
+                    sent_at: step.store.last_success_sent_at.unwrap_or_default(),
                     answered_at: step.now,
-                };
+                });
                 let held_until = self
                     .last_known_expiration
                     .map(|expiration| expiration.passed_on_all_clocks(step.timings.max_skew));
@@ -359,7 +373,6 @@ impl Election {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
 
     use super::*;
 

@@ -14,9 +14,9 @@ use leasehold_metadata::records::request::{
 use leasehold_metastorage::store::Revision;
 
 use crate::leases::LeaseTable;
-use crate::ledger::lost::{Environment, LostLeases, WaitReason};
+use crate::ledger::lost::{Environment, EpochConfirmation, LostLeases, WaitReason};
 use crate::ledger::{Ledger, OwnEpoch};
-use crate::messages::{DriverEvent, LeaseWait};
+use crate::messages::{DriverEvent, LeaseWait, RequestId};
 use crate::moves::Moves;
 use crate::moves::balance::Balancer;
 use crate::offers::Offers;
@@ -89,6 +89,8 @@ pub(crate) struct Leadership {
     /// Whether the store answers too late to renew leases in time.
     is_store_slow: bool,
     reach_check: Option<ReachCheck>,
+    /// The last request that was sent before the machine's clock jumped.
+    last_request_before_jump: RequestId,
 }
 
 /// Whether each group has a replica that is up and not stalled.
@@ -129,6 +131,7 @@ impl Leadership {
             renewed_since: HybridTimestamp::MIN,
             is_store_slow: false,
             reach_check: None,
+            last_request_before_jump: 0,
         };
         term.moves.by_load = Balancer::new(*step.balance);
         term.on_loaded(&stored, time, roster, step);
@@ -145,11 +148,10 @@ impl Leadership {
     fn reload(&mut self, stored: &StoreContents, roster: &Roster, step: &mut Step<'_>) {
         step.in_force.on_read(stored.waits, step.now);
         step.update_timings(true);
-        // The epoch is unchanged, so only the known holders can have leases that the store has lost.
         let time = self.leases.ledger.load(
             stored,
             WaitReason::UnexpectedLeases,
-            Duration::ZERO,
+            step.in_force.waits().expiry(),
             &mut step.environment(),
         );
         self.on_loaded(stored, time, roster, step);
@@ -250,10 +252,7 @@ impl Leadership {
         if self.writer.is_stuck(now, &timings) {
             self.withheld_heartbeat_at = Some(now);
         } else if !has_sent_batch {
-            // Readers conclude from a heartbeat that all batches before its time are stored.
-            let time = self.writer.unstored_batch_time().unwrap_or(time);
-            let reached_nodes = self.reach_to_report(roster, step);
-            self.tenure.send_heartbeat(epoch, time, reached_nodes, step);
+            self.send_heartbeat(time, roster, step);
         }
         for request in step
             .recorder
@@ -261,6 +260,24 @@ impl Leadership {
         {
             step.send_once(request);
         }
+    }
+
+    /// Sends a heartbeat if one is due.
+    fn send_heartbeat(&mut self, time: HybridTimestamp, roster: &Roster, step: &mut Step<'_>) {
+        // Readers conclude from a heartbeat that all batches before its time are stored.
+        let time = self.writer.unstored_batch_time().unwrap_or(time);
+        let reached_nodes = self.reach_to_report(roster, step);
+        self.tenure
+            .send_heartbeat(self.epoch(), time, reached_nodes, step);
+    }
+
+    /// Handles a time for which the machine may have been frozen. Only a new write can show that no
+    /// other driver has taken over meanwhile, so a heartbeat is sent at once.
+    pub(crate) fn on_clock_jump(&mut self, length: Duration, roster: &Roster, step: &mut Step<'_>) {
+        self.leases.ledger.add_unmeasured(length);
+        self.last_request_before_jump = step.store.last_id();
+        self.tenure.heartbeat_sent_at = None;
+        self.send_heartbeat(step.next_time(), roster, step);
     }
 
     /// Judges the store by the replies to heartbeats and batches.
@@ -334,8 +351,6 @@ impl Leadership {
         let must_write = is_retry || are_waits_due || self.writer.is_loss_suspected;
         let are_grants_due = std::mem::take(&mut self.are_grants_due);
         let ledger = &self.leases.ledger;
-        let wait = ledger.lost().wait.as_ref();
-        let has_unknown_holders = wait.is_some_and(|wait| wait.unknown_until.is_some());
 
         let mut plan = RenewalPlanner {
             leases: &self.leases,
@@ -344,11 +359,9 @@ impl Leadership {
             moves: &self.moves,
             draft: ledger.draft(time, last_tick, &step.timings, step.rules),
             has_even_shares: step.has_even_shares,
-            are_grants_deferred: has_unknown_holders,
-            is_term_batch_due: wait.is_some_and(|wait| {
-                (step.has_other_drivers() || !has_unknown_holders)
-                    && wait.confirmations.is_batch_due(time)
-            }),
+            are_grants_deferred: self.is_waiting(),
+            is_term_batch_due: step.has_other_drivers()
+                && ledger.is_term_batch_due(time, step.timings.max_skew),
             timings: &step.timings,
             rules: step.rules,
             are_grants_due,
@@ -411,22 +424,23 @@ impl Leadership {
         }
     }
 
-    /// Publishes the accepted leases if the wait is over, unless answers are missing: the last one does that.
-    fn publish_after_wait(&mut self, roster: &Roster, step: &mut Step<'_>) {
-        if !self.is_waiting() && self.offers.are_all_answered() {
-            self.renew_between_ticks(roster, step);
-        }
-    }
-
     // Replies of the store
 
-    /// Records the success of a request that had the epoch as its condition.
-    pub(crate) fn confirm_epoch(&mut self, sent_at: LocalTime, step: &mut Step<'_>) {
-        self.moves.record_store_call(sent_at, step);
+    /// Records that the store has committed the heartbeat or the batch of a request.
+    pub(crate) fn confirm_epoch(
+        &mut self,
+        id: RequestId,
+        confirmation: EpochConfirmation,
+        step: &mut Step<'_>,
+    ) {
+        self.moves.record_store_call(confirmation.sent_at, step);
         // A gap in which the driver has withheld its heartbeats does not show that replies are lost.
         let previous = self.leases.ledger.lost().confirmation.sent_at;
         let was_silent = self.withheld_heartbeat_at >= Some(previous);
-        let has_gap = self.with_ledger(step, |ledger, env| ledger.confirm_epoch(sent_at, env));
+        let has_gap = self.with_ledger(step, |ledger, env| ledger.confirm_epoch(confirmation, env));
+        if id > self.last_request_before_jump {
+            self.leases.ledger.clear_unmeasured();
+        }
         if has_gap && !was_silent {
             let batch = self.leases.batch();
             let mut valid = batch.accepted_expiring(|expiration| expiration > step.time());
@@ -531,8 +545,8 @@ impl Leadership {
             cause: write.cause,
         });
         // The wait may have ended during this write, when no other could be sent.
-        if plan.is_held_back {
-            self.publish_after_wait(roster, step);
+        if plan.is_held_back && !self.is_waiting() && self.offers.are_all_answered() {
+            self.renew_between_ticks(roster, step);
         }
     }
 
@@ -565,14 +579,11 @@ impl Leadership {
         }
     }
 
-    /// Handles the leases of a report. They may end the wait.
+    /// Handles the leases of a report. They may end the delay after a short gap.
     pub(crate) fn on_leases(&mut self, report: &NodeReport, roster: &Roster, step: &mut Step<'_>) {
-        let was_waiting = self.is_waiting();
         let leases = &report.leases;
         let known_until = self.leases.ledger.lost().held_until;
-        let is_first = self.with_ledger(step, |ledger, env| {
-            ledger.on_report(report.node, leases, env)
-        });
+        let is_first = self.with_ledger(step, |ledger, env| ledger.on_report(report, env));
         if let Some(until) = leases.held_until.filter(|until| *until > report.sent)
             && self.leases.ledger.lost().held_until > known_until
             && let Some(node) = roster.up.name_of(report.node)
@@ -583,8 +594,6 @@ impl Leadership {
         }
         if is_first && self.delayed_until.is_some() {
             self.renew_soon(roster, step);
-        } else if is_first && was_waiting {
-            self.publish_after_wait(roster, step);
         }
     }
 

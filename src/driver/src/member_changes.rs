@@ -307,11 +307,17 @@ impl MemberChanges {
                 }
             }
         }
-        if matches!(members, Cow::Borrowed(_)) && earlier_lease == catalog.record().earlier_lease {
+        let recorded = catalog.record().replaced_timings;
+        let replaced_timings = recorded.filter(|timings| !placement.has_outlasted(*timings));
+        if matches!(members, Cow::Borrowed(_))
+            && earlier_lease == catalog.record().earlier_lease
+            && replaced_timings == recorded
+        {
             return None;
         }
         Some(ClusterRecord {
             earlier_lease,
+            replaced_timings,
             ..catalog.with_members(members.into_owned())
         })
     }

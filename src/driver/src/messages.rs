@@ -36,6 +36,8 @@ pub enum Input {
     Start,
     /// A tick, every `tick`. The driver plans and writes the next batch.
     Tick,
+    /// The machine's clock has jumped ahead by this time, so the machine may have been frozen.
+    ClockJumped(Duration),
     /// The nodes that are up have changed.
     Topology(Box<Topology>),
     /// Assignments have changed. `None` for a removed group.

@@ -16,13 +16,14 @@ use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
 use leasehold_metadata::catalog::storage_policy::{RetentionConfig, StorageFormat};
-use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::catalog::timings::{ReplacedTimings, Timings};
 use leasehold_metadata::outages::{DriverState, OutageDetector};
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metastorage::store::Revision;
 
 use crate::election::{Election, Role};
 use crate::injected;
+use crate::ledger::lost::EpochConfirmation;
 use crate::ledger::waits::TimingsInForce;
 use crate::messages::{ClockReadings, DriverEvent, Input, LeaseWait, Output, RequestId};
 use crate::moves::balance::Balancer;
@@ -55,6 +56,8 @@ pub struct PlacementConfig {
     pub has_other_drivers: bool,
     /// The longest lease interval of an earlier generation whose leases may still be valid.
     pub earlier_lease: Option<Duration>,
+    /// The longer timings that the cluster record has kept.
+    pub replaced_timings: Option<ReplacedTimings>,
 }
 
 /// A placement driver. Any node can run one; the store accepts writes of at most one at a time.
@@ -232,6 +235,18 @@ impl PlacementDriver {
             .is_some_and(|leadership| !leadership.is_waiting())
     }
 
+    /// Whether all leases of these timings have expired. Only the active driver can know that.
+    pub(crate) fn has_outlasted(&self, replaced: ReplacedTimings) -> bool {
+        self.knows_all_leases() && self.in_force.has_outlasted(replaced)
+    }
+
+    /// Whether the active driver has stored no write since its machine may have been frozen.
+    pub(crate) fn has_unmeasured_time(&self) -> bool {
+        self.election
+            .leadership()
+            .is_some_and(|leadership| !leadership.leases.ledger.lost().unmeasured.is_zero())
+    }
+
     /// Whether a node certainly holds no lease. Only the active driver can know that.
     pub fn holds_no_lease(&self, node: &NodeName) -> bool {
         self.election.leadership().is_some_and(|leadership| {
@@ -251,6 +266,18 @@ impl PlacementDriver {
             .lease_wait(self.clocks.monotonic)
     }
 
+    /// The write from which the active driver measures a gap.
+    pub fn epoch_confirmation(&self) -> Option<EpochConfirmation> {
+        Some(
+            self.election
+                .leadership()?
+                .leases
+                .ledger
+                .lost()
+                .confirmation,
+        )
+    }
+
     /// Number of negotiations about new leases.
     pub fn negotiation_count(&self) -> usize {
         self.election
@@ -265,6 +292,8 @@ impl PlacementDriver {
         let config = &self.config;
         let stores_waits = self.role().is_active() && config.rules.waits_for_lost_leases;
         self.in_force.advance(clocks.monotonic, stores_waits);
+        self.in_force
+            .follow_record(config.replaced_timings, clocks.monotonic);
         let timings = self.timings();
         self.clock.set_max_skew(timings.max_skew);
         self.recorder.outages.evidence.timings = longest(&self.in_force);
@@ -332,6 +361,7 @@ impl Dispatcher<'_> {
         match (input, self.election.leadership_mut()) {
             (Input::Start, _) => step.send(StoreRequest::Read),
             (Input::Tick, _) => self.on_tick(),
+            (Input::ClockJumped(length), _) => self.election.on_clock_jump(length, roster, step),
             (Input::Reply(_, StoreReply::Expired(Some(revision))), Some(_)) => {
                 step.send_once(StoreRequest::Compact(revision));
             }
@@ -461,12 +491,15 @@ impl Dispatcher<'_> {
 
     fn on_answer(&mut self, answer: &LeaseGrantedResponse) {
         let step = &mut self.step;
-        if !step.clock.observe(step.physical, answer.sent) {
+        // The answer does not move the hybrid clock. A node's estimate can be ahead of all drivers,
+        // and the leases of other nodes would expire too early on that clock.
+        if answer.sent.time() > step.physical + step.timings.max_skew {
             // The node counts as one that has declined: the next tick grants the lease to another.
             let ahead = answer.sent.time().signed_duration_since(step.physical);
             return self
                 .change_roster(|roster, step| roster.on_wrong_clock(answer.node, ahead, step));
         }
+        inject!(AnswerPullsClock, step.clock.restore(answer.sent));
         if let Some(leadership) = self.election.leadership_mut()
             && leadership.offers.on_answer(answer, step)
         {

@@ -13,9 +13,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_format::model::time::{DurationExt, LocalTime};
+use leasehold_injected_bugs::inject;
 use leasehold_metadata::records::MAX_READ_ATTEMPTS;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 
+use crate::ledger::lost::EpochConfirmation;
 use crate::messages::{DriverEvent, Output, RequestId};
 
 /// The pending store requests of one driver.
@@ -25,6 +27,8 @@ pub(crate) struct StoreLink {
     pending: BTreeMap<RequestId, PendingRequest>,
     /// When the newest request that has succeeded was first sent.
     pub last_success_sent_at: Option<LocalTime>,
+    /// The newest takeover, heartbeat or batch that is known to be stored.
+    pub last_confirmation: EpochConfirmation,
     /// Whether the last reply was a refusal.
     pub is_refused: bool,
     /// Number of successive replies with unreadable contents.
@@ -37,6 +41,8 @@ pub(crate) struct Finished {
     pub request: StoreRequest,
     /// When it was first sent, if it has succeeded.
     pub success_sent_at: Option<LocalTime>,
+    /// Set if it is a takeover, a heartbeat or a batch, and was stored.
+    pub confirmation: Option<EpochConfirmation>,
 }
 
 #[derive(Debug)]
@@ -61,6 +67,24 @@ impl PendingRequest {
         out.push(Output::Store(id, self.request.clone()));
     }
 
+    /// Returns the confirmation of the epoch, if this reply is one.
+    fn confirmation(&self, reply: &StoreReply, now: LocalTime) -> Option<EpochConfirmation> {
+        use StoreRequest::{Heartbeat, TakeEpoch, Write};
+
+        let sent_at = self.timer.started_at;
+        let answered_at = match (&self.request, reply) {
+            (TakeEpoch { .. } | Heartbeat { .. }, StoreReply::Committed(_))
+            | (_, StoreReply::Written { .. }) => now,
+            (Write(write), StoreReply::Conflict(stored)) if write.is_stored_in(stored) => sent_at,
+            _ => return None,
+        };
+        inject!(ConflictConfirmsEpoch, let answered_at = now);
+        Some(EpochConfirmation {
+            sent_at,
+            answered_at,
+        })
+    }
+
     /// Whether later requests of its kind follow anyway.
     fn is_periodic(&self) -> bool {
         matches!(
@@ -71,6 +95,11 @@ impl PendingRequest {
 }
 
 impl StoreLink {
+    /// The id of the last request.
+    pub(crate) fn last_id(&self) -> RequestId {
+        self.last_id
+    }
+
     /// Returns the id for a request that is sent once and whose reply is ignored.
     pub(crate) fn next_id(&mut self) -> RequestId {
         self.last_id += 1;
@@ -127,6 +156,7 @@ impl StoreLink {
         &mut self,
         id: RequestId,
         reply: &StoreReply,
+        now: LocalTime,
         out: &mut Vec<Output>,
     ) -> Option<Finished> {
         let pending = self.pending.get_mut(&id)?;
@@ -154,20 +184,17 @@ impl StoreLink {
             StoreReply::Read(_) | StoreReply::Conflict(_) => self.read_failures = 0,
             _ => {}
         }
-        let is_success = match (&pending.request, reply) {
-            // The reply to a repeated write has overtaken that to the copy which was committed.
-            (StoreRequest::Write(write), StoreReply::Conflict(stored)) => {
-                stored.batch_time == Some(write.time)
-            }
-            (_, reply) => matches!(
-                reply,
-                StoreReply::Committed(_) | StoreReply::Written { .. } | StoreReply::Read(_)
-            ),
-        };
+        let confirmation = pending.confirmation(reply, now);
+        if let Some(confirmation) = confirmation {
+            self.last_confirmation.advance(confirmation);
+        }
+        let is_success = confirmation.is_some()
+            || matches!(reply, StoreReply::Committed(_) | StoreReply::Read(_));
         let success_sent_at = is_success.then_some(pending.timer.started_at);
         self.last_success_sent_at = self.last_success_sent_at.max(success_sent_at);
         Some(Finished {
             success_sent_at,
+            confirmation,
             request: self.finish(id)?,
         })
     }

@@ -36,7 +36,7 @@ pub(crate) struct Takeover {
     pub is_allowed: bool,
     /// Added to the logical part of the time of a takeover.
     pub nonce: u16,
-    /// The other driver's epoch; 0 if no driver was ever active.
+    /// The other driver's epoch; 0 if the store has none.
     pub epoch: Revision,
     /// Revision of the last known heartbeat.
     pub heartbeat: Revision,
@@ -130,7 +130,15 @@ impl Takeover {
             return;
         }
         if self.is_silent(now, &timings) && self.has_store_worked(step) {
-            self.activation_delay = Duration::ZERO;
+            // If the epoch was deleted, its driver may have written a moment ago.
+            let may_be_deleted =
+                self.epoch == 0 && step.has_other_drivers() && !step.unknown_leases.is_new_cluster;
+            inject!(MissingEpochTakenAtOnce, let may_be_deleted = false);
+            self.activation_delay = if may_be_deleted {
+                timings.takeover
+            } else {
+                Duration::ZERO
+            };
             self.request_epoch(Some(self.heartbeat), step);
         } else if let Some(report) = self.reached_by_active
             && self.has_reached_more_long_enough(report, now, &timings)

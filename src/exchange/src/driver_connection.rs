@@ -187,6 +187,7 @@ impl DriverConnection {
         &mut self,
         now: LocalTime,
         time: ClusterTime,
+        is_time_withheld: bool,
         latest: Option<&PublishedLeases>,
     ) {
         self.inner.check_idle_timeout(now);
@@ -196,7 +197,8 @@ impl DriverConnection {
         let (Some(hello), Some(version)) = (&self.peer, self.inner.version) else {
             return;
         };
-        let requested_at = self.pending_time_request.take();
+        // A node takes the time only from a heartbeat that answers its request.
+        let requested_at = self.pending_time_request.take_if(|_| !is_time_withheld);
         if requested_at.is_some() || self.inner.heartbeat_due(now) {
             // After a reply, the node's next request comes before a heartbeat of the driver is due.
             let intervals = if requested_at.is_some() { 2 } else { 1 };

@@ -40,6 +40,8 @@ pub struct Endpoint {
     config: ConnectionConfig,
     /// Whether leases are sent: only the active driver does so.
     active: bool,
+    /// Whether requests for the time wait, because the driver's clock may have stood still.
+    is_time_withheld: bool,
     latest: Option<PublishedLeases>,
     connections: BTreeMap<ConnectionId, DriverConnection>,
     /// Traffic of connections that were removed.
@@ -78,6 +80,7 @@ impl Endpoint {
         Self {
             config,
             active: false,
+            is_time_withheld: false,
             latest: None,
             connections: BTreeMap::new(),
             closed_counts: TrafficCounts::default(),
@@ -117,6 +120,12 @@ impl Endpoint {
     pub fn set_active(&mut self, active: bool) -> bool {
         let was_active = std::mem::replace(&mut self.active, active);
         active && !was_active
+    }
+
+    /// Sets whether the nodes' requests for the time wait. Returns whether that has just ended.
+    pub fn set_time_withheld(&mut self, is_withheld: bool) -> bool {
+        let was_withheld = std::mem::replace(&mut self.is_time_withheld, is_withheld);
+        was_withheld && !is_withheld
     }
 
     /// Sets the leases to send. They must be stored already. Returns false for leases that are not newer, and ignores them.
@@ -386,7 +395,7 @@ impl Endpoint {
     ) -> Option<Vec<u8>> {
         let connection = self.connections.get_mut(&id)?;
         let latest = self.latest.as_ref().filter(|_| self.active);
-        connection.fill_queue(now, time, latest);
+        connection.fill_queue(now, time, self.is_time_withheld, latest);
         connection.inner.next_packet()
     }
 

@@ -108,6 +108,12 @@ bugs! {
     LeavingNodeNotCounted "the partitions of a stopping node are missing in the number of served ones",
     DowntimeNotContinued "a driver that takes over counts the downtime of a node from zero",
     ReplacedTooEarly "a node is replaced after half of replace-after",
+    AnswerPullsClock "a node's answer moves the driver's hybrid clock ahead",
+    ReadConfirmsEpoch "a driver counts a gap from its read, not from its last stored write",
+    ConflictConfirmsEpoch "a conflict with a driver's own write counts as a new write",
+    MissingEpochTakenAtOnce "a standby becomes active at once if the epoch was deleted",
+    RecordedWaitsIgnored "a driver ignores the longer timings that the cluster record has kept",
+    FrozenDriverGivesTime "a driver trusts its clock after its machine was frozen",
 }
 
 /// `inject!(Name, statement);` runs the statement only if the [`Bug`] with that name is enabled on this thread.

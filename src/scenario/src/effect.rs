@@ -66,6 +66,7 @@ impl Scenario {
             | Action::TimedRequests
             | Action::WrongClock
             | Action::FreezeNode
+            | Action::FreezeDriver
             | Action::FailService
             | Action::ScaleTimings
             | Action::ZombieNode

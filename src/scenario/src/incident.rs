@@ -190,6 +190,24 @@ impl<'a> Incident<'a> {
         }
     }
 
+    /// A virtual machine with the active driver and a node is paused twice. One of the pauses is
+    /// long enough for a standby to give the node's leases to others. The node may reach only the
+    /// driver on its own machine.
+    pub(crate) fn frozen_machine(&mut self) {
+        let mut lengths = [self.time(200..=400), self.time(1..=100)];
+        lengths.rotate_left(self.one_of(&[0, 1]));
+        let mut at = BEGIN;
+        for (node, length) in self.nodes.clone().into_iter().zip(lengths) {
+            let end = length + self.time(10..=100);
+            if self.scenario.cluster.drivers > 1 && self.generator.is_one_in(2) {
+                self.link(Partition, [&node, STANDBY], at, end);
+            }
+            self.add(FreezeDriver, at, length);
+            self.add(FreezeNode, at, length).node = Some(node);
+            at += end + self.time(0..=600);
+        }
+    }
+
     /// A node stays connected, but its service is down for longer than the handover of its leases may take.
     pub(crate) fn long_service_failure(&mut self) {
         let node = self.nodes[0].clone();

@@ -10,6 +10,7 @@
 #![deny(clippy::disallowed_types)]
 #![warn(unreachable_pub)]
 
+pub mod assumptions;
 mod config;
 mod definition;
 mod effect;

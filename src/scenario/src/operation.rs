@@ -136,22 +136,6 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// Whether this operation freezes a machine whose wall clock the other one changes. If that hides the freeze, no clock of
-    /// the node shows that its leases have expired.
-    pub fn freezes_clock_set_by(&self, other: &Self, names: &ProcessNames) -> bool {
-        self.action == Action::FreezeNode
-            && matches!(
-                other.action,
-                Action::StepClock | Action::DriftClock | Action::WrongClock
-            )
-            && match names.select_or_all(self.node.as_deref()) {
-                ProcessSelector::One(node) => {
-                    names.select_or_all(other.target.as_deref()).covers(node)
-                }
-                _ => true,
-            }
-    }
-
     /// An operation with default settings.
     pub const fn new(at: Duration, action: Action) -> Self {
         Self {
@@ -653,6 +637,9 @@ actions! {
     RecreateCluster "recreate-cluster" [Down],
     /// A sidecar asks a node for the token of each group that it serves. These requests end by themselves, at their deadlines.
     TimedRequests "timed-requests" [Node],
+    /// The virtual machine of a driver is paused: its monotonic clock stands still, its wall clock
+    /// does not.
+    FreezeDriver "freeze-driver" [Target, For],
 }
 
 impl Action {
@@ -688,6 +675,7 @@ impl Action {
             Self::CrashDriver
                 | Self::RestartDriver
                 | Self::PauseDriver
+                | Self::FreezeDriver
                 | Self::BlockBatches
                 | Self::WrongStore
         )

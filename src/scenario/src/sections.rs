@@ -204,7 +204,7 @@ settings! {
         #[millis = "bound_ms"]
         #[serde(skip_serializing_if = "Option::is_none")]
         bound: Option<Duration> = None => key("clock-bound", Millis, Workload).range(0, 3_600_000);
-        /// The monotonic clock of each node is fast or slow by this rate, parts per million.
+        /// The monotonic clock of each process is fast or slow by this rate, parts per million.
         drift_ppm: u64 = 0 => key("clock-drift", Number, World).range(0, 100_000);
     }
 }

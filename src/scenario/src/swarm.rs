@@ -21,6 +21,7 @@ use leasehold_metadata::catalog::settings::{BalancePolicy, Layout, has_tables_on
 use leasehold_metadata::catalog::timings::Timings;
 use rand::RngExt;
 
+use crate::assumptions::{may_hide_freeze, may_lose_cluster_time, may_lose_timings};
 use crate::generator::{Generator, Stream};
 use crate::incident::Incident;
 use crate::{
@@ -66,19 +67,11 @@ const SPECIAL_KINDS: [Action; 3] = [
 ];
 
 /// Only an incident has these operations, unless each seed must have them.
-const MISTAKES: [Action; 3] = [
+const INCIDENT_KINDS: [Action; 4] = [
     Action::ZombieNode,
     Action::WrongStore,
     Action::RecreateCluster,
-];
-
-/// The operations after which a driver may start without its memory.
-const DRIVER_RESTARTS: &[Action] = &[
-    Action::CrashDriver,
-    Action::RestartDriver,
-    Action::Upgrade,
-    Action::CorruptReads,
-    Action::WrongStore,
+    Action::FreezeDriver,
 ];
 
 /// Lease intervals, each with its maximum skew. Half of the seeds have the defaults instead.
@@ -328,9 +321,14 @@ impl<'a> ScheduleBuilder<'a> {
             && self.scenario.check_effect(operation, names).is_ok()
     }
 
+    /// Adds the allowed operations, but none if they would break an assumption of the protocol.
     fn add_allowed(&mut self, mut operations: Vec<Operation>) {
         operations.retain(|operation| self.is_allowed(operation, &self.names));
-        self.operations.extend(operations);
+        let others = || self.scenario.operations.iter().chain(&self.operations);
+        let loses_time = |loss| others().any(|lag| may_lose_cluster_time(lag, loss));
+        if !operations.iter().any(loses_time) && !may_lose_timings(others().chain(&operations)) {
+            self.operations.extend(operations);
+        }
     }
 
     /// Adds operations that don't depend on each other. Each kind is included with a probability of `percent`.
@@ -341,7 +339,7 @@ impl<'a> ScheduleBuilder<'a> {
         let mut kinds = Vec::new();
         for action in Action::ALL {
             if SPECIAL_KINDS.contains(action)
-                || MISTAKES.contains(action)
+                || INCIDENT_KINDS.contains(action)
                 || ADDED_KINDS.iter().any(|(added, _)| added == action)
             {
                 continue;
@@ -399,7 +397,7 @@ impl<'a> ScheduleBuilder<'a> {
         }
     }
 
-    /// Adds the incidents that one of four seeds has, and the [`MISTAKES`] that each seed must have.
+    /// Adds the incidents that one of four seeds has, and the [`INCIDENT_KINDS`] that each seed must have.
     fn add_occasional_incidents(&mut self) {
         let Self {
             scenario, swarm, ..
@@ -422,31 +420,19 @@ impl<'a> ScheduleBuilder<'a> {
             let incident = Incident::draw(&mut generator, scenario, at, Incident::rare);
             self.operations.extend(incident);
         }
-        for action in MISTAKES {
+        for action in INCIDENT_KINDS {
             if swarm.always.contains(&action) {
-                let mistake = generator.draw_operation(scenario, &self.names, swarm, action);
-                self.operations.push(mistake);
+                let operation = generator.draw_operation(scenario, &self.names, swarm, action);
+                self.operations.push(operation);
             }
         }
     }
 
-    /// Without any right clock, cluster time depends on the store. Removes the operations that would then lose that time.
+    /// Removes the operations that could lose cluster time while only the store has it.
     fn remove_losses_of_cluster_time(&mut self) {
-        let are_all_clocks_wrong = self
-            .operations
-            .iter()
-            .any(|operation| operation.action == Action::WrongClock && operation.target.is_none());
-        if are_all_clocks_wrong {
-            self.operations.retain(|operation| {
-                !matches!(
-                    operation.action,
-                    Action::RestoreStore
-                        | Action::DeleteKeys
-                        | Action::ConcurrentWrite
-                        | Action::RecreateCluster
-                )
-            });
-        }
+        let drawn = self.operations.clone();
+        self.operations
+            .retain(|loss| !drawn.iter().any(|lag| may_lose_cluster_time(lag, loss)));
     }
 
     /// Removes the operations that are not allowed, and the freezes that a change of a clock could hide.
@@ -465,7 +451,7 @@ impl<'a> ScheduleBuilder<'a> {
         for operation in &drawn {
             if !drawn
                 .iter()
-                .any(|other| operation.freezes_clock_set_by(other, &names))
+                .any(|other| may_hide_freeze(operation, other, &names))
             {
                 self.operations.push(operation.clone());
             }
@@ -567,6 +553,7 @@ impl Generator {
             11 => Incident::withdrawn_offers,
             12 => Incident::long_service_failure,
             13..16 => Incident::repeated_disturbance,
+            16..18 => Incident::frozen_machine,
             _ => return Vec::new(),
         };
         let mut operations = Incident::draw(self, scenario, at, kind);
@@ -589,16 +576,12 @@ impl Generator {
                     .iter()
                     .any(|operation| actions.contains(&operation.action))
         };
-        // A driver that starts on a store without the longer timings can't know of them. Wrong clocks are drawn to be wrong
-        // by more than the first lease interval.
-        let is_beyond_assumptions = has(&[WrongClock, RecreateCluster])
-            || (has(&[RestoreStore, DeleteKeys]) && has(DRIVER_RESTARTS));
+        // Wrong clocks are drawn so that nodes can detect them with the first timings. A new
+        // generation gets its changes of the timings from an incident.
+        let needs_first_timings = has(&[WrongClock, RecreateCluster]);
         let is_drawn = swarm.always.contains(&ScaleTimings)
             || (swarm.draws("lease-interval") && self.is_one_in(4));
-        if !is_drawn
-            || is_beyond_assumptions
-            || swarm.single
-            || swarm.without.contains(&ScaleTimings)
+        if !is_drawn || needs_first_timings || swarm.single || swarm.without.contains(&ScaleTimings)
         {
             return Vec::new();
         }
@@ -626,16 +609,8 @@ impl Generator {
         action: Action,
         others: &[Operation],
     ) -> Vec<Operation> {
-        use Action::*;
-        let all = || scenario.operations.iter().chain(others);
-        let has = |actions: &[Action]| all().any(|operation| actions.contains(&operation.action));
-        // As for other losses: the store may be the only source of the time, or of longer timings.
-        let is_beyond_assumptions = action == DamageKey
-            && (all()
-                .any(|operation| operation.action == WrongClock && operation.target.is_none())
-                || (has(&[ScaleTimings]) && has(DRIVER_RESTARTS)));
         let is_drawn = swarm.always.contains(&action) || (others.len() > 1 && self.is_one_in(8));
-        if !is_drawn || is_beyond_assumptions || swarm.single || swarm.without.contains(&action) {
+        if !is_drawn || swarm.single || swarm.without.contains(&action) {
             return Vec::new();
         }
         let names = scenario.all_process_names();

@@ -8,16 +8,15 @@ use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::Lease;
-use leasehold_format::model::time::{DurationExt, MAX_DRIFT_PPM, SignedDuration, as_micros};
-use leasehold_metadata::catalog::duration::duration_text;
+use leasehold_format::model::time::as_micros;
 use leasehold_metastorage::store::Metastorage;
-use leasehold_scenario::{Action, Process};
+use leasehold_scenario::Process;
 use serde::Serialize;
 
-use crate::check::{Budgets, Violation};
+use crate::assumptions::Assumptions;
+use crate::check::Violation;
 use crate::cluster::Cluster;
-use crate::cluster::event::ClusterEvent;
-use crate::cluster::network::FaultKind;
+use crate::cluster::event::{ClusterEvent, Event};
 use crate::guard_watch::GuardWatch;
 use crate::observer::Observer;
 use crate::transcript::{describe_guard, format_time};
@@ -58,20 +57,7 @@ pub struct Explanation {
     group: Option<GroupId>,
     lease: Option<Lease>,
     guards: GuardWatch,
-    /// The offsets of the clocks on which leases have expired.
-    offsets: Option<OffsetRange>,
-    max_skew: Duration,
-    drift_ppm: u64,
-    has_fast_restore: bool,
-    has_hidden_freeze: bool,
-    is_latency_unsteady: bool,
-}
-
-/// The lowest and the highest offset of several clocks.
-#[derive(Clone, Copy, Debug)]
-struct OffsetRange {
-    min: SignedDuration,
-    max: SignedDuration,
+    assumptions: Assumptions,
 }
 
 impl Explanation {
@@ -85,38 +71,7 @@ impl Explanation {
 
     /// The assumptions that the run has broken.
     pub fn broken_assumptions(&self) -> Vec<String> {
-        let spread = self.offsets.map_or(Duration::ZERO, |range| {
-            (range.max - range.min).unsigned_abs().floor_millis()
-        });
-        let skew = format!(
-            "clocks differ by {}, more than max-skew = {}",
-            duration_text(spread),
-            duration_text(self.max_skew)
-        );
-        let drift = format!(
-            "clock-drift = {} is more than {MAX_DRIFT_PPM} ppm",
-            self.drift_ppm
-        );
-        let all = [
-            (spread > self.max_skew, skew),
-            (self.drift_ppm > MAX_DRIFT_PPM, drift),
-            (
-                self.has_hidden_freeze,
-                "the wall clock of a frozen machine is changed".to_owned(),
-            ),
-            (
-                self.has_fast_restore,
-                "a restore is faster than a reply of the store".to_owned(),
-            ),
-            (
-                self.is_latency_unsteady,
-                "the latency of store calls varies by more than the takeover time allows"
-                    .to_owned(),
-            ),
-        ];
-        all.into_iter()
-            .filter_map(|(is_broken, text)| is_broken.then_some(text))
-            .collect()
+        self.assumptions.broken()
     }
 
     /// The last `count` entries of the timeline. The last two guards are always among them, because a violation can be about
@@ -173,24 +128,6 @@ fn shorten(entries: &mut VecDeque<TimelineEntry>, count: usize) {
     }
 }
 
-/// Whether the store answers so late that a takeover and a restore with this downtime fit between two confirmed heartbeats.
-fn may_hide_takeover(cluster: &Cluster, downtime: Duration) -> bool {
-    let scenario = cluster.scenario();
-    let drivers = cluster.drivers();
-    let network = cluster.network();
-    let delay = |driver| {
-        network
-            .effects_on(Process::Store, Process::Driver(driver), cluster.now())
-            .filter(|kind| !matches!(kind, FaultKind::Duplicate(_)))
-            .map(|kind| kind.max_delay())
-            .sum()
-    };
-    let reply = scenario.network.max_request()
-        + cluster.injected_store_delay()
-        + (0..drivers.len()).map(delay).max().unwrap_or_default();
-    drivers.len() > 1 && reply > downtime.max(scenario.timings.tick / 2)
-}
-
 fn entry(cluster: &Cluster, text: String) -> TimelineEntry {
     let elapsed = cluster.now() - cluster.started_at();
     TimelineEntry {
@@ -201,17 +138,14 @@ fn entry(cluster: &Cluster, text: String) -> TimelineEntry {
 }
 
 impl Observer for Explanation {
+    fn before_event(&mut self, cluster: &Cluster, event: &Event) {
+        self.assumptions.before_event(cluster, event);
+    }
+
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         let text = match event {
             ClusterEvent::OperationExecuted(operation) => {
-                let scenario = cluster.scenario();
-                let names = scenario.all_process_names();
-                self.has_hidden_freeze |= scenario
-                    .operations
-                    .iter()
-                    .any(|other| operation.freezes_clock_set_by(other, &names));
-                self.has_fast_restore |= operation.action == Action::RestoreStore
-                    && may_hide_takeover(cluster, operation.down());
+                self.assumptions.on_operation(cluster, operation);
                 let every = operation
                     .every
                     .map(|period| format!(" every {}", humantime::format_duration(period)));
@@ -227,7 +161,7 @@ impl Observer for Explanation {
                     .push(entry(cluster, "all faults end".to_owned()));
             }
             ClusterEvent::Driver(index, DriverEvent::Active { .. }) => {
-                self.is_latency_unsteady = !Budgets::of(cluster.first_scenario()).is_latency_steady;
+                self.assumptions.on_active(cluster);
                 format!("{} becomes active", Process::Driver(*index))
             }
             ClusterEvent::Driver(index, DriverEvent::SteppedDown) => {
@@ -296,32 +230,6 @@ impl Observer for Explanation {
     }
 
     fn after_step(&mut self, cluster: &Cluster, _store: &dyn Metastorage) {
-        let now = cluster.now();
-        let scenario = cluster.scenario();
-        let drivers = cluster.drivers();
-        self.max_skew = scenario.timings.max_skew;
-        self.drift_ppm = scenario.clocks.drift_ppm;
-
-        let drivers = drivers
-            .iter()
-            .filter(|driver| driver.is_active())
-            .filter_map(|driver| {
-                Some(
-                    driver
-                        .running
-                        .as_ref()?
-                        .cluster_time(driver.clocks(now).wall_clock)
-                        .signed_duration_since(now),
-                )
-            });
-        let watchers = cluster.nodes().iter().filter(|node| !node.uses_push());
-        for offset in drivers.chain(watchers.map(|node| node.clock.ahead(now))) {
-            let range = self.offsets.get_or_insert(OffsetRange {
-                min: offset,
-                max: offset,
-            });
-            range.min = range.min.min(offset);
-            range.max = range.max.max(offset);
-        }
+        self.assumptions.after_step(cluster);
     }
 }

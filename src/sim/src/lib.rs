@@ -24,6 +24,7 @@
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
+mod assumptions;
 pub mod campaign;
 pub mod check;
 pub mod cluster;

@@ -101,7 +101,7 @@ pub fn fits(action: Action, cause: OutageCause) -> bool {
         RestoreStore => &[StoreLostWrites, StoreUnavailable, StoreSlow],
         DeleteKeys => &[StoreLostWrites],
         DamageKey => &[StoreLostWrites, NoDriver],
-        CrashDriver | WrongStore | RestartDriver | PauseDriver => &[NoDriver],
+        CrashDriver | WrongStore | RestartDriver | PauseDriver | FreezeDriver => &[NoDriver],
         MoveAssignments | Resign | Hotspot | ScaleTimings | ConcurrentWrite | DrainNode
         | ResumeNode | AddNode | RemoveNode => &[LeaseMoved],
         StartNode | CreateTables | DropTables => &[LeaseMoved],

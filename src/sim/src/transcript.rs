@@ -312,6 +312,7 @@ fn driver_input_entry(cluster: &Cluster, index: usize, input: &Input) -> Entry {
             }
         }
         Input::ServiceDown(..) => Entry::at(driver, "received the health of a service"),
+        Input::ClockJumped(_) => Entry::at(driver, "noticed a jump of its wall clock"),
         Input::KeysDeleted => Entry::at(driver, "received the deletion of keys"),
         Input::Observed { epoch, .. } => match epoch {
             Some(epoch) if *epoch > 0 => Entry::at(driver, format!("received new epoch {epoch}")),

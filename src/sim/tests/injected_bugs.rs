@@ -129,6 +129,7 @@ fn scenario_of(bug: Bug) -> &'static str {
         Bug::OfferSentOnce => LOST_OFFERS,
         Bug::EarlierWaitsIgnored => SHORTER_LEASES,
         Bug::WrongClockIgnored => FAST_CLOCK,
+        Bug::RecordedWaitsIgnored => include_str!("data/safety/deleted-waits.toml"),
         _ => DEFAULT_SWARM,
     }
 }
@@ -186,8 +187,10 @@ fn with_many_nodes(scenario: &Scenario) -> Scenario {
 /// Returns the number of runs until a bug violates an invariant with many nodes. `short` has done so with few.
 fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
     let swarm = parse(match bug {
-        // The first has no effect with more than 8 nodes. For the second, each node must be restarted or cut off.
-        Bug::TooManyIdsPacked | Bug::EarlierWaitsIgnored => return Some(0),
+        // The first has no effect with more than 8 nodes. For the others, each node must be restarted or cut off.
+        Bug::TooManyIdsPacked | Bug::EarlierWaitsIgnored | Bug::RecordedWaitsIgnored => {
+            return Some(0);
+        }
         // The default `check` finds these, but with many nodes its random faults need hundreds of runs.
         Bug::StopWithoutStart => LATE_STOPS,
         Bug::ReplyMatchedByGroup => LATE_ANSWERS,
@@ -404,26 +407,62 @@ fn assert_no_violation(seeds: Range<u64>) {
 fn each_known_hole_is_found_without_its_mend_and_only_then() {
     for (name, bug, invariant) in [
         (
-            "split-then-restore",
+            "checker/hole-split-then-restore",
             Bug::StaleLeaseServed,
             Invariant::RightToServe,
         ),
         (
-            "stuck-driver",
+            "checker/hole-stuck-driver",
             Bug::FailedWriteNotRepeated,
             Invariant::ServedInTime,
         ),
+        (
+            "safety/skew-used-twice",
+            Bug::AnswerPullsClock,
+            Invariant::PhysicalTime,
+        ),
+        (
+            "safety/read-is-no-heartbeat",
+            Bug::ReadConfirmsEpoch,
+            Invariant::EpochConfirmed,
+        ),
+        (
+            "safety/conflict-is-no-heartbeat",
+            Bug::ConflictConfirmsEpoch,
+            Invariant::EpochConfirmed,
+        ),
+        (
+            "safety/deleted-epoch-then-restore",
+            Bug::MissingEpochTakenAtOnce,
+            Invariant::HealthyDriverKept,
+        ),
+        (
+            "safety/deleted-waits",
+            Bug::RecordedWaitsIgnored,
+            Invariant::LostLeasesAwaited,
+        ),
+        (
+            "safety/frozen-driver-and-node",
+            Bug::FrozenDriverGivesTime,
+            Invariant::OneServer,
+        ),
+        (
+            "safety/frozen-standby-and-node",
+            Bug::FrozenDriverGivesTime,
+            Invariant::OneServer,
+        ),
+        (
+            "safety/short-gap-hides-renewal",
+            Bug::ShortGapIgnored,
+            Invariant::LostLeasesAwaited,
+        ),
     ] {
-        let file = format!(
-            "{}/tests/data/checker/hole-{name}.toml",
-            env!("CARGO_MANIFEST_DIR")
-        );
+        let file = format!("{}/tests/data/{name}.toml", env!("CARGO_MANIFEST_DIR"));
         let scenario = parse(&fs::read_to_string(file).expect("a file"));
         let found = [Some(bug), None].map(|bug| {
             enable_bug(bug);
-            run_seed(&scenario, 1)
-                .1
-                .violation
+            (scenario.seed..scenario.seed + 5)
+                .find_map(|seed| run_seed(&scenario, seed).1.violation)
                 .map(|violation| violation.invariant)
         });
         assert_eq!(found, [Some(invariant), None], "{name}");

@@ -9,15 +9,13 @@
 //!    the other accepted leases of that batch, which are *stale*, and asks for new ones (`stale.rs` of the node).
 //! 2. **A driver begins a term with a wait**, in which it prolongs leases, but publishes no new one. The wait lasts for the
 //!    lease interval and twice the maximum skew, and until each lost lease that a node reports meanwhile has expired.
-//! 3. **The wait can end earlier only for a driver that has stayed active, without a long gap in the store's replies.**
-//!    By rule 2, no other driver can have published a lease. So it suffices that the known holders confirm the term.
-//! 4. **A short gap in the store's replies begins no term.** By rules 1 and 2, another driver can only have prolonged leases that
+//! 3. **A short gap in the store's replies begins no term.** By rules 1 and 2, another driver can only have prolonged leases that
 //!    nodes were serving during the gap. Such a lease gets no successor until its holder has confirmed a later batch, or until a
 //!    whole wait has passed. A lease that had expired before the gap is not delayed, so repeated gaps can't block a failover.
 //!    But if the pending write already replaces a lease that may have been prolonged, the driver does begin a term.
 //!
 //! A new lease starts after the wait, so fencing tokens still grow. This crate's `tests/lost_writes_model.rs` checks the rule
-//! exhaustively. docs/OPERATIONS.md lists what it assumes.
+//! exhaustively. docs/ARCHITECTURE.md has the safety argument and its assumptions.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -27,11 +25,11 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
 use leasehold_format::model::ids::NodeId;
-use leasehold_format::model::lease::{AppliedLeases, Lease};
+use leasehold_format::model::lease::{Lease, NodeReport};
 use leasehold_format::model::row::Row;
 use leasehold_format::model::time::{ClusterTime, LocalTime};
 use leasehold_injected_bugs::inject;
-use leasehold_metadata::catalog::timings::Timings;
+use leasehold_metadata::catalog::timings::{Timings, measuring_error};
 
 /// All that the safety rules read of their driver.
 #[derive(Debug)]
@@ -44,7 +42,7 @@ pub(crate) struct Environment<'a> {
     pub clock: &'a mut HybridClock,
     pub timings: &'a Timings,
     /// Length of the wait for lost leases, from the [waits in force](crate::ledger::waits): the lease interval, twice the
-    /// maximum skew, and one millisecond, because the start of the wait is rounded down.
+    /// maximum skew, and the error of measuring that time.
     pub wait_length: Duration,
     /// Whether the store is assumed never to lose a write. Then there are no terms.
     pub trusts_store: bool,
@@ -79,24 +77,43 @@ pub(crate) struct LostLeases {
     pub term: u64,
     /// The wait of this term. Until it ends, no lease may be published.
     pub wait: Option<Wait>,
-    /// The last request that has confirmed the epoch.
+    /// The last stored write, from which a gap is measured.
     pub confirmation: EpochConfirmation,
+    /// For how long the monotonic clock may have stood still since that write was sent.
+    pub unmeasured: Duration,
     /// A lease that is lost may have lasted until this time.
     pub held_until: Option<HybridTimestamp>,
     /// The holders in the last committed batch, and in the last one that was sent to the store.
     pub holders: BTreeSet<NodeId>,
-    /// The latest expiration of the accepted leases that the pending write replaces. `None` if it replaces none, or if it was
-    /// sent before another driver could have taken over.
+    /// The latest expiration of the leases that the pending write replaces, and that another driver
+    /// could prolong.
     pub replaced_expiration: Option<HybridTimestamp>,
     /// The short gaps that may still delay a lease, oldest first.
     gaps: Vec<ShortGap>,
 }
 
-/// A successful request that had the epoch as its condition.
+/// A takeover, a heartbeat or a batch that the store has committed. Only these writes keep a
+/// standby from taking over, so no other request confirms the epoch.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct EpochConfirmation {
+pub struct EpochConfirmation {
+    /// When its first copy was sent. It was not stored before this time.
     pub sent_at: LocalTime,
+    /// When its acknowledgement arrived. If the driver has only found the write in the store, this
+    /// is `sent_at`, because the write may have been stored long before.
     pub answered_at: LocalTime,
+}
+
+impl EpochConfirmation {
+    /// Adds another write. Replies can arrive in any order.
+    pub(crate) fn advance(&mut self, other: Self) {
+        self.sent_at = self.sent_at.max(other.sent_at);
+        self.answered_at = self.answered_at.max(other.answered_at);
+    }
+}
+
+/// The least that this driver can measure while another driver measures `time`.
+fn with_margin(time: Duration) -> Duration {
+    time.saturating_sub(2 * measuring_error(time))
 }
 
 /// The wait for lost leases at the start of a term.
@@ -104,11 +121,8 @@ pub(crate) struct EpochConfirmation {
 pub(crate) struct Wait {
     pub reason: WaitReason,
     began_at: LocalTime,
-    /// When the wait ends without confirmations.
+    /// When the wait ends, unless the timings grow or a node reports a longer lease.
     pub ends_at: LocalTime,
-    /// Set while any process may hold leases: until this time. Confirmations can't end the wait before.
-    pub unknown_until: Option<LocalTime>,
-    pub confirmations: Confirmations,
 }
 
 /// A gap in the store's replies that was too short for another driver to publish a lease.
@@ -122,12 +136,6 @@ struct ShortGap {
     wait_length: Duration,
     /// A lease that expires after this time may have been prolonged.
     valid_after: HybridTimestamp,
-    confirmations: Confirmations,
-}
-
-/// The holders that have yet to show that they will use no lost batch.
-#[derive(Debug)]
-pub(crate) struct Confirmations {
     /// Lost batches were written before this time, on every clock.
     since_on_all_clocks: HybridTimestamp,
     /// Times of the batches that the driver has written since that time.
@@ -136,9 +144,9 @@ pub(crate) struct Confirmations {
     unconfirmed: BTreeSet<NodeId>,
 }
 
-impl Confirmations {
+impl ShortGap {
     /// Whether the holders have no batch to confirm, and one that is written at `time` would do.
-    pub(crate) fn is_batch_due(&self, time: HybridTimestamp) -> bool {
+    fn is_batch_due(&self, time: HybridTimestamp) -> bool {
         self.batches.is_empty() && time >= self.since_on_all_clocks
     }
 
@@ -153,17 +161,12 @@ impl Confirmations {
     fn record_applied(&mut self, node: NodeId, time: HybridTimestamp) -> bool {
         self.batches.contains(&time) && self.unconfirmed.remove(&node)
     }
-}
 
-impl ShortGap {
     /// Whether a node may serve the group of `row` for longer than the committed `batch` says.
     fn may_have_prolonged(&self, row: &Row, batch: &LeaseBatch) -> bool {
         row.is_accepted()
             && row.expiration(batch.common_expiration()) > self.valid_after
-            && self
-                .confirmations
-                .unconfirmed
-                .contains(&batch.holder_id(row))
+            && self.unconfirmed.contains(&batch.holder_id(row))
     }
 }
 
@@ -177,6 +180,7 @@ impl LostLeases {
             term: 0,
             wait: None,
             confirmation,
+            unmeasured: Duration::ZERO,
             held_until,
             holders: BTreeSet::new(),
             replaced_expiration: None,
@@ -184,11 +188,11 @@ impl LostLeases {
         }
     }
 
-    /// Begins a term and its wait. For `unknown_for`, any process may hold leases. If that is zero, only the known holders may.
+    /// Begins a term, and a wait of this length. The length is zero only in a new cluster.
     pub(crate) fn begin_term(
         &mut self,
         reason: WaitReason,
-        unknown_for: Duration,
+        length: Duration,
         env: &mut Environment<'_>,
     ) {
         if env.trusts_store {
@@ -197,29 +201,13 @@ impl LostLeases {
         let time = env.clock.now(env.physical);
         self.term = time.packed();
         self.held_until = self.held_until.max(Some(time));
-        let mut wait = Wait {
-            reason,
-            began_at: env.now,
-            ends_at: env.now + env.wait_length.max(unknown_for),
-            unknown_until: (!unknown_for.is_zero()).then_some(env.now + unknown_for),
-            confirmations: self.new_confirmations(time, env),
-        };
-        if let Some(previous) = self.wait.take() {
-            wait.ends_at = wait.ends_at.max(previous.ends_at);
-            wait.unknown_until = wait.unknown_until.max(previous.unknown_until);
-            wait.confirmations
-                .unconfirmed
-                .extend(previous.confirmations.unconfirmed);
-        }
-        self.wait = Some(wait);
-    }
-
-    /// The confirmations that rule out the batches which were lost until `time`.
-    fn new_confirmations(&self, time: HybridTimestamp, env: &Environment<'_>) -> Confirmations {
-        Confirmations {
-            since_on_all_clocks: time.passed_on_all_clocks(env.timings.max_skew),
-            batches: Vec::new(),
-            unconfirmed: self.holders.clone(),
+        if !length.is_zero() {
+            let previous_end = self.wait.as_ref().map_or(env.now, |wait| wait.ends_at);
+            self.wait = Some(Wait {
+                reason,
+                began_at: env.now,
+                ends_at: previous_end.max(env.now + length),
+            });
         }
     }
 
@@ -232,11 +220,13 @@ impl LostLeases {
         env: &mut Environment<'_>,
     ) -> bool {
         let gap = between_requests.max(env.now - self.confirmation.answered_at);
-        if !env.has_other_drivers || gap < env.timings.takeover {
+        if !env.has_other_drivers || gap + self.unmeasured < with_margin(env.timings.takeover) {
             return false;
         }
         let longest_gap = env.now - self.confirmation.sent_at;
-        let is_short = longest_gap < env.timings.takeover + env.timings.lease_interval;
+        // After a freeze the driver's clock is behind, so it can't tell which batches are later.
+        let is_short = self.unmeasured.is_zero()
+            && longest_gap < with_margin(env.timings.takeover + env.timings.lease_interval);
         inject!(LongGapConfirmed, let is_short = true);
         if is_short {
             self.record_short_gap(env);
@@ -251,24 +241,26 @@ impl LostLeases {
         inject!(ShortGapIgnored, return);
         inject!(
             ShortGapBeginsTerm,
-            return self.begin_term(WaitReason::Gap, Duration::ZERO, env)
+            return self.begin_term(WaitReason::Gap, env.wait_length, env)
         );
         let time = env.clock.peek(env.physical);
         let began_at = self.confirmation.sent_at;
         // The other driver's clock may be behind by the maximum skew.
         let length = (env.now - began_at) + env.timings.max_skew;
-        // Dropping the logical part rounds down, which is safe: more leases then count as prolonged. `length` can be a
-        // millisecond too short, but no other driver was active until a takeover time after `began_at`.
-        let valid_after = HybridTimestamp::from_time(time.time() - length);
+        // Dropping the logical part rounds down, which is safe: more leases then count as prolonged.
+        let valid_after =
+            HybridTimestamp::from_time(time.time() - (length + measuring_error(length)));
         if self.replaced_expiration > Some(valid_after) {
-            return self.begin_term(WaitReason::Gap, Duration::ZERO, env);
+            return self.begin_term(WaitReason::Gap, env.wait_length, env);
         }
         let mut gap = ShortGap {
             began_at,
             ended_at: env.now,
             wait_length: env.wait_length,
             valid_after,
-            confirmations: self.new_confirmations(time, env),
+            since_on_all_clocks: time.passed_on_all_clocks(env.timings.max_skew),
+            batches: Vec::new(),
+            unconfirmed: self.holders.clone(),
         };
         // A gap is found again at each tick while it lasts.
         if let Some(earlier) = self.gaps.pop_if(|earlier| earlier.began_at == began_at) {
@@ -289,9 +281,7 @@ impl LostLeases {
 
     /// Whether the holders need a batch of `time` in order to end the delay after a short gap.
     pub(crate) fn is_batch_due_after_gap(&self, time: HybridTimestamp) -> bool {
-        self.gaps
-            .iter()
-            .any(|gap| gap.confirmations.is_batch_due(time))
+        self.gaps.iter().any(|gap| gap.is_batch_due(time))
     }
 
     /// Records that the driver sends the batch of `time`, which makes these changes to the `committed` one.
@@ -302,23 +292,23 @@ impl LostLeases {
         time: HybridTimestamp,
         env: &Environment<'_>,
     ) {
-        for confirmations in self.all_confirmations() {
-            confirmations.record_batch(time);
+        for gap in &mut self.gaps {
+            gap.record_batch(time);
         }
-        self.replaced_expiration = None;
-        if env.has_other_drivers && env.now >= self.confirmation.sent_at + env.timings.takeover {
-            let expirations = changes.iter().filter_map(|(group, new)| {
-                let old = committed.get(*group).filter(|old| old.is_accepted())?;
-                let is_replaced = new.as_ref().is_none_or(|new| new.start != old.start());
-                is_replaced.then(|| old.expiration(committed.common_expiration()))
-            });
-            self.replaced_expiration = expirations.max();
+        if !env.has_other_drivers {
+            return;
         }
-    }
-
-    fn all_confirmations(&mut self) -> impl Iterator<Item = &mut Confirmations> {
-        let of_term = self.wait.iter_mut().map(|wait| &mut wait.confirmations);
-        of_term.chain(self.gaps.iter_mut().map(|gap| &mut gap.confirmations))
+        // Another driver can prolong a denied lease only after a restore has lost the denial, and
+        // a restore lasts at least the takeover time.
+        let since_confirmed = (env.now - self.confirmation.sent_at) + self.unmeasured;
+        let may_denials_be_lost = since_confirmed >= with_margin(env.timings.takeover);
+        let expirations = changes.iter().filter_map(|(group, new)| {
+            let old = committed.get(*group).filter(|old| old.is_accepted())?;
+            let is_replaced = new.as_ref().is_none_or(|new| new.start != old.start());
+            let may_be_prolonged = old.is_prolongable() || may_denials_be_lost;
+            (is_replaced && may_be_prolonged).then(|| old.expiration(committed.common_expiration()))
+        });
+        self.replaced_expiration = expirations.max();
     }
 
     /// Whether a lease with this start must be granted again, because it could overlap a lost one.
@@ -327,12 +317,8 @@ impl LostLeases {
     }
 
     /// Records a node's report. Returns whether it is the first confirmation of a holder.
-    pub(crate) fn record_report(
-        &mut self,
-        node: NodeId,
-        leases: &AppliedLeases,
-        env: &mut Environment<'_>,
-    ) -> bool {
+    pub(crate) fn record_report(&mut self, report: &NodeReport, env: &mut Environment<'_>) -> bool {
+        let leases = &report.leases;
         let Some(batch_time) = leases.batch_time else {
             return false;
         };
@@ -342,14 +328,14 @@ impl LostLeases {
             .map(|until| until.passed_on_all_clocks(skew));
         let holds_lost_lease = held_until >= Some(env.clock.peek(env.physical));
         if holds_lost_lease && self.wait.is_none() && !self.gaps.is_empty() {
-            self.begin_term(WaitReason::UnexpectedLeases, Duration::ZERO, env);
+            self.begin_term(WaitReason::UnexpectedLeases, env.wait_length, env);
         }
         if self.wait.is_some() {
             self.held_until = self.held_until.max(held_until);
         }
         let mut is_first = false;
-        for confirmations in self.all_confirmations() {
-            is_first |= confirmations.record_applied(node, batch_time);
+        for gap in &mut self.gaps {
+            is_first |= gap.record_applied(report.node, batch_time);
         }
         is_first
     }
@@ -359,30 +345,16 @@ impl LostLeases {
         // Another driver may have switched to longer timings before this one did, so all waits grow with the timings.
         self.gaps.retain_mut(|gap| {
             gap.wait_length = gap.wait_length.max(env.wait_length);
-            env.now < gap.ended_at + gap.wait_length && !gap.confirmations.unconfirmed.is_empty()
+            env.now < gap.ended_at + gap.wait_length && !gap.unconfirmed.is_empty()
         });
         let Some(wait) = &mut self.wait else {
             return;
         };
-        let extension = (wait.began_at + env.wait_length) - wait.ends_at;
-        wait.ends_at += extension;
-        wait.unknown_until = wait.unknown_until.map(|until| until + extension);
+        wait.ends_at = wait.ends_at.max(wait.began_at + env.wait_length);
         let time = env.clock.now(env.physical);
-        if Some(time) <= self.held_until {
-            return;
-        }
-        let is_over = env.now >= wait.ends_at;
-        let have_unknown_leases_expired = wait.unknown_until.is_some_and(|until| env.now >= until);
-        if have_unknown_leases_expired {
-            wait.unknown_until = None;
-        }
-        // A lost lease that no node has reported may have lasted until now.
-        if is_over || have_unknown_leases_expired {
+        if env.now >= wait.ends_at && Some(time) > self.held_until {
+            // A lost lease that no node has reported may have lasted until now.
             self.held_until = Some(time);
-        }
-        let is_confirmed =
-            wait.unknown_until.is_none() && wait.confirmations.unconfirmed.is_empty();
-        if is_over || is_confirmed {
             self.wait = None;
         }
     }
@@ -408,13 +380,13 @@ mod tests {
         };
         let mut lost = LostLeases::new(EpochConfirmation::default(), None);
         lost.begin_term(WaitReason::BecameActive, env.wait_length, env);
-        for (now, is_over) in [(6_000, false), (6_001, true)] {
+        for (now, is_over) in [(6_003, false), (6_004, true)] {
             env.now = LocalTime::from_millis(now);
             env.physical = ClusterTime::from_millis(now);
             lost.end_wait_if_safe(env);
             assert_eq!(lost.wait.is_none(), is_over);
         }
         let time = |ms| HybridTimestamp::MIN.plus_millis(ms);
-        assert!(lost.is_too_early(time(6_001)) && !lost.is_too_early(time(6_002)));
+        assert!(lost.is_too_early(time(6_004)) && !lost.is_too_early(time(6_005)));
     }
 }

@@ -5,13 +5,12 @@
 //!
 //! # Times
 //!
-//! * A [`LocalTime`] is on this driver's monotonic clock. It measures waits and gaps, and is never stored or sent.
+//! * A `LocalTime` is on this driver's monotonic clock. It measures waits and gaps, and is never stored or sent.
 //!   Subtracting a later time gives zero.
 //! * A [`HybridTimestamp`] is cluster time in whole milliseconds, with a logical part that orders the events within a millisecond.
 //!   Leases start and expire on that clock. Each process has its own reading of it, and "on every clock" means in all these
 //!   readings, which are assumed to differ by at most the maximum skew.
-//! * An active driver's reading advances with its monotonic clock. So a [`Duration`] has the same length on both, and the drift of
-//!   that clock counts as part of the skew.
+//! * The monotonic clock can drift against cluster time, so waits and gaps have a margin.
 //!
 //! Both clocks are rounded down to a millisecond when they are read, and [`plus`](HybridTimestamp::plus) drops the logical part
 //! of a timestamp. That is harmless for a new expiration, because all processes get the same value. But a wait must not end
@@ -30,9 +29,8 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_set::GroupSet;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::NodeId;
-use leasehold_format::model::lease::AppliedLeases;
+use leasehold_format::model::lease::NodeReport;
 use leasehold_format::model::row::Row;
-use leasehold_format::model::time::LocalTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::timings::Timings;
@@ -117,8 +115,15 @@ impl Ledger {
         self.own.batch_time.packed() >= self.lost.term
     }
 
-    /// Takes leases that were read from the store, and begins a term. Any process may hold other leases for `unknown_for`. Returns a
-    /// time after all their starts.
+    /// Whether no committed batch is later than all lost ones, and a batch of `time` would be.
+    pub(crate) fn is_term_batch_due(&self, time: HybridTimestamp, max_skew: Duration) -> bool {
+        let after_lost =
+            HybridTimestamp::from_checked(self.lost.term).passed_on_all_clocks(max_skew);
+        self.own.batch_time < after_lost && after_lost <= time
+    }
+
+    /// Takes leases that were read from the store, and begins a term. Any process may hold other leases for `unknown_for`. Returns
+    /// the present time.
     pub(crate) fn load(
         &mut self,
         stored: &StoreContents,
@@ -137,7 +142,11 @@ impl Ledger {
         let unprolongable = rows().filter(|row| is_unprolongable(row));
         self.unprolongable = unprolongable.map(Row::group).collect();
         // `stored.time` is the timestamp of the last write or heartbeat, which may be that of another driver.
-        if let Some(latest) = rows().map(Row::start).max().max(stored.time) {
+        // The start of a lease that was handed over can be ahead of all drivers by the skew.
+        let latest_start = rows().map(Row::start).max();
+        let granted_at = latest_start
+            .map(|start| HybridTimestamp::from_time(start.time() - env.timings.max_skew));
+        if let Some(latest) = granted_at.max(stored.time) {
             env.clock.restore(latest);
         }
         let time = env.clock.now(env.physical);
@@ -182,25 +191,33 @@ impl Ledger {
         self.lost.check_epoch(Duration::ZERO, env);
     }
 
-    /// Records the success of a request that had the epoch as its condition. Returns whether it ends a gap.
-    pub(crate) fn confirm_epoch(&mut self, sent_at: LocalTime, env: &mut Environment<'_>) -> bool {
-        let previous = self.lost.confirmation.sent_at;
-        let has_gap = self.lost.check_epoch(sent_at - previous, env);
-        self.lost.confirmation = EpochConfirmation {
-            sent_at: previous.max(sent_at),
-            answered_at: env.now,
-        };
+    /// Records a stored write. Returns whether it ends a gap.
+    pub(crate) fn confirm_epoch(
+        &mut self,
+        confirmation: EpochConfirmation,
+        env: &mut Environment<'_>,
+    ) -> bool {
+        let between_requests = confirmation.sent_at - self.lost.confirmation.sent_at;
+        let has_gap = self.lost.check_epoch(between_requests, env);
+        self.lost.confirmation.advance(confirmation);
         has_gap
     }
 
-    /// Records the leases that a node reports. Returns whether it is the node's first confirmation, which may end the wait.
-    pub(crate) fn on_report(
-        &mut self,
-        node: NodeId,
-        leases: &AppliedLeases,
-        env: &mut Environment<'_>,
-    ) -> bool {
-        let is_first = self.lost.record_report(node, leases, env);
+    /// Records that the monotonic clock may have stood still for this time. That counts as a gap.
+    pub(crate) fn add_unmeasured(&mut self, missed: Duration) {
+        self.lost.unmeasured += missed;
+    }
+
+    /// Forgets the unmeasured time. Call it when a write has confirmed the epoch that was first
+    /// sent after that time.
+    pub(crate) fn clear_unmeasured(&mut self) {
+        self.lost.unmeasured = Duration::ZERO;
+    }
+
+    /// Records the leases that a node reports. Returns whether it is the node's first confirmation
+    /// after a short gap.
+    pub(crate) fn on_report(&mut self, report: &NodeReport, env: &mut Environment<'_>) -> bool {
+        let is_first = self.lost.record_report(report, env);
         if is_first {
             self.lost.end_wait_if_safe(env);
         }
@@ -286,7 +303,7 @@ impl Ledger {
     ///
     /// **Lost acknowledgement:** the store may commit a batch although its reply is lost or [`StoreReply::Unknown`]. The
     /// driver then repeats the request. Its conditions no longer hold, so the reply is a conflict with the stored leases. If
-    /// these are the leases of the request, the write has succeeded.
+    /// the last batch is [that of the request](BatchWrite::is_stored_in), the write has succeeded.
     pub(crate) fn on_write_reply(
         &mut self,
         write: &BatchWrite,
@@ -311,8 +328,7 @@ impl Ledger {
                     revision: stored.revision,
                     time,
                 });
-                let is_later = stored.epoch == write.epoch && stored.revision > self.revision;
-                if !is_later || *stored.delta_log.batch() != write.batch {
+                if !write.is_stored_in(stored) {
                     return false;
                 }
                 self.revision = stored.revision;
@@ -352,7 +368,7 @@ mod tests {
     use leasehold_format::model::hlc::HybridClock;
     use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation};
     use leasehold_format::model::lease::Lease;
-    use leasehold_format::model::time::{ClusterTime, DEFAULT_MAX_SKEW};
+    use leasehold_format::model::time::{ClusterTime, DEFAULT_MAX_SKEW, LocalTime};
     use leasehold_metadata::catalog::timings::Waits;
 
     use super::*;
@@ -429,10 +445,17 @@ mod tests {
         }
     }
 
-    /// The last reply was slow, so a standby may have taken over and prolonged the lease before the driver sees a gap.
+    /// A standby may have taken over and prolonged the lease before the driver sees a gap. If the
+    /// heartbeat was deleted, it need not even have waited for the takeover time.
     #[test]
     fn gap_begins_a_term_if_the_pending_write_replaces_a_lease_that_may_have_been_prolonged() {
-        for (sent_at, begins_term) in [(3_400, true), (4_200, false)] {
+        // The lease of partition 1 is denied.
+        for (partition, sent_at, begins_term) in [
+            (0, 3_400, true),
+            (0, 4_200, true),
+            (1, 3_400, true),
+            (1, 4_200, false),
+        ] {
             let mut ledger = ledger();
             let timings = Timings::default();
             let mut clock = HybridClock::new(DEFAULT_MAX_SKEW);
@@ -446,13 +469,20 @@ mod tests {
             };
             let time = ledger.tick(env);
             let mut draft = ledger.draft(time, time, &timings, Rules::default());
-            assert!(draft.hand_over(ledger.stored().batch().get(group(0)).unwrap(), &node()));
+            assert!(draft.hand_over(
+                ledger.stored().batch().get(group(partition)).unwrap(),
+                &node()
+            ));
             let changes = draft.finish();
             ledger.next_batch(&changes, time, env);
 
             env.now = LocalTime::from_millis(7_000);
             env.physical = ClusterTime::from_millis(7_000);
-            assert!(ledger.confirm_epoch(LocalTime::from_millis(5_600), env));
+            let confirmation = EpochConfirmation {
+                sent_at: LocalTime::from_millis(5_600),
+                answered_at: env.now,
+            };
+            assert!(ledger.confirm_epoch(confirmation, env));
             assert_eq!(ledger.lost().wait.is_some(), begins_term);
         }
     }

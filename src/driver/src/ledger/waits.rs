@@ -3,13 +3,14 @@
 //! 1. **A driver uses new timings only after the active one has stored waits that cover them.**
 //! 2. **Each driver waits for the larger of its own and the stored values.**
 //! 3. **A replaced lease interval or skew stays in force** until all leases of that time have expired on every clock.
+//!    The cluster record keeps them too, in case the keys of the leases are deleted.
 //! 4. **The takeover time grows only after the leases have.** Otherwise they would not outlast a takeover.
 
 use std::time::Duration;
 
 use leasehold_format::model::time::LocalTime;
 use leasehold_injected_bugs::inject;
-use leasehold_metadata::catalog::timings::{Timings, Waits};
+use leasehold_metadata::catalog::timings::{ReplacedTimings, Timings, Waits};
 
 /// The timings that a driver works with while settings change.
 #[derive(Debug)]
@@ -20,6 +21,8 @@ pub(crate) struct TimingsInForce {
     /// The waits in the store, as far as this driver knows.
     stored: Option<Waits>,
     earlier: Option<EarlierWaits>,
+    /// The replaced timings in the cluster record.
+    recorded: Option<ReplacedTimings>,
     /// The lease interval of the last batch that this driver has stored with its waits.
     renewed_for: Duration,
 }
@@ -28,8 +31,7 @@ pub(crate) struct TimingsInForce {
 #[derive(Clone, Copy, Debug, Default)]
 struct EarlierWaits {
     waits: Waits,
-    /// When those leases have expired on every clock: a lease interval and twice the skew after the change. [`Waits::expiry`] adds
-    /// a millisecond to that, because the time of the change is rounded down.
+    /// When those leases have expired on every clock: a lease interval and twice the skew after the change.
     until: LocalTime,
 }
 
@@ -40,6 +42,7 @@ impl TimingsInForce {
             next: None,
             stored: None,
             earlier: None,
+            recorded: None,
             renewed_for: Duration::ZERO,
         }
     }
@@ -113,6 +116,24 @@ impl TimingsInForce {
         self.next.is_some() || self.stored.is_some_and(|stored| stored != self.to_store())
     }
 
+    /// Takes the replaced timings of the cluster record. Call it before each input.
+    pub(crate) fn follow_record(&mut self, recorded: Option<ReplacedTimings>, now: LocalTime) {
+        inject!(RecordedWaitsIgnored, return);
+        let known = std::mem::replace(&mut self.recorded, recorded);
+        if let Some(replaced) = recorded
+            && recorded != known
+        {
+            self.keep(replaced.waits(), now);
+            self.stored = self.stored.map(|stored| stored.max(Some(replaced.waits())));
+        }
+    }
+
+    /// Whether the leases of these timings have expired, as far as the active driver can tell. It
+    /// must have stored shorter waits since then, which shows that it still had the epoch.
+    pub(crate) fn has_outlasted(&self, replaced: ReplacedTimings) -> bool {
+        self.recorded == Some(replaced) && self.stored.is_some() && self.is_steady()
+    }
+
     /// Forgets earlier waits whose leases have expired. Call it before each input. The active driver `stores_waits`,
     /// unless it trusts the store. It then takes new timings only at a commit, which confirms its epoch.
     pub(crate) fn advance(&mut self, now: LocalTime, stores_waits: bool) {
@@ -136,7 +157,11 @@ impl TimingsInForce {
 
     /// Records the waits that were read from the store. The store may have lost longer ones that this driver knows.
     pub(crate) fn on_read(&mut self, waits: Option<Waits>, now: LocalTime) {
-        self.keep(self.stored.unwrap_or_default().max(waits), now);
+        let recorded = self.recorded.map(ReplacedTimings::waits);
+        self.keep(
+            self.stored.unwrap_or_default().max(waits).max(recorded),
+            now,
+        );
         self.stored = waits.or(self.stored);
     }
 
@@ -201,6 +226,32 @@ mod tests {
     }
 
     #[test]
+    fn timings_in_the_record_hold_until_shorter_waits_are_stored_after_their_leases() {
+        let (short, long) = short_and_long();
+        let replaced = ReplacedTimings {
+            lease_interval: long.lease_interval,
+            max_skew: long.max_skew,
+            version: 1,
+        };
+        let mut driver = TimingsInForce::new(short);
+        driver.follow_record(Some(replaced), LocalTime::ZERO);
+        // The driver becomes active much later, and the store has lost the key of the waits.
+        driver.on_read(None, LocalTime::from_millis(60_000));
+        for (now_ms, is_over) in [(66_003, false), (66_004, true)] {
+            let now = LocalTime::from_millis(now_ms);
+            driver.advance(now, true);
+            assert_eq!(driver.waits().lease_interval, long.lease_interval);
+            assert!(!driver.has_outlasted(replaced));
+            driver.on_committed(driver.to_store(), now);
+            assert_eq!(driver.has_outlasted(replaced), is_over);
+        }
+        assert!(!driver.has_outlasted(ReplacedTimings {
+            version: 3,
+            ..replaced
+        }));
+    }
+
+    #[test]
     fn stored_waits_hold_after_a_takeover_until_their_leases_have_expired() {
         let (short, long) = short_and_long();
         let mut driver = TimingsInForce::new(short);
@@ -209,7 +260,7 @@ mod tests {
         // The store has lost the key.
         driver.on_read(None, LocalTime::ZERO);
         assert_eq!(driver.timings(true).takeover, short.takeover);
-        for (now_ms, expected) in [(6_000, long), (6_001, short)] {
+        for (now_ms, expected) in [(6_003, long), (6_004, short)] {
             let now = LocalTime::from_millis(now_ms);
             driver.advance(now, true);
             driver.on_committed(driver.to_store(), now);

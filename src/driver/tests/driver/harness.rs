@@ -24,8 +24,11 @@ use leasehold_metadata::records::request::{
 };
 
 /// The tick at which a driver that has started on an empty store grants the first leases, counted from [`START`].
-/// Before that it waits for lost leases, for the lease interval and twice the maximum skew.
-pub(crate) const FIRST_GRANT: Duration = ms(6_500);
+/// Before that it becomes active, and waits for lost leases.
+pub(crate) const FIRST_GRANT: Duration = ms(8_000);
+
+/// The default takeover time.
+pub(crate) const TAKEOVER: Duration = ms(1_500);
 
 /// Cluster time when a test starts.
 pub(crate) const START: ClusterTime = ClusterTime::from_millis(1_700_000_000_000);
@@ -50,6 +53,7 @@ pub(crate) fn default_config() -> PlacementConfig {
         nodes: 3,
         has_other_drivers: true,
         earlier_lease: None,
+        replaced_timings: None,
     }
 }
 
@@ -160,9 +164,21 @@ impl Harness {
         harness
     }
 
+    /// Starts the driver on the empty store, so that it becomes active at [`TAKEOVER`].
+    pub(crate) fn activate(&mut self) {
+        if self.config.has_other_drivers && self.config.rules.waits_for_lost_leases {
+            self.input(Input::Start);
+            self.advance(TAKEOVER);
+        } else {
+            self.time += TAKEOVER;
+            self.input(Input::Start);
+        }
+        assert!(self.driver.role().is_active());
+    }
+
     /// Starts the driver on the empty store, and lets its wait for lost leases pass until [`FIRST_GRANT`] is the next tick.
     pub(crate) fn started(mut self) -> Self {
-        self.input(Input::Start);
+        self.activate();
         while self.time + TICK < FIRST_GRANT {
             self.advance(TICK);
             for number in 1..=3 {
@@ -363,7 +379,9 @@ impl FakeStore {
             ),
         };
         if !succeeds {
-            return StoreReply::Conflict(self.stored.clone().into());
+            let mut stored = self.stored.clone();
+            stored.batch_time = self.writes.last().map(|write| write.time);
+            return StoreReply::Conflict(stored.into());
         }
         self.revision += 1;
         self.stored.time = Some(time);

@@ -6,14 +6,20 @@ use leasehold_driver::placement::PlacementDriver;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 
-use crate::harness::{Harness, TICK, at, default_config, ms};
+use crate::harness::{Harness, TAKEOVER, TICK, at, default_config, ms, single_driver_config};
 
 #[test]
-fn driver_becomes_active_at_once_on_an_empty_store() {
+fn driver_without_an_epoch_to_replace_waits_the_takeover_time_if_there_are_others() {
+    let mut single = Harness::with_config(1, single_driver_config(), StorageFormat::default());
+    single.input(Input::Start);
+    assert_eq!(single.driver.role(), Role::Active);
+
     let mut harness = Harness::new(1);
     harness.input(Input::Start);
+    harness.advance(TAKEOVER - TICK);
+    assert_eq!(harness.driver.role(), Role::Reading);
     harness.advance(TICK);
-    assert!(matches!(harness.driver.role(), Role::Active));
+    assert_eq!(harness.driver.role(), Role::Active);
 }
 
 #[test]
@@ -24,7 +30,7 @@ fn driver_becomes_active_only_when_its_owner_allows_it() {
     harness.advance(ms(10_000));
     assert_eq!(harness.driver.role(), Role::Standby);
     harness.driver.set_may_take_over(true);
-    harness.advance(TICK);
+    harness.advance(TICK + TAKEOVER);
     assert_eq!(harness.driver.role(), Role::Active);
 }
 
@@ -176,6 +182,7 @@ fn driver_becomes_active_if_only_its_repeated_epoch_request_conflicts() {
     for (id, reply) in replies.into_iter().rev() {
         harness.input(Input::Reply(id, reply));
     }
+    harness.advance(TAKEOVER);
     assert!(harness.driver.role().is_active());
     harness.input(Input::Reply(id, committed));
     assert!(

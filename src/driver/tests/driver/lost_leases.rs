@@ -11,7 +11,7 @@ use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::catalog::timings::Waits;
 
 use crate::harness::{
-    Harness, START, TICK, at, default_config, group, ms, node, single_driver_config,
+    Harness, START, TAKEOVER, TICK, at, default_config, group, ms, node, single_driver_config,
 };
 
 /// The lease interval and twice the maximum skew. A lost lease has expired on every clock when more time than this has passed.
@@ -109,9 +109,9 @@ fn other_nodes(lease: &Lease) -> Vec<u64> {
 fn driver_on_an_empty_store_publishes_no_lease_until_lost_ones_have_expired() {
     for config in [default_config(), single_driver_config()] {
         let mut harness = Harness::with_config(1, config, StorageFormat::default());
-        harness.input(Input::Start);
+        harness.activate();
         assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), WHOLE_WAIT);
-        assert!(harness.lease(0).start > at(EXPIRY));
+        assert!(harness.lease(0).start > at(TAKEOVER + EXPIRY));
         let is_wait = |event: &&DriverEvent| matches!(event, DriverEvent::WaitingForLostLeases(_));
         assert_eq!(harness.events.iter().filter(is_wait).count(), 1);
     }
@@ -178,8 +178,8 @@ fn after_a_restore_of_the_store_no_lease_is_published_until_lost_ones_have_expir
 #[test]
 fn lost_lease_that_a_node_reports_prolongs_the_wait() {
     let mut harness = Harness::new(1);
-    harness.input(Input::Start);
-    let held_until = at(ms(20_000));
+    harness.activate();
+    let held_until = at(TAKEOVER + ms(20_000));
     let leases = AppliedLeases {
         batch_time: Some(at(ms(0))),
         expiration: None,
@@ -198,14 +198,14 @@ fn longer_leases_of_another_driver_or_an_earlier_generation_prolong_the_wait() {
         max_skew: ms(500),
         takeover: ms(1_500),
     });
-    harness.input(Input::Start);
+    harness.activate();
     assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), ms(21_500));
 
     // The maximum skew of an earlier generation may have been a quarter of its lease interval.
     let mut config = default_config();
     config.earlier_lease = Some(ms(20_000));
     let mut harness = Harness::with_config(1, config, StorageFormat::default());
-    harness.input(Input::Start);
+    harness.activate();
     assert_eq!(run_until_published(&mut harness, 0, ALL_NODES), ms(26_500));
 }
 
@@ -242,6 +242,48 @@ fn after_a_short_pause_a_holder_that_does_not_confirm_costs_one_whole_wait() {
         }
         assert!(harness.lease(0).start > at(paused_until + EXPIRY));
     }
+}
+
+#[test]
+fn gap_counts_a_little_before_the_takeover_time_because_clocks_drift() {
+    for (gap_ms, is_delayed) in [(1_495, false), (1_496, true)] {
+        let mut harness = Harness::with_leases(3);
+        let old = deny_lease(&mut harness, 0);
+        while at(harness.time + TAKEOVER) < old.expiration {
+            run_tick(&mut harness, ALL_NODES);
+        }
+        harness.time += ms(gap_ms) - TICK;
+        for _ in 0..3 {
+            run_tick(&mut harness, &[]);
+        }
+        assert_eq!(harness.lease(0).start == old.start, is_delayed);
+    }
+}
+
+#[test]
+fn jump_of_the_clock_counts_as_a_gap() {
+    for (jump, begins_term) in [(ms(600), false), (TAKEOVER, true)] {
+        let mut harness = Harness::with_leases(1);
+        harness.input(Input::ClockJumped(jump));
+        assert_eq!(harness.driver.lease_wait().is_some(), begins_term);
+        harness.create_groups(1..2);
+        assert!(run_until_published(&mut harness, 1, ALL_NODES) <= WHOLE_WAIT);
+    }
+}
+
+#[test]
+fn read_from_before_a_jump_of_the_clock_makes_no_driver_active() {
+    let mut harness = Harness::new(1);
+    harness.input(Input::Start);
+    harness.held_requests = Some(Vec::new());
+    harness.advance(TAKEOVER);
+    harness.input(Input::ClockJumped(ms(20_000)));
+    for (id, request) in harness.held_requests.take().unwrap() {
+        harness.execute(id, request);
+    }
+    assert!(!harness.driver.role().is_active());
+    harness.advance(TICK);
+    assert!(harness.driver.role().is_active());
 }
 
 #[test]
@@ -334,7 +376,7 @@ fn driver_of_the_model_ignite_3_does_not_wait_and_stores_no_waits() {
     config.rules = Model::Ignite3.rules();
     config.balance.by = BalancePolicy::Off;
     let mut harness = Harness::with_config(1, config, StorageFormat::default());
-    harness.input(Input::Start);
+    harness.activate();
     assert_eq!(run_until_published(&mut harness, 0, &[]), ms(1_000));
     assert_eq!(harness.store.stored.waits, None);
 }

@@ -46,7 +46,7 @@ pub const MILLISECOND: Duration = Duration::from_millis(1);
 /// One microsecond, which is the resolution of the clocks.
 pub const MICROSECOND: Duration = Duration::from_micros(1);
 
-/// Maximum drift between a node's monotonic clock and a driver's clock, parts per million.
+/// Maximum drift of a monotonic clock against a driver's cluster time, parts per million.
 pub const MAX_DRIFT_PPM: u64 = 500;
 
 /// The shortest lease interval.

@@ -29,7 +29,7 @@ use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments};
 
 use crate::catalog::command::{AdminError, CommandId, NodeCommand, RecordChange};
-use crate::catalog::error::InvalidRecord;
+use crate::catalog::error::{InvalidRecord, SettingError};
 use crate::catalog::members::{MemberState, MemberStates, list_groups};
 use crate::catalog::placement::Placement;
 use crate::catalog::record::ClusterRecord;
@@ -276,11 +276,11 @@ impl Catalog {
                 record = self.with_members(record.members);
             }
             RecordChange::Configure(values) => {
-                let result = record
-                    .settings
-                    .choose(values)
-                    .and_then(|()| record.settings.parse()?.validate(zones));
-                result.map_err(|error| AdminError::Invalid(error.to_string()))?;
+                let invalid = |error: SettingError| AdminError::Invalid(error.to_string());
+                record.settings.choose(values).map_err(invalid)?;
+                let settings = record.settings.parse().map_err(invalid)?;
+                settings.validate(zones).map_err(invalid)?;
+                record.keep_replaced_timings(self.settings(), &settings);
             }
             RecordChange::StartMoves(groups) => {
                 let groups = groups.iter().filter(|group| self.contains(**group));

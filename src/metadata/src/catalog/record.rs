@@ -21,8 +21,9 @@ use crate::catalog::members::{MAX_NODES, MemberStates};
 use crate::catalog::placement::Placement;
 use crate::catalog::rules::Model;
 use crate::catalog::setting::check_ranges;
-use crate::catalog::settings::StoredSettings;
+use crate::catalog::settings::{ClusterSettings, StoredSettings};
 use crate::catalog::tables::Tables;
+use crate::catalog::timings::{ReplacedTimings, Waits};
 use crate::json::to_json;
 
 /// Everything that the drivers of a cluster share, except the leases. It is stored as JSON.
@@ -50,6 +51,10 @@ pub struct ClusterRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "earlier_lease_ms", with = "as_millis")]
     pub earlier_lease: Option<Duration>,
+    /// Longer timings whose leases may still be valid. The key `lease/waits` has them too, but it
+    /// can be deleted with the leases. The active driver removes them when the leases have expired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_timings: Option<ReplacedTimings>,
     /// Whether this is a restored copy with a new id, on which no real driver has started yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unused_copy: bool,
@@ -123,6 +128,25 @@ impl ClusterRecord {
         inject!(EarlierGenerationIgnored, self.earlier_lease = None);
     }
 
+    /// Keeps the `old` lease interval and maximum skew, if the `new` settings lower one of them.
+    pub(crate) fn keep_replaced_timings(&mut self, old: &ClusterSettings, new: &ClusterSettings) {
+        let is_lowered = new.timings.lease_interval < old.timings.lease_interval
+            || new.timings.max_skew < old.timings.max_skew;
+        if is_lowered && old.model.rules().waits_for_lost_leases {
+            let kept = self.replaced_timings.map(ReplacedTimings::waits);
+            let Waits {
+                lease_interval,
+                max_skew,
+                ..
+            } = Waits::of(old.timings).max(kept);
+            self.replaced_timings = Some(ReplacedTimings {
+                lease_interval,
+                max_skew,
+                version: self.version().number,
+            });
+        }
+    }
+
     /// Whether real nodes may hold leases of this cluster. A simulation must then not change its store: the next driver would take a
     /// wait that has passed in simulated time for one that has passed for those nodes.
     pub fn may_have_real_leases(&self) -> bool {
@@ -168,6 +192,11 @@ impl ClusterRecord {
         }
         if self.earlier_lease > Some(MAX_LEASE_INTERVAL) {
             return Err(InvalidRecord("`earlier_lease_ms` is not valid".to_owned()));
+        }
+        if let Some(timings) = self.replaced_timings
+            && timings.lease_interval.max(timings.max_skew) > MAX_LEASE_INTERVAL
+        {
+            return Err(InvalidRecord("`replaced_timings` is not valid".to_owned()));
         }
         if !self.limits.are_default() {
             check_ranges(

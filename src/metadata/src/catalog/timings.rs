@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use leasehold_format::model::time::{
-    DEFAULT_MAX_SKEW, DurationExt, MAX_LEASE_INTERVAL, MILLISECOND, MIN_LEASE_INTERVAL,
-    SHORT_LEASE, SignedDuration, scaled,
+    DEFAULT_MAX_SKEW, DurationExt, MAX_DRIFT_PPM, MAX_LEASE_INTERVAL, MILLISECOND,
+    MIN_LEASE_INTERVAL, SHORT_LEASE, SignedDuration, as_millis, scaled,
 };
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::catalog::duration::duration_text as text;
@@ -346,19 +347,53 @@ impl Waits {
 
     /// After this time, each lease that was stored before it has expired on every clock.
     ///
-    /// The skew counts twice: the clock that set the expiration may be ahead, and the holder's clock may be behind. The extra
-    /// millisecond is needed because clocks are rounded down when they are read, so a measured wait can be up to a
-    /// millisecond longer than the real one.
+    /// The skew counts twice: the clock that set the expiration may be ahead, and the holder's clock may be behind.
     #[inline]
     pub fn expiry(self) -> Duration {
-        self.lease_interval + 2 * self.max_skew + MILLISECOND
+        let time = self.lease_interval + 2 * self.max_skew;
+        time + measuring_error(time)
+    }
+}
+
+/// By how much a driver can be wrong when it measures this time. Its monotonic clock drifts, and is
+/// rounded down to a millisecond when it is read.
+#[inline]
+pub fn measuring_error(time: Duration) -> Duration {
+    let drift_ms = time
+        .millis()
+        .saturating_mul(MAX_DRIFT_PPM)
+        .div_ceil(1_000_000);
+    Duration::from_millis(drift_ms) + MILLISECOND
+}
+
+/// The lease interval and the maximum skew from before one of them was lowered.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ReplacedTimings {
+    /// The longest lease interval that a valid lease may have.
+    #[serde(rename = "lease_interval_ms", with = "as_millis")]
+    pub lease_interval: Duration,
+    /// The largest skew that a valid lease may have been given for.
+    #[serde(rename = "max_skew_ms", with = "as_millis")]
+    pub max_skew: Duration,
+    /// The last version of the cluster record before the change. It tells equal changes apart.
+    pub version: u64,
+}
+
+impl ReplacedTimings {
+    /// The waits that their leases need. No lease depends on the takeover time.
+    pub const fn waits(self) -> Waits {
+        Waits {
+            lease_interval: self.lease_interval,
+            max_skew: self.max_skew,
+            takeover: Duration::ZERO,
+        }
     }
 }
 
 /// The time after which the leases of an earlier generation have expired on every clock. `lease` is their longest
 /// lease interval. Their maximum skew is not known, but was below a quarter of that.
 ///
-/// The quarter can be rounded down, because that skew was a whole number of milliseconds. As in [`Waits::expiry`], the extra
+/// The quarter can be rounded down, because that skew was a whole number of milliseconds. The extra
 /// millisecond makes up for clock readings that are rounded down.
 pub fn earlier_generation_wait(lease: Duration, max_skew: Duration) -> Duration {
     lease + (lease / 4).floor_millis() + 2 * max_skew + MILLISECOND

@@ -145,6 +145,15 @@ pub struct BatchWrite {
 }
 
 impl BatchWrite {
+    /// Whether the contents in the reply to a conflict show that an earlier copy of this write was
+    /// stored, and is still the last batch. The epoch and the time identify the write. The leases
+    /// are compared too, because a writer that is no driver can use the same time.
+    pub fn is_stored_in(&self, stored: &StoreContents) -> bool {
+        stored.epoch == self.epoch
+            && stored.batch_time == Some(self.time)
+            && *stored.delta_log.batch() == self.batch
+    }
+
     /// The first batch of a store in which no driver has been active.
     pub fn first(batch: LeaseBatch, storage: StorageFormat, time: HybridTimestamp) -> Self {
         Self {

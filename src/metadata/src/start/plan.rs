@@ -292,6 +292,7 @@ fn change_record(
         let changes = changes.join(", ");
         notes.push(format!("change of the stored cluster: {changes}"));
     }
+    record.keep_replaced_timings(&before.cluster_settings(), &after.cluster_settings());
     let old = &record.settings;
     record.settings = StoredSettings {
         lowest_max_skew: old.lowest_max_skew.min(after.timings.max_skew),

@@ -55,7 +55,8 @@ pub(crate) struct ClientCheck {
     registers: GroupMap<Register>,
     /// Whether the event is the periodic one, after which the cluster knows which groups are served.
     is_sample: bool,
-    /// Whether cluster time may fall behind true time, because drivers have only wrong clocks to go by.
+    /// Whether cluster time may fall behind true time, because a driver is frozen, or because
+    /// drivers have only wrong clocks to go by.
     pub may_time_lag: bool,
 }
 
@@ -113,7 +114,8 @@ impl ClientCheck {
             )
         };
         Self {
-            may_time_lag: wrong.any(|operation| is_all(operation.target.as_deref())),
+            may_time_lag: wrong.any(|operation| is_all(operation.target.as_deref()))
+                || scenario.has_any(&[Action::FreezeDriver]),
             ..Self::default()
         }
     }
@@ -435,7 +437,9 @@ impl ClientCheck {
     /// Checks that a node's time has not gone back since its last guard, by more than it can measure.
     fn check_lag(&mut self, cluster: &Cluster, index: usize, guard: Guard) -> CheckResult {
         let timings = &cluster.first_scenario().timings;
-        let lag = guard.deadline - guard.expiration.time();
+        // Cluster time stands still for a node that is frozen together with its driver.
+        let frozen = cluster.now() - cluster.nodes()[index].monotonic.running_time(cluster.now());
+        let lag = guard.deadline - (guard.expiration.time() + frozen);
         let last = self.node_views.entry(index).or_default().lag.replace(lag);
         match lag.saturating_sub(last.unwrap_or(lag)).floor_millis() {
             back if back > timings.lease_interval + 2 * timings.max_skew => check_failed(

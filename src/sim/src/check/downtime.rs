@@ -104,7 +104,9 @@ impl DowntimeCheck {
                     .max(now + budgets.detection + 4 * budgets.request);
             }
             if now <= downtime.known_up_at {
-                downtime.at_most += elapsed.max(MICROSECOND);
+                // The driver's clock can be fast.
+                let drift = elapsed.times(cluster.scenario().clocks.drift_ppm) / 1_000_000;
+                downtime.at_most += (elapsed + drift).max(MICROSECOND);
                 downtime.highest = downtime.highest.max(downtime.at_most);
             } else {
                 downtime.at_most = Duration::ZERO;
@@ -172,7 +174,9 @@ impl DowntimeCheck {
                             "it gets its replicas back",
                         );
                     }
-                    _ if stored > old.members().downtime(name) && stored > downtime.at_most => {
+                    _ if stored > old.members().downtime(name)
+                        && stored > downtime.at_most.ceil_millis() =>
+                    {
                         format!("the cluster record has {}", duration_text(stored))
                     }
                     _ => continue,

@@ -34,6 +34,8 @@ pub(crate) enum FaultEvent {
     ActiveDriverImpaired,
     /// A standby fails or recovers, or the watch of any driver does.
     StandbyOrWatchChanged,
+    /// The wall clock of one of several drivers is set forwards. It can't tell that from a freeze.
+    DriverClockJumped,
     /// The writes of a standby are blocked, or its read is corrupted.
     StandbyImpaired,
     /// The store is down or too slow for renewals, or no driver works.
@@ -84,6 +86,7 @@ impl FaultEvent {
             Self::ActiveDriverReplaceable => (budgets.recovery, Delays),
             Self::ActiveDriverImpaired => (budgets.slow_recovery, Interrupts),
             Self::StandbyOrWatchChanged => (budgets.recovery, Delays),
+            Self::DriverClockJumped => (budgets.recovery, Delays),
             Self::StandbyImpaired => (budgets.slow_recovery, Delays),
             Self::StoreOrDriversDown => (budgets.recovery, Interrupts),
             Self::LatencyChanged => (budgets.recovery, Delays),

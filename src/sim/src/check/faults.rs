@@ -35,6 +35,8 @@ pub(crate) struct Faults {
     pub link_delay: Duration,
     /// Whether a process has a release without handovers.
     pub has_old_release: bool,
+    /// The sum of the errors that faults add to the clocks of the drivers' machines.
+    pub driver_clock_errors: SignedDuration,
     pub drivers: Vec<DriverFaults>,
     pub nodes: Vec<NodeFaults>,
 }
@@ -162,6 +164,7 @@ impl Faults {
             } else {
                 Working
             };
+            faults.driver_clock_errors = faults.driver_clock_errors + driver.clock.error(now);
             faults.has_old_release |= driver.exchange_version < HANDOVER_VERSION;
             faults.drivers.push(DriverFaults {
                 health: health.max(link(Process::Driver(index), Process::Store, false)),

@@ -1,7 +1,8 @@
-//! [`WaitCheck`]: a driver publishes no lease while the store may have lost a valid one.
+//! [`WaitCheck`]: no node gets a new lease while the store may have lost a valid one.
 //!
-//! A wait that is too short gives two servers only in rare races. So this check judges each wait, also if nothing was lost. It takes
-//! the times from the replies that reach a driver, and the confirmations from the batches that reach the nodes.
+//! A wait that is too short gives two servers only in rare races. So this check judges each wait,
+//! also if nothing was lost. It goes by the times at which the store has really executed a driver's
+//! writes, and by the leases that the nodes really take.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,13 +10,15 @@ use std::time::Duration;
 use leasehold_driver::messages::RequestId;
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::batch::LeaseBatch;
+use leasehold_format::model::diff::LeaseChanges;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
-use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
+use leasehold_format::model::lease::LeaseId;
+use leasehold_format::model::time::{ClusterTime, DurationExt, LocalTime};
 use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::catalog::timings::Timings;
-use leasehold_metadata::records::request::{BatchWrite, StoreReply, StoreRequest};
-use leasehold_scenario::Process;
+use leasehold_metadata::records::request::{BatchWrite, StoreRequest};
+use leasehold_scenario::{Action, Process};
 
 use crate::check::fault_model::FaultModel;
 use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed};
@@ -25,68 +28,110 @@ use crate::transcript::format_clock;
 /// Drivers store the progress of the wait for an earlier generation in steps of at most this length.
 const STORED_STEP: Duration = Duration::from_secs(2);
 
-/// All times are true time, unless their comment names another clock.
+/// All times are true time, unless their type or their comment names another clock.
 #[derive(Debug, Default)]
 pub(crate) struct WaitCheck {
-    /// By the index of each driver that has sent a heartbeat or become active.
-    drivers: BTreeMap<usize, ActiveDriver>,
+    /// By the index of each running driver that has stored something.
+    drivers: BTreeMap<usize, DriverWrites>,
     has_had_active_driver: bool,
     /// Until this time, leases of an earlier generation may be valid.
     earlier_generation_until: ClusterTime,
+    /// The leases that were stored too early, each with the reason. That can happen to a pending
+    /// write, so it is a violation only if the holder does not treat the lease as stale.
+    early_leases: BTreeMap<LeaseId, String>,
 }
 
-/// A driver since it has last become active.
+/// The stored takeovers, heartbeats and batches of one driver process.
 #[derive(Debug, Default)]
-struct ActiveDriver {
-    generation: u64,
-    /// `None` before it becomes active.
-    active_since: Option<ClusterTime>,
-    /// The heartbeats and batches that the store has received, and whose reply has not arrived.
-    pending: BTreeMap<RequestId, PendingRequest>,
-    /// The last batch that has got a final reply. Replies to further copies of it don't count.
-    finished_write: RequestId,
-    /// The request of the last refusal. It need not have reached the store.
-    last_refused: RequestId,
-    /// When the newest request with a reply was sent.
-    sent_at: ClusterTime,
-    answered_at: ClusterTime,
-    /// The last batch that the store has received, and the one before it. After a conflict, both are the stored batch.
-    batches: [LeaseBatch; 2],
-    /// Until this time, any process may hold leases.
+struct DriverWrites {
+    /// When the store has last executed such a write.
+    stored_at: Moment,
+    /// When the driver has last got the acknowledgement of such a write.
+    acknowledged_at: Moment,
+    unacknowledged: BTreeSet<RequestId>,
+    /// The request of the newest stored batch.
+    last_batch: RequestId,
+    /// Until this time, any process may hold leases that the driver does not know.
     unknown_until: ClusterTime,
-    gaps: Vec<Gap>,
+    short_gaps: Vec<ShortGap>,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct PendingRequest {
-    sent_at: ClusterTime,
-    is_write: bool,
+/// A true time, and what a driver's monotonic clock showed then.
+#[derive(Clone, Copy, Debug, Default)]
+struct Moment {
+    time: ClusterTime,
+    local: LocalTime,
 }
 
-/// A gap in the store's replies, in which another driver may have prolonged leases.
+impl Moment {
+    fn now(cluster: &Cluster, driver: usize) -> Self {
+        Self {
+            time: cluster.now(),
+            local: cluster.drivers()[driver].monotonic.read(cluster.now()),
+        }
+    }
+}
+
+/// A time between two stored writes of a driver, in which another driver may have prolonged leases.
 #[derive(Debug)]
-struct Gap {
+struct ShortGap {
     ended_at: ClusterTime,
-    /// The store had one of these batches during the gap.
-    batches: [LeaseBatch; 2],
-    /// The other driver can have prolonged the leases that expire after this time on the driver's clock.
+    /// The other driver can have prolonged the leases that expire after this cluster time.
     lost_from: ClusterTime,
-    /// The other driver's batches can have times up to this one, on the driver's clock.
+    /// The other driver's batches can have cluster times up to this one.
     lost_until: ClusterTime,
-    /// The holders that have received no later batch.
-    unconfirmed: BTreeSet<NodeId>,
+    /// The leases during the gap, which the next stored batch continues.
+    leases: Option<LeaseBatch>,
+    /// The nodes that have applied a batch after `lost_until`.
+    updated_nodes: BTreeSet<NodeId>,
 }
 
-impl Gap {
+impl ShortGap {
     /// Whether a node may still hold a prolonged lease of this group.
     fn may_have_prolonged(&self, group: GroupId) -> bool {
-        self.batches.iter().all(|batch| {
-            batch.get(group).is_some_and(|row| {
-                row.is_accepted()
-                    && row.expiration(batch.common_expiration()).time() > self.lost_from
-                    && self.unconfirmed.contains(&batch.holder_id(row))
-            })
+        let Some(batch) = &self.leases else {
+            return false;
+        };
+        batch.get(group).is_some_and(|row| {
+            row.is_accepted()
+                && row.is_prolongable()
+                && row.expiration(batch.common_expiration()).time() > self.lost_from
+                && !self.updated_nodes.contains(&batch.holder_id(row))
         })
+    }
+}
+
+impl DriverWrites {
+    /// Records a gap if a restore fits between the last stored write and the one that is stored
+    /// now. `longest` has the longest timings that may be in force.
+    fn find_gap(&mut self, cluster: &Cluster, index: usize, longest: &Timings) {
+        let now = cluster.now();
+        let scenario = cluster.first_scenario();
+        let silence = now - self.stored_at.time.max(self.acknowledged_at.time);
+        if cluster.drivers().len() == 1 || silence < longest.takeover {
+            return;
+        }
+        // A driver does not notice a freeze that is shorter than the maximum skew.
+        let mut takeover = longest.takeover;
+        if scenario.has_any(&[Action::FreezeDriver]) {
+            takeover += longest.max_skew;
+        }
+        if silence < takeover {
+            return;
+        }
+        if now >= self.stored_at.time + takeover + longest.lease_interval {
+            self.unknown_until = self.unknown_until.max(now + expiry(cluster));
+            return;
+        }
+        let skew = scenario.timings.max_skew;
+        let reading = cluster.drivers()[index].cluster_time(now).unwrap_or(now);
+        self.short_gaps.push(ShortGap {
+            ended_at: now,
+            lost_from: self.stored_at.time + scenario.clock_bound().saturating_sub(skew),
+            lost_until: reading.min(now).floor_millis() + skew,
+            leases: None,
+            updated_nodes: BTreeSet::new(),
+        });
     }
 }
 
@@ -96,44 +141,33 @@ fn expiry(cluster: &Cluster) -> Duration {
     timings.lease_interval + 2 * timings.max_skew
 }
 
+/// For how long the running nodes will still serve if they get no further batch.
+fn longest_time_left(cluster: &Cluster) -> Duration {
+    let running = cluster.nodes().iter().filter(|node| !node.is_paused());
+    let mut longest = Duration::ZERO;
+    for (replica, time) in running.filter_map(|node| node.replica(cluster.now())) {
+        let common = replica.batch().common_expiration();
+        for row in replica.served_rows(time) {
+            longest = longest.max(row.expiration(common).time() - time);
+        }
+    }
+    longest
+}
+
 impl WaitCheck {
     pub(crate) fn on_active(&mut self, cluster: &Cluster, index: usize) {
-        let now = cluster.now();
-        let has_past = std::mem::replace(&mut self.has_had_active_driver, true);
-        let generation = cluster.drivers()[index].generation;
-        // A driver sends heartbeats already while it reads the leases.
-        let mut pending = std::mem::take(&mut self.driver_mut(index, generation).pending);
-        pending.retain(|_, request| !request.is_write);
-        let driver = ActiveDriver {
-            generation,
-            pending,
-            active_since: Some(now),
-            sent_at: now,
-            answered_at: now,
-            unknown_until: if has_past {
-                now + expiry(cluster)
-            } else {
-                ClusterTime::ZERO
-            },
-            ..ActiveDriver::default()
-        };
-        self.drivers.insert(index, driver);
+        if std::mem::replace(&mut self.has_had_active_driver, true) {
+            let wait = expiry(cluster).max(longest_time_left(cluster));
+            self.drivers.entry(index).or_default().unknown_until = cluster.now() + wait;
+        }
     }
 
-    fn driver_mut(&mut self, index: usize, generation: u64) -> &mut ActiveDriver {
-        let driver = self.drivers.entry(index).or_default();
-        if driver.generation < generation {
-            *driver = ActiveDriver {
-                generation,
-                ..ActiveDriver::default()
-            };
-        }
-        driver
+    pub(crate) fn on_driver_down(&mut self, index: usize) {
+        self.drivers.remove(&index);
     }
 
     /// Records that all drivers were stopped for a new generation.
     pub(crate) fn on_new_generation(&mut self, cluster: &Cluster) {
-        self.drivers.clear();
         if self.has_had_active_driver {
             self.earlier_generation_until = cluster.now() + cluster.longest_lease();
         }
@@ -174,186 +208,144 @@ impl WaitCheck {
         )
     }
 
-    /// Records that a node has received a batch of this time.
-    pub(crate) fn on_applied(&mut self, node: NodeId, time: HybridTimestamp) {
-        for gap in self
-            .drivers
-            .values_mut()
-            .flat_map(|driver| &mut driver.gaps)
-        {
-            if time.time() > gap.lost_until {
-                gap.unconfirmed.remove(&node);
-            }
-        }
-    }
-
-    /// Records a reply that a driver is about to handle. `longest` has the longest timings that may be in force.
-    pub(crate) fn on_reply(
-        &mut self,
-        cluster: &Cluster,
-        index: usize,
-        id: RequestId,
-        reply: &StoreReply,
-        longest: &Timings,
-    ) {
-        let now = cluster.now();
-        let Some(driver) = self.drivers.get_mut(&index) else {
-            return;
-        };
-        // A refusal is not final while the driver waits for the reply to another copy of the request.
-        if matches!(reply, StoreReply::Unavailable(_)) {
-            driver.last_refused = id;
-            return;
-        }
-        let Some(&request) = driver.pending.get(&id) else {
-            return;
-        };
-        let is_success = match reply {
-            StoreReply::Committed(_) | StoreReply::Written { .. } => true,
-            StoreReply::Conflict(stored) => {
-                if request.is_write && id > driver.finished_write {
-                    driver.batches.fill(stored.delta_log.batch().clone());
-                }
-                false
-            }
-            StoreReply::Unknown(_) => return,
-            _ => {
-                if request.is_write {
-                    driver.finished_write = driver.finished_write.max(id);
-                }
-                return;
-            }
-        };
-        driver.pending.remove(&id);
-        let first = &cluster.first_scenario().timings;
-        // After half a lease interval, a driver may no longer wait for the reply to a heartbeat.
-        let is_expected = if request.is_write {
-            id > driver.finished_write
-        } else {
-            now < request.sent_at + first.lease_interval / 2
-        };
-        // Drivers measure time in whole milliseconds.
-        let takeover = longest.takeover + MILLISECOND;
-        let has_gap = now >= driver.answered_at + takeover
-            || (is_expected && request.sent_at >= driver.sent_at + takeover);
-        let process = &cluster.drivers()[index];
-        if let Some(running) = process.running.as_ref().filter(|_| process.is_active())
-            && is_success
-            && has_gap
-            && cluster.drivers().len() > 1
-        {
-            if now >= driver.sent_at + takeover + longest.lease_interval {
-                driver.unknown_until = now + expiry(cluster);
-            }
-            let time = running
-                .cluster_time(process.clocks(now).wall_clock)
-                .floor_millis();
-            let since_takeover = now - (driver.sent_at + takeover);
-            driver
-                .gaps
-                .retain(|gap| now < gap.ended_at + expiry(cluster));
-            driver.gaps.push(Gap {
-                ended_at: now,
-                batches: driver.batches.clone(),
-                lost_from: time - since_takeover.floor_millis(),
-                lost_until: time + first.max_skew,
-                unconfirmed: driver.batches.iter().flat_map(holders).collect(),
-            });
-        }
-        if request.is_write {
-            driver.finished_write = driver.finished_write.max(id);
-        }
-        driver.answered_at = now;
-        driver.sent_at = driver.sent_at.max(request.sent_at);
-    }
-
-    /// Records that a driver has given up a write, after the refusal that it has just received.
-    pub(crate) fn on_write_failed(&mut self, index: usize) {
-        if let Some(driver) = self.drivers.get_mut(&index) {
-            driver.finished_write = driver.finished_write.max(driver.last_refused);
-        }
-    }
-
-    /// Checks a request that arrives at the store.
-    pub(crate) fn on_request(
+    /// Records a takeover, a heartbeat or a batch that the store has committed. `longest` has the
+    /// longest timings that may be in force.
+    pub(crate) fn on_committed(
         &mut self,
         cluster: &Cluster,
         call: &StoreCall,
+        longest: &Timings,
         counts: &CheckCounts,
-    ) -> CheckResult {
+    ) {
+        if cluster.drivers()[call.driver].generation != call.generation {
+            return;
+        }
+        let driver = self.drivers.entry(call.driver).or_default();
+        if !matches!(call.request, StoreRequest::TakeEpoch { .. }) {
+            driver.find_gap(cluster, call.driver, longest);
+        }
+        driver.stored_at = Moment::now(cluster, call.driver);
+        driver.unacknowledged.insert(call.id);
+
+        // After a restore, a late copy of a batch can be stored a second time.
         let write = match &call.request {
-            StoreRequest::Write(write) => Some(write),
-            StoreRequest::Heartbeat { .. } => None,
-            _ => return Ok(()),
+            StoreRequest::Write(write) if call.id > driver.last_batch => write,
+            _ => return,
         };
-        let earlier_generation_until = self.earlier_generation_until;
-        let driver = self.driver_mut(call.driver, call.generation);
-        if driver.generation != call.generation {
-            return Ok(());
+        driver.last_batch = call.id;
+        let gaps = &mut driver.short_gaps;
+        gaps.retain(|gap| call.sent_at < gap.ended_at + expiry(cluster));
+        for gap in gaps.iter_mut() {
+            gap.leases
+                .get_or_insert_with(|| write.delta_log.batch().clone());
         }
-        let request = PendingRequest {
-            sent_at: call.sent_at,
-            is_write: write.is_some(),
-        };
-        driver.pending.insert(call.id, request);
-        let is_of_tenure = driver
-            .active_since
-            .is_some_and(|since| call.sent_at > since);
-        let Some(write) = write.filter(|_| is_of_tenure && call.id > driver.finished_write) else {
-            return Ok(());
-        };
-        driver.batches = [write.delta_log.batch().clone(), write.batch.clone()];
-        let sent_at = call.sent_at;
-        // Such a write was sent before the driver could know of the gap.
-        if driver
-            .gaps
-            .last()
-            .is_some_and(|gap| sent_at <= gap.ended_at)
-        {
-            return Ok(());
-        }
-        for group in published_groups(write) {
-            let gap = driver.gaps.iter().find(|gap| {
-                sent_at < gap.ended_at + expiry(cluster) && gap.may_have_prolonged(group)
-            });
-            let reason = if sent_at < earlier_generation_until {
-                let until = format_clock(earlier_generation_until);
+        for lease in published_leases(write) {
+            counts.count(Invariant::LostLeasesAwaited);
+            let reason = if call.sent_at < self.earlier_generation_until {
+                let until = format_clock(self.earlier_generation_until);
                 format!("leases of an earlier generation may last until {until}")
-            } else if sent_at < driver.unknown_until {
+            } else if call.sent_at < driver.unknown_until {
                 let until = format_clock(driver.unknown_until);
                 format!("unknown processes may hold leases until {until}")
-            } else if let Some(gap) = gap {
+            } else if let Some(gap) = gaps.iter().find(|gap| gap.may_have_prolonged(lease.group)) {
                 format!(
-                    "the store's replies paused until {}, and the previous holder has not yet \
-                     received a batch that rules out lost leases",
+                    "another driver may have prolonged the previous lease before {}, and its \
+                     holder had no later batch",
                     format_clock(gap.ended_at)
                 )
             } else {
                 continue;
             };
-            let name = Process::Driver(call.driver);
-            let published = format!("{name} published a lease at {}", format_clock(sent_at));
-            return check_failed(Invariant::LostLeasesAwaited, Some(group), reason, published);
+            self.early_leases.insert(lease, reason);
         }
-        if published_groups(write).next().is_some() {
-            counts.count(Invariant::LostLeasesAwaited);
+    }
+
+    /// Records that a driver is about to handle the reply that the store has committed a request.
+    pub(crate) fn on_acknowledged(&mut self, cluster: &Cluster, index: usize, id: RequestId) {
+        if let Some(driver) = self.drivers.get_mut(&index)
+            && driver.unacknowledged.remove(&id)
+        {
+            driver.acknowledged_at = Moment::now(cluster, index);
+        }
+    }
+
+    /// Checks the times from which a driver measures a gap. Call it when it has handled a reply.
+    pub(crate) fn check_confirmation(
+        &self,
+        cluster: &Cluster,
+        index: usize,
+        counts: &CheckCounts,
+    ) -> CheckResult {
+        let running = cluster.drivers()[index].running.as_ref();
+        let confirmation = running.and_then(|driver| driver.placement().epoch_confirmation());
+        let (Some(believed), Some(writes)) = (confirmation, self.drivers.get(&index)) else {
+            return Ok(());
+        };
+        counts.count(Invariant::EpochConfirmed);
+        let DriverWrites {
+            stored_at,
+            acknowledged_at,
+            ..
+        } = writes;
+        let (event, moment, claim) = if believed.sent_at > stored_at.local {
+            ("stored", stored_at, believed.sent_at)
+        } else if believed.answered_at > stored_at.local.max(acknowledged_at.local) {
+            ("acknowledged", acknowledged_at, believed.answered_at)
+        } else {
+            return Ok(());
+        };
+        check_failed(
+            Invariant::EpochConfirmed,
+            None,
+            format!(
+                "a write of {} was last {event} at {}",
+                Process::Driver(index),
+                format_clock(moment.time)
+            ),
+            format!(
+                "that driver measures a gap from {}",
+                format_clock(moment.time + (claim - moment.local))
+            ),
+        )
+    }
+
+    /// Checks the leases that a node has taken from a batch of this time. `changes` leaves out the
+    /// stale ones.
+    pub(crate) fn on_applied(
+        &mut self,
+        node: NodeId,
+        time: HybridTimestamp,
+        changes: &LeaseChanges,
+    ) -> CheckResult {
+        for gap in self
+            .drivers
+            .values_mut()
+            .flat_map(|driver| &mut driver.short_gaps)
+        {
+            if time.time() > gap.lost_until {
+                gap.updated_nodes.insert(node);
+            }
+        }
+        for lease in &changes.of_holder(node).new {
+            let id = LeaseId {
+                group: lease.group,
+                start: lease.start,
+            };
+            if let Some(reason) = self.early_leases.get(&id) {
+                let second = "a node has taken a new lease that was published before then";
+                return check_failed(Invariant::LostLeasesAwaited, Some(id.group), reason, second);
+            }
         }
         Ok(())
     }
 }
 
-fn holders(batch: &LeaseBatch) -> BTreeSet<NodeId> {
-    batch.lease_counts().map(|(node, _)| node.id).collect()
-}
-
-/// The groups that get a new accepted lease by a write.
-fn published_groups(write: &BatchWrite) -> impl Iterator<Item = GroupId> {
-    let accepted_start = |batch: &LeaseBatch, group| {
-        let row = batch.get(group).filter(|row| row.is_accepted());
-        row.map(|row| row.start())
-    };
-    write.changed.iter().copied().filter(move |group| {
-        let start = accepted_start(&write.batch, *group);
-        start.is_some() && start != accepted_start(write.delta_log.batch(), *group)
+/// The leases that become accepted by a write.
+fn published_leases(write: &BatchWrite) -> impl Iterator<Item = LeaseId> {
+    let accepted =
+        |batch: &LeaseBatch, group| Some(batch.get(group).filter(|row| row.is_accepted())?.id());
+    write.changed.iter().filter_map(move |group| {
+        accepted(&write.batch, *group)
+            .filter(|new| Some(*new) != accepted(write.delta_log.batch(), *group))
     })
 }

@@ -9,7 +9,8 @@
 //! | `availability` | each time in which a partition is not served, against the `fault_model`, which follows the injected `faults`. `fault_table` and `budgets` say what each fault explains, and `allowances` until when |
 //! | `single_fault` | the tighter limits of a fault that is alone, such as one within the margin of a renewal |
 //! | `liveness` | failovers, drains and new tables while a disturbance keeps repeating |
-//! | `lost_leases` | the wait for leases that the store may have lost |
+//! | `clocks` | the estimates of nodes and the times of batches, against the clocks of the drivers |
+//! | `lost_leases` | the gaps in a driver's writes, and the wait for leases that the store may have lost |
 //! | `quiet` | drains, moves, takeovers and renewals in a cluster without faults |
 //! | `replicas` | which nodes have replicas; `downtime` checks when a node loses them |
 //! | `stored` | each stored batch, and the leases that drivers send to nodes; contains the model of the store |
@@ -29,6 +30,7 @@ mod availability;
 mod batch_log;
 mod budgets;
 mod clients;
+mod clocks;
 mod commands;
 mod downtime;
 mod fault_model;
@@ -70,6 +72,7 @@ pub(crate) use crate::check::availability::{GroupOutage, OutageBudget};
 use crate::check::batch_log::BatchLog;
 pub use crate::check::budgets::Budgets;
 use crate::check::clients::ClientCheck;
+use crate::check::clocks::{ClockCheck, check_physical_time};
 use crate::check::commands::CommandCheck;
 use crate::check::fault_model::FaultModel;
 use crate::check::history::HistoryCheck;
@@ -159,7 +162,10 @@ pub struct Checker {
     availability: AvailabilityCheck,
     single_fault: SingleFaultCheck,
     liveness: LivenessCheck,
+    clocks: ClockCheck,
     waits: WaitCheck,
+    /// The index of the driver that handles a reply of the store in the current event.
+    answered_driver: Option<usize>,
     batch_log: BatchLog,
     history: HistoryCheck,
     outage_log: OutageLogCheck,
@@ -185,8 +191,7 @@ struct NewRecord {
 /// The request that the store is executing.
 #[derive(Debug)]
 struct RunningRequest {
-    /// Index of the driver that has sent it.
-    driver: usize,
+    call: StoreCall,
     request: DriverRequest,
 }
 
@@ -277,6 +282,7 @@ impl Checker {
 
     /// The checks that run at the periodic event, when the cluster knows which groups are served.
     fn check_sample(&mut self, cluster: &Cluster, store: &dyn Metastorage) -> CheckResult {
+        self.clocks.check_estimates(cluster, &self.counts)?;
         let fault_model = &self.fault_model;
         self.liveness.check(cluster, fault_model, &self.counts)?;
         self.replicas.downtimes.check_due(cluster, fault_model)?;
@@ -363,9 +369,12 @@ impl Observer for Checker {
                 input: Input::Reply(id, reply),
                 ..
             } => {
-                self.waits
-                    .on_reply(cluster, *index, *id, reply, &self.fault_model.timings);
+                self.answered_driver = Some(*index);
+                if matches!(reply, StoreReply::Committed(_) | StoreReply::Written { .. }) {
+                    self.waits.on_acknowledged(cluster, *index, *id);
+                }
             }
+            Event::Operation(_) => self.clocks.record_offsets(cluster),
             Event::Driver {
                 input: Input::KeysDeleted,
                 ..
@@ -383,8 +392,6 @@ impl Observer for Checker {
         self.record(cluster, result);
         self.commands.on_request(call);
         self.fault_model.on_request(cluster, call);
-        let result = self.waits.on_request(cluster, call, &self.counts);
-        self.record(cluster, result);
         self.new_record = match &call.request {
             StoreRequest::SwapRecord(RecordSwap { new, .. }) => Some(NewRecord {
                 driver: call.driver,
@@ -393,7 +400,7 @@ impl Observer for Checker {
             _ => None,
         };
         self.request = DriverRequest::of(call).map(|request| RunningRequest {
-            driver: call.driver,
+            call: call.clone(),
             request,
         });
         self.outage_log.on_request(&call.request);
@@ -408,6 +415,8 @@ impl Observer for Checker {
             self.record(cluster, result);
         }
         if let StoreRequest::Write(write) = &call.request {
+            let result = check_physical_time(cluster, call, write, &self.counts);
+            self.record(cluster, result);
             self.batch_log.on_write(write, true);
             let result = self
                 .write_volume
@@ -439,10 +448,13 @@ impl Observer for Checker {
         let result = self.store_model.on_reply(store, reply, &self.counts);
         self.record(cluster, result);
         if let (
-            Some(RunningRequest { driver, request }),
+            Some(RunningRequest { call, request }),
             StoreReply::Committed(revision) | StoreReply::Written { revision, .. },
         ) = (self.request.take(), reply)
         {
+            let driver = call.driver;
+            self.waits
+                .on_committed(cluster, &call, &self.fault_model.timings, &self.counts);
             let mut result = self.leadership.on_committed(
                 cluster,
                 (driver, request),
@@ -566,12 +578,12 @@ impl Observer for Checker {
                 self.replicas.downtimes.update(cluster, &self.fault_model);
                 self.quiet.on_node_down(cluster, name, &self.fault_model);
             }
-            ClusterEvent::Driver(driver, DriverEvent::Active { .. }) => {
+            ClusterEvent::Driver(driver, DriverEvent::Active { epoch }) => {
+                let result = self.leadership.on_active(cluster, *driver, *epoch);
+                self.record(cluster, result);
                 self.waits.on_active(cluster, *driver);
             }
-            ClusterEvent::Driver(driver, DriverEvent::WriteFailed(_)) => {
-                self.waits.on_write_failed(*driver);
-            }
+            ClusterEvent::DriverDown(driver) => self.waits.on_driver_down(*driver),
             ClusterEvent::TermChanged(node) => self.clients.on_term_changed(cluster, *node),
             ClusterEvent::NewGeneration => self.waits.on_new_generation(cluster),
             ClusterEvent::DriverUp(_) => {
@@ -599,11 +611,11 @@ impl Observer for Checker {
                 let node = (*index, *id);
                 let counts = &self.counts;
                 self.clients.on_applied(cluster, *index, *id, update);
-                self.waits.on_applied(*id, update.time);
+                let awaited = self.waits.on_applied(*id, update.time, changes);
                 let received = self
                     .store_model
                     .check_received(cluster, *index, *id, update, counts);
-                received.and(self.tracker_log.on_changes(
+                received.and(awaited).and(self.tracker_log.on_changes(
                     cluster,
                     node,
                     update.revision,
@@ -664,6 +676,10 @@ impl Observer for Checker {
 
     fn after_step(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
         self.counts.count(Invariant::NoFailure);
+        if let Some(driver) = self.answered_driver.take() {
+            let result = self.waits.check_confirmation(cluster, driver, &self.counts);
+            self.record(cluster, result);
+        }
         if self.next_audit.is_none() {
             let result = self.batch_log.add_initial(cluster, store);
             self.record(cluster, result);

@@ -66,10 +66,18 @@ invariants! {
         "without faults, nodes that have all replicas get even shares of the leases",
     Quiet "quiet"
         "without faults or with a small one, no driver takes over or counts a node as down. Without faults, leases move only on request or for even shares, and drivers don't keep writing what has not changed",
+    EstimateNotBehind "estimate-not-behind"
+        "a node's estimate of cluster time is never behind the clock of its driver",
+    PhysicalTime "physical-time"
+        "the time of a batch is not ahead of the physical clocks of all drivers. Without Done, a \
+         lease is replaced only when such a clock has passed its expiration plus the maximum skew",
+    EpochConfirmed "epoch-confirmed"
+        "a driver measures a gap from a takeover, heartbeat or batch that was really stored, and \
+         from the acknowledgement of such a write",
     LostLeasesAwaited "lost-leases-awaited"
-        "a driver publishes no lease while the store may have lost a valid lease. This applies \
-         after a takeover and in a new generation. After a short pause in the store's \
-         replies, it applies to each lease that was valid then, until its holder has confirmed it",
+        "no node gets a new lease while the store may have lost a valid one. This applies after a \
+         takeover, in a new generation, and after a long gap in a driver's writes. After a short \
+         gap, it applies to each lease that was valid then, until its holder has a later batch",
     DisjointLeases "disjoint-leases"
         "the accepted leases of a partition do not overlap. The time between them exceeds the \
          maximum clock skew, unless the store has recorded that the first holder was done",
@@ -121,7 +129,7 @@ invariants! {
         "without faults, a renewal is sent at the first tick after half of the lease interval",
     HealthyDriverKept "healthy-driver-kept"
         "a driver takes over only if no heartbeat was stored for the takeover time, or if it \
-         reaches more nodes",
+         reaches more nodes or finds no epoch. In those cases it waits the takeover time first",
     ExactSizes "exact-sizes"
         "each size record, and each sum that `sizes` shows, has the bytes and the changes that were really stored",
     SnapshotsWhenDue "snapshots-when-due"
@@ -148,11 +156,14 @@ impl Invariant {
             {
                 Some("leases are never handed over")
             }
-            Self::LostLeasesAwaited if !rules.waits_for_lost_leases => {
+            Self::EpochConfirmed | Self::LostLeasesAwaited if !rules.waits_for_lost_leases => {
                 Some("the store loses no writes")
             }
             Self::OneCluster | Self::ReplicasKept if !rules.hands_over_leases => {
                 Some("the members are fixed")
+            }
+            Self::EstimateNotBehind if !rules.waits_for_lost_leases => {
+                Some("nodes use their own clocks")
             }
             Self::ServedCounted if !rules.tracks_node_health => {
                 Some("nodes don't report how many partitions they serve")

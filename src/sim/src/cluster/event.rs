@@ -307,6 +307,7 @@ fn digest_driver_input(input: &messages::Input, hash: &mut TraceHash) {
             digest_reply(reply, hash);
         }
         Input::KeysDeleted => hash.add_word(13),
+        Input::ClockJumped(length) => hash.add_word(length.as_secs()),
         Input::ServiceDown(..) => hash.add_word(14),
         Input::Observed {
             epoch, heartbeat, ..

@@ -189,7 +189,7 @@ impl Cluster {
             .map(|(index, name)| NodeProcess::new(index, name.clone(), clock(), scenario))
             .collect();
         let drivers: Vec<_> = (0..shape.drivers as usize)
-            .map(|index| SimulatedDriver::new(index, clock(), shape.exchange_version))
+            .map(|index| SimulatedDriver::new(index, clock(), scenario))
             .collect();
         let drivers_and_nodes = (0..drivers.len())
             .map(Process::Driver)
@@ -617,11 +617,15 @@ impl Cluster {
     fn resume(&mut self, process: Process) -> Option<Event> {
         let now = self.ctx.now;
         let event = self.mailbox(process)?.resume(now);
-        if let Process::Node(index) = process
-            && (event.is_some() || !self.nodes[index].is_paused())
-        {
-            self.nodes[index].monotonic.resume(now);
-            self.nodes[index].connected(now);
+        if event.is_some() || !self.mailbox(process)?.is_paused() {
+            match process {
+                Process::Node(index) => {
+                    self.nodes[index].monotonic.resume(now);
+                    self.nodes[index].connected(now);
+                }
+                Process::Driver(index) => self.drivers[index].monotonic.resume(now),
+                Process::Store => {}
+            }
         }
         match event {
             Some(_) => self.ctx.schedule(now, Event::Resumed(process)),

@@ -169,8 +169,11 @@ impl Cluster {
                 let target = self.select(&operation.target);
                 return Effect::Until(self.rolling_upgrade(operation, target));
             }
-            Action::PauseDriver => {
+            Action::PauseDriver | Action::FreezeDriver => {
                 if let Some(index) = self.select_driver(operation) {
+                    if operation.action == Action::FreezeDriver {
+                        self.drivers[index].monotonic.freeze(self.ctx.now);
+                    }
                     match self.voters.host_of(index) {
                         Some(node) => self.pause_node(node, duration),
                         None => self.pause(Process::Driver(index), duration),

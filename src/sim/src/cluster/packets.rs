@@ -12,7 +12,6 @@ use leasehold_scenario::Process;
 use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, ConnectionEvent, Event};
 use crate::cluster::mistakes::follows_stray_driver;
-use crate::cluster::process::true_time_of_exact;
 
 impl Cluster {
     pub(super) fn on_connection_event(&mut self, event: ConnectionEvent) {
@@ -93,7 +92,9 @@ impl Cluster {
             return self.close_connection(id, at);
         }
         let next_at = driver.endpoint().next_at(id).filter(|_| has_room);
-        let next_at = next_at.map_or(self.ctx.now + FULL_POLL_INTERVAL, true_time_of_exact);
+        let next_at = next_at.map_or(self.ctx.now + FULL_POLL_INTERVAL, |at| {
+            self.drivers[index].monotonic.time_of(at, self.ctx.now)
+        });
         self.connections
             .set_driver_timer(&mut self.ctx, id, next_at);
     }

@@ -312,6 +312,8 @@ fn random_faults_violate_no_invariant_that_the_rules_keep() {
             Invariant::ReplicasKept,
             Invariant::DrainsEnd,
             Invariant::EvenShares,
+            Invariant::EstimateNotBehind,
+            Invariant::EpochConfirmed,
             Invariant::LostLeasesAwaited,
             Invariant::FinalDone,
             Invariant::RequestedDenial,

@@ -33,5 +33,6 @@ mod outages;
 mod plan;
 mod recorded_run;
 mod renewals;
+mod safety;
 mod scenarios;
 mod serving;

@@ -149,6 +149,7 @@ impl Harness {
         };
         let clocks = DriverClocks {
             wall_clock: machine.start + uptime(self.now),
+            machine_clock: machine.start + uptime(self.now),
             monotonic: self.now,
         };
         let mut outputs = Vec::new();

@@ -451,6 +451,9 @@ impl FaultModel {
         let now = cluster.now();
         let has_standby = self.faults.drivers.contains(&DriverFaults::default());
         let can_replace_in_time = was_quiet && has_standby && self.budgets.can_renew_in_takeover;
+        if self.faults.driver_clock_errors > old.driver_clock_errors && old.drivers.len() > 1 {
+            self.allow(now, None, FaultEvent::DriverClockJumped);
+        }
         for (index, before) in old.drivers.iter().enumerate() {
             let driver = self.faults.driver(index);
             if driver == *before {

@@ -12,12 +12,12 @@ use leasehold_format::model::time::{ClusterTime, SignedDuration};
 use leasehold_format::model::topology::Topology;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
-use leasehold_scenario::{CrashPoint, Process};
+use leasehold_scenario::{CrashPoint, Process, Scenario};
 
 use crate::cluster::context::Context;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::cluster::network::Network;
-use crate::cluster::process::{Mailbox, ProcessClock, exact_local_time, exact_wall_time};
+use crate::cluster::process::{Mailbox, MonotonicClock, ProcessClock, exact_wall_time};
 
 #[derive(Debug)]
 pub(crate) struct SimulatedDriver {
@@ -29,6 +29,11 @@ pub(crate) struct SimulatedDriver {
     pub clock: ProcessClock,
     /// The error of the machine's clock when the process last read it.
     pub clock_error: SignedDuration,
+    pub monotonic: MonotonicClock,
+    /// For how long the machine had been frozen in total when the process last read its clock.
+    frozen_before_reading: Duration,
+    /// The latest cluster time that the driver has read in an epoch of its own, or for a takeover.
+    pub latest_reading: ClusterTime,
     /// Whether the process has halted and is about to start again.
     pub has_failed: bool,
     pub mailbox: Mailbox,
@@ -42,16 +47,18 @@ pub(crate) struct SimulatedDriver {
     /// Time of the next tick. A tick that was queued for an earlier time is dropped.
     pub next_tick_at: ClusterTime,
     /// The first attempt of the last batch write.
-    last_write: Option<FirstAttempt>,
+    pub last_write: Option<FirstAttempt>,
     /// An empty vector for the outputs of the next step, so that most steps need no allocation.
     pub spare_outputs: Vec<DriverOutput>,
 }
 
 /// The first attempt of a batch write.
 #[derive(Clone, Copy, Debug)]
-struct FirstAttempt {
-    id: RequestId,
+pub(crate) struct FirstAttempt {
+    pub id: RequestId,
     sent_at: ClusterTime,
+    /// The driver's [`latest_reading`](SimulatedDriver::latest_reading) at that time.
+    pub latest_reading: ClusterTime,
 }
 
 /// Makes a driver crash at a point of its work.
@@ -71,20 +78,23 @@ pub(crate) struct DriverStep {
 
 impl SimulatedDriver {
     /// A driver that is down.
-    pub(crate) fn new(index: usize, clock: ProcessClock, exchange_version: Version) -> Self {
+    pub(crate) fn new(index: usize, clock: ProcessClock, scenario: &Scenario) -> Self {
         Self {
             index,
             running: None,
             generation: 0,
             clock,
             clock_error: SignedDuration::ZERO,
+            monotonic: MonotonicClock::new(scenario, index),
+            frozen_before_reading: Duration::ZERO,
+            latest_reading: ClusterTime::ZERO,
             has_failed: false,
             mailbox: Mailbox::default(),
             crash_trigger: None,
             spare_outputs: Vec::new(),
             blocked_until: ClusterTime::ZERO,
             wrong_store_until: ClusterTime::ZERO,
-            exchange_version,
+            exchange_version: scenario.cluster.exchange_version,
             next_tick_at: ClusterTime::ZERO,
             last_write: None,
         }
@@ -113,15 +123,32 @@ impl SimulatedDriver {
 
     /// The clocks of the driver's machine.
     pub(crate) fn clocks(&self, now: ClusterTime) -> DriverClocks {
+        let ahead = self.clock.ahead(now);
+        let counted = self.monotonic.running_time(now) + self.frozen_before_reading;
         DriverClocks {
-            wall_clock: exact_wall_time(now) + (self.clock.ahead(now) + self.clock_error),
-            monotonic: exact_local_time(now),
+            wall_clock: exact_wall_time(counted) + (ahead + self.clock_error),
+            machine_clock: exact_wall_time(now) + (ahead + self.clock.error(now)),
+            monotonic: self.monotonic.read(now),
         }
+    }
+
+    /// The driver's reading of cluster time, if it is up.
+    pub(crate) fn cluster_time(&self, now: ClusterTime) -> Option<ClusterTime> {
+        Some(
+            self.running
+                .as_ref()?
+                .cluster_time(self.clocks(now).wall_clock),
+        )
+    }
+
+    fn read_machine_clock(&mut self, now: ClusterTime) {
+        self.clock_error = self.clock.error(now);
+        self.frozen_before_reading = now - self.monotonic.running_time(now);
     }
 
     /// Starts a new generation.
     pub(crate) fn start(&mut self, ctx: &Context, catalog: Arc<Catalog>, is_new_cluster: bool) {
-        self.clock_error = self.clock.error(ctx.now);
+        self.read_machine_clock(ctx.now);
         self.has_failed = false;
         let config = ctx
             .scenario
@@ -157,7 +184,9 @@ impl SimulatedDriver {
 
     /// Queues a tick instead of the next one. Further ticks count from it.
     pub(crate) fn schedule_tick_after(&mut self, ctx: &mut Context, delay: Duration) {
-        self.next_tick_at = ctx.now + delay;
+        // A real driver's cluster time follows its monotonic clock, so a tick is early on neither.
+        let due_at = self.monotonic.read(ctx.now) + delay;
+        self.next_tick_at = self.monotonic.time_of(due_at, ctx.now).max(ctx.now + delay);
         let tick = Event::Tick {
             index: self.index,
             generation: self.generation,
@@ -178,6 +207,7 @@ impl SimulatedDriver {
     pub(crate) fn stop(&mut self, ctx: &mut Context) {
         ctx.emit(ClusterEvent::DriverDown(self.index));
         self.running = None;
+        self.monotonic.resume(ctx.now);
         self.generation += 1;
         self.mailbox = Mailbox::default();
         self.crash_trigger = None;
@@ -196,12 +226,17 @@ impl SimulatedDriver {
                 .as_ref()
                 .is_some_and(Driver::must_read_wall_clock)
         {
-            self.clock_error = self.clock.error(ctx.now);
+            self.read_machine_clock(ctx.now);
         }
         let clocks = self.clocks(ctx.now);
         let Some(driver) = &mut self.running else {
             return step;
         };
+        if matches!(driver.placement().role(), Role::Reading | Role::Active) {
+            self.latest_reading = self
+                .latest_reading
+                .max(driver.cluster_time(clocks.wall_clock));
+        }
         let Some(CrashTrigger { point, downtime }) = self.crash_trigger else {
             driver.step(clocks, input, &mut step.outputs);
             return step;
@@ -240,6 +275,10 @@ impl SimulatedDriver {
         let timeout = ctx.scenario.network.timeout;
         let reply = StoreReply::Unknown(format!("no answer within {} ms", timeout.as_millis()));
         ctx.schedule(ctx.now + timeout, self.event(Input::Reply(id, reply)));
+        if let (StoreRequest::TakeEpoch { .. }, Some(time)) = (&request, self.cluster_time(ctx.now))
+        {
+            self.latest_reading = self.latest_reading.max(time);
+        }
         let is_write = matches!(request, StoreRequest::Write(_));
         let mut sent_at = ctx.now;
         if is_write {
@@ -249,6 +288,7 @@ impl SimulatedDriver {
                     self.last_write = Some(FirstAttempt {
                         id,
                         sent_at: ctx.now,
+                        latest_reading: self.latest_reading,
                     });
                 }
             }

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use leasehold_format::model::time::{ClusterTime, LocalTime, SignedDuration, WallTime};
+use leasehold_scenario::Scenario;
 
 use crate::cluster::event::Event;
 pub(crate) use crate::cluster::process::driver::{CrashTrigger, SimulatedDriver};
@@ -67,17 +68,12 @@ pub(super) fn exact_wall_time(now: ClusterTime) -> WallTime {
     WallTime::from_micros(now.micros())
 }
 
-/// How far [`exact_local_time`] is ahead of true time. The clocks differ, so that a driver that confuses them fails.
+/// How far [`exact_local_time`] is ahead of true time. The clocks differ, so that a process that confuses them fails.
 const LOCAL_CLOCK_OFFSET: SignedDuration = SignedDuration::from_millis(1_000_000_000_000);
 
-/// What a monotonic clock shows at a true time, if it never drifts or stands still. Drivers have such a clock.
+/// What a monotonic clock shows at a true time, if it never drifts or stands still.
 pub(super) fn exact_local_time(now: ClusterTime) -> LocalTime {
     LocalTime::from_micros(now.micros()) + LOCAL_CLOCK_OFFSET
-}
-
-/// The true time at which [`exact_local_time`] is `local`.
-pub(super) fn true_time_of_exact(local: LocalTime) -> ClusterTime {
-    ClusterTime::from_offset(local, -LOCAL_CLOCK_OFFSET)
 }
 
 /// The clock of a process. It is ahead of cluster time by its initial offset, its steps and its drift. The
@@ -199,20 +195,35 @@ mod tests {
     }
 }
 
-/// The monotonic clock of a node's machine.
+/// The monotonic clock of a machine.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MonotonicClock {
     /// Parts per million; negative if it is slow.
-    pub drift_ppm: i64,
+    drift_ppm: i64,
     frozen_since: Option<ClusterTime>,
     /// Minus the sum of the earlier times in which it has stood still.
     offset: SignedDuration,
 }
 
 impl MonotonicClock {
-    /// Its time. That differs from cluster time, so that a node that confuses them fails.
+    /// The clock of the node or the driver with this index. Fast and slow clocks alternate.
+    pub(crate) fn new(scenario: &Scenario, index: usize) -> Self {
+        let ppm = scenario.clocks.drift_ppm.cast_signed();
+        let is_fast = (scenario.seed ^ index as u64) & 1 == 0;
+        Self {
+            drift_ppm: if is_fast { ppm } else { -ppm },
+            ..Self::default()
+        }
+    }
+
+    /// True time without the time in which the clock has stood still.
+    pub(crate) fn running_time(&self, now: ClusterTime) -> ClusterTime {
+        self.frozen_since.unwrap_or(now) + self.offset
+    }
+
+    /// Its time. That differs from cluster time, so that a process that confuses them fails.
     pub(crate) fn read(&self, now: ClusterTime) -> LocalTime {
-        let running = self.frozen_since.unwrap_or(now) + self.offset;
+        let running = self.running_time(now);
         let without_drift =
             LocalTime::from_micros(running.micros()) + Duration::from_micros(1 << 40);
         if self.drift_ppm == 0 {

@@ -111,21 +111,13 @@ impl NodeProcess {
         clock: ProcessClock,
         scenario: &Scenario,
     ) -> Self {
-        let sign = if (scenario.seed ^ index as u64) & 1 == 0 {
-            1
-        } else {
-            -1
-        };
         Self {
             index,
             name,
             clock,
             running: None,
             previous: None,
-            monotonic: MonotonicClock {
-                drift_ppm: sign * scenario.clocks.drift_ppm.cast_signed(),
-                ..MonotonicClock::default()
-            },
+            monotonic: MonotonicClock::new(scenario, index),
             stops: 0,
             has_failed: false,
             service_fault: None,
@@ -160,6 +152,15 @@ impl NodeProcess {
             RunningNode::Connected(node) => node.replica(self.monotonic.read(now)),
             RunningNode::Watching(watcher) => Some((&watcher.replica, self.physical(now))),
         }
+    }
+
+    /// The index of the driver that the node follows, and the node's estimate of its clock.
+    pub(crate) fn estimate(&self, now: ClusterTime) -> Option<(usize, ClusterTime)> {
+        let RunningNode::Connected(node) = self.running.as_ref()? else {
+            return None;
+        };
+        node.followed_driver()
+            .zip(node.exact_time(self.monotonic.read(now)))
     }
 
     /// The node and its local time, if it is up and has connections to the drivers. It has read its wall clock, and checked

@@ -1,0 +1,57 @@
+//! The combinations of faults that the safety argument excludes.
+//!
+//! docs/ARCHITECTURE.md lists the assumptions. Random schedules avoid these combinations, and the
+//! report of a violation names them.
+
+use crate::operation::{Action, Operation};
+use crate::process::{ProcessNames, ProcessSelector};
+
+/// Whether `freeze` stops a machine whose wall clock `other` changes. If that hides the freeze, no
+/// clock of the machine shows that leases have expired.
+pub fn may_hide_freeze(freeze: &Operation, other: &Operation, names: &ProcessNames) -> bool {
+    use Action::{DriftClock, FreezeDriver, FreezeNode, StepClock, WrongClock};
+
+    if !matches!(other.action, StepClock | DriftClock | WrongClock) {
+        return false;
+    }
+    let changed = names.select_or_all(other.target.as_deref());
+    match (freeze.action, names.select_or_all(freeze.node.as_deref())) {
+        (FreezeNode, ProcessSelector::One(node)) => changed.covers(node),
+        (FreezeNode, _) => true,
+        (FreezeDriver, _) => changed.kind() != ProcessSelector::Nodes,
+        _ => false,
+    }
+}
+
+/// Whether `lag` can put a driver's clock behind the stored times, and `loss` can lose these times.
+pub fn may_lose_cluster_time(lag: &Operation, loss: &Operation) -> bool {
+    use Action::*;
+
+    let are_all_clocks_wrong = lag.action == WrongClock && lag.target.is_none();
+    (are_all_clocks_wrong || lag.action == FreezeDriver)
+        && matches!(
+            loss.action,
+            RestoreStore | DeleteKeys | DamageKey | ConcurrentWrite | RecreateCluster
+        )
+}
+
+/// Whether a driver may start on a store that has lost a change of the timings.
+pub fn may_lose_timings<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> bool {
+    use Action::*;
+
+    let mut are_timings_changed = false;
+    let mut is_record_lost = false;
+    let mut is_driver_restarted = false;
+    for operation in operations {
+        match operation.action {
+            ScaleTimings => are_timings_changed = true,
+            RestoreStore => is_record_lost = true,
+            DeleteKeys | DamageKey if operation.prefix() == "cluster/" => is_record_lost = true,
+            CrashDriver | RestartDriver | Upgrade | CorruptReads | WrongStore => {
+                is_driver_restarted = true;
+            }
+            _ => {}
+        }
+    }
+    are_timings_changed && is_record_lost && is_driver_restarted
+}

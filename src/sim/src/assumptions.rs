@@ -1,0 +1,184 @@
+//! [`Assumptions`]: finds the assumptions of the safety argument that a run breaks.
+//!
+//! docs/ARCHITECTURE.md lists them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use leasehold_driver::messages::{Input, RequestId};
+use leasehold_format::model::time::{ClusterTime, DurationExt, MAX_DRIFT_PPM, SignedDuration};
+use leasehold_metadata::catalog::duration::duration_text;
+use leasehold_metadata::records::request::StoreReply::{Committed, Written};
+use leasehold_scenario::assumptions::{may_hide_freeze, may_lose_cluster_time, may_lose_timings};
+use leasehold_scenario::{Action, Operation};
+
+use crate::check::Budgets;
+use crate::cluster::Cluster;
+use crate::cluster::event::Event;
+
+/// The index of a driver, how often it has restarted, and the id of its request.
+type ReplyId = (usize, u64, RequestId);
+
+/// Follows the clocks, the operations and the replies of the store in one run.
+#[derive(Debug, Default)]
+pub(crate) struct Assumptions {
+    /// The offsets of the clocks on which leases have expired.
+    offsets: Option<OffsetRange>,
+    max_skew: Duration,
+    drift_ppm: u64,
+    /// The operations that were executed. One that repeats is listed once.
+    operations: Vec<Operation>,
+    /// The acknowledgements that the store has sent, and that no driver has handled yet.
+    open_replies: BTreeSet<ReplyId>,
+    /// The acknowledgements that were still open at the start of a restore.
+    late_replies: BTreeMap<ReplyId, Restore>,
+    /// Describes the first restore that was too short.
+    fast_restore: Option<String>,
+    has_hidden_freeze: bool,
+    is_latency_unsteady: bool,
+}
+
+/// The lowest and the highest offset of several clocks.
+#[derive(Clone, Copy, Debug)]
+struct OffsetRange {
+    min: SignedDuration,
+    max: SignedDuration,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Restore {
+    began_at: ClusterTime,
+    downtime: Duration,
+    takeover: Duration,
+}
+
+impl Assumptions {
+    /// Describes each assumption that the run has broken.
+    pub(crate) fn broken(&self) -> Vec<String> {
+        let mut broken = Vec::new();
+        let spread = self.offsets.map_or(Duration::ZERO, |range| {
+            (range.max - range.min).unsigned_abs().floor_millis()
+        });
+        if spread > self.max_skew {
+            broken.push(format!(
+                "clocks differ by {}, more than max-skew = {}",
+                duration_text(spread),
+                duration_text(self.max_skew)
+            ));
+        }
+        if self.drift_ppm > MAX_DRIFT_PPM {
+            broken.push(format!(
+                "clock-drift = {} is more than {MAX_DRIFT_PPM} ppm",
+                self.drift_ppm
+            ));
+        }
+        if self.has_hidden_freeze {
+            broken.push("the wall clock of a frozen machine is changed".to_owned());
+        }
+        broken.extend(self.fast_restore.clone());
+        let operations = || self.operations.iter();
+        if may_lose_timings(operations()) {
+            broken.push("a driver may start on a store that has lost longer timings".to_owned());
+        }
+        if operations().any(|lag| operations().any(|loss| may_lose_cluster_time(lag, loss))) {
+            broken.push("the store loses writes while a driver's clock may be behind".to_owned());
+        }
+        if self.is_latency_unsteady {
+            broken.push(
+                "the latency of store calls varies by more than the takeover time allows"
+                    .to_owned(),
+            );
+        }
+        broken
+    }
+
+    pub(crate) fn on_operation(&mut self, cluster: &Cluster, operation: &Operation) {
+        let scenario = cluster.scenario();
+        if !self.operations.contains(operation) {
+            self.operations.push(operation.clone());
+            let names = scenario.all_process_names();
+            let mut others = scenario.operations.iter();
+            self.has_hidden_freeze |= others.any(|other| may_hide_freeze(operation, other, &names));
+        }
+        if operation.action == Action::RestoreStore && cluster.drivers().len() > 1 {
+            let restore = Restore {
+                began_at: cluster.now(),
+                downtime: operation.down(),
+                takeover: scenario.timings.takeover,
+            };
+            self.check_restore(restore, scenario.network.max_request());
+            for reply in std::mem::take(&mut self.open_replies) {
+                self.late_replies.insert(reply, restore);
+            }
+        }
+    }
+
+    /// Compares a restore with the time that a reply has taken or can take.
+    fn check_restore(&mut self, restore: Restore, reply: Duration) {
+        if restore.downtime < restore.takeover + reply && self.fast_restore.is_none() {
+            self.fast_restore = Some(format!(
+                "a restored store is offline for {}, less than takeover = {} plus its slowest reply of {}",
+                duration_text(restore.downtime),
+                duration_text(restore.takeover),
+                duration_text(reply.ceil_millis())
+            ));
+        }
+    }
+
+    pub(crate) fn before_event(&mut self, cluster: &Cluster, event: &Event) {
+        match event {
+            Event::Replied {
+                call,
+                reply: Committed(_) | Written { .. },
+                ..
+            } => {
+                let reply = (call.driver, call.generation, call.id);
+                self.late_replies.remove(&reply);
+                self.open_replies.insert(reply);
+            }
+            Event::Driver {
+                index,
+                generation,
+                input: Input::Reply(id, Committed(_) | Written { .. }),
+            } => {
+                let reply = (*index, *generation, *id);
+                self.open_replies.remove(&reply);
+                if let Some(restore) = self.late_replies.remove(&reply) {
+                    self.check_restore(restore, cluster.now() - restore.began_at);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn on_active(&mut self, cluster: &Cluster) {
+        self.is_latency_unsteady = !Budgets::of(cluster.first_scenario()).is_latency_steady;
+    }
+
+    pub(crate) fn after_step(&mut self, cluster: &Cluster) {
+        let now = cluster.now();
+        let scenario = cluster.scenario();
+        self.max_skew = scenario.timings.max_skew;
+        self.drift_ppm = scenario.clocks.drift_ppm;
+
+        // A freeze puts cluster time behind without breaking an assumption.
+        let has_freeze = scenario.has_any(&[Action::FreezeDriver]);
+        let active = cluster.drivers().iter().filter(|driver| driver.is_active());
+        let drivers = active.filter_map(|driver| {
+            if has_freeze {
+                Some(driver.clock.ahead(now))
+            } else {
+                Some(driver.cluster_time(now)?.signed_duration_since(now))
+            }
+        });
+        let watchers = cluster.nodes().iter().filter(|node| !node.uses_push());
+        for offset in drivers.chain(watchers.map(|node| node.clock.ahead(now))) {
+            let range = self.offsets.get_or_insert(OffsetRange {
+                min: offset,
+                max: offset,
+            });
+            range.min = range.min.min(offset);
+            range.max = range.max.max(offset);
+        }
+    }
+}

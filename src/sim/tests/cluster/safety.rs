@@ -1,0 +1,111 @@
+//! The hand-made schedules in `tests/data/safety/`, which attack steps of the safety argument.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+
+use leasehold_metastorage::memory::MemoryStore;
+use leasehold_scenario::{Action, Scenario};
+use leasehold_sim::campaign::run;
+use leasehold_sim::check::{Invariant, Violation};
+use leasehold_sim::explanation::Explanation;
+
+/// These schedules give two servers, because their restores are too short.
+const EXCLUDED: [&str; 3] = ["deleted-heartbeat", "pause-is-no-heartbeat", "two-restores"];
+
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/safety");
+
+fn read(path: impl AsRef<Path>) -> Scenario {
+    Scenario::parse(&std::fs::read_to_string(path).unwrap()).unwrap()
+}
+
+/// Returns the violation of a run, and the assumptions that the run breaks.
+fn check(scenario: &Scenario) -> (Option<Violation>, Vec<String>) {
+    let mut explanation = Explanation::new(None);
+    let stop = AtomicBool::new(false);
+    let result = run(
+        scenario,
+        MemoryStore::new_crashable,
+        &stop,
+        &mut explanation,
+    );
+    (result.unwrap().violation, explanation.broken_assumptions())
+}
+
+/// Runs all schedules. The excluded ones get the shortest restores that the assumption allows.
+fn assert_safe(offsets: Range<u64>) {
+    for file in std::fs::read_dir(FOLDER).unwrap() {
+        let path = file.unwrap().path();
+        let mut scenario = read(&path);
+        let is_excluded = EXCLUDED
+            .iter()
+            .any(|name| path.file_stem().unwrap() == *name);
+        for operation in &mut scenario.operations {
+            if is_excluded && operation.action == Action::RestoreStore {
+                operation.down = Some(scenario.timings.takeover + scenario.network.max_request());
+            }
+        }
+        for seed in offsets.clone().map(|offset| scenario.seed + offset) {
+            let (violation, broken) = check(&scenario.for_seed(seed));
+            assert_eq!(violation, None, "seed {seed} of {path:?}");
+            assert!(!is_excluded || broken.is_empty(), "{path:?}: {broken:?}");
+        }
+    }
+}
+
+#[test]
+fn schedules_are_safe() {
+    assert_safe(0..3);
+}
+
+#[test]
+#[ignore = "slow"]
+fn schedules_are_safe_with_200_seeds() {
+    assert_safe(3..200);
+}
+
+#[test]
+fn restore_that_hides_a_takeover_is_named_as_a_broken_assumption() {
+    for name in EXCLUDED {
+        let (violation, broken) = check(&read(format!("{FOLDER}/{name}.toml")));
+        assert_eq!(violation.unwrap().invariant, Invariant::OneServer, "{name}");
+        assert!(
+            broken[0].contains("less than takeover = 1500ms"),
+            "{broken:?}"
+        );
+    }
+}
+
+#[test]
+fn each_excluded_combination_of_faults_is_named() {
+    for (operations, expected) in [
+        // The reply to a heartbeat waits for the paused driver.
+        (
+            "pause-driver at 20001ms for 1s, restore-store at 20100ms age 1s down 2s",
+            "its slowest reply of 901ms",
+        ),
+        (
+            "scale-timings at 10s, restart-driver at 20s, restore-store at 20s",
+            "has lost longer timings",
+        ),
+        (
+            "freeze-driver at 10s, delete-keys at 20s",
+            "while a driver's clock may be behind",
+        ),
+        (
+            "freeze-driver at 10s, wrong-clock driver1 at 12s",
+            "the wall clock of a frozen machine",
+        ),
+    ] {
+        let mut scenario = Scenario::parse("duration = '25s'\ntables = 1\ndrivers = 2").unwrap();
+        scenario.operations = operations
+            .split(',')
+            .map(|text| text.parse().unwrap())
+            .collect();
+        let (_, broken) = check(&scenario);
+        assert!(
+            broken.concat().contains(expected),
+            "{operations}: {broken:?}"
+        );
+    }
+}
