@@ -348,9 +348,19 @@ impl Driver {
             }
             DriverInput::Placement(Input::Reply(id, reply)) if RecordSync::is_own(id) => {
                 let due_changes = |catalog: &Catalog| {
+                    if !std::ptr::eq(catalog, &*self.catalog) {
+                        // The reply has brought a new version of the record.
+                        self.member_changes.update(
+                            clocks.coarse_now(),
+                            catalog,
+                            &self.topology,
+                            &self.placement,
+                        );
+                    }
                     self.member_changes.apply_due(
                         clocks.coarse_now(),
                         catalog,
+                        &self.catalog,
                         &self.topology,
                         &self.placement,
                         &self.endpoint,
@@ -459,6 +469,7 @@ impl Driver {
     fn poll_record(&mut self, now: LocalTime) {
         let interval = match self.member_changes.apply_due(
             now,
+            &self.catalog,
             &self.catalog,
             &self.topology,
             &self.placement,

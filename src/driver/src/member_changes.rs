@@ -16,7 +16,6 @@
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_exchange::endpoint::Endpoint;
@@ -105,8 +104,6 @@ pub(crate) struct MemberChanges {
     can_replace_since: Option<LocalTime>,
     /// The nodes that are replaced because of a stop. Finding them reads all groups.
     replaced_at_once: OnceCell<Vec<NodeName>>,
-    /// The catalog that these fields and the placement driver have.
-    catalog: Option<Arc<Catalog>>,
     generation_wait: Option<GenerationWait>,
 }
 
@@ -115,7 +112,7 @@ impl MemberChanges {
     pub(crate) fn update(
         &mut self,
         now: LocalTime,
-        catalog: &Arc<Catalog>,
+        catalog: &Catalog,
         topology: &Topology,
         placement: &PlacementDriver,
     ) {
@@ -140,7 +137,6 @@ impl MemberChanges {
                 .any(|name| is_up(name) && !is_service_down(name))
                 .then(|| self.can_replace_since.unwrap_or(now)),
             replaced_at_once: OnceCell::new(),
-            catalog: Some(catalog.clone()),
             ..*self
         };
     }
@@ -227,10 +223,14 @@ impl MemberChanges {
     }
 
     /// The record after the changes that are due. `None` if there are none.
+    ///
+    /// `catalog` must be the version of the last [`update`](Self::update). `followed` is the
+    /// version that the placement driver has, which can be older.
     pub(crate) fn apply_due(
         &self,
         now: LocalTime,
         catalog: &Catalog,
+        followed: &Catalog,
         topology: &Topology,
         placement: &PlacementDriver,
         endpoint: &Endpoint,
@@ -256,7 +256,6 @@ impl MemberChanges {
                     .set_availability_zone(name, peer.availability_zone.clone());
             }
         }
-        // Downtimes are stored even if the record has just changed, so that a series of commands can't delay them.
         if is_active && let Some(limit) = catalog.settings().failures.replace_after {
             for (name, downtime) in &self.downtimes {
                 if old.get(name).is_some_and(|state| state.is_in_cluster())
@@ -267,16 +266,12 @@ impl MemberChanges {
             }
         }
         let mut earlier_lease = catalog.record().earlier_lease;
-        if is_active
-            && self
-                .catalog
-                .as_deref()
-                .is_some_and(|known| std::ptr::eq(known, catalog))
-        {
-            for name in old
-                .with_state(Removing)
-                .filter(|name| placement.holds_no_lease(name))
-            {
+        if is_active {
+            // A node can still get a lease until the placement driver knows its new state.
+            let is_unused = |name: &NodeName| {
+                followed.members().of(name) == old.of(name) && placement.holds_no_lease(name)
+            };
+            for name in old.with_state(Removing).filter(|name| is_unused(name)) {
                 members.to_mut().set(name, Removed);
             }
             for name in self
@@ -287,7 +282,7 @@ impl MemberChanges {
             }
             for name in self.overdue(now, catalog) {
                 match old.of(name) {
-                    Replaced if placement.holds_no_lease(name) => {
+                    Replaced if is_unused(name) => {
                         members
                             .to_mut()
                             .forget(name, catalog.record().limits.forgotten_nodes);
@@ -296,13 +291,13 @@ impl MemberChanges {
                     _ => members.to_mut().replace(name),
                 }
             }
-            if placement.knows_all_leases() {
-                earlier_lease = None;
-            } else if let Some(wait) = self.generation_wait
+            if let Some(wait) = self.generation_wait
                 && wait.generation == catalog.record().identity.generation
             {
                 let left = earlier_lease_left(wait.lease_interval, now - wait.began_at);
-                if Some(left + GENERATION_STEP) <= earlier_lease {
+                if placement.knows_all_leases() {
+                    earlier_lease = None;
+                } else if Some(left + GENERATION_STEP) <= earlier_lease {
                     earlier_lease = Some(left);
                 }
             }

@@ -251,11 +251,11 @@ impl PlacementDriver {
     pub fn holds_no_lease(&self, node: &NodeName) -> bool {
         self.election.leadership().is_some_and(|leadership| {
             let batch = leadership.leases.batch();
-            !leadership.writer.is_pending()
-                && !leadership.is_waiting()
+            !leadership.is_waiting()
                 && batch
                     .lease_counts()
                     .all(|(holder, _)| batch.dictionary().name(holder.name) != node)
+                && !leadership.writer.has_pending_lease_of(node)
         })
     }
 

@@ -196,7 +196,7 @@ impl RecordSync {
         id: RequestId,
         reply: StoreReply,
         topology: &Topology,
-        due_changes: impl Fn(&Catalog) -> Option<ClusterRecord>,
+        due_changes: impl FnOnce(&Catalog) -> Option<ClusterRecord>,
     ) {
         let stored = match (self.pending.as_ref().filter(|_| id == self.id), reply) {
             (Some(StoreRequest::SwapRecord(RecordSwap { new, .. })), StoreReply::Committed(_)) => {

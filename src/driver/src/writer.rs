@@ -90,6 +90,14 @@ impl BatchWriter {
         self.pending.is_some()
     }
 
+    /// Whether the pending write adds or changes a lease of this node.
+    pub(crate) fn has_pending_lease_of(&self, node: &NodeName) -> bool {
+        self.pending.as_ref().is_some_and(|plan| {
+            let mut leases = plan.changes.leases().values().flatten();
+            leases.any(|lease| lease.holder_name == *node)
+        })
+    }
+
     /// Whether no write is pending or has just failed.
     pub(crate) fn may_write(&self, now: LocalTime) -> bool {
         !self.is_pending() && now >= self.retry_at

@@ -153,6 +153,16 @@ fn a_draining_node_keeps_its_lease_until_a_successor_is_ready_and_if_there_is_no
     assert!(harness.driver.holds_no_lease(&holder));
 }
 
+/// With a slow store and many new tables, a write is always pending.
+#[test]
+fn pending_write_delays_only_the_removal_of_the_node_that_gets_a_lease() {
+    let mut harness = Harness::new(1).started();
+    harness.held_requests = Some(Vec::new());
+    harness.advance(TICK);
+    let unused = (1..=3).filter(|number| harness.driver.holds_no_lease(&node(*number).name));
+    assert_eq!(unused.count(), 2);
+}
+
 /// 30 leases and waves of 4. The 10 leases of node 1 have just become misplaced.
 fn with_misplaced_leases() -> Harness {
     let mut config = default_config();

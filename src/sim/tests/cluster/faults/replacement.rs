@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_metadata::catalog::members::MemberState::{
-    self, Draining, Forgotten, Member, Replaced,
+    self, Draining, Forgotten, Member, Removed, Replaced,
 };
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::Scenario;
@@ -222,4 +222,34 @@ fn replicas_stay_spread_while_nodes_join_and_are_replaced() {
                     operation = [{ at = '40s', do = 'add-node', node = 'node6' }]";
     let operations = ["crash-node node1 at 80s", "crash-node node5 at 80s"];
     assert_eq!(states(settings, &operations, [200]), [(Forgotten, true)]);
+}
+
+/// Commands arrive as fast as the store can write, so each reply brings a new cluster record.
+const BUSY: &str = "replicas = 1\nreplace-after = '20s'\nstore-latency = '100ms'\n\
+    operation = [{ at = '5s', every = '100ms', do = 'create-tables', partitions = 1 }]";
+
+#[test]
+fn commands_do_not_delay_changes_of_the_members() {
+    for (operation, second, expected) in [
+        ("crash-node node1 at 10s", 36, Forgotten),
+        ("stop-node node1 at 10s down 1h", 12, Replaced),
+        ("remove-node node1 at 10s", 20, Removed),
+    ] {
+        let [(state, _)] = states(BUSY, &[operation], [second]);
+        assert_eq!(state, expected, "{operation}");
+    }
+}
+
+#[test]
+fn commands_do_not_delay_the_stored_downtime() {
+    let mut scenario = Scenario::parse(&format!("tables = 4\n{BUSY}")).unwrap();
+    scenario
+        .operations
+        .push("crash-node node1 at 10s".parse().unwrap());
+    let mut simulation = Simulation::new(scenario, Arc::new(MemoryStore::new())).unwrap();
+    let mut checker = Checker::new(simulation.cluster());
+    simulation
+        .run_for(Duration::from_secs(20), &mut checker)
+        .unwrap();
+    assert!(simulation.cluster().member_states().downtime("node1") >= Duration::from_secs(5));
 }
