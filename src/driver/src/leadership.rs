@@ -119,7 +119,7 @@ impl Leadership {
         let (ledger, time) = Ledger::open(own, lost, &stored, unknown_for, &mut step.environment());
         let mut term = Self {
             tenure,
-            leases: LeaseTable::new(ledger),
+            leases: LeaseTable::new(ledger, step.rules),
             writer: BatchWriter::default(),
             offers: Offers::new(step.limits.offers_in_flight),
             moves: Moves::default(),
@@ -246,7 +246,7 @@ impl Leadership {
         if let Some(sent_at) = self.writer.unstored_since() {
             self.moves.record_store_call(sent_at, step);
         }
-        self.leases.end_misplaced(step.limits.wave_moves);
+        self.leases.end_misplaced(step.limits.wave_moves, roster);
         self.moves.tick(time, is_slow, &self.leases, roster, step);
         let has_sent_batch = self.renew(time, roster, step);
         if self.writer.is_stuck(now, &timings) {

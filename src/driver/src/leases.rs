@@ -7,13 +7,16 @@
 //!
 //! A lease is **misplaced** if its holder is up, but no longer has a replica of the group. When a node joins, that happens to a
 //! large part of all leases. As an exception, they count as steady until [their wave](LeaseTable::end_misplaced) begins.
+//! While all replicas of the group are down or stalled, the holder still counts as a candidate,
+//! because no node could take its lease.
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_set::GroupSet;
-use leasehold_format::model::ids::{GroupId, NodeId, NodeName, ObjectId};
+use leasehold_format::model::ids::{GroupId, NodeId, ObjectId};
 use leasehold_format::model::row::Row;
 use leasehold_format::model::topology::Assignment;
 use leasehold_injected_bugs::inject;
+use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::records::request::BatchWrite;
 
 use crate::ledger::Ledger;
@@ -37,10 +40,12 @@ pub(crate) struct LeaseTable {
     pub removed: GroupSet,
     /// Number of times that groups were checked again, because leases, assignments or the topology had changed.
     pub rechecks: u64,
+    /// Whether a holder that has lost its replica keeps its lease until a replica can take it.
+    waits_for_successors: bool,
 }
 
 impl LeaseTable {
-    pub(crate) fn new(ledger: Ledger) -> Self {
+    pub(crate) fn new(ledger: Ledger, rules: Rules) -> Self {
         Self {
             ledger,
             dirty: GroupSet::default(),
@@ -50,6 +55,7 @@ impl LeaseTable {
             without_candidate: GroupSet::default(),
             removed: GroupSet::default(),
             rechecks: 0,
+            waits_for_successors: rules.hands_over_leases,
         }
     }
 
@@ -139,10 +145,18 @@ impl LeaseTable {
         }
     }
 
-    /// Lets misplaced leases end, until `max_ending` leases are ending.
-    pub(crate) fn end_misplaced(&mut self, max_ending: usize) {
+    /// Lets misplaced leases end, until `max_ending` leases are ending. A lease waits for a later
+    /// wave if no replica can serve at the moment, for example because its reports are overdue.
+    pub(crate) fn end_misplaced(&mut self, max_ending: usize, roster: &Roster) {
         let room = max_ending.saturating_sub(self.ending.len());
-        let wave: Vec<_> = self.misplaced.iter().take(room).collect();
+        let may_end = |group: &GroupId| {
+            !self.waits_for_successors
+                || roster
+                    .assignments
+                    .get(group)
+                    .is_some_and(|assignment| roster.has_serving_candidate(assignment))
+        };
+        let wave: Vec<_> = self.misplaced.iter().filter(may_end).take(room).collect();
         for group in wave {
             self.misplaced.remove(&group);
             self.dirty.insert(group);
@@ -223,20 +237,23 @@ impl LeaseTable {
     }
 
     /// Whether the holder is up, has not restarted since, and is still a candidate. A stalled node is one only if no
-    /// other candidate could serve.
+    /// other candidate could serve. A node without a replica is one only if all candidates are
+    /// down or stalled.
     pub(crate) fn is_holder_candidate(&self, row: &Row, roster: &Roster) -> bool {
         self.is_candidate_in_state(row, self.holder_state(row.holder(), roster), roster)
     }
 
     fn is_candidate_in_state(&self, row: &Row, holder: HolderState, roster: &Roster) -> bool {
-        let topology = &roster.topology;
-        let health = &roster.health;
         let (_, name) = self.batch().dictionary().node(row.holder());
-        let can_serve =
-            |name: &NodeName| topology.id_of(name).is_some_and(|id| health.can_serve(id));
         let is_kept = |assignment| {
-            is_candidate(name, assignment, topology)
-                && (holder == HolderState::Up || !candidates(assignment, topology).any(can_serve))
+            if is_candidate(name, assignment, &roster.topology) {
+                holder == HolderState::Up || !roster.has_serving_candidate(assignment)
+            } else {
+                self.waits_for_successors
+                    && holder == HolderState::Up
+                    && row.is_accepted()
+                    && !roster.has_unstalled_candidate(assignment)
+            }
         };
         holder != HolderState::Gone && roster.assignments.get(&row.group()).is_some_and(is_kept)
     }

@@ -483,7 +483,9 @@ impl Dispatcher<'_> {
         }
         if let Some(leadership) = self.election.leadership_mut() {
             leadership.leases.recheck(&groups, self.roster);
-            leadership.leases.end_misplaced(self.step.limits.wave_moves);
+            leadership
+                .leases
+                .end_misplaced(self.step.limits.wave_moves, self.roster);
             leadership.moves.by_share.recheck();
             self.step.recorder.outages.recheck();
         }

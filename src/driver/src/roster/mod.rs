@@ -35,14 +35,21 @@ pub(crate) struct Roster {
 impl Roster {
     /// Whether each group has a candidate that is not stalled.
     pub(crate) fn has_server_for_each_group(&self) -> bool {
-        let serves = |name: &NodeName| {
-            self.topology
-                .id_of(name)
-                .is_some_and(|id| !self.health.is_stalled(id))
-        };
         self.assignments
             .values()
-            .all(|assignment| candidates(assignment, &self.topology).any(serves))
+            .all(|assignment| self.has_unstalled_candidate(assignment))
+    }
+
+    /// Whether a group has a candidate that is not stalled.
+    pub(crate) fn has_unstalled_candidate(&self, assignment: &Assignment) -> bool {
+        candidates(assignment, &self.topology)
+            .filter_map(|name| self.topology.id_of(name))
+            .any(|id| !self.health.is_stalled(id))
+    }
+
+    /// Whether a group has a candidate that [would serve](NodeHealth::can_serve) a new lease.
+    pub(crate) fn has_serving_candidate(&self, assignment: &Assignment) -> bool {
+        eligible_holders(assignment, self).any(|(_, id)| self.health.can_serve(id))
     }
 
     pub(crate) fn set_topology(&mut self, up: Topology, step: &mut Step<'_>) -> bool {

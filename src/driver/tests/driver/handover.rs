@@ -209,3 +209,67 @@ fn misplaced_leases_of_a_node_that_goes_down_do_not_wait_for_their_wave() {
     advance(&mut harness, TICK);
     assert_eq!(prepared_count(&harness), 10);
 }
+
+/// 12 leases and waves of 2. Node 3 has just got the only replica of each group.
+fn with_replicas_moved_to_node_3() -> Harness {
+    let mut config = default_config();
+    config.limits.wave_moves = 2;
+    let mut harness = Harness::with_leases_and_config(12, config);
+    let only = Assignment::stable([node(3).name]);
+    let changes = (0..12).map(|partition| (group(partition), Some(only.clone())));
+    harness.input(Input::Assignments(changes.collect()));
+    harness
+}
+
+fn assert_all_leases_move_to_node_3(harness: &mut Harness) {
+    for _ in 0..80 {
+        advance(harness, TICK);
+        harness.get_ready();
+        harness.accept_offers();
+    }
+    assert!((0..12).all(|partition| harness.lease(partition).holder_id == node(3).id));
+}
+
+#[test]
+fn misplaced_leases_stay_until_a_replica_can_take_them() {
+    let topology = |last| Input::Topology(Box::new(Topology::new((1..=last).map(node))));
+    let service = |is_down| Input::ServiceDown(node(3).id, is_down);
+    for (fault, recovery) in [(topology(2), topology(3)), (service(true), service(false))] {
+        let mut harness = with_replicas_moved_to_node_3();
+        harness.input(Input::Draining([node(1).name].into()));
+        let mut misplaced = harness.leases();
+        misplaced.retain(|lease| lease.holder_id != node(3).id);
+        // The first wave has missed a renewal by then.
+        advance(&mut harness, ms(3_000));
+        harness.input(fault);
+        advance(&mut harness, ms(30_000));
+        for old in misplaced {
+            let lease = harness.lease(old.group.partition().into());
+            assert!(lease.start == old.start && lease.expiration > at(harness.time));
+        }
+        assert_eq!(harness.driver.kept_by(&node(1).name).len(), 4);
+        harness.input(recovery);
+        assert_all_leases_move_to_node_3(&mut harness);
+    }
+}
+
+#[test]
+fn no_further_wave_goes_to_a_silent_node() {
+    let mut harness = with_replicas_moved_to_node_3();
+    for _ in 0..60 {
+        harness.report(node(1).id, None);
+        harness.report(node(2).id, None);
+        harness.advance_unreachable(TICK);
+    }
+    let mut kept = harness.leases();
+    kept.retain(|lease| lease.holder_id != node(3).id && lease.expiration > at(harness.time));
+    assert!(kept.len() >= 6, "{kept:?}");
+    assert_all_leases_move_to_node_3(&mut harness);
+}
+
+#[test]
+fn misplaced_leases_move_to_a_draining_node_that_has_the_only_replica() {
+    let mut harness = with_replicas_moved_to_node_3();
+    harness.input(Input::Draining([node(3).name].into()));
+    assert_all_leases_move_to_node_3(&mut harness);
+}

@@ -253,3 +253,23 @@ fn commands_do_not_delay_the_stored_downtime() {
         .unwrap();
     assert!(simulation.cluster().member_states().downtime("node1") >= Duration::from_secs(5));
 }
+
+#[test]
+fn crash_of_a_node_that_has_just_joined_costs_no_lease() {
+    let operations = ["add-node node4 at 30s", "crash-node node4 at 31s"];
+    let settings = "replicas = 1\nwave-moves = 5\nreplace-after = '40s'";
+    assert_eq!(
+        states(settings, &operations, [40, 60, 90]),
+        [(Member, true); 3]
+    );
+}
+
+#[test]
+fn removal_ends_when_a_dead_successor_is_replaced() {
+    let operations = ["remove-node node1 at 30s", "crash-node node2 at 31s"];
+    let settings = "replicas = 1\nreplace-after = '30s'";
+    assert_eq!(
+        states(settings, &operations, [55, 80]),
+        [(MemberState::Removing, false), (Removed, true)]
+    );
+}
