@@ -65,15 +65,19 @@ impl DriverClock {
     }
 
     /// Judges the clock, which shows `time`. Changes `added` if `may_change` and the machine's clock is right.
+    /// `max_round_trip` is the longest round trip with which a node measures the clock.
     pub(crate) fn update<'a>(
         &mut self,
         statuses: impl Iterator<Item = &'a HeartbeatStatus> + Clone,
         time: ClusterTime,
         max_skew: Duration,
+        max_round_trip: Duration,
         may_change: bool,
     ) {
         let added = self.added;
-        let of_machine = |status: &HeartbeatStatus| status.ahead_of_machine - added;
+        let of_machine = |status: &HeartbeatStatus| {
+            machine_offset(status.ahead_of_machine, added, max_round_trip)
+        };
         let of_cluster =
             |status: &HeartbeatStatus| status.ahead_of_cluster.unwrap_or(of_machine(status));
         let machine = judge(statuses.clone().map(of_machine).collect(), max_skew);
@@ -88,6 +92,26 @@ impl DriverClock {
         {
             self.added = (added - ahead).clamp(-MAX_ADDED, MAX_ADDED);
         }
+    }
+}
+
+/// How far the driver's machine is certainly ahead of a node's machine; negative if it is behind.
+///
+/// The node measures a clock that includes `added`, and reports the possible offset that is nearest
+/// to 0. The true offset can be further from 0 by a round trip. Merely subtracting `added` would
+/// count that network delay as an error of the machine.
+fn machine_offset(
+    reported: SignedDuration,
+    added: SignedDuration,
+    max_round_trip: Duration,
+) -> SignedDuration {
+    let offset = reported - added;
+    if offset < SignedDuration::ZERO && reported >= SignedDuration::ZERO {
+        (offset + max_round_trip).min(SignedDuration::ZERO)
+    } else if offset > SignedDuration::ZERO && reported <= SignedDuration::ZERO {
+        (offset - max_round_trip).max(SignedDuration::ZERO)
+    } else {
+        offset
     }
 }
 
@@ -108,6 +132,7 @@ mod tests {
     use super::*;
 
     const YEAR_MS: i64 = 365 * 24 * 3_600_000;
+    const MAX_ROUND_TRIP: Duration = Duration::from_millis(2_500);
     const NOW: ClusterTime = ClusterTime::from_millis(1_800_000_000_000);
 
     /// Returns the clock's state and the added time. All numbers are milliseconds.
@@ -118,7 +143,13 @@ mod tests {
             ..HeartbeatStatus::default()
         };
         let statuses: Vec<_> = offsets.iter().map(status).collect();
-        clock.update(statuses.iter(), NOW + clock.added, DEFAULT_MAX_SKEW, true);
+        clock.update(
+            statuses.iter(),
+            NOW + clock.added,
+            DEFAULT_MAX_SKEW,
+            MAX_ROUND_TRIP,
+            true,
+        );
         (clock.state, clock.added.millis())
     }
 
@@ -170,6 +201,22 @@ mod tests {
             update_ms(clock, &[(-60_000, Some(0))]),
             (ClockState::Right, -60_000)
         );
+    }
+
+    #[test]
+    fn network_delay_does_not_make_a_corrected_clock_wrong() {
+        for sign in [1, -1] {
+            let clock = &mut DriverClock {
+                added: SignedDuration::from_millis(sign * 60_000),
+                ..DriverClock::default()
+            };
+            let mut state = |reported: i64| update_ms(clock, &[(sign * reported, None)]).0;
+            // The machines differ by the maximum skew, and a message takes 41 ms.
+            assert_eq!(state(60_000 - 541), ClockState::Right);
+            // No delay explains these reports.
+            assert_eq!(state(60_000 + 541), wrong_by_ms(sign * 541));
+            assert_eq!(state(60_000 - 3_041), wrong_by_ms(sign * -541));
+        }
     }
 
     #[test]

@@ -735,6 +735,7 @@ impl Driver {
             statuses,
             time,
             self.placement.timings().max_skew,
+            self.placement.timings().due_within(),
             may_change,
         );
         if self.clock.added != added {
