@@ -72,3 +72,25 @@ impl WaitMonitor {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn repeated_gaps_count_only_while_they_make_leases_expire() {
+        let timings = Timings::default();
+        let mut monitor = WaitMonitor::default();
+        let mut is_repeated_after_gap = |second, have_leases_expired| {
+            let now = LocalTime::ZERO + Duration::from_secs(second);
+            monitor.record_gap(now, have_leases_expired, &timings);
+            monitor.is_repeated(now, &timings)
+        };
+        assert!(!is_repeated_after_gap(10, true));
+        assert!(!is_repeated_after_gap(14, false));
+        assert!(!is_repeated_after_gap(18, false));
+        assert!(is_repeated_after_gap(22, true));
+    }
+}

@@ -7,7 +7,7 @@ use leasehold_format::model::lease::{AppliedLeases, Lease, NodeReport, StopProlo
 use leasehold_format::model::time::DurationExt;
 use leasehold_format::model::topology::{Assignment, Topology};
 
-use crate::harness::{Harness, START, TICK, at, default_config, group, ms, node};
+use crate::harness::{Harness, START, TICK, at, default_config, group, ms, node, on_all_nodes};
 
 /// Lets time pass while all nodes report.
 fn advance(harness: &mut Harness, duration: Duration) {
@@ -272,4 +272,28 @@ fn misplaced_leases_move_to_a_draining_node_that_has_the_only_replica() {
     let mut harness = with_replicas_moved_to_node_3();
     harness.input(Input::Draining([node(3).name].into()));
     assert_all_leases_move_to_node_3(&mut harness);
+}
+
+#[test]
+fn batch_that_denies_the_only_due_lease_and_prolongs_another_is_a_renewal() {
+    let mut config = default_config();
+    config.timings.lease_interval = ms(20_000);
+    let mut harness = Harness::with_leases(2);
+    harness.driver.reconfigure(config);
+    advance(&mut harness, ms(2_000));
+    // Lease 0 misses a renewal, and lease 2 is published with a shorter interval.
+    harness.input(Input::Assignments(vec![(group(0), None)]));
+    advance(&mut harness, ms(10_000));
+    harness.driver.reconfigure(default_config());
+    harness.create_groups(2..3);
+    advance(&mut harness, TICK);
+    harness.accept_offers();
+    let behind = harness.lease(0);
+    let short = harness.lease(2);
+    harness.input(Input::Assignments(vec![(group(0), Some(on_all_nodes()))]));
+    resign(&mut harness, &short);
+    advance(&mut harness, TICK);
+    assert!(harness.lease(0).expiration > behind.expiration);
+    let cause = harness.store.writes.last().unwrap().cause;
+    assert!(cause.denied == 1 && cause.renewal, "{cause:?}");
 }

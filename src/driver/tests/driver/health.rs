@@ -309,3 +309,12 @@ fn holder_whose_service_is_down_keeps_its_lease_when_all_other_clocks_become_slo
     let after = harness.lease(0);
     assert!(after.start == before.start && after.expiration > before.expiration);
 }
+
+#[test]
+fn one_correct_report_clears_a_fast_clock_that_is_not_confirmed() {
+    let mut harness = Harness::new(30).started();
+    report_clock(&mut harness, 1, 600);
+    report_clock(&mut harness, 1, 0);
+    harness.publish_leases();
+    assert_eq!(lease_count(&harness, 1), 10);
+}

@@ -16,4 +16,5 @@ mod leadership;
 mod lease_lifecycle;
 mod lost_leases;
 mod negotiation;
+mod store_faults;
 mod store_outcomes;

@@ -209,6 +209,49 @@ fn assert_found_faults_stay_mended(offsets: Range<u64>) {
     assert!(failed.is_empty(), "{failed:#?}");
 }
 
+/// Appends the text of all Rust files below a folder.
+fn read_sources(folder: &Path, text: &mut String) {
+    for entry in std::fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            read_sources(&path, text);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            text.push_str(&std::fs::read_to_string(path).unwrap());
+        }
+    }
+}
+
+/// A saved seed can stop reaching its fault. CONTRIBUTING.md describes the first line of its file.
+#[test]
+fn each_found_fault_of_the_protocol_names_a_test_or_an_injected_bug() {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut sources = String::new();
+    read_sources(package.parent().unwrap(), &mut sources);
+    let tests: BTreeSet<_> = sources
+        .split("#[test]")
+        .skip(1)
+        .filter_map(|test| test.split_once("fn ")?.1.split('(').next())
+        .collect();
+    let bugs = include_str!("../../../injected-bugs/src/lib.rs");
+    let mut invalid = Vec::new();
+    for file in std::fs::read_dir(package.join("tests/data/found")).unwrap() {
+        let path = file.unwrap().path();
+        let text = std::fs::read_to_string(&path).unwrap();
+        let line = text.lines().next().unwrap();
+        let fault = line.strip_prefix("# Fault of the ").unwrap_or_default();
+        let is_valid = match fault.split_once(": ") {
+            Some(("protocol" | "checker" | "outage log", name)) => {
+                tests.contains(name) || bugs.contains(&format!("\n    {name} \""))
+            }
+            _ => matches!(fault, "checker" | "outage log"),
+        };
+        if !is_valid {
+            invalid.push(format!("{}: {line}", path.display()));
+        }
+    }
+    assert!(invalid.is_empty(), "{invalid:#?}");
+}
+
 /// Without the rule for repeated gaps in the driver's `wait_monitor.rs`, seed 5 exceeds its budget.
 #[test]
 fn driver_that_loses_most_replies_is_replaced_in_time() {

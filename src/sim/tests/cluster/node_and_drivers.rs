@@ -397,6 +397,18 @@ fn silent_driver_connection_times_out() {
 }
 
 #[test]
+fn handshake_times_out_as_soon_as_an_established_connection() {
+    // A new node assumes the default heartbeat interval, which is half of this cluster's.
+    for (harness, seconds) in [(Harness::new(), 5), (Harness::serving(), 10)] {
+        let Harness { mut node, now, .. } = harness;
+        node.on_connected(now, 1, None);
+        assert!(node.poll_transmit(now, START + uptime(now), 1).is_some());
+        let timeout = node.next_transmit_at(1).unwrap() - now;
+        assert_eq!(timeout.as_secs(), seconds);
+    }
+}
+
+#[test]
 fn driver_waits_for_a_lost_lease_that_is_longer_than_its_own() {
     let mut harness = Harness::new();
     harness.timings.lease_interval = 25 * SECOND;

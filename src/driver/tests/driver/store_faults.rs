@@ -1,0 +1,87 @@
+//! What drivers conclude from a fault of the store after it has ended.
+
+use leasehold_driver::election::Role;
+use leasehold_driver::messages::{DriverEvent, Input};
+use leasehold_metadata::records::request::{StoreReply, StoreRequest};
+
+use crate::harness::{Harness, TICK, ms, node};
+
+#[test]
+fn revision_of_a_heartbeat_reveals_a_restore_before_the_next_renewal() {
+    let mut harness = Harness::with_leases(1);
+    let backup = harness.store.clone();
+    while harness.store.writes.len() == backup.writes.len() {
+        harness.advance(TICK);
+    }
+    harness.store = backup;
+    harness.events.clear();
+    harness.advance(2 * TICK);
+    let is_loss = |event: &DriverEvent| matches!(event, DriverEvent::StateLost(_));
+    assert!(harness.events.iter().any(is_loss), "{:?}", harness.events);
+}
+
+/// Lets ticks pass at which the active driver reports a slow store.
+fn observe_slow_driver(standby: &mut Harness, ticks: u32) {
+    for _ in 0..ticks {
+        for number in 1..=3 {
+            standby.report(node(number).id, None);
+        }
+        standby.store.revision += 1;
+        standby.store.stored.heartbeat = standby.store.revision;
+        standby.input(Input::Observed {
+            epoch: None,
+            heartbeat: Some(standby.store.revision),
+            reached_nodes: Some(0),
+            waits: None,
+        });
+        standby.advance(TICK);
+    }
+}
+
+#[test]
+fn standby_that_has_just_had_the_same_slow_store_does_not_take_over() {
+    for has_same_fault in [false, true] {
+        let mut standby = Harness::with_leases(1).standby();
+        if has_same_fault {
+            standby.held_requests = Some(Vec::new());
+            observe_slow_driver(&mut standby, 5);
+            for (id, request) in standby.held_requests.take().unwrap() {
+                standby.execute(id, request);
+            }
+        }
+        let epoch = standby.store.stored.epoch;
+        observe_slow_driver(&mut standby, 10);
+        assert_eq!(standby.store.stored.epoch == epoch, has_same_fault);
+    }
+}
+
+/// Lets ticks pass at which the store refuses batches, but stores heartbeats.
+fn refuse_batches(harness: &mut Harness, ticks: u32) {
+    for _ in 0..ticks {
+        harness.held_requests = Some(Vec::new());
+        harness.advance(TICK);
+        for (id, request) in harness.held_requests.take().unwrap() {
+            if matches!(request, StoreRequest::Write(_)) {
+                harness.input(Input::Reply(id, StoreReply::Unavailable("full".to_owned())));
+            } else {
+                harness.execute(id, request);
+            }
+        }
+    }
+}
+
+#[test]
+fn withheld_heartbeats_do_not_count_as_lost_replies() {
+    let mut harness = Harness::with_leases(1);
+    // Two gaps are tolerated. The withheld heartbeats would be the third.
+    for _ in 0..2 {
+        refuse_batches(&mut harness, 6);
+        harness.time += ms(2_000);
+    }
+    refuse_batches(&mut harness, 10);
+    harness.advance(4 * TICK);
+    assert!(matches!(harness.driver.role(), Role::Active));
+    let mut events = harness.events.iter();
+    let last = events.rfind(|event| matches!(event, DriverEvent::StoreSlow(_)));
+    assert_eq!(last, Some(&DriverEvent::StoreSlow(false)));
+}
