@@ -326,7 +326,9 @@ impl LostLeases {
         let held_until = leases
             .held_until
             .map(|until| until.passed_on_all_clocks(skew));
-        let holds_lost_lease = held_until >= Some(env.clock.peek(env.physical));
+        // A handover also takes a lease from the node, but only one with which the node is done.
+        let holds_lost_lease = leases.held_until > report.done_until
+            && held_until >= Some(env.clock.peek(env.physical));
         if holds_lost_lease && self.wait.is_none() && !self.gaps.is_empty() {
             self.begin_term(WaitReason::UnexpectedLeases, env.wait_length, env);
         }

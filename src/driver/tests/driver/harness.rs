@@ -310,7 +310,8 @@ impl Harness {
         self.send_report(node, None, leases);
     }
 
-    fn send_report(
+    /// Sends the driver a report with a Done and with the applied leases.
+    pub(crate) fn send_report(
         &mut self,
         node: NodeId,
         done_until: Option<HybridTimestamp>,

@@ -349,6 +349,21 @@ fn lost_lease_that_a_node_reports_after_a_short_pause_is_awaited() {
 }
 
 #[test]
+fn handover_after_a_short_pause_is_not_taken_for_a_lost_write() {
+    let (mut harness, old) = after_short_pause();
+    let term = |harness: &Harness| harness.driver.stored_leases().unwrap().0;
+    let before = term(&harness);
+    let leases = AppliedLeases {
+        held_until: Some(old.expiration),
+        ..applied_leases(&harness)
+    };
+    harness.send_report(old.holder_id, Some(old.expiration), leases);
+    assert_eq!(term(&harness), before);
+    harness.send_report(old.holder_id, None, leases);
+    assert_ne!(term(&harness), before);
+}
+
+#[test]
 fn after_a_long_pause_confirmations_do_not_shorten_the_wait() {
     let mut harness = Harness::with_offer();
     harness.time += ms(20_000);
