@@ -10,7 +10,7 @@ use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 use leasehold_metadata::records::verify::verify;
-use leasehold_metadata::records::{EPOCH_KEY, execute_request, sizes};
+use leasehold_metadata::records::{EPOCH_KEY, decode_epoch, execute_request, sizes};
 use leasehold_metastorage::store::{Metastorage, Op, Range, Transaction};
 use leasehold_stores::backup::{BackupReader, export};
 use leasehold_stores::sled::{SledOptions, SledStore};
@@ -86,7 +86,7 @@ fn all_work_on_a_long_history_is_done_in_slices() {
     assert!(restored.max_slice_rows() <= MAX_ROWS, "restore");
 
     assert_bounded("merging of size records", path, |store| {
-        let epoch = store.get(EPOCH_KEY, None).unwrap().unwrap().mod_revision;
+        let epoch = decode_epoch(&store.get(EPOCH_KEY, None).unwrap().unwrap());
         while !sizes::read(&**store, ClusterTime::ZERO, None, Some(1))
             .unwrap()
             .is_empty()

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -112,7 +113,7 @@ impl DriverRuntime {
             versions: exchange.versions(),
             batching: exchange.batching_config(),
             has_other_drivers,
-            nonce: random_seed() as u16,
+            nonce: NonZeroU64::MIN.saturating_add(random_seed()),
         };
         let mut driver = Driver::new(started.catalog.clone(), config);
         driver.set_new_cluster(is_new_cluster);

@@ -56,6 +56,8 @@ pub struct EventLoop {
     store: StoreClient,
     /// The store without injected faults, for the progress of a scenario.
     progress_store: Arc<dyn Metastorage>,
+    /// Whether the last write of that progress has failed.
+    has_progress_failed: bool,
     view: ViewUpdater,
     clock: ScaledClock,
     speed: Speed,
@@ -101,6 +103,7 @@ impl EventLoop {
                 SampleRecorder::new(view.clone(), speed),
             )?,
             progress_store: view.store().clone(),
+            has_progress_failed: false,
             view: ViewUpdater::new(view, &mut recovered.machine, leases, speed)?,
             clock,
             last_visible_at: LocalTime::ZERO,
@@ -283,9 +286,17 @@ impl EventLoop {
         Ok(())
     }
 
+    /// Stores the progress if it has changed. After a failure, the next call tries again.
     fn store_progress(&mut self) {
-        // A store that refuses the progress also refuses the writes of the drivers, which report the error.
-        let _ = self.machine.store_progress(&*self.progress_store, false);
+        let result = self.machine.store_progress(&*self.progress_store, false);
+        if let Err(error) = &result
+            && !self.has_progress_failed
+        {
+            warn!(
+                "the position in the scenario is not stored, so a crash now would repeat operations: {error}"
+            );
+        }
+        self.has_progress_failed = result.is_err();
     }
 
     fn apply_outputs(&mut self, outputs: Vec<DaemonOutput>) -> Result<(), DaemonError> {

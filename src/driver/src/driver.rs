@@ -8,6 +8,7 @@
 //! [`Endpoint::next_at`] names.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,8 +59,8 @@ pub struct DriverConfig {
     pub batching: BatchingConfig,
     /// Whether other drivers may use the store.
     pub has_other_drivers: bool,
-    /// A number in which the drivers differ, so that their epochs do.
-    pub nonce: u16,
+    /// A number in which all drivers differ, so that each can recognise its own takeover.
+    pub nonce: NonZeroU64,
 }
 
 impl DriverConfig {
@@ -405,7 +406,8 @@ impl Driver {
                 if let Input::Reply(_, StoreReply::Read(stored) | StoreReply::Conflict(stored)) =
                     &input
                 {
-                    self.clock.record_stored(stored.time.max(stored.epoch.time));
+                    let taken_over_at = stored.epoch.takeover.map(|id| id.time);
+                    self.clock.record_stored(stored.time.max(taken_over_at));
                     self.check_clock(clocks, out);
                 }
                 self.step_placement(clocks, input, out);

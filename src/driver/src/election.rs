@@ -18,7 +18,9 @@ use std::time::Duration;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::LocalTime;
 use leasehold_injected_bugs::inject;
-use leasehold_metadata::records::request::{Epoch, StoreContents, StoreReply, StoreRequest};
+use leasehold_metadata::records::request::{
+    Epoch, StoreContents, StoreReply, StoreRequest, TakeoverId,
+};
 use leasehold_metastorage::store::Revision;
 
 use crate::leadership::{Leadership, Tenure, Tick};
@@ -68,18 +70,8 @@ enum State {
 pub(crate) struct Election {
     state: State,
     pub takeover: Takeover,
-    /// The last takeover request that the store refused. If it was sent several times, an earlier
-    /// copy may have succeeded, and the reply to that copy may arrive later.
-    refused: Option<TakeoverRequest>,
     /// The latest expiration of the leases that this driver knew when it last stepped down. Imported leases can outlast a wait.
     last_known_expiration: Option<HybridTimestamp>,
-}
-
-/// A request to become the active driver.
-#[derive(Clone, Copy, Debug)]
-struct TakeoverRequest {
-    id: RequestId,
-    time: HybridTimestamp,
 }
 
 impl Election {
@@ -187,18 +179,12 @@ impl Election {
         roster: &mut Roster,
         step: &mut Step<'_>,
     ) {
-        let Some(finished) = step.store.on_reply(id, &reply, step.now, step.outputs) else {
+        let has_failed = matches!(reply, StoreReply::Unknown(_) | StoreReply::Unavailable(_));
+        let Some(finished) = step.store.on_reply(id, reply, step.now, step.outputs) else {
             // Ignite's driver writes only at ticks.
-            if matches!(reply, StoreReply::Unknown(_) | StoreReply::Unavailable(_))
-                && !step.rules.sends_previous_batch
-            {
+            if has_failed && !step.rules.sends_previous_batch {
                 step.store
                     .retry(id, step.now, step.timings.tick, step.outputs);
-            }
-            if let (Some(refused), StoreReply::Committed(epoch)) = (self.refused, reply)
-                && refused.id == id
-            {
-                self.on_epoch_taken(epoch, refused.time, step);
             }
             return;
         };
@@ -210,12 +196,12 @@ impl Election {
         {
             leadership.confirm_epoch(id, confirmation, step);
             if let (StoreRequest::Heartbeat { .. }, StoreReply::Committed(revision)) =
-                (&finished.request, &reply)
+                (&finished.request, &finished.reply)
             {
                 leadership.on_heartbeat_stored(*revision, confirmation.sent_at);
             }
         }
-        match (finished.request, reply) {
+        match (finished.request, finished.reply) {
             (_, StoreReply::Unreadable(reason)) => {
                 self.step_down(State::Halted, step);
                 step.emit(DriverEvent::Halted(reason));
@@ -231,22 +217,20 @@ impl Election {
                 }
             }
             (StoreRequest::Read, StoreReply::Read(stored)) => self.on_read(*stored, roster, step),
-            (StoreRequest::TakeEpoch { time, .. }, StoreReply::Committed(epoch)) => {
-                self.on_epoch_taken(epoch, time, step);
+            (StoreRequest::TakeEpoch { id, .. }, StoreReply::Committed(epoch)) => {
+                self.on_epoch_taken(epoch, id, step);
             }
             (StoreRequest::DeleteRemains(_), StoreReply::Committed(_)) => {
                 step.send(StoreRequest::Read);
             }
             (request, StoreReply::Conflict(stored)) => {
-                if let StoreRequest::TakeEpoch { time, .. } = request {
-                    self.refused = Some(TakeoverRequest { id, time });
-                    let epoch = stored.epoch.revision;
-                    if self.role() == Role::Standby
-                        && self.takeover.has_only_wrong_epoch(epoch, stored.heartbeat)
-                    {
-                        self.takeover.epoch = epoch;
-                        return self.takeover.request_if_due(roster, step);
-                    }
+                let epoch = stored.epoch.revision;
+                if matches!(request, StoreRequest::TakeEpoch { .. })
+                    && self.role() == Role::Standby
+                    && self.takeover.has_only_wrong_epoch(epoch, stored.heartbeat)
+                {
+                    self.takeover.epoch = epoch;
+                    return self.takeover.request_if_due(roster, step);
                 }
                 self.on_epoch_lost(&stored, step);
             }
@@ -254,25 +238,25 @@ impl Election {
         }
     }
 
-    /// Handles the store's commit of a takeover that was requested at `time`.
-    fn on_epoch_taken(&mut self, revision: Revision, time: HybridTimestamp, step: &mut Step<'_>) {
-        let is_read_due = self.acquire(revision, time, step.now);
+    /// Handles the store's commit of a takeover.
+    fn on_epoch_taken(&mut self, revision: Revision, id: TakeoverId, step: &mut Step<'_>) {
+        let is_read_due = self.acquire(revision, id, step.now);
         if is_read_due {
             step.send(StoreRequest::Read);
         }
     }
 
     /// Takes a committed epoch, if the driver is still a standby and has seen no later one. Returns whether to read the leases now.
-    fn acquire(&mut self, revision: Revision, time: HybridTimestamp, now: LocalTime) -> bool {
+    fn acquire(&mut self, revision: Revision, id: TakeoverId, now: LocalTime) -> bool {
         if self.role() != Role::Standby || self.takeover.epoch > revision {
             return false;
         }
         let own = OwnEpoch {
             epoch: Epoch {
                 revision,
-                time: Some(time),
+                takeover: Some(id),
             },
-            batch_time: time,
+            batch_time: id.time,
             last_stored: None,
         };
         let read_at = now + self.takeover.activation_delay;
@@ -384,7 +368,11 @@ mod tests {
         };
         standby.takeover.activation_delay = Duration::from_millis(1_500);
         let at_ms = LocalTime::from_millis;
-        assert!(!standby.acquire(3, HybridTimestamp::MIN, at_ms(100)));
+        let id = TakeoverId {
+            time: HybridTimestamp::MIN,
+            nonce: None,
+        };
+        assert!(!standby.acquire(3, id, at_ms(100)));
         assert!(!standby.is_read_due(at_ms(1_599)) && standby.is_read_due(at_ms(1_600)));
     }
 }

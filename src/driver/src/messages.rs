@@ -129,7 +129,7 @@ pub enum DriverEvent {
     WriteConflict,
     /// A batch may or may not have been stored. Contains the reason.
     WriteUnknown(String),
-    /// A batch was not stored. Contains the reason.
+    /// The store has refused a batch, or one copy of it. Contains the reason.
     WriteFailed(String),
     /// A batch was not stored, because it is too large for the store or its format. The driver tries a smaller form.
     BatchTooLarge(String),

@@ -3,6 +3,7 @@
 //! Its state is split by lifetime. A `Step` lasts for one input, and a `Leadership` while the driver is active. The other parts
 //! last as long as the process.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -152,10 +153,9 @@ impl PlacementDriver {
         self.is_new_cluster = is_new;
     }
 
-    /// Sets a number in which drivers differ. It is added to the logical part of the time of a takeover: otherwise two takeovers
-    /// in one millisecond could be the same epoch, one before and one after a restore.
-    pub(crate) fn set_nonce(&mut self, nonce: u16) {
-        self.election.takeover.nonce = nonce;
+    /// Sets the number by which this driver tells its takeovers from those of others.
+    pub fn set_nonce(&mut self, nonce: NonZeroU64) {
+        self.election.takeover.nonce = self.config.has_other_drivers.then_some(nonce);
     }
 
     /// Sets whether the driver may become active, which it must not with a wrong clock. An active driver stays so.

@@ -6,7 +6,8 @@
 //! 2. nodes that have joined or left, and the other changes of `member_changes.rs`;
 //! 3. each command that arrived before the round, validated against the version that it replaces.
 //!
-//! A command is answered when a stored version lists its id. So it is applied once, also if a reply is lost.
+//! The driver looks for the id of a command in each version that it reads. So the command is applied
+//! once, whichever replies are lost.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -43,7 +44,7 @@ pub(crate) struct RecordSync {
     pub catalog: Arc<Catalog>,
     /// What the driver has to pass on.
     pub outputs: Vec<SyncOutput>,
-    /// When the last request was sent whose result is in `catalog`.
+    /// When the last request was first sent whose result is in `catalog`.
     pub read_at: LocalTime,
     /// The id of another cluster that was found in the store.
     pub other_cluster: Option<ClusterId>,
@@ -51,6 +52,9 @@ pub(crate) struct RecordSync {
     /// The request that has no result yet.
     pending: Option<StoreRequest>,
     id: RequestId,
+    /// When the first copy of the last request was sent. A reply may be the one to that copy.
+    first_sent_at: LocalTime,
+    /// When its last copy was sent.
     sent_at: LocalTime,
     /// Why the pending request has failed last.
     error: Option<String>,
@@ -65,9 +69,8 @@ struct Queued {
     arrived_after: RequestId,
     /// The number of the version as which it was last sent to the store.
     sent_version: Option<u64>,
-    /// Whether its write was sent more than once. A refusal or a conflict is then about one copy only. Another copy can
-    /// still succeed, for example after the driver has restored a lost record.
-    is_repeated: bool,
+    /// Why the store has refused a copy of its write as too large.
+    refusal: Option<String>,
 }
 
 #[derive(Debug)]
@@ -87,6 +90,7 @@ impl RecordSync {
             commands: VecDeque::new(),
             pending: None,
             id: FIRST_REQUEST_ID,
+            first_sent_at: LocalTime::ZERO,
             sent_at: LocalTime::ZERO,
             error: None,
         }
@@ -103,7 +107,7 @@ impl RecordSync {
             deadline: now + COMMAND_TIMEOUT,
             arrived_after: self.id,
             sent_version: None,
-            is_repeated: false,
+            refusal: None,
         });
         self.poll(now, Duration::ZERO);
     }
@@ -119,20 +123,20 @@ impl RecordSync {
                 .error
                 .as_deref()
                 .unwrap_or("the store has not answered in time");
-            // The write is not repeated after the answer.
-            self.pending.take_if(|_| command.sent_version.is_some());
-            self.answer(Err(AdminError::Unavailable(reason.to_owned())));
+            let error = if command.sent_version.is_some() {
+                // The write is not repeated after the answer.
+                self.pending = None;
+                AdminError::outcome_unknown(reason)
+            } else {
+                AdminError::Unavailable(reason.to_owned())
+            };
+            self.answer(Err(error));
         }
         match &self.pending {
             None if now >= self.sent_at + interval || !self.commands.is_empty() => {
                 self.send(now, StoreRequest::ReadRecord);
             }
             Some(request) if now >= self.sent_at + RESEND_AFTER => {
-                if let Some(command) = self.commands.front_mut()
-                    && command.sent_version.is_some()
-                {
-                    command.is_repeated = true;
-                }
                 self.sent_at = now;
                 self.outputs
                     .push(SyncOutput::Store(self.id, request.clone()));
@@ -143,6 +147,7 @@ impl RecordSync {
 
     fn send(&mut self, now: LocalTime, request: StoreRequest) {
         self.id += 1;
+        self.first_sent_at = now;
         self.sent_at = now;
         self.error = None;
         self.outputs
@@ -152,14 +157,9 @@ impl RecordSync {
 
     /// Answers the first command.
     fn answer(&mut self, answer: Answer) {
-        let Some(command) = self.commands.pop_front() else {
-            return;
-        };
-        let answer = answer.map_err(|error| match command.sent_version {
-            Some(_) => AdminError::outcome_unknown(&error.to_string()),
-            None => error,
-        });
-        self.outputs.push(SyncOutput::Answer(command.id, answer));
+        if let Some(command) = self.commands.pop_front() {
+            self.outputs.push(SyncOutput::Answer(command.id, answer));
+        }
     }
 
     /// Takes a value that the store has or has had. Returns whether the store lacks something of the result.
@@ -240,7 +240,7 @@ impl RecordSync {
             return self.send(now, StoreRequest::SwapRecord(swap));
         }
         self.pending = None;
-        self.read_at = self.sent_at;
+        self.read_at = self.first_sent_at;
         self.find_outcome();
         let next = due_changes(&self.catalog).map(|record| self.catalog.with_record(record));
         let is_command = next.is_none();
@@ -258,14 +258,12 @@ impl RecordSync {
         }
     }
 
-    /// Refuses the command that was sent, because it would make the cluster too large.
+    /// Handles a command that would make the cluster too large. It is refused after the next read,
+    /// unless that shows that an earlier copy was stored.
     fn on_refused(&mut self, now: LocalTime, reason: String) {
-        if let Some(command) = self.commands.front_mut()
-            && !command.is_repeated
-        {
-            command.sent_version = None;
+        if let Some(command) = self.commands.front_mut() {
+            command.refusal = Some(reason);
         }
-        self.answer(Err(AdminError::Invalid(reason)));
         self.send(now, StoreRequest::ReadRecord);
     }
 
@@ -289,12 +287,15 @@ impl RecordSync {
             }
             (Some(_), _) => self.answer(Ok(AdminResult::Started)),
             _ if history.front().is_some_and(|oldest| oldest.number > number) => {
-                self.answer(Err(AdminError::Unavailable(
-                    "the reply of the store was lost".to_owned(),
+                self.answer(Err(AdminError::outcome_unknown(
+                    "the reply of the store was lost",
                 )));
             }
-            _ if command.is_repeated => {}
-            _ => command.sent_version = None,
+            _ => {
+                if let Some(reason) = command.refusal.take() {
+                    self.answer(Err(AdminError::Invalid(reason)));
+                }
+            }
         }
     }
 
@@ -311,6 +312,12 @@ impl RecordSync {
                 Ok(next) => {
                     command.sent_version = Some(next.record().version().number);
                     return Some(next);
+                }
+                // Until another command has taken its version, a late copy can still be stored.
+                Err(error)
+                    if command.sent_version > Some(self.catalog.record().version().number) =>
+                {
+                    self.answer(Err(AdminError::outcome_unknown(&error.to_string())));
                 }
                 Err(error) => self.answer(Err(error)),
             }
@@ -374,6 +381,42 @@ mod tests {
             "{:?}",
             sync.outputs
         );
+    }
+
+    /// The network has duplicated the write. One copy conflicts, and the other is stored later.
+    #[test]
+    fn late_copy_of_a_command_is_found_although_the_driver_has_sent_only_one() {
+        let mut sync = with_sent_command();
+        let Some(StoreRequest::SwapRecord(swap)) = sync.pending.clone() else {
+            unreachable!()
+        };
+        let conflict = StoreReply::Record(swap.expected);
+        let other_change = |catalog: &Catalog| Some(catalog.record().clone());
+        sync.on_reply(
+            LocalTime::ZERO,
+            sync.id,
+            conflict,
+            &Topology::default(),
+            other_change,
+        );
+        reply_with(&mut sync, &swap.new);
+        assert!(
+            matches!(sync.outputs[..], [SyncOutput::Answer(1, Ok(_))]),
+            "{:?}",
+            sync.outputs
+        );
+    }
+
+    #[test]
+    fn repeated_read_is_as_old_as_its_first_copy() {
+        let catalog = with_sent_command().catalog;
+        let mut sync = RecordSync::new(catalog.clone());
+        let first = LocalTime::from_millis(5_000);
+        sync.poll(first, Duration::ZERO);
+        sync.poll(first + RESEND_AFTER, Duration::ZERO);
+        assert_eq!(sync.outputs.len(), 2);
+        reply_with(&mut sync, &catalog);
+        assert_eq!(sync.read_at, first);
     }
 
     #[test]

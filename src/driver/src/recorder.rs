@@ -166,7 +166,6 @@ impl Recorder {
         let Some(expired) = self.retention.take_expired(time) else {
             return Vec::new();
         };
-        let epoch = epoch.revision;
         let find = StoreRequest::FindExpired(expired.batches);
         let merge = expired.sizes.map(|merge_before| StoreRequest::MergeSizes {
             epoch,

@@ -4,8 +4,9 @@
 //! time-out is still valid. Meanwhile the request is repeated under the same id, because the
 //! request or its reply may be lost. Repeating a write is safe: its conditions hold at most once.
 //!
-//! A refusal ends a write only if no other copy of it is on its way. If the driver missed the success of such a copy, its next
-//! write would conflict, and it would have to begin a new term.
+//! A reply only says what has happened to one copy. If an earlier copy was stored, the next one
+//! conflicts, and the driver [finds its write](StoreRequest::find_in) in the returned contents. So a
+//! request that was sent twice is repeated until the store commits it or reports a conflict.
 //!
 //! The back-off is for a store that may still be working on the request. It does not apply to one that has failed.
 
@@ -39,6 +40,8 @@ pub(crate) struct StoreLink {
 #[derive(Debug)]
 pub(crate) struct Finished {
     pub request: StoreRequest,
+    /// The reply, or the lost reply to an earlier copy that was stored.
+    pub reply: StoreReply,
     /// When it was first sent, if it has succeeded.
     pub success_sent_at: Option<LocalTime>,
     /// Set if it is a takeover, a heartbeat or a batch, and was stored.
@@ -51,38 +54,44 @@ struct PendingRequest {
     timer: ResendTimer,
     /// A failure before this time is repeated only at the next tick.
     retry_at: LocalTime,
-    /// Number of the sent copies that the store may still execute.
-    open_copies: u32,
-    /// Whether a copy of this write was refused. The other copies then get a tick for their reply, before they count as lost.
-    has_refused_copy: bool,
+    /// Whether more than one copy was sent.
+    is_resent: bool,
 }
 
 impl PendingRequest {
     fn resend(&mut self, id: RequestId, out: &mut Vec<Output>) {
-        if self.has_refused_copy {
-            self.has_refused_copy = false;
-            self.open_copies = 0;
-        }
-        self.open_copies += 1;
+        self.is_resent = true;
         out.push(Output::Store(id, self.request.clone()));
     }
 
-    /// Returns the confirmation of the epoch, if this reply is one.
-    fn confirmation(&self, reply: &StoreReply, now: LocalTime) -> Option<EpochConfirmation> {
+    /// Ends the request with a final reply that has arrived now.
+    fn finish(self, mut reply: StoreReply, now: LocalTime) -> Finished {
         use StoreRequest::{Heartbeat, TakeEpoch, Write};
 
         let sent_at = self.timer.started_at;
-        let answered_at = match (&self.request, reply) {
-            (TakeEpoch { .. } | Heartbeat { .. }, StoreReply::Committed(_))
-            | (_, StoreReply::Written { .. }) => now,
-            (Write(write), StoreReply::Conflict(stored)) if write.is_stored_in(stored) => sent_at,
-            _ => return None,
-        };
-        inject!(ConflictConfirmsEpoch, let answered_at = now);
-        Some(EpochConfirmation {
-            sent_at,
-            answered_at,
-        })
+        let mut answered_at = now;
+        if let StoreReply::Conflict(stored) = &reply
+            && let Some(lost_reply) = self.request.find_in(stored)
+        {
+            reply = lost_reply;
+            answered_at = sent_at;
+            inject!(ConflictConfirmsEpoch, answered_at = now);
+        }
+        let is_success = matches!(
+            reply,
+            StoreReply::Committed(_) | StoreReply::Written { .. } | StoreReply::Read(_)
+        );
+        let confirms_epoch =
+            is_success && matches!(self.request, TakeEpoch { .. } | Heartbeat { .. } | Write(_));
+        Finished {
+            request: self.request,
+            reply,
+            success_sent_at: is_success.then_some(sent_at),
+            confirmation: confirms_epoch.then_some(EpochConfirmation {
+                sent_at,
+                answered_at,
+            }),
+        }
     }
 
     /// Whether later requests of its kind follow anyway.
@@ -121,8 +130,7 @@ impl StoreLink {
                 request,
                 timer,
                 retry_at: LocalTime::ZERO,
-                open_copies: 1,
-                has_refused_copy: false,
+                is_resent: false,
             },
         );
     }
@@ -155,7 +163,7 @@ impl StoreLink {
     pub(crate) fn on_reply(
         &mut self,
         id: RequestId,
-        reply: &StoreReply,
+        reply: StoreReply,
         now: LocalTime,
         out: &mut Vec<Output>,
     ) -> Option<Finished> {
@@ -163,7 +171,7 @@ impl StoreLink {
         let is_write = matches!(pending.request, StoreRequest::Write(_));
         if let StoreReply::Unknown(reason) = reply {
             if is_write {
-                out.push(Output::Event(DriverEvent::WriteUnknown(reason.clone())));
+                out.push(Output::Event(DriverEvent::WriteUnknown(reason)));
             }
             return None;
         }
@@ -176,27 +184,19 @@ impl StoreLink {
                 return None;
             }
             StoreReply::Unavailable(_) if !is_write => return None,
-            StoreReply::Unavailable(_) if pending.open_copies > 1 => {
-                pending.open_copies -= 1;
-                pending.has_refused_copy = true;
+            StoreReply::Unavailable(reason) if pending.is_resent => {
+                out.push(Output::Event(DriverEvent::WriteFailed(reason)));
                 return None;
             }
             StoreReply::Read(_) | StoreReply::Conflict(_) => self.read_failures = 0,
             _ => {}
         }
-        let confirmation = pending.confirmation(reply, now);
-        if let Some(confirmation) = confirmation {
+        let finished = self.pending.remove(&id)?.finish(reply, now);
+        self.last_success_sent_at = self.last_success_sent_at.max(finished.success_sent_at);
+        if let Some(confirmation) = finished.confirmation {
             self.last_confirmation.advance(confirmation);
         }
-        let is_success = confirmation.is_some()
-            || matches!(reply, StoreReply::Committed(_) | StoreReply::Read(_));
-        let success_sent_at = is_success.then_some(pending.timer.started_at);
-        self.last_success_sent_at = self.last_success_sent_at.max(success_sent_at);
-        Some(Finished {
-            success_sent_at,
-            confirmation,
-            request: self.finish(id)?,
-        })
+        Some(finished)
     }
 
     /// Repeats a pending request that has failed: at once, or at the next tick if that was done less than a tick ago.
@@ -214,9 +214,7 @@ impl StoreLink {
         else {
             return;
         };
-        if pending.has_refused_copy {
-            pending.timer.due_at = now + tick;
-        } else if now >= pending.retry_at {
+        if now >= pending.retry_at {
             pending.retry_at = now + tick;
             pending.resend(id, out);
         } else {

@@ -13,13 +13,13 @@
 //! reached more nodes, and the store has answered its probes quickly. Each such takeover raises the number, so drivers
 //! with equal faults do not replace each other.
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
-use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::LocalTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::timings::Timings;
-use leasehold_metadata::records::request::StoreRequest;
+use leasehold_metadata::records::request::{StoreRequest, TakeoverId};
 use leasehold_metastorage::store::Revision;
 
 use crate::messages::DriverEvent;
@@ -34,8 +34,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) struct Takeover {
     /// Whether this driver may become active.
     pub is_allowed: bool,
-    /// Added to the logical part of the time of a takeover.
-    pub nonce: u16,
+    /// See [`TakeoverId::nonce`].
+    pub nonce: Option<NonZeroU64>,
     /// The other driver's epoch; 0 if the store has none.
     pub epoch: Revision,
     /// Revision of the last known heartbeat.
@@ -176,14 +176,14 @@ impl Takeover {
 
     /// Requests the epoch. With the revision of a `heartbeat`, the store refuses the request if it has another heartbeat.
     fn request_epoch(&self, heartbeat: Option<Revision>, step: &mut Step<'_>) {
-        let time = step.next_time();
-        let time =
-            HybridTimestamp::from_packed(time.packed() + u64::from(self.nonce)).unwrap_or(time);
-        step.clock.restore(time);
+        let id = TakeoverId {
+            time: step.next_time(),
+            nonce: self.nonce,
+        };
         step.send(StoreRequest::TakeEpoch {
             expected_epoch: self.epoch,
             heartbeat,
-            time,
+            id,
         });
     }
 

@@ -1,5 +1,7 @@
 //! The cluster record and the options of processes that follow from a scenario.
 
+use std::num::NonZeroU64;
+
 use leasehold_driver::DriverConfig;
 use leasehold_exchange::config::BatchingConfig;
 use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
@@ -82,7 +84,7 @@ impl Scenario {
             },
             batching: self.batching_config(),
             has_other_drivers: self.cluster.drivers > 1,
-            nonce: 100 * index as u16,
+            nonce: NonZeroU64::MIN.saturating_add(index as u64),
         }
     }
 

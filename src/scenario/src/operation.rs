@@ -571,7 +571,7 @@ actions! {
     FillStore "fill-store" [For],
     /// Another writer stores the leases again: unchanged or with one denied, in full or as a delta.
     ConcurrentWrite "concurrent-write" [],
-    /// The outcome of the next `count` batch writes is lost.
+    /// The outcome of the next `count` writes of each kind is lost.
     DropAck "drop-ack" [Count],
     /// Watchers receive revisions late.
     LagWatch "lag-watch" [Target, For, Delay],

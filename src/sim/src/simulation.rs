@@ -13,12 +13,12 @@ use leasehold_format::model::time::{ClusterTime, DurationExt, MILLISECOND};
 use leasehold_metadata::records::capacity::check_capacity;
 use leasehold_metadata::records::cluster::swap_record;
 use leasehold_metadata::records::request::{
-    BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, WriteCause,
+    BatchWrite, RecordKind, StoreReply, StoreRequest, WriteCause,
 };
 use leasehold_metadata::records::sizes::UnrecordedBytes;
 use leasehold_metadata::records::watch::WatchDecoder;
 use leasehold_metadata::records::{
-    self, EPOCH_KEY, ReadError, StoredState, decode_time, is_batch_key,
+    self, EPOCH_KEY, ReadError, StoredState, decode_epoch, is_batch_key,
 };
 use leasehold_metastorage::faulty::{FaultyStore, StoreFaults, corrupt_value};
 use leasehold_metastorage::store::{
@@ -414,10 +414,7 @@ impl Simulation {
             _ => RecordKind::Snapshot,
         };
         let write = BatchWrite {
-            epoch: Epoch {
-                revision: epoch.mod_revision,
-                time: decode_time(&epoch).ok(),
-            },
+            epoch: decode_epoch(&epoch),
             previous_revision: state.revision,
             previous_time: None,
             naive_bytes: naive_size(&batch) as u64,

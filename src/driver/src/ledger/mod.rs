@@ -300,10 +300,6 @@ impl Ledger {
     }
 
     /// Handles the final reply to a write. Returns whether the write is committed.
-    ///
-    /// **Lost acknowledgement:** the store may commit a batch although its reply is lost or [`StoreReply::Unknown`]. The
-    /// driver then repeats the request. Its conditions no longer hold, so the reply is a conflict with the stored leases. If
-    /// the last batch is [that of the request](BatchWrite::is_stored_in), the write has succeeded.
     pub(crate) fn on_write_reply(
         &mut self,
         write: &BatchWrite,
@@ -328,14 +324,10 @@ impl Ledger {
                     revision: stored.revision,
                     time,
                 });
-                if !write.is_stored_in(stored) {
-                    return false;
-                }
-                self.revision = stored.revision;
-                self.delta_log = stored.delta_log.clone();
+                return false;
             }
             _ => {
-                // A copy of the write may have been stored. But nodes get that batch only after a driver has loaded it, which
+                // The network may have duplicated the write. But nodes get that batch only after a driver has loaded it, which
                 // begins a term. So it gives them no lease that they are not serving.
                 self.lost.replaced_expiration = None;
                 return false;

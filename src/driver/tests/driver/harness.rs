@@ -364,11 +364,11 @@ impl FakeStore {
             StoreRequest::TakeEpoch {
                 expected_epoch,
                 heartbeat,
-                time,
+                id,
             } => (
                 *expected_epoch == self.stored.epoch.revision
                     && heartbeat.is_none_or(|revision| revision == self.stored.heartbeat),
-                *time,
+                id.time,
             ),
             StoreRequest::Heartbeat { epoch, time, .. } => (*epoch == self.stored.epoch, *time),
             StoreRequest::Write(write) => (
@@ -387,10 +387,10 @@ impl FakeStore {
         self.revision += 1;
         self.stored.time = Some(time);
         match request {
-            StoreRequest::TakeEpoch { .. } => {
+            StoreRequest::TakeEpoch { id, .. } => {
                 self.stored.epoch = Epoch {
                     revision: self.revision,
-                    time: Some(time),
+                    takeover: Some(id),
                 }
             }
             StoreRequest::Heartbeat { .. } => self.stored.heartbeat = self.revision,

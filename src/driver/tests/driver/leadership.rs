@@ -192,6 +192,22 @@ fn driver_becomes_active_if_only_its_repeated_epoch_request_conflicts() {
 }
 
 #[test]
+fn standby_does_not_take_the_takeover_of_another_in_the_same_millisecond_for_its_own() {
+    let active = Harness::with_leases(1);
+    let [mut first, mut second] = [1, 2].map(|nonce| {
+        let mut standby = active.standby();
+        standby.driver.set_nonce(nonce.try_into().unwrap());
+        standby.advance(TAKEOVER - TICK);
+        standby
+    });
+    first.advance(TICK);
+    second.store = first.store.clone();
+    second.advance(TICK);
+    assert_eq!(first.driver.role(), Role::Active);
+    assert_eq!(second.driver.role(), Role::Standby);
+}
+
+#[test]
 fn replaced_driver_reports_no_groups_without_candidate() {
     let mut harness = Harness::with_leases(1);
     harness.input(Input::Topology(Box::default()));

@@ -123,36 +123,6 @@ fn lost_write_is_repeated_at_once_and_then_at_each_tick() {
     assert_eq!(harness.leases().len(), 1);
 }
 
-/// A driver that has sent two copies of a write, and has got the refusal of one.
-fn with_refused_copy() -> (Harness, u64, StoreRequest) {
-    let (mut harness, id, request) = with_held_write(1);
-    harness.held_requests = Some(Vec::new());
-    harness.input(Input::Reply(id, StoreReply::Unknown("timed out".into())));
-    harness.input(Input::Reply(id, StoreReply::Unavailable("full".into())));
-    (harness, id, request)
-}
-
-#[test]
-fn success_of_a_copy_counts_after_the_refusal_of_another() {
-    let (mut harness, id, request) = with_refused_copy();
-    harness.execute(id, request);
-    assert_eq!(harness.offers.len(), 1);
-}
-
-#[test]
-fn write_fails_when_its_other_copy_is_refused_or_lost() {
-    let failed = DriverEvent::WriteFailed("full".into());
-    for is_lost in [false, true] {
-        let (mut harness, id, _) = with_refused_copy();
-        if is_lost {
-            harness.advance(TICK);
-        }
-        assert!(!harness.events.contains(&failed));
-        harness.input(Input::Reply(id, StoreReply::Unavailable("full".into())));
-        assert!(harness.events.contains(&failed));
-    }
-}
-
 #[test]
 fn stop_request_is_kept_if_its_write_is_refused() {
     let mut harness = Harness::with_leases(1);

@@ -9,7 +9,9 @@
 use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{Condition, Revision};
 
-use crate::records::keys::{BATCH_KEY, EPOCH_KEY, HEARTBEAT_KEY, delta_key, encode_time, size_key};
+use crate::records::keys::{
+    BATCH_KEY, EPOCH_KEY, HEARTBEAT_KEY, delta_key, encode_takeover, size_key,
+};
 use crate::records::request::{BatchWrite, Epoch, RecordKind};
 
 /// Number of conditions that a batch can have, for reserving memory.
@@ -29,9 +31,9 @@ pub(super) fn takeover_conditions(epoch: Revision, heartbeat: Option<Revision>) 
 pub(super) fn epoch_conditions(epoch: Epoch) -> Vec<Condition> {
     let mut conditions = Vec::with_capacity(MAX_CONDITIONS);
     conditions.push(Condition::ModRevision(EPOCH_KEY.into(), epoch.revision));
-    // A restored store uses revisions again, but no other takeover has this time.
-    if let Some(time) = epoch.time {
-        conditions.push(Condition::Value(EPOCH_KEY.into(), encode_time(time)));
+    // A restored store uses revisions again, but no other takeover has this id.
+    if let Some(id) = epoch.takeover {
+        conditions.push(Condition::Value(EPOCH_KEY.into(), encode_takeover(id)));
     }
     conditions
 }

@@ -1,6 +1,7 @@
 //! Keys of the stored leases, the values of the small ones, and errors of stored values.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use leasehold_format::codec::format::EncodeError;
@@ -14,6 +15,7 @@ use thiserror::Error;
 use crate::catalog::error::InvalidRecord;
 use crate::catalog::timings::Waits;
 use crate::records::checksum::{CHECKSUM_BYTES, with_checksum, without_checksum};
+use crate::records::request::{Epoch, TakeoverId};
 
 /// Prefix of the keys that drivers watch: the leases, the epoch and the heartbeat.
 pub const LEASE_PREFIX: &[u8] = b"lease/";
@@ -111,12 +113,12 @@ pub(super) fn time_range(prefix: &[u8], since: ClusterTime, until: Option<Cluste
     range
 }
 
-/// Returns the value of a heartbeat or epoch.
+/// Returns the value of a heartbeat.
 pub fn encode_time(time: HybridTimestamp) -> Bytes {
     with_checksum(&time.packed().to_be_bytes()).into()
 }
 
-/// Decodes the value of a heartbeat or epoch.
+/// Decodes the value of a heartbeat.
 ///
 /// # Errors
 /// If the value is not a timestamp.
@@ -124,6 +126,43 @@ pub fn decode_time(entry: &Entry) -> Result<HybridTimestamp, RecordError> {
     let packed = u64::from_be_bytes(checked_array("time", entry)?);
     HybridTimestamp::from_packed(packed)
         .map_err(|error| RecordError::invalid("time", entry.mod_revision, error))
+}
+
+/// Returns the value of [`EPOCH_KEY`]: a packed timestamp, and the nonce if there is one. Each has
+/// 8 bytes, big-endian.
+pub(super) fn encode_takeover(id: TakeoverId) -> Bytes {
+    let mut value = id.time.packed().to_be_bytes().to_vec();
+    if let Some(nonce) = id.nonce {
+        value.extend(nonce.get().to_be_bytes());
+    }
+    with_checksum(&value).into()
+}
+
+/// Decodes the value of [`EPOCH_KEY`].
+pub(super) fn decode_takeover(entry: &Entry) -> Result<TakeoverId, RecordError> {
+    let invalid = |reason: &str| RecordError::invalid("epoch", entry.mod_revision, reason);
+    let (time, nonce) = match checked("epoch", entry)?.as_chunks() {
+        ([time], []) => (time, None),
+        ([time, nonce], []) if *nonce != [0; 8] => {
+            (time, NonZeroU64::new(u64::from_be_bytes(*nonce)))
+        }
+        _ => {
+            return Err(invalid(
+                "expected a time, and at most one number that is not 0",
+            ));
+        }
+    };
+    let time = HybridTimestamp::from_packed(u64::from_be_bytes(*time))
+        .map_err(|error| invalid(&error.to_string()))?;
+    Ok(TakeoverId { time, nonce })
+}
+
+/// Returns the epoch in an entry of [`EPOCH_KEY`]. If the value is damaged, it has only a revision.
+pub fn decode_epoch(entry: &Entry) -> Epoch {
+    Epoch {
+        revision: entry.mod_revision,
+        takeover: decode_takeover(entry).ok(),
+    }
 }
 
 /// Decodes the value of [`REACH_KEY`].
@@ -154,7 +193,8 @@ fn checked_array<const N: usize>(
 /// The damage of a value below [`LEASE_PREFIX`], other than a snapshot or a delta.
 pub(super) fn find_damage(entry: &Entry) -> Option<RecordError> {
     match &*entry.key {
-        EPOCH_KEY | HEARTBEAT_KEY => decode_time(entry).err(),
+        EPOCH_KEY => decode_takeover(entry).err(),
+        HEARTBEAT_KEY => decode_time(entry).err(),
         REACH_KEY => decode_reach(entry).err(),
         DONE_KEY => decode_done(entry).err(),
         WAITS_KEY => decode_waits(entry).err(),

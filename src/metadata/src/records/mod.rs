@@ -5,7 +5,7 @@
 //! | `lease/batch` | the **snapshot**: a whole batch of leases, as a [`record`](leasehold_format::codec::record) |
 //! | `lease/delta/` + index, 8 hexadecimal digits | a **delta**: the difference from the previous batch ([`leasehold_format::codec::delta`]) |
 //! | `lease/beat` | the **heartbeat**: the active driver's clock, a packed timestamp, big-endian u64 |
-//! | `lease/epoch` | the same, at the last takeover. The revision of this key is the **epoch** |
+//! | `lease/epoch` | the time of the last takeover, and the nonce of its driver. The revision of this key is the **epoch** |
 //! | `lease/reach` | the number of nodes that the active driver reaches, 4 bytes, big-endian. Written with a heartbeat if some group has no replica on them, or as 0 if the store is too slow |
 //! | `lease/done` | the Done of each node whose leases the batch of this revision replaces within the maximum skew: its id and a packed timestamp |
 //! | `lease/waits` | the lease interval, maximum skew and takeover time that are in force. Written with a batch |
@@ -57,7 +57,7 @@ mod write;
 pub use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_BYTES, HEARTBEAT_KEY, LEASE_PREFIX,
     REACH_KEY, RecordError, SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, decode_done,
-    decode_time, delta_key, encode_time, is_batch_key, size_key,
+    decode_epoch, decode_time, delta_key, encode_time, is_batch_key, size_key,
 };
 pub use crate::records::read::{
     MAX_READ_ATTEMPTS, ReadError, StoredState, decode_batch, read, read_last_record, read_time,

@@ -331,18 +331,26 @@ pub(super) fn decode_stored(
     entries: &[Option<Entry>],
 ) -> Result<StoredOutages, StoreError> {
     let mut stored = StoredOutages::default();
+    let mut progress = None;
     for entry in entries.iter().flatten() {
         if *entry.key == *LAST_KEY {
-            stored.progress = decode_progress(entry).or_else(|_| rebuild_progress(store))?;
+            progress = decode_progress(entry).ok();
         } else {
             stored.open.extend(decode(entry, true));
         }
     }
+    stored.progress = match progress {
+        Some(progress) => progress,
+        None => rebuild_progress(store, &stored.open)?,
+    };
     Ok(stored)
 }
 
-/// The progress according to the last ended outages. An outage with a number that is in use would not be stored.
-fn rebuild_progress(store: &dyn Metastorage) -> Result<OutageProgress, StoreError> {
+/// The progress according to the stored outages. An outage with a number that is in use would not be stored.
+fn rebuild_progress(
+    store: &dyn Metastorage,
+    open: &[OutageRecord],
+) -> Result<OutageProgress, StoreError> {
     let mut range = Range::prefix(ENDED_PREFIX);
     range.reverse = true;
     range.limit = Some(PAGE_SIZE);
@@ -354,7 +362,10 @@ fn rebuild_progress(store: &dyn Metastorage) -> Result<OutageProgress, StoreErro
         (record.outage.number, record.outage.to.unwrap_or_default())
     });
     Ok(OutageProgress {
-        number,
+        number: open
+            .iter()
+            .map(|record| record.outage.number)
+            .fold(number, u64::max),
         end,
         time: end,
         version: 0,
@@ -596,19 +607,23 @@ mod tests {
     }
 
     #[test]
-    fn damaged_progress_is_taken_from_the_last_outage() {
-        let store = MemoryStore::new();
-        let ended = Arc::new(record(7, Some(2_000), GroupSet::default()));
-        write_all(&store, &[ended], OutageProgress::default()).unwrap();
-        let success = vec![Op::Put(LAST_KEY.into(), b"damaged".as_slice().into())];
-        store
-            .invoke(Transaction {
-                success,
-                ..Transaction::default()
-            })
-            .unwrap();
-        let progress = read_stored(&store).unwrap().progress;
-        assert_eq!((progress.number, progress.end.millis()), (7, 2_000));
+    fn damaged_or_missing_progress_is_taken_from_the_last_outages() {
+        for loss in [
+            Op::Put(LAST_KEY.into(), b"damaged".as_slice().into()),
+            Op::Delete(LAST_KEY.into()),
+        ] {
+            let store = MemoryStore::new();
+            assert!(is_stored(&store, 1, 7, Some(2_000)));
+            assert!(is_stored(&store, 2, 8, None));
+            store
+                .invoke(Transaction {
+                    success: vec![loss],
+                    ..Transaction::default()
+                })
+                .unwrap();
+            let progress = read_stored(&store).unwrap().progress;
+            assert_eq!((progress.number, progress.end.millis()), (8, 2_000));
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use leasehold_metastorage::store::{Metastorage, Revision};
 
 use crate::records;
 use crate::records::request::{
-    BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, WriteCause,
+    BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, TakeoverId, WriteCause,
 };
 
 /// Why a renewal was not stored.
@@ -73,16 +73,17 @@ impl QuietRenewals {
     /// Takes the epoch of an empty store and writes the leases.
     pub fn write_first(&mut self, store: &dyn Metastorage) -> Result<(), RenewalError> {
         let time = self.batch.common_expiration();
+        let id = TakeoverId { time, nonce: None };
         let take_epoch = StoreRequest::TakeEpoch {
             expected_epoch: 0,
             heartbeat: Some(0),
-            time,
+            id,
         };
         match records::execute_request(store, take_epoch, None) {
             StoreReply::Committed(revision) => {
                 self.epoch = Epoch {
                     revision,
-                    time: Some(time),
+                    takeover: Some(id),
                 }
             }
             reply => return Err(unexpected_reply(reply)),

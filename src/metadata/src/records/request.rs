@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use leasehold_format::codec::delta::DeltaLog;
@@ -34,8 +35,8 @@ pub enum StoreRequest {
         /// Revision of the last heartbeat that this driver has seen. No later one may be stored. `None` to replace a
         /// driver that sends heartbeats.
         heartbeat: Option<Revision>,
-        /// Time of the takeover.
-        time: HybridTimestamp,
+        /// Identifies the takeover.
+        id: TakeoverId,
     },
     /// Store a heartbeat.
     Heartbeat {
@@ -72,7 +73,7 @@ pub enum StoreRequest {
     /// Pack old size records, and merge older ones into buckets.
     MergeSizes {
         /// The driver's epoch. It must be unchanged.
-        epoch: Revision,
+        epoch: Epoch,
         /// Rows of this time and later are not packed.
         pack_before: ClusterTime,
         /// Rows of this time and later are not merged. It is not after `pack_before`.
@@ -80,6 +81,31 @@ pub enum StoreRequest {
         /// How many rows are packed and merged at a time. Boxed, because every event of a simulation is as large as a request.
         limits: Box<FixedLimits>,
     },
+}
+
+impl StoreRequest {
+    /// Looks for this takeover or batch in the contents that a conflict has returned. If an earlier
+    /// copy was stored, returns the reply to that copy.
+    pub fn find_in(&self, stored: &StoreContents) -> Option<StoreReply> {
+        match self {
+            Self::TakeEpoch { id, .. } if stored.epoch.takeover == Some(*id) => {
+                Some(StoreReply::Committed(stored.epoch.revision))
+            }
+            // The epoch and the time identify a batch. The leases are compared too, because a
+            // writer that is no driver can use the same time.
+            Self::Write(write)
+                if stored.epoch == write.epoch
+                    && stored.batch_time == Some(write.time)
+                    && *stored.delta_log.batch() == write.batch =>
+            {
+                Some(StoreReply::Written {
+                    revision: stored.revision,
+                    delta_log: Box::new(stored.delta_log.clone()),
+                })
+            }
+            _ => None,
+        }
+    }
 }
 
 /// A new cluster record, committed only if the stored one is unchanged.
@@ -107,8 +133,18 @@ impl RecordSwap {
 pub struct Epoch {
     /// Revision of the write; 0 if the key does not exist.
     pub revision: Revision,
-    /// Time of the takeover, which is the value of the key. `None` if that is damaged.
-    pub time: Option<HybridTimestamp>,
+    /// The value of the key. `None` if that is missing or damaged.
+    pub takeover: Option<TakeoverId>,
+}
+
+/// Identifies a takeover. A driver that finds its own id in the store has the epoch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TakeoverId {
+    /// The time of the request. It tells the takeovers of one driver apart.
+    pub time: HybridTimestamp,
+    /// A random number of the driver's process, because two standbys can request the epoch in the
+    /// same millisecond. `None` if no other driver uses the store.
+    pub nonce: Option<NonZeroU64>,
 }
 
 /// A new batch of leases, committed only if epoch and stored leases are unchanged.
@@ -145,15 +181,6 @@ pub struct BatchWrite {
 }
 
 impl BatchWrite {
-    /// Whether the contents in the reply to a conflict show that an earlier copy of this write was
-    /// stored, and is still the last batch. The epoch and the time identify the write. The leases
-    /// are compared too, because a writer that is no driver can use the same time.
-    pub fn is_stored_in(&self, stored: &StoreContents) -> bool {
-        stored.epoch == self.epoch
-            && stored.batch_time == Some(self.time)
-            && *stored.delta_log.batch() == self.batch
-    }
-
     /// The first batch of a store in which no driver has been active.
     pub fn first(batch: LeaseBatch, storage: StorageFormat, time: HybridTimestamp) -> Self {
         Self {

@@ -13,7 +13,7 @@ use leasehold_metastorage::store::{Entry, Metastorage, Revision, WatchEvent};
 use crate::catalog::timings::Waits;
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, EPOCH_KEY, HEARTBEAT_KEY, REACH_KEY, RecordError, WAITS_KEY,
-    decode_reach, decode_time, decode_waits, find_damage,
+    decode_reach, decode_takeover, decode_time, decode_waits, find_damage,
 };
 use crate::records::read::{MAX_READ_ATTEMPTS, ReadError, StoredState, read};
 
@@ -76,7 +76,10 @@ impl WatchDecoder {
         };
         let epoch = changed(EPOCH_KEY);
         let snapshot = changed(BATCH_KEY);
-        let heartbeat = changed(HEARTBEAT_KEY).or(epoch);
+        let heartbeat = match changed(HEARTBEAT_KEY) {
+            Some(entry) => decode_time(entry).ok(),
+            None => epoch.and_then(|entry| Some(decode_takeover(entry).ok()?.time)),
+        };
         if event.changes.iter().any(|change| *change.key == *WAITS_KEY) {
             self.waits = changed(WAITS_KEY).and_then(|entry| decode_waits(entry).ok());
         }
@@ -84,7 +87,7 @@ impl WatchDecoder {
             revision: event.revision,
             waits: self.waits,
             is_new_epoch: epoch.is_some(),
-            heartbeat: heartbeat.and_then(|entry| decode_time(entry).ok()),
+            heartbeat,
             damage: event
                 .changes
                 .iter()

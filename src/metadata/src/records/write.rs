@@ -18,8 +18,8 @@ use crate::records::cluster::{RECORD_KEY, swap_record};
 use crate::records::commit::{batch_conditions, epoch_conditions, takeover_conditions};
 use crate::records::keys::{
     BATCH_KEY, DELTA_PREFIX, DONE_KEY, EPOCH_KEY, HEARTBEAT_KEY, PROBE_KEY, REACH_KEY, RecordError,
-    SIZE_PREFIX, WAITS_KEY, decode_time, decode_waits, delta_key, encode_done, encode_time,
-    encode_waits, find_damage, size_key, timestamp_in_key,
+    SIZE_PREFIX, WAITS_KEY, decode_epoch, decode_time, decode_waits, delta_key, encode_done,
+    encode_takeover, encode_time, encode_waits, find_damage, size_key, timestamp_in_key,
 };
 use crate::records::outages::{self, OUTAGE_PREFIX};
 use crate::records::quota;
@@ -37,7 +37,6 @@ pub fn execute_request(
     request: StoreRequest,
     encoded: Option<EncodedBatch>,
 ) -> StoreReply {
-    let unchanged = |key: &[u8], revision| Condition::ModRevision(key.into(), revision);
     let result = match request {
         StoreRequest::Read => {
             let transaction = Transaction {
@@ -61,13 +60,13 @@ pub fn execute_request(
         StoreRequest::TakeEpoch {
             expected_epoch,
             heartbeat,
-            time,
+            id,
         } => {
             let conditions = takeover_conditions(expected_epoch, heartbeat);
             commit(
                 store,
                 conditions,
-                vec![Op::Put(EPOCH_KEY.into(), encode_time(time))],
+                vec![Op::Put(EPOCH_KEY.into(), encode_takeover(id))],
             )
         }
         StoreRequest::Heartbeat {
@@ -104,13 +103,7 @@ pub fn execute_request(
             pack_before,
             merge_before,
             limits,
-        } => merge_sizes(
-            store,
-            unchanged(EPOCH_KEY, epoch),
-            pack_before,
-            merge_before,
-            &limits,
-        ),
+        } => merge_sizes(store, epoch, pack_before, merge_before, &limits),
     };
     result.unwrap_or_else(|error| match error {
         StoreError::UnknownOutcome(reason) => StoreReply::Unknown(reason.to_string()),
@@ -174,10 +167,7 @@ fn decode_contents(
         state => (state?, None),
     };
     Ok(StoreContents {
-        epoch: Epoch {
-            revision: revision(epoch),
-            time: epoch.as_ref().and_then(|entry| decode_time(entry).ok()),
-        },
+        epoch: epoch.as_ref().map(decode_epoch).unwrap_or_default(),
         loss,
         damage: entries
             .iter()
@@ -372,7 +362,7 @@ fn replace_record(store: &dyn Metastorage, swap: RecordSwap) -> Result<StoreRepl
 
 fn merge_sizes(
     store: &dyn Metastorage,
-    is_own_epoch: Condition,
+    epoch: Epoch,
     pack_before: ClusterTime,
     merge_before: ClusterTime,
     limits: &FixedLimits,
@@ -381,7 +371,7 @@ fn merge_sizes(
     else {
         return store.revision().map(StoreReply::Committed);
     };
-    transaction.conditions.push(is_own_epoch);
+    transaction.conditions.extend(epoch_conditions(epoch));
     Ok(StoreReply::Committed(store.invoke(transaction)?.revision))
 }
 

@@ -73,7 +73,7 @@ fn merge(store: &MemoryStore, before: ClusterTime) {
 fn pack_and_merge(store: &MemoryStore, pack_before: ClusterTime, merge_before: ClusterTime) {
     let request = StoreRequest::MergeSizes {
         limits: Box::default(),
-        epoch: 0,
+        epoch: Default::default(),
         pack_before,
         merge_before,
     };

@@ -835,8 +835,7 @@ impl Cluster {
 
     /// Whether an injected fault still waits for a request, or for a point in the work of a driver.
     pub(crate) fn has_armed_faults(&self) -> bool {
-        let store = &self.store.faults;
-        store.dropped_acks + store.corrupt_reads > 0
+        self.store.faults.is_armed()
             || self
                 .drivers
                 .iter()

@@ -156,7 +156,7 @@ impl Cluster {
                     self.ctx.outputs.push(write);
                 }
             }
-            Action::DropAck => self.store.faults.dropped_acks += operation.count(),
+            Action::DropAck => self.store.faults.drop_acks(operation.count()),
             Action::CompactHistory => self.store.compact(&mut self.ctx),
             Action::CorruptReads => self.store.faults.corrupt_reads += operation.count(),
             Action::CrashDriver => self.crash_driver(operation),

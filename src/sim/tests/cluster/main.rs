@@ -36,3 +36,4 @@ mod renewals;
 mod safety;
 mod scenarios;
 mod serving;
+mod write_outcomes;

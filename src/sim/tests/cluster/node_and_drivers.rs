@@ -119,7 +119,7 @@ impl Harness {
             versions: SUPPORTED_VERSIONS,
             batching: BatchingConfig::default(),
             has_other_drivers: true,
-            nonce: 0,
+            nonce: std::num::NonZeroU64::MIN,
         };
         let record = ClusterRecord {
             identity: self.cluster,

@@ -5,6 +5,7 @@
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -21,6 +22,7 @@ use tonic::codegen::http::{HeaderValue, Request};
 use tonic::transport::Endpoint;
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt};
+use tracing::warn;
 
 use crate::etcd::error::{RequestError, needs_login};
 use crate::etcd::transport::sleep;
@@ -57,7 +59,8 @@ impl Login {
     pub(crate) fn new(options: &EtcdOptions) -> Arc<Self> {
         Arc::new(Self {
             user: options.user.clone(),
-            password_file: options.password_file.clone(),
+            // A pipe can be read only once.
+            password_file: options.password_file.clone().filter(|file| file.is_file()),
             timeout: options.timeout / 2,
             token: RwLock::default(),
             count: AtomicU64::new(0),
@@ -172,14 +175,25 @@ impl Login {
         }
     }
 
+    /// Reads the password file again, because the password may have changed.
+    fn read_password(&self) -> Option<String> {
+        let file = self.password_file.as_ref()?;
+        let result = read_small_file(file).and_then(|bytes| {
+            let text = str::from_utf8(strip_bom(&bytes)).map_err(io::Error::other)?;
+            let line = text.lines().next().map(str::to_owned);
+            line.ok_or_else(|| io::Error::other("it is empty"))
+        });
+        if let Err(error) = &result {
+            warn!(
+                "can't read the password file {}, so the login to etcd uses the first password: {error}",
+                file.display()
+            );
+        }
+        result.ok()
+    }
+
     async fn authenticate(&self, client: Client, user: User) -> Result<(), RequestError> {
-        // A pipe can be read only once.
-        let file = self.password_file.as_ref().filter(|file| file.is_file());
-        let bytes = file
-            .and_then(|file| read_small_file(file).ok())
-            .unwrap_or_default();
-        let text = str::from_utf8(strip_bom(&bytes)).unwrap_or_default();
-        let password = text.lines().next().map_or(user.password, str::to_owned);
+        let password = self.read_password().unwrap_or(user.password);
         let token = match client.auth_client().authenticate(user.name, password).await {
             // Then the user is ignored, as etcdctl does.
             Err(error) if error.to_string().contains("authentication is not enabled") => None,

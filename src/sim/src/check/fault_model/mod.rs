@@ -64,8 +64,8 @@ pub(crate) struct FaultModel {
     /// `None` until an operation changes the timings.
     scale: Option<Scale>,
     delays: RecentDelays,
-    /// Number of acknowledgements that the store has yet to drop. When it falls, one was dropped.
-    acks_to_drop: u32,
+    /// Number of dropped acknowledgements that have got their allowance.
+    dropped_acks: u64,
     connections: BrokenConnections,
     /// A fault may have kept the active driver from using the store, or another driver was active.
     driver_disturbance: Disturbance,
@@ -248,7 +248,6 @@ impl FaultModel {
                     || !self.budgets.can_renew
                     || self.faults.has_partial_faults()
             }
-            Event::Request(_) => self.acks_to_drop > 0,
             Event::Operation(_)
             | Event::FaultExpired
             | Event::NodeLeaves { .. }
@@ -404,6 +403,11 @@ impl FaultModel {
         if mem::take(&mut self.may_faults_have_changed) {
             self.update_faults(cluster);
         }
+        let dropped_acks = cluster.store_process().dropped_acks;
+        if dropped_acks > self.dropped_acks {
+            self.dropped_acks = dropped_acks;
+            self.allow_repeated_write(cluster.now());
+        }
     }
 
     /// Opens the allowances of the faults that have started or ended, and extends those of the faults that last.
@@ -415,12 +419,6 @@ impl FaultModel {
         self.allowances
             .nodes
             .resize(self.faults.nodes.len(), Allowance::default());
-
-        let acks_to_drop = cluster.store_process().faults.dropped_acks;
-        if acks_to_drop < self.acks_to_drop {
-            self.allow_repeated_write(now);
-        }
-        self.acks_to_drop = acks_to_drop;
 
         if old != self.faults {
             let was_quiet = now >= self.allowances.recovering_until

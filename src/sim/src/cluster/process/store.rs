@@ -2,7 +2,7 @@
 //!
 //! The stored data is elsewhere: the caller of the [`Cluster`](crate::cluster::Cluster) executes the requests.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use leasehold_driver::messages::Input;
@@ -41,6 +41,8 @@ pub(crate) struct StoreProcess {
     latest: Option<WatchedBatch>,
     pub mailbox: Mailbox,
     pub faults: ActiveFaults,
+    /// Number of writes whose outcome was lost so far.
+    pub dropped_acks: u64,
 }
 
 /// Faults of the store, other than a pause or a crash.
@@ -52,10 +54,56 @@ pub(crate) struct ActiveFaults {
     pub delay_until: ClusterTime,
     /// Writes fail until this time.
     pub full_until: ClusterTime,
-    /// Number of batch writes whose outcome is still to be lost.
-    pub dropped_acks: u32,
+    /// For each kind, the number of writes whose outcome is still to be lost.
+    pub acks_to_drop: BTreeMap<WriteKind, u32>,
     /// Number of reads that are still to be corrupted.
     pub corrupt_reads: u32,
+}
+
+/// The writes whose outcome a driver needs to know.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum WriteKind {
+    Takeover,
+    Heartbeat,
+    Batch,
+    Record,
+    Outage,
+}
+
+impl WriteKind {
+    const ALL: [Self; 5] = [
+        Self::Takeover,
+        Self::Heartbeat,
+        Self::Batch,
+        Self::Record,
+        Self::Outage,
+    ];
+
+    fn of(request: &StoreRequest) -> Option<Self> {
+        match request {
+            StoreRequest::TakeEpoch { .. } => Some(Self::Takeover),
+            StoreRequest::Heartbeat { .. } => Some(Self::Heartbeat),
+            StoreRequest::Write(_) | StoreRequest::DeleteRemains(_) => Some(Self::Batch),
+            StoreRequest::SwapRecord(_) => Some(Self::Record),
+            StoreRequest::WriteOutage { .. } => Some(Self::Outage),
+            _ => None,
+        }
+    }
+}
+
+impl ActiveFaults {
+    /// Loses the outcome of the next `count` writes of each kind.
+    pub(crate) fn drop_acks(&mut self, count: u32) {
+        for kind in WriteKind::ALL {
+            let left = self.acks_to_drop.entry(kind).or_default();
+            *left = count.max(*left);
+        }
+    }
+
+    /// Whether a fault still waits for a request.
+    pub(crate) fn is_armed(&self) -> bool {
+        self.corrupt_reads > 0 || self.acks_to_drop.values().any(|left| *left > 0)
+    }
 }
 
 impl StoreProcess {
@@ -135,8 +183,11 @@ impl StoreProcess {
             self.complete(ctx, latency, call.call_id(), reply);
             return;
         }
-        if is_batch && self.faults.dropped_acks > 0 {
-            self.faults.dropped_acks -= 1;
+        if let Some(kind) = WriteKind::of(&call.request)
+            && let Some(left @ 1..) = self.faults.acks_to_drop.get_mut(&kind)
+        {
+            *left -= 1;
+            self.dropped_acks += 1;
             call.is_ack_dropped = true;
             let is_request_lost = ctx.rng.random::<bool>();
             if is_request_lost {

@@ -9,7 +9,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::workload::Workload;
 use leasehold_metadata::records::request::{
-    BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, WriteCause,
+    BatchWrite, Epoch, RecordKind, StoreReply, StoreRequest, TakeoverId, WriteCause,
 };
 use leasehold_metadata::records::watch::WatchDecoder;
 use leasehold_metadata::records::{
@@ -30,12 +30,19 @@ fn execute(store: &MemoryStore, request: StoreRequest) -> StoreReply {
     execute_request(store, request, None)
 }
 
+fn takeover_by(driver: u64) -> TakeoverId {
+    TakeoverId {
+        time: ts(1),
+        nonce: driver.try_into().ok(),
+    }
+}
+
 fn take_epoch(store: &MemoryStore, known: u64) -> StoreReply {
     let heartbeat = store.get(HEARTBEAT_KEY, None).unwrap();
     let request = StoreRequest::TakeEpoch {
         expected_epoch: known,
         heartbeat: Some(heartbeat.map_or(0, |entry| entry.mod_revision)),
-        time: ts(1),
+        id: takeover_by(1),
     };
     execute(store, request)
 }
@@ -44,7 +51,7 @@ fn take_epoch(store: &MemoryStore, known: u64) -> StoreReply {
 fn epoch_of(revision: u64) -> Epoch {
     Epoch {
         revision,
-        time: Some(ts(1)),
+        takeover: Some(takeover_by(1)),
     }
 }
 
@@ -311,7 +318,12 @@ fn leases_of_another_release_are_not_overwritten() {
 fn only_the_active_driver_merges_old_size_records() {
     let (store, epoch) = store_with_deltas();
     let rows = || store.range(&Range::prefix(SIZE_PREFIX)).unwrap();
-    for (epoch, left) in [(epoch + 100, 3), (epoch, 0)] {
+    // A restored store has used the revision of this takeover again.
+    let lost = Epoch {
+        revision: epoch,
+        takeover: Some(takeover_by(2)),
+    };
+    for (epoch, left) in [(epoch_of(epoch + 100), 3), (lost, 3), (epoch_of(epoch), 0)] {
         let before = ClusterTime::MAX;
         execute(
             &store,
@@ -351,7 +363,7 @@ fn driver_cannot_write_under_an_epoch_whose_revision_was_used_again() {
     let (store, revision) = store_with_deltas();
     let epoch = Epoch {
         revision,
-        time: Some(ts(2)),
+        takeover: Some(takeover_by(2)),
     };
     let heartbeat = StoreRequest::Heartbeat {
         epoch,
