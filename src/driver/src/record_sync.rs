@@ -53,9 +53,9 @@ pub(crate) struct RecordSync {
     pending: Option<StoreRequest>,
     id: RequestId,
     /// When the first copy of the last request was sent. A reply may be the one to that copy.
-    first_sent_at: LocalTime,
-    /// When its last copy was sent.
     sent_at: LocalTime,
+    /// When the next copy is due.
+    resend_at: LocalTime,
     /// Why the pending request has failed last.
     error: Option<String>,
 }
@@ -90,8 +90,8 @@ impl RecordSync {
             commands: VecDeque::new(),
             pending: None,
             id: FIRST_REQUEST_ID,
-            first_sent_at: LocalTime::ZERO,
             sent_at: LocalTime::ZERO,
+            resend_at: LocalTime::ZERO,
             error: None,
         }
     }
@@ -136,8 +136,8 @@ impl RecordSync {
             None if now >= self.sent_at + interval || !self.commands.is_empty() => {
                 self.send(now, StoreRequest::ReadRecord);
             }
-            Some(request) if now >= self.sent_at + RESEND_AFTER => {
-                self.sent_at = now;
+            Some(request) if now >= self.resend_at => {
+                self.resend_at = now + RESEND_AFTER;
                 self.outputs
                     .push(SyncOutput::Store(self.id, request.clone()));
             }
@@ -147,8 +147,8 @@ impl RecordSync {
 
     fn send(&mut self, now: LocalTime, request: StoreRequest) {
         self.id += 1;
-        self.first_sent_at = now;
         self.sent_at = now;
+        self.resend_at = now + RESEND_AFTER;
         self.error = None;
         self.outputs
             .push(SyncOutput::Store(self.id, request.clone()));
@@ -208,12 +208,12 @@ impl RecordSync {
             }
             (Some(_), StoreReply::Record(stored)) => stored,
             (Some(_), StoreReply::Unencodable(reason)) => return self.on_refused(now, reason),
-            (
-                Some(_),
-                StoreReply::Unknown(reason)
-                | StoreReply::Unavailable(reason)
-                | StoreReply::Unreadable(reason),
-            ) => {
+            (Some(_), StoreReply::Unknown(reason)) => {
+                self.error = Some(reason);
+                self.resend_at = now;
+                return;
+            }
+            (Some(_), StoreReply::Unavailable(reason) | StoreReply::Unreadable(reason)) => {
                 self.error = Some(reason);
                 return;
             }
@@ -240,7 +240,7 @@ impl RecordSync {
             return self.send(now, StoreRequest::SwapRecord(swap));
         }
         self.pending = None;
-        self.read_at = self.first_sent_at;
+        self.read_at = self.sent_at;
         self.find_outcome();
         let next = due_changes(&self.catalog).map(|record| self.catalog.with_record(record));
         let is_command = next.is_none();
@@ -405,6 +405,27 @@ mod tests {
             "{:?}",
             sync.outputs
         );
+    }
+
+    #[test]
+    fn write_with_an_unknown_outcome_is_repeated_at_the_next_poll() {
+        let mut sync = with_sent_command();
+        sync.outputs.clear();
+        let reply = StoreReply::Unknown("the connection was closed".to_owned());
+        sync.on_reply(
+            LocalTime::ZERO,
+            sync.id,
+            reply,
+            &Topology::default(),
+            |_| None,
+        );
+        for now in [100, 200] {
+            sync.poll(LocalTime::from_millis(now), Duration::ZERO);
+        }
+        assert!(matches!(
+            sync.outputs[..],
+            [SyncOutput::Store(_, StoreRequest::SwapRecord(_))]
+        ));
     }
 
     #[test]

@@ -35,23 +35,29 @@ pub fn may_lose_cluster_time(lag: &Operation, loss: &Operation) -> bool {
         )
 }
 
-/// Whether a driver may start on a store that has lost a change of the timings.
+/// Whether the store may lose a change of the timings.
 pub fn may_lose_timings<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> bool {
     use Action::*;
 
     let mut are_timings_changed = false;
     let mut is_record_lost = false;
-    let mut is_driver_restarted = false;
     for operation in operations {
         match operation.action {
             ScaleTimings => are_timings_changed = true,
             RestoreStore => is_record_lost = true,
             DeleteKeys | DamageKey if operation.prefix() == "cluster/" => is_record_lost = true,
-            CrashDriver | RestartDriver | Upgrade | CorruptReads | WrongStore => {
-                is_driver_restarted = true;
-            }
             _ => {}
         }
     }
-    are_timings_changed && is_record_lost && is_driver_restarted
+    are_timings_changed && is_record_lost
+}
+
+/// Whether a driver may start again, and then knows only the timings in the store.
+pub(crate) fn may_restart_driver(operation: &Operation) -> bool {
+    use Action::*;
+
+    matches!(
+        operation.action,
+        CrashDriver | RestartDriver | Upgrade | CorruptReads | WrongStore
+    )
 }

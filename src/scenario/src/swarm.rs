@@ -21,7 +21,9 @@ use leasehold_metadata::catalog::settings::{BalancePolicy, Layout, has_tables_on
 use leasehold_metadata::catalog::timings::Timings;
 use rand::RngExt;
 
-use crate::assumptions::{may_hide_freeze, may_lose_cluster_time, may_lose_timings};
+use crate::assumptions::{
+    may_hide_freeze, may_lose_cluster_time, may_lose_timings, may_restart_driver,
+};
 use crate::generator::{Generator, Stream};
 use crate::incident::Incident;
 use crate::{
@@ -326,7 +328,10 @@ impl<'a> ScheduleBuilder<'a> {
         operations.retain(|operation| self.is_allowed(operation, &self.names));
         let others = || self.scenario.operations.iter().chain(&self.operations);
         let loses_time = |loss| others().any(|lag| may_lose_cluster_time(lag, loss));
-        if !operations.iter().any(loses_time) && !may_lose_timings(others().chain(&operations)) {
+        // Drivers that keep running store the timings again, which is worth testing.
+        let all = || others().chain(&operations);
+        let loses_timings = may_lose_timings(all()) && all().any(may_restart_driver);
+        if !operations.iter().any(loses_time) && !loses_timings {
             self.operations.extend(operations);
         }
     }
@@ -971,8 +976,8 @@ mod tests {
         let swarm = swarm();
         let mut with_watchers = swarm.clone();
         with_watchers.model = leasehold_metadata::catalog::rules::Model::Ignite3;
-        let drawn: Vec<_> = (0..500)
-            .flat_map(|seed| [swarm.for_seed(seed), with_watchers.for_seed(seed + 500)])
+        let drawn: Vec<_> = (0..1_000)
+            .flat_map(|seed| [swarm.for_seed(seed), with_watchers.for_seed(seed + 1_000)])
             .collect();
         for action in Action::ALL {
             let with_action = |scenario: &&Scenario| {
@@ -980,7 +985,7 @@ mod tests {
                 operations.any(|operation| operation.action == *action)
             };
             let count = drawn.iter().filter(with_action).count();
-            assert!((15..=700).contains(&count), "{action}: {count}");
+            assert!((30..=1_400).contains(&count), "{action}: {count}");
             let operations = drawn.iter().flat_map(|scenario| &scenario.operations);
             let texts = operations
                 .filter(|operation| operation.action == *action)

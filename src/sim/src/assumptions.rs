@@ -34,6 +34,9 @@ pub(crate) struct Assumptions {
     late_replies: BTreeMap<ReplyId, Restore>,
     /// Describes the first restore that was too short.
     fast_restore: Option<String>,
+    /// Until this time, a restored store must lose no more writes.
+    no_loss_until: ClusterTime,
+    has_second_loss: bool,
     has_hidden_freeze: bool,
     is_latency_unsteady: bool,
 }
@@ -76,9 +79,12 @@ impl Assumptions {
             broken.push("the wall clock of a frozen machine is changed".to_owned());
         }
         broken.extend(self.fast_restore.clone());
+        if self.has_second_loss {
+            broken.push("a restored store loses writes again within a lease interval".to_owned());
+        }
         let operations = || self.operations.iter();
         if may_lose_timings(operations()) {
-            broken.push("a driver may start on a store that has lost longer timings".to_owned());
+            broken.push("a driver may run on a store that has lost longer timings".to_owned());
         }
         if operations().any(|lag| operations().any(|loss| may_lose_cluster_time(lag, loss))) {
             broken.push("the store loses writes while a driver's clock may be behind".to_owned());
@@ -100,7 +106,14 @@ impl Assumptions {
             let mut others = scenario.operations.iter();
             self.has_hidden_freeze |= others.any(|other| may_hide_freeze(operation, other, &names));
         }
+        if matches!(
+            operation.action,
+            Action::RestoreStore | Action::DeleteKeys | Action::DamageKey
+        ) {
+            self.has_second_loss |= cluster.now() < self.no_loss_until;
+        }
         if operation.action == Action::RestoreStore && cluster.drivers().len() > 1 {
+            self.no_loss_until = cluster.now() + operation.down() + scenario.timings.lease_interval;
             let restore = Restore {
                 began_at: cluster.now(),
                 downtime: operation.down(),

@@ -85,8 +85,7 @@ pub(crate) struct LostLeases {
     pub held_until: Option<HybridTimestamp>,
     /// The holders in the last committed batch, and in the last one that was sent to the store.
     pub holders: BTreeSet<NodeId>,
-    /// The latest expiration of the leases that the pending write replaces, and that another driver
-    /// could prolong.
+    /// The latest expiration of the accepted leases that the pending write replaces.
     pub replaced_expiration: Option<HybridTimestamp>,
     /// The short gaps that may still delay a lease, oldest first.
     gaps: Vec<ShortGap>,
@@ -298,15 +297,11 @@ impl LostLeases {
         if !env.has_other_drivers {
             return;
         }
-        // Another driver can prolong a denied lease only after a restore has lost the denial, and
-        // a restore lasts at least the takeover time.
-        let since_confirmed = (env.now - self.confirmation.sent_at) + self.unmeasured;
-        let may_denials_be_lost = since_confirmed >= with_margin(env.timings.takeover);
+        // Denied leases count too, because another driver may have found the denial deleted.
         let expirations = changes.iter().filter_map(|(group, new)| {
             let old = committed.get(*group).filter(|old| old.is_accepted())?;
             let is_replaced = new.as_ref().is_none_or(|new| new.start != old.start());
-            let may_be_prolonged = old.is_prolongable() || may_denials_be_lost;
-            (is_replaced && may_be_prolonged).then(|| old.expiration(committed.common_expiration()))
+            is_replaced.then(|| old.expiration(committed.common_expiration()))
         });
         self.replaced_expiration = expirations.max();
     }

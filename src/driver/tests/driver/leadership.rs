@@ -113,17 +113,6 @@ fn new_driver_repeats_the_offers_of_unaccepted_leases() {
 }
 
 #[test]
-fn only_one_of_two_standbys_takes_over() {
-    let first = Harness::with_leases(1);
-    let mut a = first.standby();
-    let mut b = first.standby();
-    a.advance(ms(1500));
-    b.store = a.store.clone();
-    b.advance(ms(1500));
-    assert!(matches!(b.driver.role(), Role::Standby));
-}
-
-#[test]
 fn heartbeats_are_sent_at_ticks_without_a_batch_write() {
     let mut harness = Harness::with_leases(1);
     harness.held_requests = Some(Vec::new());
@@ -192,7 +181,7 @@ fn driver_becomes_active_if_only_its_repeated_epoch_request_conflicts() {
 }
 
 #[test]
-fn standby_does_not_take_the_takeover_of_another_in_the_same_millisecond_for_its_own() {
+fn only_one_of_two_standbys_takes_over_even_in_the_same_millisecond() {
     let active = Harness::with_leases(1);
     let [mut first, mut second] = [1, 2].map(|nonce| {
         let mut standby = active.standby();

@@ -355,6 +355,30 @@ mod tests {
     use super::*;
 
     #[test]
+    fn takeover_has_a_time_and_at_most_one_nonce() {
+        let decode = |bytes: &[u8]| {
+            decode_takeover(&Entry {
+                key: EPOCH_KEY.into(),
+                value: with_checksum(bytes).into(),
+                create_revision: 1,
+                mod_revision: 1,
+                version: 1,
+            })
+        };
+        let bytes = [[0, 0, 0, 0, 0, 1, 0, 2], [0, 0, 0, 0, 0, 0, 0, 3], [4; 8]].concat();
+        let time = HybridTimestamp::from_packed(0x1_0002).unwrap();
+        for (length, nonce) in [(8, None), (16, NonZeroU64::new(3))] {
+            let id = TakeoverId { time, nonce };
+            assert_eq!(*encode_takeover(id), *with_checksum(&bytes[..length]));
+            assert_eq!(decode(&bytes[..length]), Ok(id));
+        }
+        for length in [0, 7, 9, 15, 17, 24] {
+            assert!(decode(&bytes[..length]).is_err(), "{length} bytes");
+        }
+        assert!(decode(&[&bytes[..8], &[0; 8]].concat()).is_err());
+    }
+
+    #[test]
     fn done_round_trips_and_needs_ascending_nodes() {
         let ids = [(1, u64::MAX), (2, 0)].map(|(high, low)| NodeId::from_halves(high, low));
         let done = ids

@@ -10,8 +10,17 @@ use leasehold_sim::campaign::run;
 use leasehold_sim::check::{Invariant, Violation};
 use leasehold_sim::explanation::Explanation;
 
-/// These schedules give two servers, because their restores are too short.
-const EXCLUDED: [&str; 3] = ["deleted-heartbeat", "pause-is-no-heartbeat", "two-restores"];
+/// These schedules are not safe. Each has a part of the message about the assumption that it breaks.
+const EXCLUDED: [(&str, &str); 6] = [
+    ("deleted-heartbeat", SHORT_RESTORE),
+    ("pause-is-no-heartbeat", SHORT_RESTORE),
+    ("two-restores", SHORT_RESTORE),
+    ("late-takeover", "loses writes again"),
+    ("standby-misses-timings", "has lost longer timings"),
+    ("restore-during-freeze", "a driver's clock may be behind"),
+];
+
+const SHORT_RESTORE: &str = "less than takeover = 1500ms";
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/safety");
 
@@ -32,25 +41,35 @@ fn check(scenario: &Scenario) -> (Option<Violation>, Vec<String>) {
     (result.unwrap().violation, explanation.broken_assumptions())
 }
 
-/// Runs all schedules. The excluded ones get the shortest restores that the assumption allows.
+/// Runs all schedules that are not excluded, and those with a short restore after correcting it.
 fn assert_safe(offsets: Range<u64>) {
     for file in std::fs::read_dir(FOLDER).unwrap() {
         let path = file.unwrap().path();
         let mut scenario = read(&path);
-        let is_excluded = EXCLUDED
+        match EXCLUDED
             .iter()
-            .any(|name| path.file_stem().unwrap() == *name);
-        for operation in &mut scenario.operations {
-            if is_excluded && operation.action == Action::RestoreStore {
-                operation.down = Some(scenario.timings.takeover + scenario.network.max_request());
-            }
+            .find(|(name, _)| path.file_stem().unwrap() == *name)
+        {
+            None => {}
+            Some((_, SHORT_RESTORE)) => lengthen_restores(&mut scenario),
+            Some(_) => continue,
         }
         for seed in offsets.clone().map(|offset| scenario.seed + offset) {
-            let (violation, broken) = check(&scenario.for_seed(seed));
+            let (violation, _) = check(&scenario.for_seed(seed));
             assert_eq!(violation, None, "seed {seed} of {path:?}");
-            assert!(!is_excluded || broken.is_empty(), "{path:?}: {broken:?}");
         }
     }
+}
+
+/// Gives each restore the shortest downtime that the assumption allows.
+fn lengthen_restores(scenario: &mut Scenario) {
+    for operation in &mut scenario.operations {
+        if operation.action == Action::RestoreStore {
+            operation.down = Some(scenario.timings.takeover + scenario.network.max_request());
+        }
+    }
+    let (_, broken) = check(scenario);
+    assert!(!broken.concat().contains(SHORT_RESTORE), "{broken:?}");
 }
 
 #[test]
@@ -65,14 +84,11 @@ fn schedules_are_safe_with_200_seeds() {
 }
 
 #[test]
-fn restore_that_hides_a_takeover_is_named_as_a_broken_assumption() {
-    for name in EXCLUDED {
+fn excluded_schedules_give_two_servers_and_name_the_broken_assumption() {
+    for (name, expected) in EXCLUDED {
         let (violation, broken) = check(&read(format!("{FOLDER}/{name}.toml")));
         assert_eq!(violation.unwrap().invariant, Invariant::OneServer, "{name}");
-        assert!(
-            broken[0].contains("less than takeover = 1500ms"),
-            "{broken:?}"
-        );
+        assert!(broken[0].contains(expected), "{broken:?}");
     }
 }
 
@@ -83,10 +99,6 @@ fn each_excluded_combination_of_faults_is_named() {
         (
             "pause-driver at 20001ms for 1s, restore-store at 20100ms age 1s down 2s",
             "its slowest reply of 901ms",
-        ),
-        (
-            "scale-timings at 10s, restart-driver at 20s, restore-store at 20s",
-            "has lost longer timings",
         ),
         (
             "freeze-driver at 10s, delete-keys at 20s",

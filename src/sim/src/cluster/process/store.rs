@@ -43,6 +43,8 @@ pub(crate) struct StoreProcess {
     pub faults: ActiveFaults,
     /// Number of writes whose outcome was lost so far.
     pub dropped_acks: u64,
+    /// When the outcome of a write of the cluster record was last lost.
+    pub record_ack_dropped_at: Option<ClusterTime>,
 }
 
 /// Faults of the store, other than a pause or a crash.
@@ -188,6 +190,9 @@ impl StoreProcess {
         {
             *left -= 1;
             self.dropped_acks += 1;
+            if kind == WriteKind::Record {
+                self.record_ack_dropped_at = Some(ctx.now);
+            }
             call.is_ack_dropped = true;
             let is_request_lost = ctx.rng.random::<bool>();
             if is_request_lost {

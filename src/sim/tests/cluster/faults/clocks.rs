@@ -63,6 +63,13 @@ fn frozen_node_that_is_cut_off_does_not_serve_expired_leases() {
 }
 
 #[test]
+fn standby_replaces_a_frozen_driver_without_the_loss_of_a_lease() {
+    let run = run_with_operations(&["at = '30s'\ndo = 'freeze-driver'\nfor = '10s'"]);
+    run.assert_no_elections_after(30.0);
+    run.assert_served_within(0.0);
+}
+
+#[test]
 fn step_of_a_nodes_wall_clock_costs_at_most_a_heartbeat_interval() {
     for step in ["1h", "-1h", "3s"] {
         let run = run_with_operations(&[&format!(
@@ -83,7 +90,7 @@ fn drift_is_safe_up_to_its_bound_only() {
             .violation
             .unwrap()
             .invariant,
-        Invariant::RightToServe
+        Invariant::EstimateNotBehind
     );
 }
 
