@@ -115,6 +115,19 @@ fn longer_leases_come_with_a_warning_about_snapshots() {
 }
 
 #[test]
+fn record_keeps_the_longest_timings_that_a_start_has_lowered() {
+    let (store, _) = real_cluster();
+    for (interval, kept) in [("20s", None), ("10s", Some(20)), ("5s", Some(20))] {
+        start(&store, json!({"lease-interval": interval})).unwrap();
+        let timings = catalog(&store).record().replaced_timings;
+        assert_eq!(
+            timings.map(|timings| timings.lease_interval.as_secs()),
+            kept
+        );
+    }
+}
+
+#[test]
 fn driver_keeps_the_wait_of_a_new_generation() {
     let store = MemoryStore::new();
     let cluster = init(&store, &request_for(other_id())).unwrap();
