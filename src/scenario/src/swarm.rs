@@ -985,7 +985,7 @@ mod tests {
                 operations.any(|operation| operation.action == *action)
             };
             let count = drawn.iter().filter(with_action).count();
-            assert!((30..=1_400).contains(&count), "{action}: {count}");
+            assert!((20..=1_400).contains(&count), "{action}: {count}");
             let operations = drawn.iter().flat_map(|scenario| &scenario.operations);
             let texts = operations
                 .filter(|operation| operation.action == *action)

@@ -85,7 +85,8 @@ pub(crate) struct LostLeases {
     pub held_until: Option<HybridTimestamp>,
     /// The holders in the last committed batch, and in the last one that was sent to the store.
     pub holders: BTreeSet<NodeId>,
-    /// The latest expiration of the accepted leases that the pending write replaces.
+    /// The latest expiration of the leases that the pending write replaces, and that another driver
+    /// could prolong.
     pub replaced_expiration: Option<HybridTimestamp>,
     /// The short gaps that may still delay a lease, oldest first.
     gaps: Vec<ShortGap>,
@@ -297,11 +298,15 @@ impl LostLeases {
         if !env.has_other_drivers {
             return;
         }
-        // Denied leases count too, because another driver may have found the denial deleted.
+        // A restore that loses a denial lasts at least the takeover time. A deleted denial is not
+        // covered: see "Known holes" in docs/ARCHITECTURE.md.
+        let since_confirmed = (env.now - self.confirmation.sent_at) + self.unmeasured;
+        let may_denials_be_lost = since_confirmed >= with_margin(env.timings.takeover);
         let expirations = changes.iter().filter_map(|(group, new)| {
             let old = committed.get(*group).filter(|old| old.is_accepted())?;
             let is_replaced = new.as_ref().is_none_or(|new| new.start != old.start());
-            is_replaced.then(|| old.expiration(committed.common_expiration()))
+            let may_be_prolonged = old.is_prolongable() || may_denials_be_lost;
+            (is_replaced && may_be_prolonged).then(|| old.expiration(committed.common_expiration()))
         });
         self.replaced_expiration = expirations.max();
     }

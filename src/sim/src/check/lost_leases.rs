@@ -94,6 +94,7 @@ impl ShortGap {
         };
         batch.get(group).is_some_and(|row| {
             row.is_accepted()
+                && row.is_prolongable()
                 && row.expiration(batch.common_expiration()).time() > self.lost_from
                 && !self.updated_nodes.contains(&batch.holder_id(row))
         })
@@ -107,12 +108,15 @@ impl DriverWrites {
         let now = cluster.now();
         let scenario = cluster.first_scenario();
         let silence = now - self.stored_at.time.max(self.acknowledged_at.time);
+        if cluster.drivers().len() == 1 || silence < longest.takeover {
+            return;
+        }
         // A driver does not notice a freeze that is shorter than the maximum skew.
         let mut takeover = longest.takeover;
         if scenario.has_any(&[Action::FreezeDriver]) {
             takeover += longest.max_skew;
         }
-        if cluster.drivers().len() == 1 || silence < takeover {
+        if silence < takeover {
             return;
         }
         if now >= self.stored_at.time + takeover + longest.lease_interval {
