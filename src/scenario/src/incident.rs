@@ -202,7 +202,7 @@ impl<'a> Incident<'a> {
             if self.scenario.cluster.drivers > 1 && self.generator.is_one_in(2) {
                 self.link(Partition, [&node, STANDBY], at, end);
             }
-            self.add(FreezeDriver, at, length);
+            self.add(FreezeDriver, at, length).target = Some(ACTIVE.to_owned());
             self.add(FreezeNode, at, length).node = Some(node);
             at += end + self.time(0..=600);
         }
