@@ -148,10 +148,11 @@ impl Leadership {
     fn reload(&mut self, stored: &StoreContents, roster: &Roster, step: &mut Step<'_>) {
         step.in_force.on_read(stored.waits, step.now);
         step.update_timings(true);
+        // The epoch is unchanged, so only the known holders can have leases that the store has lost.
         let time = self.leases.ledger.load(
             stored,
             WaitReason::UnexpectedLeases,
-            step.in_force.waits().expiry(),
+            Duration::ZERO,
             &mut step.environment(),
         );
         self.on_loaded(stored, time, roster, step);
@@ -351,6 +352,8 @@ impl Leadership {
         let must_write = is_retry || are_waits_due || self.writer.is_loss_suspected;
         let are_grants_due = std::mem::take(&mut self.are_grants_due);
         let ledger = &self.leases.ledger;
+        let wait = ledger.lost().wait.as_ref();
+        let has_unknown_holders = wait.is_some_and(|wait| wait.unknown_until.is_some());
 
         let mut plan = RenewalPlanner {
             leases: &self.leases,
@@ -359,9 +362,11 @@ impl Leadership {
             moves: &self.moves,
             draft: ledger.draft(time, last_tick, &step.timings, step.rules),
             has_even_shares: step.has_even_shares,
-            are_grants_deferred: self.is_waiting(),
-            is_term_batch_due: step.has_other_drivers()
-                && ledger.is_term_batch_due(time, step.timings.max_skew),
+            are_grants_deferred: has_unknown_holders,
+            is_term_batch_due: wait.is_some_and(|wait| {
+                (step.has_other_drivers() || !has_unknown_holders)
+                    && wait.confirmations.is_batch_due(time)
+            }),
             timings: &step.timings,
             rules: step.rules,
             are_grants_due,
@@ -421,6 +426,13 @@ impl Leadership {
     fn write_denials(&mut self, roster: &Roster, step: &mut Step<'_>) {
         if step.rules.writes_only_at_ticks && !self.moves.stops.is_empty() {
             self.renew(step.next_time(), roster, step);
+        }
+    }
+
+    /// Publishes the accepted leases if the wait is over, unless answers are missing: the last one does that.
+    fn publish_after_wait(&mut self, roster: &Roster, step: &mut Step<'_>) {
+        if !self.is_waiting() && self.offers.are_all_answered() {
+            self.renew_between_ticks(roster, step);
         }
     }
 
@@ -545,8 +557,8 @@ impl Leadership {
             cause: write.cause,
         });
         // The wait may have ended during this write, when no other could be sent.
-        if plan.is_held_back && !self.is_waiting() && self.offers.are_all_answered() {
-            self.renew_between_ticks(roster, step);
+        if plan.is_held_back {
+            self.publish_after_wait(roster, step);
         }
     }
 
@@ -579,8 +591,9 @@ impl Leadership {
         }
     }
 
-    /// Handles the leases of a report. They may end the delay after a short gap.
+    /// Handles the leases of a report. They may end the wait.
     pub(crate) fn on_leases(&mut self, report: &NodeReport, roster: &Roster, step: &mut Step<'_>) {
+        let was_waiting = self.is_waiting();
         let leases = &report.leases;
         let known_until = self.leases.ledger.lost().held_until;
         let is_first = self.with_ledger(step, |ledger, env| ledger.on_report(report, env));
@@ -594,6 +607,8 @@ impl Leadership {
         }
         if is_first && self.delayed_until.is_some() {
             self.renew_soon(roster, step);
+        } else if is_first && was_waiting {
+            self.publish_after_wait(roster, step);
         }
     }
 

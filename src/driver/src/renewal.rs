@@ -37,7 +37,7 @@ pub(crate) struct RenewalPlanner<'a> {
     pub has_even_shares: bool,
     /// Whether to grant no lease now. A lease that starts before the end of the wait for lost leases must be granted again.
     pub are_grants_deferred: bool,
-    /// Whether the wait for lost leases still needs a batch that is newer than all lost ones. The nodes then report
+    /// Whether the wait for lost leases still needs a batch that is newer than all lost ones. The nodes confirm that batch, and report
     /// the leases that it lacks. And a driver that can't store it is replaced during its wait, not after it.
     pub is_term_batch_due: bool,
     pub timings: &'a Timings,

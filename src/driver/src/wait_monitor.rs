@@ -54,7 +54,8 @@ impl WaitMonitor {
         self.gaps > MAX_GAPS && is_lasting && self.harmful_gap_ended_at.is_some_and(is_recent)
     }
 
-    /// Reports that new leases wait, unless an earlier report has announced a wait until now.
+    /// Reports that new leases wait, unless an earlier report has announced a wait until now. If confirmations can end the
+    /// wait of a term, it is reported only after the takeover time.
     pub(crate) fn report(
         &mut self,
         wait: LeaseWait,
@@ -62,10 +63,15 @@ impl WaitMonitor {
         time: HybridTimestamp,
         step: &mut Step<'_>,
     ) {
+        let is_long = lost
+            .wait
+            .as_ref()
+            .is_none_or(|wait| wait.unknown_until.is_some())
+            || HybridTimestamp::from_checked(lost.term).before(time, step.timings.takeover);
         // While the store does not answer, the end of the wait is not known.
         let is_confirmed = step.now < lost.confirmation.answered_at + step.timings.takeover
             || !step.has_other_drivers();
-        if is_confirmed && step.now >= self.reported_until && !wait.remaining.is_zero() {
+        if is_long && is_confirmed && step.now >= self.reported_until && !wait.remaining.is_zero() {
             self.reported_until = step.now + wait.remaining;
             step.recorder.outages.record_wait(time.time());
             step.emit(DriverEvent::WaitingForLostLeases(wait));

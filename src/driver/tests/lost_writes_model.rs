@@ -10,11 +10,12 @@
 //! * A driver begins the **wait** for lost leases after a takeover, after a conflict, and during a long gap in the store's
 //!   replies. During the wait it prolongs an unexpired lease, but grants none. The wait lasts for the longest lease that the
 //!   driver knows of. In a new generation that is the longest possible one.
+//! * After a conflict, the wait ends earlier: when the holders that the driver knows have confirmed a batch written since, and
+//!   their `held_until` has passed.
 //! * Each wait begins a **term**. In the first batch that a node applies of a term, it keeps only the lease that it is
 //!   serving. It refuses any other lease, even if later batches prolong it.
 //! * A **short gap** is shorter than a takeover and a lease. It begins no term. The driver waits only if the lease was still
-//!   valid when it sent the last acknowledged request. That wait ends early when the
-//!   holder has confirmed a later batch, and its `held_until` has passed.
+//!   valid when it sent the last acknowledged request. The holder's confirmation ends that wait too.
 //! * A short gap does begin a term if a pending write replaces such a lease.
 //!   The race that needs this rule is shorter than a tick, so a unit test of the ledger covers it.
 //!
@@ -85,8 +86,8 @@ enum EarlyEnd {
     KnownNodes,
     /// The confirmations of the known holders, except after a takeover.
     HoldersAfterAnyGap,
-    /// No confirmations end the wait of a term.
-    Never,
+    /// The confirmations of the known holders, except after a takeover or a gap of [`LONG_GAP_TICKS`].
+    HoldersAfterShortGap,
 }
 
 /// What a driver does about a gap that is shorter than [`LONG_GAP_TICKS`].
@@ -390,7 +391,9 @@ impl Protocol {
         let is_whole = match self.early_end {
             EarlyEnd::KnownNodes => false,
             EarlyEnd::HoldersAfterAnyGap => has_taken_over,
-            EarlyEnd::Never => true,
+            EarlyEnd::HoldersAfterShortGap => {
+                has_taken_over || driver.ticks_since_acked_send >= LONG_GAP_TICKS
+            }
         };
         if is_whole {
             driver.unknown_ticks = driver.unknown_ticks.max(ticks);
@@ -776,7 +779,7 @@ const PROTOCOL: Protocol = Protocol {
     has_terms: true,
     uses_held_until: true,
     doubt: Doubt::AckOrSendGap,
-    early_end: EarlyEnd::Never,
+    early_end: EarlyEnd::HoldersAfterShortGap,
     short_gap: ShortGap::DelaysValidLeases,
     restore: Restore::OutlastsReplies,
     has_restarts: false,

@@ -9,7 +9,9 @@
 //!    the other accepted leases of that batch, which are *stale*, and asks for new ones (`stale.rs` of the node).
 //! 2. **A driver begins a term with a wait**, in which it prolongs leases, but publishes no new one. The wait lasts for the
 //!    lease interval and twice the maximum skew, and until each lost lease that a node reports meanwhile has expired.
-//! 3. **A short gap in the store's replies begins no term.** By rules 1 and 2, another driver can only have prolonged leases that
+//! 3. **The wait can end earlier only for a driver that has stayed active, without a long gap in the store's replies.**
+//!    By rule 2, no other driver can have published a lease. So it suffices that the known holders confirm the term.
+//! 4. **A short gap in the store's replies begins no term.** By rules 1 and 2, another driver can only have prolonged leases that
 //!    nodes were serving during the gap. Such a lease gets no successor until its holder has confirmed a later batch, or until a
 //!    whole wait has passed. A lease that had expired before the gap is not delayed, so repeated gaps can't block a failover.
 //!    But if the pending write already replaces a lease that may have been prolonged, the driver does begin a term.
@@ -121,8 +123,11 @@ fn with_margin(time: Duration) -> Duration {
 pub(crate) struct Wait {
     pub reason: WaitReason,
     began_at: LocalTime,
-    /// When the wait ends, unless the timings grow or a node reports a longer lease.
+    /// When the wait ends without confirmations.
     pub ends_at: LocalTime,
+    /// Set while any process may hold leases: until this time. Confirmations can't end the wait before.
+    pub unknown_until: Option<LocalTime>,
+    pub confirmations: Confirmations,
 }
 
 /// A gap in the store's replies that was too short for another driver to publish a lease.
@@ -136,6 +141,12 @@ struct ShortGap {
     wait_length: Duration,
     /// A lease that expires after this time may have been prolonged.
     valid_after: HybridTimestamp,
+    confirmations: Confirmations,
+}
+
+/// The holders that have yet to show that they will use no lost batch.
+#[derive(Debug)]
+pub(crate) struct Confirmations {
     /// Lost batches were written before this time, on every clock.
     since_on_all_clocks: HybridTimestamp,
     /// Times of the batches that the driver has written since that time.
@@ -144,9 +155,9 @@ struct ShortGap {
     unconfirmed: BTreeSet<NodeId>,
 }
 
-impl ShortGap {
+impl Confirmations {
     /// Whether the holders have no batch to confirm, and one that is written at `time` would do.
-    fn is_batch_due(&self, time: HybridTimestamp) -> bool {
+    pub(crate) fn is_batch_due(&self, time: HybridTimestamp) -> bool {
         self.batches.is_empty() && time >= self.since_on_all_clocks
     }
 
@@ -161,12 +172,17 @@ impl ShortGap {
     fn record_applied(&mut self, node: NodeId, time: HybridTimestamp) -> bool {
         self.batches.contains(&time) && self.unconfirmed.remove(&node)
     }
+}
 
+impl ShortGap {
     /// Whether a node may serve the group of `row` for longer than the committed `batch` says.
     fn may_have_prolonged(&self, row: &Row, batch: &LeaseBatch) -> bool {
         row.is_accepted()
             && row.expiration(batch.common_expiration()) > self.valid_after
-            && self.unconfirmed.contains(&batch.holder_id(row))
+            && self
+                .confirmations
+                .unconfirmed
+                .contains(&batch.holder_id(row))
     }
 }
 
@@ -188,11 +204,11 @@ impl LostLeases {
         }
     }
 
-    /// Begins a term, and a wait of this length. The length is zero only in a new cluster.
+    /// Begins a term and its wait. For `unknown_for`, any process may hold leases. If that is zero, only the known holders may.
     pub(crate) fn begin_term(
         &mut self,
         reason: WaitReason,
-        length: Duration,
+        unknown_for: Duration,
         env: &mut Environment<'_>,
     ) {
         if env.trusts_store {
@@ -201,13 +217,29 @@ impl LostLeases {
         let time = env.clock.now(env.physical);
         self.term = time.packed();
         self.held_until = self.held_until.max(Some(time));
-        if !length.is_zero() {
-            let previous_end = self.wait.as_ref().map_or(env.now, |wait| wait.ends_at);
-            self.wait = Some(Wait {
-                reason,
-                began_at: env.now,
-                ends_at: previous_end.max(env.now + length),
-            });
+        let mut wait = Wait {
+            reason,
+            began_at: env.now,
+            ends_at: env.now + env.wait_length.max(unknown_for),
+            unknown_until: (!unknown_for.is_zero()).then_some(env.now + unknown_for),
+            confirmations: self.new_confirmations(time, env),
+        };
+        if let Some(previous) = self.wait.take() {
+            wait.ends_at = wait.ends_at.max(previous.ends_at);
+            wait.unknown_until = wait.unknown_until.max(previous.unknown_until);
+            wait.confirmations
+                .unconfirmed
+                .extend(previous.confirmations.unconfirmed);
+        }
+        self.wait = Some(wait);
+    }
+
+    /// The confirmations that rule out the batches which were lost until `time`.
+    fn new_confirmations(&self, time: HybridTimestamp, env: &Environment<'_>) -> Confirmations {
+        Confirmations {
+            since_on_all_clocks: time.passed_on_all_clocks(env.timings.max_skew),
+            batches: Vec::new(),
+            unconfirmed: self.holders.clone(),
         }
     }
 
@@ -241,7 +273,7 @@ impl LostLeases {
         inject!(ShortGapIgnored, return);
         inject!(
             ShortGapBeginsTerm,
-            return self.begin_term(WaitReason::Gap, env.wait_length, env)
+            return self.begin_term(WaitReason::Gap, Duration::ZERO, env)
         );
         let time = env.clock.peek(env.physical);
         let began_at = self.confirmation.sent_at;
@@ -251,16 +283,14 @@ impl LostLeases {
         let valid_after =
             HybridTimestamp::from_time(time.time() - (length + measuring_error(length)));
         if self.replaced_expiration > Some(valid_after) {
-            return self.begin_term(WaitReason::Gap, env.wait_length, env);
+            return self.begin_term(WaitReason::Gap, Duration::ZERO, env);
         }
         let mut gap = ShortGap {
             began_at,
             ended_at: env.now,
             wait_length: env.wait_length,
             valid_after,
-            since_on_all_clocks: time.passed_on_all_clocks(env.timings.max_skew),
-            batches: Vec::new(),
-            unconfirmed: self.holders.clone(),
+            confirmations: self.new_confirmations(time, env),
         };
         // A gap is found again at each tick while it lasts.
         if let Some(earlier) = self.gaps.pop_if(|earlier| earlier.began_at == began_at) {
@@ -281,7 +311,9 @@ impl LostLeases {
 
     /// Whether the holders need a batch of `time` in order to end the delay after a short gap.
     pub(crate) fn is_batch_due_after_gap(&self, time: HybridTimestamp) -> bool {
-        self.gaps.iter().any(|gap| gap.is_batch_due(time))
+        self.gaps
+            .iter()
+            .any(|gap| gap.confirmations.is_batch_due(time))
     }
 
     /// Records that the driver sends the batch of `time`, which makes these changes to the `committed` one.
@@ -292,8 +324,8 @@ impl LostLeases {
         time: HybridTimestamp,
         env: &Environment<'_>,
     ) {
-        for gap in &mut self.gaps {
-            gap.record_batch(time);
+        for confirmations in self.all_confirmations() {
+            confirmations.record_batch(time);
         }
         if !env.has_other_drivers {
             return;
@@ -309,6 +341,11 @@ impl LostLeases {
             (is_replaced && may_be_prolonged).then(|| old.expiration(committed.common_expiration()))
         });
         self.replaced_expiration = expirations.max();
+    }
+
+    fn all_confirmations(&mut self) -> impl Iterator<Item = &mut Confirmations> {
+        let of_term = self.wait.iter_mut().map(|wait| &mut wait.confirmations);
+        of_term.chain(self.gaps.iter_mut().map(|gap| &mut gap.confirmations))
     }
 
     /// Whether a lease with this start must be granted again, because it could overlap a lost one.
@@ -330,14 +367,14 @@ impl LostLeases {
         let holds_lost_lease = leases.held_until > report.done_until
             && held_until >= Some(env.clock.peek(env.physical));
         if holds_lost_lease && self.wait.is_none() && !self.gaps.is_empty() {
-            self.begin_term(WaitReason::UnexpectedLeases, env.wait_length, env);
+            self.begin_term(WaitReason::UnexpectedLeases, Duration::ZERO, env);
         }
         if self.wait.is_some() {
             self.held_until = self.held_until.max(held_until);
         }
         let mut is_first = false;
-        for gap in &mut self.gaps {
-            is_first |= gap.record_applied(report.node, batch_time);
+        for confirmations in self.all_confirmations() {
+            is_first |= confirmations.record_applied(report.node, batch_time);
         }
         is_first
     }
@@ -347,16 +384,30 @@ impl LostLeases {
         // Another driver may have switched to longer timings before this one did, so all waits grow with the timings.
         self.gaps.retain_mut(|gap| {
             gap.wait_length = gap.wait_length.max(env.wait_length);
-            env.now < gap.ended_at + gap.wait_length && !gap.unconfirmed.is_empty()
+            env.now < gap.ended_at + gap.wait_length && !gap.confirmations.unconfirmed.is_empty()
         });
         let Some(wait) = &mut self.wait else {
             return;
         };
-        wait.ends_at = wait.ends_at.max(wait.began_at + env.wait_length);
+        let extension = (wait.began_at + env.wait_length) - wait.ends_at;
+        wait.ends_at += extension;
+        wait.unknown_until = wait.unknown_until.map(|until| until + extension);
         let time = env.clock.now(env.physical);
-        if env.now >= wait.ends_at && Some(time) > self.held_until {
-            // A lost lease that no node has reported may have lasted until now.
+        if Some(time) <= self.held_until {
+            return;
+        }
+        let is_over = env.now >= wait.ends_at;
+        let have_unknown_leases_expired = wait.unknown_until.is_some_and(|until| env.now >= until);
+        if have_unknown_leases_expired {
+            wait.unknown_until = None;
+        }
+        // A lost lease that no node has reported may have lasted until now.
+        if is_over || have_unknown_leases_expired {
             self.held_until = Some(time);
+        }
+        let is_confirmed =
+            wait.unknown_until.is_none() && wait.confirmations.unconfirmed.is_empty();
+        if is_over || is_confirmed {
             self.wait = None;
         }
     }

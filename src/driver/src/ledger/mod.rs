@@ -115,13 +115,6 @@ impl Ledger {
         self.own.batch_time.packed() >= self.lost.term
     }
 
-    /// Whether no committed batch is later than all lost ones, and a batch of `time` would be.
-    pub(crate) fn is_term_batch_due(&self, time: HybridTimestamp, max_skew: Duration) -> bool {
-        let after_lost =
-            HybridTimestamp::from_checked(self.lost.term).passed_on_all_clocks(max_skew);
-        self.own.batch_time < after_lost && after_lost <= time
-    }
-
     /// Takes leases that were read from the store, and begins a term. Any process may hold other leases for `unknown_for`. Returns
     /// the present time.
     pub(crate) fn load(
@@ -214,8 +207,8 @@ impl Ledger {
         self.lost.unmeasured = Duration::ZERO;
     }
 
-    /// Records the leases that a node reports. Returns whether it is the node's first confirmation
-    /// after a short gap.
+    /// Records the leases that a node reports. Returns whether it is the node's first confirmation,
+    /// which may end the wait.
     pub(crate) fn on_report(&mut self, report: &NodeReport, env: &mut Environment<'_>) -> bool {
         let is_first = self.lost.record_report(report, env);
         if is_first {

@@ -68,9 +68,6 @@ fn driver_adopts_the_stored_batch_after_a_conflict_and_grants_again() {
         "the negotiations of the failed write are dropped"
     );
     assert!(harness.events.contains(&DriverEvent::WriteConflict));
-    // The unexpected batch begins a wait for lost leases.
-    harness.advance(ms(6_000));
-    assert!(harness.leases().is_empty());
     harness.advance(TICK);
     assert_eq!(harness.leases().len(), 2);
     assert_eq!(harness.offers.len(), 2);
@@ -241,7 +238,7 @@ fn negotiations_of_leases_that_are_no_longer_stored_end() {
     let conflict = StoreReply::Conflict(harness.store.stored.clone().into());
     harness.input(Input::Reply(id, conflict));
     assert_eq!(harness.driver.negotiation_count(), 0);
-    harness.advance(ms(6_500));
+    harness.advance(TICK);
     assert!(
         harness.leases().iter().all(|lease| !lease.accepted),
         "new leases are granted"

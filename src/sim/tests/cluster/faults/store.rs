@@ -76,7 +76,7 @@ fn store_that_loses_or_refuses_writes_for_less_than_the_margin_costs_no_lease() 
 
 #[test]
 fn driver_adopts_the_batch_of_another_writer() {
-    let run = run_with_operations(&["at = '5s'\nevery = '10s'\ndo = 'concurrent-write'"]);
+    let run = run_with_operations(&["at = '5s'\nevery = '2500ms'\ndo = 'concurrent-write'"]);
     assert!(run.result.measures.conflicts > 3);
     let conflicts = run.driver_event_times(1, |event| *event == DriverEvent::WriteConflict);
     assert!(!conflicts.is_empty());
