@@ -35,6 +35,9 @@ const FIRST_REQUEST_ID: RequestId = 1 << 62;
 /// Time after which a request without a result is sent again.
 const RESEND_AFTER: Duration = Duration::from_secs(1);
 
+/// After an unknown outcome, a request is sent again at once, until it has this many copies.
+const MAX_IMMEDIATE_COPIES: u32 = 5;
+
 /// Time after which a command fails.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(9);
 
@@ -56,6 +59,8 @@ pub(crate) struct RecordSync {
     sent_at: LocalTime,
     /// When the next copy is due.
     resend_at: LocalTime,
+    /// How often it was sent.
+    copies: u32,
     /// Why the pending request has failed last.
     error: Option<String>,
 }
@@ -92,6 +97,7 @@ impl RecordSync {
             id: FIRST_REQUEST_ID,
             sent_at: LocalTime::ZERO,
             resend_at: LocalTime::ZERO,
+            copies: 0,
             error: None,
         }
     }
@@ -136,11 +142,7 @@ impl RecordSync {
             None if now >= self.sent_at + interval || !self.commands.is_empty() => {
                 self.send(now, StoreRequest::ReadRecord);
             }
-            Some(request) if now >= self.resend_at => {
-                self.resend_at = now + RESEND_AFTER;
-                self.outputs
-                    .push(SyncOutput::Store(self.id, request.clone()));
-            }
+            Some(_) if now >= self.resend_at => self.send_copy(now),
             _ => {}
         }
     }
@@ -148,11 +150,19 @@ impl RecordSync {
     fn send(&mut self, now: LocalTime, request: StoreRequest) {
         self.id += 1;
         self.sent_at = now;
-        self.resend_at = now + RESEND_AFTER;
+        self.copies = 0;
         self.error = None;
-        self.outputs
-            .push(SyncOutput::Store(self.id, request.clone()));
         self.pending = Some(request);
+        self.send_copy(now);
+    }
+
+    fn send_copy(&mut self, now: LocalTime) {
+        if let Some(request) = &self.pending {
+            self.copies += 1;
+            self.resend_at = now + RESEND_AFTER;
+            self.outputs
+                .push(SyncOutput::Store(self.id, request.clone()));
+        }
     }
 
     /// Answers the first command.
@@ -210,7 +220,9 @@ impl RecordSync {
             (Some(_), StoreReply::Unencodable(reason)) => return self.on_refused(now, reason),
             (Some(_), StoreReply::Unknown(reason)) => {
                 self.error = Some(reason);
-                self.resend_at = now;
+                if self.copies < MAX_IMMEDIATE_COPIES {
+                    self.send_copy(now);
+                }
                 return;
             }
             (Some(_), StoreReply::Unavailable(reason) | StoreReply::Unreadable(reason)) => {
@@ -357,8 +369,11 @@ mod tests {
     }
 
     fn reply_with(sync: &mut RecordSync, stored: &Catalog) {
+        deliver(sync, StoreReply::Record(Some(stored.encoded().clone())));
+    }
+
+    fn deliver(sync: &mut RecordSync, reply: StoreReply) {
         sync.outputs.clear();
-        let reply = StoreReply::Record(Some(stored.encoded().clone()));
         sync.on_reply(
             LocalTime::ZERO,
             sync.id,
@@ -408,24 +423,13 @@ mod tests {
     }
 
     #[test]
-    fn write_with_an_unknown_outcome_is_repeated_at_the_next_poll() {
+    fn write_with_an_unknown_outcome_is_repeated_at_once_but_not_endlessly() {
         let mut sync = with_sent_command();
-        sync.outputs.clear();
-        let reply = StoreReply::Unknown("the connection was closed".to_owned());
-        sync.on_reply(
-            LocalTime::ZERO,
-            sync.id,
-            reply,
-            &Topology::default(),
-            |_| None,
-        );
-        for now in [100, 200] {
-            sync.poll(LocalTime::from_millis(now), Duration::ZERO);
-        }
-        assert!(matches!(
-            sync.outputs[..],
-            [SyncOutput::Store(_, StoreRequest::SwapRecord(_))]
-        ));
+        let repeats = [(); 6].map(|()| {
+            deliver(&mut sync, StoreReply::Unknown("no connection".to_owned()));
+            sync.outputs.len()
+        });
+        assert_eq!(repeats, [1, 1, 1, 1, 0, 0]);
     }
 
     #[test]

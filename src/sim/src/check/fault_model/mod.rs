@@ -169,17 +169,12 @@ impl FaultModel {
         })
     }
 
-    /// Records that a request of the active driver may have been lost at this time.
-    fn disturb_driver(&mut self, time: ClusterTime) {
-        // Requests without a reply are repeated after half a lease interval at the latest.
-        let until = time + self.lease_interval() / 2 + self.budgets.request;
-        self.driver_disturbance.extend(until);
-    }
-
     /// Records the disturbances that last, or have lasted until now.
     fn record_disturbances(&mut self, now: ClusterTime) {
         if self.is_driver_disturbed() {
-            self.disturb_driver(now);
+            // Requests without a reply are repeated after half a lease interval at the latest.
+            let until = now + self.lease_interval() / 2 + self.budgets.request;
+            self.driver_disturbance.extend(until);
         }
         if self.are_reports_disturbed() {
             self.report_disturbance.extend(now + self.budgets.reconnect);
@@ -412,9 +407,6 @@ impl FaultModel {
         if dropped_acks > self.dropped_acks {
             self.dropped_acks = dropped_acks;
             self.allow_repeated_write(cluster.now());
-            if let Some(time) = cluster.store_process().record_ack_dropped_at {
-                self.disturb_driver(time);
-            }
         }
     }
 

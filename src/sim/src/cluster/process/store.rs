@@ -41,10 +41,8 @@ pub(crate) struct StoreProcess {
     latest: Option<WatchedBatch>,
     pub mailbox: Mailbox,
     pub faults: ActiveFaults,
-    /// Number of writes whose outcome was lost so far.
+    /// Number of takeovers, heartbeats and batches whose outcome was lost so far.
     pub dropped_acks: u64,
-    /// When the outcome of a write of the cluster record was last lost.
-    pub record_ack_dropped_at: Option<ClusterTime>,
 }
 
 /// Faults of the store, other than a pause or a crash.
@@ -189,9 +187,8 @@ impl StoreProcess {
             && let Some(left @ 1..) = self.faults.acks_to_drop.get_mut(&kind)
         {
             *left -= 1;
-            self.dropped_acks += 1;
-            if kind == WriteKind::Record {
-                self.record_ack_dropped_at = Some(ctx.now);
+            if !matches!(kind, WriteKind::Record | WriteKind::Outage) {
+                self.dropped_acks += 1;
             }
             call.is_ack_dropped = true;
             let is_request_lost = ctx.rng.random::<bool>();
