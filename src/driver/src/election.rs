@@ -357,7 +357,6 @@ impl Election {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     #[test]

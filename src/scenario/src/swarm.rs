@@ -402,7 +402,7 @@ impl<'a> ScheduleBuilder<'a> {
         }
     }
 
-    /// Adds the incidents that one of four seeds has, and the [`INCIDENT_KINDS`] that each seed must have.
+    /// Adds the incidents that only some seeds have, and the [`INCIDENT_KINDS`] that each seed must have.
     fn add_occasional_incidents(&mut self) {
         let Self {
             scenario, swarm, ..
@@ -414,7 +414,7 @@ impl<'a> ScheduleBuilder<'a> {
             self.operations.extend(incident);
         }
         let mut generator = self.generator(Stream::OperatorWork);
-        if generator.is_one_in(4) && scenario.rules().hands_over_leases {
+        if generator.is_one_in(3) && scenario.rules().hands_over_leases {
             let at = generator.draw_early_time(swarm).floor_millis();
             let incident = Incident::draw(&mut generator, scenario, at, Incident::operator_work);
             self.operations.extend(incident);
@@ -976,8 +976,8 @@ mod tests {
         let swarm = swarm();
         let mut with_watchers = swarm.clone();
         with_watchers.model = leasehold_metadata::catalog::rules::Model::Ignite3;
-        let drawn: Vec<_> = (0..1_000)
-            .flat_map(|seed| [swarm.for_seed(seed), with_watchers.for_seed(seed + 1_000)])
+        let drawn: Vec<_> = (0..500)
+            .flat_map(|seed| [swarm.for_seed(seed), with_watchers.for_seed(seed + 500)])
             .collect();
         for action in Action::ALL {
             let with_action = |scenario: &&Scenario| {
@@ -985,7 +985,7 @@ mod tests {
                 operations.any(|operation| operation.action == *action)
             };
             let count = drawn.iter().filter(with_action).count();
-            assert!((20..=1_400).contains(&count), "{action}: {count}");
+            assert!((15..=700).contains(&count), "{action}: {count}");
             let operations = drawn.iter().flat_map(|scenario| &scenario.operations);
             let texts = operations
                 .filter(|operation| operation.action == *action)

@@ -108,15 +108,12 @@ impl DriverWrites {
         let now = cluster.now();
         let scenario = cluster.first_scenario();
         let silence = now - self.stored_at.time.max(self.acknowledged_at.time);
-        if cluster.drivers().len() == 1 || silence < longest.takeover {
-            return;
-        }
         // A driver does not notice a freeze that is shorter than the maximum skew.
         let mut takeover = longest.takeover;
         if scenario.has_any(&[Action::FreezeDriver]) {
             takeover += longest.max_skew;
         }
-        if silence < takeover {
+        if cluster.drivers().len() == 1 || silence < takeover {
             return;
         }
         if now >= self.stored_at.time + takeover + longest.lease_interval {
