@@ -142,10 +142,10 @@ impl Harness {
             Output::Store(id, request)
                 if self.held_kind.is_some() && self.held_kind == Kind::of(&request) =>
             {
-                self.held.push((id, request))
+                self.held.push((id, request));
             }
             Output::Store(id, request) => {
-                self.input(Input::Reply(id, self.attempt(request, Attempt::Executed)))
+                self.input(Input::Reply(id, self.attempt(request, Attempt::Executed)));
             }
             Output::Offers(node, offers) => {
                 let answers = offers.iter().map(|offer| LeaseGrantedResponse {
