@@ -100,9 +100,11 @@ impl ActiveFaults {
         }
     }
 
-    /// Whether a fault still waits for a request.
+    /// Whether a fault still waits for a read or a batch. The rarer kinds of writes don't count,
+    /// because they may never come.
     pub(crate) fn is_armed(&self) -> bool {
-        self.corrupt_reads > 0 || self.acks_to_drop.values().any(|left| *left > 0)
+        let batches = self.acks_to_drop.get(&WriteKind::Batch);
+        self.corrupt_reads > 0 || batches.is_some_and(|left| *left > 0)
     }
 }
 
