@@ -453,7 +453,8 @@ impl<'a> Incident<'a> {
             1 => {
                 self.add(Action::WrongStore, BEGIN, later).target =
                     Some(self.one_of(&[ACTIVE, STANDBY]).to_owned());
-                self.add(RestartNode, later / 2, down).node = first;
+                self.add(RestartNode, later / 2, down).node = first.clone();
+                self.add(Action::ZombieNode, later + down, BEGIN).node = first;
             }
             // The cluster is brought back without its newest node. An old driver starts again.
             2 => {
@@ -569,6 +570,12 @@ impl<'a> Incident<'a> {
         ]);
         ends.rotate_left(self.one_of(&[0, 1]));
         self.link(action, ends, BEGIN, length).delay = Some(delay).filter(|_| action == SlowLink);
+    }
+
+    /// The heartbeats of the active driver are stored, but the replies are too late for renewals.
+    pub(crate) fn late_replies(&mut self) {
+        let length = self.time(700..=1_000);
+        self.link(SlowLink, ["store", ACTIVE], BEGIN, length).delay = Some(self.time(60..=100));
     }
 
     /// A node and the store are nearly too slow for renewals. Afterwards that node has to take all leases.

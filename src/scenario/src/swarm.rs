@@ -402,7 +402,7 @@ impl<'a> ScheduleBuilder<'a> {
         }
     }
 
-    /// Adds the incidents that only some seeds have, and the [`INCIDENT_KINDS`] that each seed must have.
+    /// Adds the incidents that one of four seeds has, and the [`INCIDENT_KINDS`] that each seed must have.
     fn add_occasional_incidents(&mut self) {
         let Self {
             scenario, swarm, ..
@@ -414,7 +414,7 @@ impl<'a> ScheduleBuilder<'a> {
             self.operations.extend(incident);
         }
         let mut generator = self.generator(Stream::OperatorWork);
-        if generator.is_one_in(3) && scenario.rules().hands_over_leases {
+        if generator.is_one_in(4) && scenario.rules().hands_over_leases {
             let at = generator.draw_early_time(swarm).floor_millis();
             let incident = Incident::draw(&mut generator, scenario, at, Incident::operator_work);
             self.operations.extend(incident);
@@ -559,6 +559,7 @@ impl Generator {
             12 => Incident::long_service_failure,
             13..16 => Incident::repeated_disturbance,
             16..18 => Incident::frozen_machine,
+            18 => Incident::late_replies,
             _ => return Vec::new(),
         };
         let mut operations = Incident::draw(self, scenario, at, kind);

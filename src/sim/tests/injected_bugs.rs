@@ -149,7 +149,6 @@ fn seeds_for(bug: Bug) -> impl Iterator<Item = u64> {
         Bug::DeltaWithoutPredecessor => 81,
         Bug::DeletedKeysHalt => 124,
         Bug::StalledHolderKept => 88,
-        Bug::SlowDriverKept => 337,
         Bug::StopWithoutStart => 62,
         Bug::FailedWriteNotRepeated => 127,
         Bug::WallClockIgnored => 74,
