@@ -649,7 +649,7 @@ impl Driver {
         }
         let expected = last.wall_clock + elapsed;
         if clocks.wall_clock != expected
-            && clocks.wall_clock.abs_diff(expected) > self.placement.timings().max_skew
+            && clocks.wall_clock.abs_diff(expected) > self.placement.tolerated_lag()
         {
             self.on_clock_set(clocks);
             // It made up for the error of the old time.
@@ -675,7 +675,7 @@ impl Driver {
             .signed_duration_since(clocks.wall_clock);
         if let Some(jump) = self
             .clock
-            .detect_jump(ahead, self.placement.timings().max_skew)
+            .detect_jump(ahead, self.placement.tolerated_lag())
         {
             self.step_placement(clocks, Input::ClockJumped(jump), out);
             if !self.placement.role().is_active() {

@@ -16,7 +16,7 @@
 use std::time::Duration;
 
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::time::LocalTime;
+use leasehold_format::model::time::{ClusterTime, LocalTime};
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::records::request::{
     Epoch, StoreContents, StoreReply, StoreRequest, TakeoverId,
@@ -216,7 +216,10 @@ impl Election {
                     None => {}
                 }
             }
-            (StoreRequest::Read, StoreReply::Read(stored)) => self.on_read(*stored, roster, step),
+            (StoreRequest::Read, StoreReply::Read(stored)) => {
+                let sent_at = finished.success_sent_at.unwrap_or_default();
+                self.on_read(*stored, sent_at, roster, step);
+            }
             (StoreRequest::TakeEpoch { id, .. }, StoreReply::Committed(epoch)) => {
                 self.on_epoch_taken(epoch, id, step);
             }
@@ -264,12 +267,21 @@ impl Election {
         self.is_read_due(now)
     }
 
-    fn on_read(&mut self, stored: StoreContents, roster: &mut Roster, step: &mut Step<'_>) {
+    /// Handles the reply to a read that was first sent at `sent_at`.
+    fn on_read(
+        &mut self,
+        stored: StoreContents,
+        sent_at: LocalTime,
+        roster: &mut Roster,
+        step: &mut Step<'_>,
+    ) {
         if let Some(damage) = &stored.damage {
             step.emit(DriverEvent::Damaged(damage.clone()));
         }
         match self.state {
-            State::Reading(own, tenure, _) if own.epoch == stored.epoch => {
+            State::Reading(own, tenure, _)
+                if own.epoch == stored.epoch && !is_clock_behind(&stored, sent_at, step) =>
+            {
                 if let Some(missing) = stored.loss {
                     step.emit(DriverEvent::StateLost(missing));
                     return step.send(StoreRequest::DeleteRemains(own.epoch));
@@ -353,6 +365,27 @@ impl Election {
         }
         step.emit(DriverEvent::SteppedDown);
     }
+}
+
+/// Whether the driver's clock is too far behind the stored times to become active, as after a
+/// freeze. The nodes would follow that clock, so their leases could outlast the wait of the next
+/// driver. `sent_at` is the time at which the driver has requested `stored`.
+fn is_clock_behind(stored: &StoreContents, sent_at: LocalTime, step: &Step<'_>) -> bool {
+    inject!(ActiveWithOldClock, return false);
+    if !step.has_other_drivers() {
+        return false;
+    }
+    let mut max_lag = step.in_force.tolerated_lag();
+    if let Some(waits) = stored.waits {
+        max_lag = max_lag.min(waits.max_skew);
+    }
+    let is_ahead = |time: Option<HybridTimestamp>, clock: ClusterTime| {
+        time.is_some_and(|time| time.time() > clock + max_lag)
+    };
+    // The next driver may have begun its wait while the reply was on its way.
+    let clock_at_request = step.physical - (step.now - sent_at);
+    let next_batch_time = stored.time.max(Some(step.time()));
+    is_ahead(stored.batch_time, clock_at_request) || is_ahead(next_batch_time, step.physical)
 }
 
 #[cfg(test)]

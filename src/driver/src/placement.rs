@@ -138,6 +138,11 @@ impl PlacementDriver {
         self.in_force.timings(self.role().is_active())
     }
 
+    /// See [`TimingsInForce::tolerated_lag`].
+    pub(crate) fn tolerated_lag(&self) -> Duration {
+        self.in_force.tolerated_lag()
+    }
+
     /// The time between two ticks. It is cheaper to get than all [`timings`](Self::timings).
     pub fn tick_interval(&self) -> Duration {
         self.in_force.tick_interval()

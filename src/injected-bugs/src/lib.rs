@@ -114,6 +114,8 @@ bugs! {
     MissingEpochTakenAtOnce "a standby becomes active at once if the epoch was deleted",
     RecordedWaitsIgnored "a driver ignores the longer timings that the cluster record has kept",
     FrozenDriverGivesTime "a driver trusts its clock after its machine was frozen",
+    ActiveWithOldClock "a driver becomes active although its clock is behind the stored times",
+    DenialTrusted "a driver assumes that no other driver can renew a lease that it has denied",
 }
 
 /// `inject!(Name, statement);` runs the statement only if the [`Bug`] with that name is enabled on this thread.

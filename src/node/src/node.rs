@@ -574,7 +574,11 @@ impl Node {
             status.last_driver_time = report.last_driver_time;
             status.last_offer_time = report.last_offer_time;
             status.leases = report.leases;
-            status.done_until = report.done_until;
+            // A driver applies Done to the expirations that it knows. A batch of another driver, or
+            // one that the store has lost, may have given the same leases later expirations.
+            if held.term.driver == driver && report.leases.held_until <= report.done_until {
+                status.done_until = report.done_until;
+            }
             if report.leases.expiration > status.sent {
                 status.ahead_of_cluster = Some(clock.ahead_of(&held.clock)?.trunc_millis());
             }
@@ -808,7 +812,7 @@ impl Node {
         }
     }
 
-    /// Sends Done to all drivers, if leases have expired.
+    /// Sends Done at once, if leases have expired.
     fn finish_expired(&mut self, now: LocalTime) {
         let done_until = self.held.as_mut().and_then(|held| {
             let time = held.time(now)?;

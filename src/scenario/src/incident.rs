@@ -208,6 +208,19 @@ impl<'a> Incident<'a> {
         }
     }
 
+    /// A virtual machine with a standby and all nodes is paused, so no node finds the standby's
+    /// clock wrong. The active driver fails before that machine runs again.
+    pub(crate) fn frozen_standby(&mut self) {
+        let length = self.time(40..=90);
+        let cut = self.time(50..=200);
+        self.add(FreezeDriver, BEGIN, length).target = Some(STANDBY.to_owned());
+        for node in self.nodes.clone() {
+            self.add(FreezeNode, BEGIN, length).node = Some(node);
+        }
+        self.link(Partition, [ACTIVE, "nodes"], BEGIN, length + cut);
+        self.add(PauseDriver, length, cut).target = Some(ACTIVE.to_owned());
+    }
+
     /// A node stays connected, but its service is down for longer than the handover of its leases may take.
     pub(crate) fn long_service_failure(&mut self) {
         let node = self.nodes[0].clone();

@@ -560,6 +560,7 @@ impl Generator {
             13..16 => Incident::repeated_disturbance,
             16..18 => Incident::frozen_machine,
             18 => Incident::late_replies,
+            19 => Incident::frozen_standby,
             _ => return Vec::new(),
         };
         let mut operations = Incident::draw(self, scenario, at, kind);

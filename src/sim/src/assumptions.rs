@@ -38,6 +38,8 @@ pub(crate) struct Assumptions {
     no_loss_until: ClusterTime,
     has_second_loss: bool,
     has_hidden_freeze: bool,
+    has_lost_timings: bool,
+    has_lost_cluster_time: bool,
     is_latency_unsteady: bool,
 }
 
@@ -82,11 +84,10 @@ impl Assumptions {
         if self.has_second_loss {
             broken.push("a restored store loses writes again within a lease interval".to_owned());
         }
-        let operations = || self.operations.iter();
-        if may_lose_timings(operations()) {
+        if self.has_lost_timings {
             broken.push("a driver may run on a store that has lost longer timings".to_owned());
         }
-        if operations().any(|lag| operations().any(|loss| may_lose_cluster_time(lag, loss))) {
+        if self.has_lost_cluster_time {
             broken.push("the store loses writes while a driver's clock may be behind".to_owned());
         }
         if self.is_latency_unsteady {
@@ -100,6 +101,14 @@ impl Assumptions {
 
     pub(crate) fn on_operation(&mut self, cluster: &Cluster, operation: &Operation) {
         let scenario = cluster.scenario();
+        for earlier in &self.operations {
+            self.has_lost_timings |=
+                earlier.action == Action::ScaleTimings && may_lose_timings([earlier, operation]);
+            // Unlike a freeze, setting the clocks back can also take them behind an earlier loss.
+            self.has_lost_cluster_time |= may_lose_cluster_time(earlier, operation)
+                || (operation.action == Action::WrongClock
+                    && may_lose_cluster_time(operation, earlier));
+        }
         if !self.operations.contains(operation) {
             self.operations.push(operation.clone());
             let names = scenario.all_process_names();
@@ -114,10 +123,15 @@ impl Assumptions {
         }
         if operation.action == Action::RestoreStore && cluster.drivers().len() > 1 {
             self.no_loss_until = cluster.now() + operation.down() + scenario.timings.lease_interval;
+            // During a change of the timings, a driver may still use the earlier ones.
+            let running = cluster.drivers().iter().flat_map(|driver| &driver.running);
+            let takeover = running
+                .map(|driver| driver.placement().timings().takeover)
+                .fold(scenario.timings.takeover, Duration::max);
             let restore = Restore {
                 began_at: cluster.now(),
                 downtime: operation.down(),
-                takeover: scenario.timings.takeover,
+                takeover,
             };
             self.check_restore(restore, scenario.network.max_request());
             for reply in std::mem::take(&mut self.open_replies) {

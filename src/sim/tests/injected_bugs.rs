@@ -130,6 +130,7 @@ fn scenario_of(bug: Bug) -> &'static str {
         Bug::EarlierWaitsIgnored => SHORTER_LEASES,
         Bug::WrongClockIgnored => FAST_CLOCK,
         Bug::RecordedWaitsIgnored => include_str!("data/safety/deleted-waits.toml"),
+        Bug::DenialTrusted => include_str!("data/safety/deleted-denial.toml"),
         _ => DEFAULT_SWARM,
     }
 }
@@ -144,19 +145,21 @@ fn seeds_for(bug: Bug) -> impl Iterator<Item = u64> {
         Bug::RenewOnlyWhenDue => 242,
         Bug::HeartbeatIgnored => 158,
         Bug::HeartbeatWhenStuck => 185,
-        Bug::DamagedPacketAccepted => 202,
+        Bug::DamagedPacketAccepted => 242,
         Bug::FlappingNodeIgnored => 204,
         Bug::DeltaWithoutPredecessor => 81,
-        Bug::DeletedKeysHalt => 124,
+        Bug::DeletedKeysHalt => 256,
         Bug::StalledHolderKept => 88,
-        Bug::StopWithoutStart => 62,
+        Bug::StopWithoutStart => 408,
         Bug::FailedWriteNotRepeated => 127,
         Bug::WallClockIgnored => 74,
-        Bug::ZombieEndsSuccessor => 146,
+        Bug::ZombieEndsSuccessor => 202,
         Bug::EarlierGenerationIgnored => 53,
         Bug::ShortGapBeginsTerm => 43,
         Bug::OnlyLastChangesSent => 83,
         Bug::DowntimeNotContinued => 60,
+        Bug::CommandRepeated => 127,
+        Bug::DenialTrusted => 44,
         _ => 0,
     };
     (0..DEFAULT_SEEDS).map(move |offset| (first + offset) % DEFAULT_SEEDS)
@@ -186,8 +189,13 @@ fn with_many_nodes(scenario: &Scenario) -> Scenario {
 /// Returns the number of runs until a bug violates an invariant with many nodes. `short` has done so with few.
 fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
     let swarm = parse(match bug {
-        // The first has no effect with more than 8 nodes. For the others, each node must be restarted or cut off.
-        Bug::TooManyIdsPacked | Bug::EarlierWaitsIgnored | Bug::RecordedWaitsIgnored => {
+        // The first has no effect with more than 8 nodes. For the others, each node must be
+        // restarted, frozen or cut off.
+        Bug::TooManyIdsPacked
+        | Bug::EarlierWaitsIgnored
+        | Bug::RecordedWaitsIgnored
+        | Bug::ActiveWithOldClock
+        | Bug::DenialTrusted => {
             return Some(0);
         }
         // The default `check` finds these, but with many nodes its random faults need hundreds of runs.
@@ -449,6 +457,16 @@ fn each_known_hole_is_found_without_its_mend_and_only_then() {
             "safety/frozen-standby-and-node",
             Bug::FrozenDriverGivesTime,
             Invariant::OneServer,
+        ),
+        (
+            "safety/frozen-standby-takes-over",
+            Bug::ActiveWithOldClock,
+            Invariant::PhysicalTime,
+        ),
+        (
+            "safety/deleted-denial",
+            Bug::DenialTrusted,
+            Invariant::LostLeasesAwaited,
         ),
         (
             "safety/short-gap-hides-renewal",

@@ -19,7 +19,7 @@
 //! A new lease starts after the wait, so fencing tokens still grow. This crate's `tests/lost_writes_model.rs` checks the rule
 //! exhaustively. docs/ARCHITECTURE.md has the safety argument and its assumptions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -317,10 +317,12 @@ impl LostLeases {
     }
 
     /// Records that the driver sends the batch of `time`, which makes these changes to the `committed` one.
+    /// `done_until` has the Done of each node.
     pub(crate) fn record_write(
         &mut self,
         committed: &LeaseBatch,
         changes: &GroupMap<Option<Lease>>,
+        done_until: &BTreeMap<NodeId, HybridTimestamp>,
         time: HybridTimestamp,
         env: &Environment<'_>,
     ) {
@@ -330,15 +332,16 @@ impl LostLeases {
         if !env.has_other_drivers {
             return;
         }
-        // A restore that loses a denial lasts at least the takeover time. A deleted denial is not
-        // covered: see "Known holes" in docs/ARCHITECTURE.md.
-        let since_confirmed = (env.now - self.confirmation.sent_at) + self.unmeasured;
-        let may_denials_be_lost = since_confirmed >= with_margin(env.timings.takeover);
         let expirations = changes.iter().filter_map(|(group, new)| {
             let old = committed.get(*group).filter(|old| old.is_accepted())?;
             let is_replaced = new.as_ref().is_none_or(|new| new.start != old.start());
-            let may_be_prolonged = old.is_prolongable() || may_denials_be_lost;
-            (is_replaced && may_be_prolonged).then(|| old.expiration(committed.common_expiration()))
+            let expiration = old.expiration(committed.common_expiration());
+            // The store can lose a denial, and another driver then renews the lease. But if the
+            // holder was done with the lease before it got that renewal, the lease is stale.
+            let is_done = done_until.get(&committed.holder_id(old)) >= Some(&expiration);
+            inject!(DenialTrusted, let is_done = true);
+            let is_released = !old.is_prolongable() && is_done;
+            (is_replaced && !is_released).then_some(expiration)
         });
         self.replaced_expiration = expirations.max();
     }

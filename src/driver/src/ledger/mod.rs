@@ -274,8 +274,13 @@ impl Ledger {
                 .chain(holders(&batch))
                 .collect();
         }
-        self.lost
-            .record_write(self.delta_log.batch(), &changes.leases, time, env);
+        self.lost.record_write(
+            self.delta_log.batch(),
+            &changes.leases,
+            &self.done_until,
+            time,
+            env,
+        );
         let previous = self
             .own
             .last_stored
@@ -435,13 +440,16 @@ mod tests {
     #[test]
     fn gap_begins_a_term_if_the_pending_write_replaces_a_lease_that_may_have_been_prolonged() {
         // The lease of partition 1 is denied.
-        for (partition, sent_at, begins_term) in [
-            (0, 3_400, true),
-            (0, 4_200, true),
-            (1, 3_400, true),
-            (1, 4_200, false),
+        for (partition, sent_at, done_until, begins_term) in [
+            (0, 3_400, 0, true),
+            (0, 4_200, 0, true),
+            (1, 3_400, 0, true),
+            (1, 4_200, 0, true),
+            (1, 4_200, 4_999, true),
+            (1, 4_200, 5_000, false),
         ] {
             let mut ledger = ledger();
+            ledger.record_done(node().id, at(done_until));
             let timings = Timings::default();
             let mut clock = HybridClock::new(DEFAULT_MAX_SKEW);
             let env = &mut environment(&mut clock, &timings);

@@ -5,6 +5,7 @@
 //! 3. **A replaced lease interval or skew stays in force** until all leases of that time have expired on every clock.
 //!    The cluster record keeps them too, in case the keys of the leases are deleted.
 //! 4. **The takeover time grows only after the leases have.** Otherwise they would not outlast a takeover.
+//! 5. **A driver tolerates only the smaller skew** when it looks for a freeze.
 
 use std::time::Duration;
 
@@ -78,6 +79,13 @@ impl TimingsInForce {
             takeover,
             ..self.current
         }
+    }
+
+    /// By how much the driver's clock may fall behind unnoticed. The next driver must wait for that
+    /// time too, so this is the smaller of the own and the stored skew, whereas waits use the larger.
+    pub(crate) fn tolerated_lag(&self) -> Duration {
+        let own = self.current.max_skew;
+        self.stored.map_or(own, |stored| stored.max_skew.min(own))
     }
 
     /// The tick of [`timings`](Self::timings), which depends on neither the role nor the waits.
@@ -249,6 +257,20 @@ mod tests {
             version: 3,
             ..replaced
         }));
+    }
+
+    #[test]
+    fn lag_is_tolerated_only_as_far_as_the_stored_waits_cover_it() {
+        let (short, long) = short_and_long();
+        for (old, new) in [(short, long), (long, short)] {
+            let mut standby = TimingsInForce::new(old);
+            standby.on_watched(Waits::of(short));
+            assert_eq!(standby.tolerated_lag(), short.max_skew);
+            standby.request(new);
+            standby.advance(LocalTime::ZERO, false);
+            assert_eq!(standby.waits().max_skew, long.max_skew);
+            assert_eq!(standby.tolerated_lag(), short.max_skew);
+        }
     }
 
     #[test]

@@ -76,6 +76,33 @@ fn standby_takes_over_after_1500_ms_without_a_heartbeat_and_keeps_the_leases() {
 }
 
 #[test]
+fn driver_whose_clock_is_behind_the_stored_times_does_not_become_active() {
+    // By how many milliseconds the last batch and the last heartbeat are ahead when the driver
+    // sends its read, and how long the reply takes.
+    for (batch, heartbeat, delay, role) in [
+        (500, 500, 0, Role::Active),
+        (500, 3_000, 3_000, Role::Active),
+        (501, 501, 0, Role::Standby),
+        (0, 501, 0, Role::Standby),
+        (501, 501, 3_000, Role::Standby),
+    ] {
+        let mut harness = Harness::new(1);
+        harness.input(Input::Start);
+        harness.held_requests = Some(Vec::new());
+        harness.advance(TAKEOVER);
+        let mut requests = harness.held_requests.take().unwrap().into_iter();
+        let (id, read) = requests
+            .find(|(_, request)| matches!(request, StoreRequest::Read))
+            .unwrap();
+        harness.store.stored.batch_time = Some(at(harness.time + ms(batch)));
+        harness.store.stored.time = Some(at(harness.time + ms(heartbeat)));
+        harness.time += ms(delay);
+        harness.execute(id, read);
+        assert_eq!(harness.driver.role(), role, "{batch}, {heartbeat}, {delay}");
+    }
+}
+
+#[test]
 fn replaced_driver_cannot_write_and_steps_down() {
     let mut first = Harness::with_leases(1);
     let mut second = first.standby();

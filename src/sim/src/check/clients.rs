@@ -438,7 +438,13 @@ impl ClientCheck {
     fn check_lag(&mut self, cluster: &Cluster, index: usize, guard: Guard) -> CheckResult {
         let timings = &cluster.first_scenario().timings;
         // Cluster time stands still for a node that is frozen together with its driver.
-        let frozen = cluster.now() - cluster.nodes()[index].monotonic.running_time(cluster.now());
+        let now = cluster.now();
+        let drivers = cluster.drivers().iter();
+        let drivers_frozen = drivers.map(|driver| driver.monotonic.frozen_for(now)).sum();
+        let frozen = cluster.nodes()[index]
+            .monotonic
+            .frozen_for(now)
+            .min(drivers_frozen);
         let lag = guard.deadline - (guard.expiration.time() + frozen);
         let last = self.node_views.entry(index).or_default().lag.replace(lag);
         match lag.saturating_sub(last.unwrap_or(lag)).floor_millis() {

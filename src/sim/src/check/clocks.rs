@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::time::{MILLISECOND, SignedDuration};
+use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::request::BatchWrite;
 use leasehold_scenario::Process;
 
@@ -67,19 +68,25 @@ impl ClockCheck {
 }
 
 /// Checks a write that arrives at the store against the physical clocks at the time of its sending.
+/// `longest` has the longest timings that may be in force.
 pub(crate) fn check_physical_time(
     cluster: &Cluster,
     call: &StoreCall,
     write: &BatchWrite,
+    longest: &Timings,
     counts: &CheckCounts,
 ) -> CheckResult {
     // A writer that is no driver uses true time.
     let mut latest = call.sent_at;
+    let mut sender_clock = None;
     for (index, driver) in cluster.drivers().iter().enumerate() {
         let is_sender = index == call.driver && driver.generation == call.generation;
         let attempt = driver
             .last_write
             .filter(|attempt| is_sender && attempt.id == call.id);
+        if let Some(attempt) = attempt {
+            sender_clock = Some(attempt.latest_reading);
+        }
         latest =
             latest.max(attempt.map_or(driver.latest_reading, |attempt| attempt.latest_reading));
     }
@@ -97,6 +104,23 @@ pub(crate) fn check_physical_time(
         return fail(
             None,
             format!("wrote a batch of {}", format_time(write.time)),
+        );
+    }
+    // The nodes follow the sender's clock, and the next driver waits only for leases of normal length.
+    if let Some(clock) = sender_clock
+        && cluster.drivers().len() > 1
+        && cluster.scenario().rules().waits_for_lost_leases
+        && write.time.time() > clock + longest.max_skew + MILLISECOND
+    {
+        let sender = Process::Driver(call.driver);
+        return check_failed(
+            Invariant::PhysicalTime,
+            None,
+            format!(
+                "the clock of {sender} had not passed {}",
+                format_clock(clock)
+            ),
+            format!("it wrote a batch of {}", format_time(write.time)),
         );
     }
     let old = write.delta_log.batch();

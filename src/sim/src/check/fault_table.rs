@@ -86,7 +86,7 @@ impl FaultEvent {
             Self::ActiveDriverReplaceable => (budgets.recovery, Delays),
             Self::ActiveDriverImpaired => (budgets.slow_recovery, Interrupts),
             Self::StandbyOrWatchChanged => (budgets.recovery, Delays),
-            Self::DriverClockJumped => (budgets.recovery, Delays),
+            Self::DriverClockJumped => (budgets.lost_leases + budgets.grant, Delays),
             Self::StandbyImpaired => (budgets.slow_recovery, Delays),
             Self::StoreOrDriversDown => (budgets.recovery, Interrupts),
             Self::LatencyChanged => (budgets.recovery, Delays),

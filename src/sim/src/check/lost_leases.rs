@@ -39,6 +39,8 @@ pub(crate) struct WaitCheck {
     /// The leases that were stored too early, each with the reason. That can happen to a pending
     /// write, so it is a violation only if the holder does not treat the lease as stale.
     early_leases: BTreeMap<LeaseId, String>,
+    /// The last Done of each node.
+    done_until: BTreeMap<NodeId, HybridTimestamp>,
 }
 
 /// The stored takeovers, heartbeats and batches of one driver process.
@@ -88,15 +90,22 @@ struct ShortGap {
 
 impl ShortGap {
     /// Whether a node may still hold a prolonged lease of this group.
-    fn may_have_prolonged(&self, group: GroupId) -> bool {
+    fn may_have_prolonged(
+        &self,
+        group: GroupId,
+        done_until: &BTreeMap<NodeId, HybridTimestamp>,
+    ) -> bool {
         let Some(batch) = &self.leases else {
             return false;
         };
         batch.get(group).is_some_and(|row| {
+            let holder = batch.holder_id(row);
+            let expiration = row.expiration(batch.common_expiration());
+            let is_released = !row.is_prolongable() && done_until.get(&holder) >= Some(&expiration);
             row.is_accepted()
-                && row.is_prolongable()
-                && row.expiration(batch.common_expiration()).time() > self.lost_from
-                && !self.updated_nodes.contains(&batch.holder_id(row))
+                && !is_released
+                && expiration.time() > self.lost_from
+                && !self.updated_nodes.contains(&holder)
         })
     }
 }
@@ -157,6 +166,10 @@ impl WaitCheck {
             let wait = expiry(cluster).max(longest_time_left(cluster));
             self.drivers.entry(index).or_default().unknown_until = cluster.now() + wait;
         }
+    }
+
+    pub(crate) fn on_done(&mut self, node: NodeId, until: HybridTimestamp) {
+        self.done_until.insert(node, until);
     }
 
     pub(crate) fn on_driver_down(&mut self, index: usize) {
@@ -244,7 +257,10 @@ impl WaitCheck {
             } else if call.sent_at < driver.unknown_until {
                 let until = format_clock(driver.unknown_until);
                 format!("unknown processes may hold leases until {until}")
-            } else if let Some(gap) = gaps.iter().find(|gap| gap.may_have_prolonged(lease.group)) {
+            } else if let Some(gap) = gaps
+                .iter()
+                .find(|gap| gap.may_have_prolonged(lease.group, &self.done_until))
+            {
                 format!(
                     "another driver may have prolonged the previous lease before {}, and its \
                      holder had no later batch",

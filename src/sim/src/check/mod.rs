@@ -415,7 +415,13 @@ impl Observer for Checker {
             self.record(cluster, result);
         }
         if let StoreRequest::Write(write) = &call.request {
-            let result = check_physical_time(cluster, call, write, &self.counts);
+            let result = check_physical_time(
+                cluster,
+                call,
+                write,
+                &self.fault_model.timings,
+                &self.counts,
+            );
             self.record(cluster, result);
             self.batch_log.on_write(write, true);
             let result = self
@@ -653,7 +659,8 @@ impl Observer for Checker {
                     format!("the connection of {node} has failed: {error}"),
                 )
             }
-            ClusterEvent::Done(node, _, until) => {
+            ClusterEvent::Done(node, id, until) => {
+                self.waits.on_done(*id, *until);
                 self.clients.on_done(cluster, *node, *until, &self.counts)
             }
             ClusterEvent::TimedRequests(node, guards) => {

@@ -313,6 +313,26 @@ fn node_follows_the_newest_leases_and_ignores_a_late_batch() {
 }
 
 #[test]
+fn done_goes_only_to_the_driver_of_the_last_batch_and_not_while_leases_are_lost() {
+    let mut harness = Harness::serving();
+    let expiration = harness.expiration();
+    harness.drivers[0] = None;
+    harness.run_until(|harness| harness.served() == 0);
+
+    harness.start_driver(1, START);
+    let status =
+        |harness: &mut Harness| harness.machine(1).driver.members().values().next()?.status;
+    harness.run_until(|harness| status(harness).is_some_and(|status| status.sent.is_some()));
+    assert_eq!(status(&mut harness).unwrap().done_until, None);
+    harness.run_until(|harness| harness.served() == GROUPS);
+    assert_eq!(status(&mut harness).unwrap().done_until, Some(expiration));
+
+    harness.store = MemoryStore::new();
+    harness.run_until(|harness| status(harness).unwrap().leases.held_until > Some(expiration));
+    assert_eq!(status(&mut harness).unwrap().done_until, None);
+}
+
+#[test]
 fn node_restarts_when_cluster_time_goes_back() {
     let mut harness = Harness::serving();
     harness.drivers[0] = None;

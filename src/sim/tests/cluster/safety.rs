@@ -11,12 +11,13 @@ use leasehold_sim::check::{Invariant, Violation};
 use leasehold_sim::explanation::Explanation;
 
 /// These schedules are not safe. Each has a part of the message about the assumption that it breaks.
-const EXCLUDED: [(&str, &str); 6] = [
+const EXCLUDED: [(&str, &str); 7] = [
     ("deleted-heartbeat", SHORT_RESTORE),
     ("pause-is-no-heartbeat", SHORT_RESTORE),
     ("two-restores", SHORT_RESTORE),
     ("late-takeover", "loses writes again"),
     ("standby-misses-timings", "has lost longer timings"),
+    ("unread-record", "has lost longer timings"),
     ("restore-during-freeze", "a driver's clock may be behind"),
 ];
 
@@ -92,6 +93,25 @@ fn excluded_schedules_give_two_servers_and_name_the_broken_assumption() {
     }
 }
 
+/// The assumptions that operations break, which are separated by commas.
+fn broken_by(operations: &str) -> Vec<String> {
+    let mut scenario = Scenario::parse("duration = '25s'\ntables = 1\ndrivers = 2").unwrap();
+    scenario.operations = operations
+        .split(',')
+        .map(|text| text.parse().unwrap())
+        .collect();
+    let (_, broken) = check(&scenario);
+    broken
+}
+
+#[test]
+fn loss_before_a_freeze_or_a_change_of_timings_breaks_no_assumption() {
+    for later in ["freeze-driver at 20s", "scale-timings at 20s percent 200"] {
+        let broken = broken_by(&format!("restore-store at 10s age 1s down 2s, {later}"));
+        assert!(broken.is_empty(), "{later}: {broken:?}");
+    }
+}
+
 #[test]
 fn each_excluded_combination_of_faults_is_named() {
     for (operations, expected) in [
@@ -109,12 +129,7 @@ fn each_excluded_combination_of_faults_is_named() {
             "the wall clock of a frozen machine",
         ),
     ] {
-        let mut scenario = Scenario::parse("duration = '25s'\ntables = 1\ndrivers = 2").unwrap();
-        scenario.operations = operations
-            .split(',')
-            .map(|text| text.parse().unwrap())
-            .collect();
-        let (_, broken) = check(&scenario);
+        let broken = broken_by(operations);
         assert!(
             broken.concat().contains(expected),
             "{operations}: {broken:?}"

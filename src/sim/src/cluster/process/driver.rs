@@ -143,7 +143,7 @@ impl SimulatedDriver {
 
     fn read_machine_clock(&mut self, now: ClusterTime) {
         self.clock_error = self.clock.error(now);
-        self.frozen_before_reading = now - self.monotonic.running_time(now);
+        self.frozen_before_reading = self.monotonic.frozen_for(now);
     }
 
     /// Starts a new generation.

@@ -221,6 +221,11 @@ impl MonotonicClock {
         self.frozen_since.unwrap_or(now) + self.offset
     }
 
+    /// For how long the clock has stood still in total.
+    pub(crate) fn frozen_for(&self, now: ClusterTime) -> Duration {
+        now - self.running_time(now)
+    }
+
     /// Its time. That differs from cluster time, so that a process that confuses them fails.
     pub(crate) fn read(&self, now: ClusterTime) -> LocalTime {
         let running = self.running_time(now);

@@ -92,11 +92,15 @@ impl WriteKind {
 }
 
 impl ActiveFaults {
-    /// Loses the outcome of the next `count` writes of each kind.
+    /// Loses the outcome of `count` more batches, and of the next `count` writes of each other
+    /// kind. Most of those are rare, so their counts would pile up under a fault that repeats.
     pub(crate) fn drop_acks(&mut self, count: u32) {
         for kind in WriteKind::ALL {
             let left = self.acks_to_drop.entry(kind).or_default();
-            *left = count.max(*left);
+            *left = match kind {
+                WriteKind::Batch => count.saturating_add(*left),
+                _ => count.max(*left),
+            };
         }
     }
 
