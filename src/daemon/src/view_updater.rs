@@ -907,6 +907,11 @@ fn log_driver_event(driver: usize, event: &DriverEvent) {
             takeover_ms = takeover.millis(),
             "a store call took half of the takeover time or more: drivers can replace each other without a fault"
         ),
+        DriverEvent::ClockBehindLeases(lag) => warn!(
+            driver,
+            behind_ms = lag.millis(),
+            "this driver's clock is behind the stored leases, so it stays a standby until it has caught up"
+        ),
         DriverEvent::StoreSlow(true) => {
             warn!(
                 driver,

@@ -16,7 +16,7 @@
 use std::time::Duration;
 
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::time::{ClusterTime, LocalTime};
+use leasehold_format::model::time::LocalTime;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::records::request::{
     Epoch, StoreContents, StoreReply, StoreRequest, TakeoverId,
@@ -24,8 +24,8 @@ use leasehold_metadata::records::request::{
 use leasehold_metastorage::store::Revision;
 
 use crate::leadership::{Leadership, Tenure, Tick};
-use crate::ledger::OwnEpoch;
 use crate::ledger::lost::{EpochConfirmation, LostLeases};
+use crate::ledger::{OwnEpoch, latest_stored_time};
 use crate::messages::{DriverEvent, RequestId};
 use crate::roster::Roster;
 use crate::step::Step;
@@ -279,9 +279,11 @@ impl Election {
             step.emit(DriverEvent::Damaged(damage.clone()));
         }
         match self.state {
-            State::Reading(own, tenure, _)
-                if own.epoch == stored.epoch && !is_clock_behind(&stored, sent_at, step) =>
-            {
+            State::Reading(own, tenure, _) if own.epoch == stored.epoch => {
+                if let Some(lag) = find_clock_lag(&stored, sent_at, step) {
+                    step.emit(DriverEvent::ClockBehindLeases(lag));
+                    return self.become_standby(&stored, step);
+                }
                 if let Some(missing) = stored.loss {
                     step.emit(DriverEvent::StateLost(missing));
                     return step.send(StoreRequest::DeleteRemains(own.epoch));
@@ -367,25 +369,27 @@ impl Election {
     }
 }
 
-/// Whether the driver's clock is too far behind the stored times to become active, as after a
-/// freeze. The nodes would follow that clock, so their leases could outlast the wait of the next
-/// driver. `sent_at` is the time at which the driver has requested `stored`.
-fn is_clock_behind(stored: &StoreContents, sent_at: LocalTime, step: &Step<'_>) -> bool {
-    inject!(ActiveWithOldClock, return false);
+/// By how much the driver's clock is behind the `stored` leases, if that is too much to become
+/// active. That happens after a freeze. The nodes would follow that clock, so their leases could
+/// outlast the wait of the next driver. `sent_at` is when the driver has requested the leases.
+fn find_clock_lag(stored: &StoreContents, sent_at: LocalTime, step: &Step<'_>) -> Option<Duration> {
+    inject!(ActiveWithOldClock, return None);
     if !step.has_other_drivers() {
-        return false;
+        return None;
     }
-    let mut max_lag = step.in_force.tolerated_lag();
-    if let Some(waits) = stored.waits {
-        max_lag = max_lag.min(waits.max_skew);
-    }
-    let is_ahead = |time: Option<HybridTimestamp>, clock: ClusterTime| {
-        time.is_some_and(|time| time.time() > clock + max_lag)
-    };
+    let waits = stored.waits.unwrap_or(step.in_force.waits());
     // The next driver may have begun its wait while the reply was on its way.
     let clock_at_request = step.physical - (step.now - sent_at);
-    let next_batch_time = stored.time.max(Some(step.time()));
-    is_ahead(stored.batch_time, clock_at_request) || is_ahead(next_batch_time, step.physical)
+    // The heartbeat can't show this lag, because it may be deleted, or be this driver's own.
+    let last_expiration = stored.delta_log.batch().expirations().max();
+    let behind_leases = last_expiration.map_or(Duration::ZERO, |expiration| {
+        expiration.time() - (clock_at_request + waits.lease_interval)
+    });
+    let next_batch_time = step
+        .time()
+        .max(latest_stored_time(stored, step.timings.max_skew));
+    let lag = behind_leases.max(next_batch_time.time() - step.physical);
+    (lag > step.in_force.tolerated_lag().min(waits.max_skew)).then_some(lag)
 }
 
 #[cfg(test)]

@@ -176,6 +176,9 @@ pub enum DriverEvent {
         /// The takeover time.
         takeover: Duration,
     },
+    /// The driver has taken the epoch, but stays a standby, because its clock is behind the stored
+    /// leases by this time.
+    ClockBehindLeases(Duration),
     /// This standby replaces the active driver, because it reaches more nodes.
     ReachesMoreNodes {
         /// Number of nodes that this driver reaches.

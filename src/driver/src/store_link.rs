@@ -2,7 +2,8 @@
 //!
 //! A request stays pending until the store replies, however long that takes: a reply after a
 //! time-out is still valid. Meanwhile the request is repeated under the same id, because the
-//! request or its reply may be lost. Repeating a write is safe: its conditions hold at most once.
+//! request or its reply may be lost. Repeating a write is safe: its conditions hold at most once,
+//! unless the store loses that write.
 //!
 //! A reply only says what has happened to one copy. If an earlier copy was stored, the next one
 //! conflicts, and the driver [finds its write](StoreRequest::find_in) in the returned contents. So a

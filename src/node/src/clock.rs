@@ -123,6 +123,18 @@ impl ClusterClock {
         self.unmeasured = self.unmeasured.saturating_add(missed);
     }
 
+    /// Takes the estimate of another clock that is ahead. If this clock may have stood still for
+    /// longer than that difference, the rest stays unmeasured, so that no expired lease comes back.
+    pub(crate) fn catch_up_with(&mut self, other: Self, local: LocalTime) {
+        let (Some(old), Some(new)) = (self.cluster_time(local), other.cluster_time(local)) else {
+            return;
+        };
+        let rest = (old + self.unmeasured) - new;
+        *self = other;
+        inject!(OfferSetsClockBack, return);
+        self.unmeasured = self.unmeasured.max(rest);
+    }
+
     /// By how much [`cluster_time`](Self::cluster_time) is too early if the local clock has stood still.
     pub(crate) fn unmeasured(&self) -> Duration {
         self.unmeasured

@@ -468,7 +468,7 @@ impl Node {
                 && let Some((offered, own)) = clock.cluster_time(now).zip(held.time(now))
                 && offered >= own + welcome.max_skew
             {
-                held.clock = clock;
+                held.clock.catch_up_with(clock, now);
             }
         }
         self.step_replica(now, inputs);
@@ -528,6 +528,11 @@ impl Node {
     /// The driver that has sent the node's leases, while it is connected.
     pub fn followed_driver(&self) -> Option<usize> {
         self.held.as_ref()?.driver
+    }
+
+    /// The driver that has sent the node's leases, even if it is no longer connected.
+    pub fn last_driver(&self) -> Option<usize> {
+        Some(self.held.as_ref()?.term.driver)
     }
 
     #[inline]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use leasehold_driver::messages::{Input, RequestId};
 use leasehold_format::model::time::{ClusterTime, DurationExt, MAX_DRIFT_PPM, SignedDuration};
 use leasehold_metadata::catalog::duration::duration_text;
+use leasehold_metadata::catalog::timings::Waits;
 use leasehold_metadata::records::request::StoreReply::{Committed, Written};
 use leasehold_scenario::assumptions::{may_hide_freeze, may_lose_cluster_time, may_lose_timings};
 use leasehold_scenario::{Action, Operation};
@@ -82,7 +83,10 @@ impl Assumptions {
         }
         broken.extend(self.fast_restore.clone());
         if self.has_second_loss {
-            broken.push("a restored store loses writes again within a lease interval".to_owned());
+            broken.push(
+                "a restored store loses writes again within three times the wait for lost leases"
+                    .to_owned(),
+            );
         }
         if self.has_lost_timings {
             broken.push("a driver may run on a store that has lost longer timings".to_owned());
@@ -122,7 +126,8 @@ impl Assumptions {
             self.has_second_loss |= cluster.now() < self.no_loss_until;
         }
         if operation.action == Action::RestoreStore && cluster.drivers().len() > 1 {
-            self.no_loss_until = cluster.now() + operation.down() + scenario.timings.lease_interval;
+            let wait = Waits::of(scenario.timings).expiry();
+            self.no_loss_until = cluster.now() + operation.down() + 3 * wait;
             // During a change of the timings, a driver may still use the earlier ones.
             let running = cluster.drivers().iter().flat_map(|driver| &driver.running);
             let takeover = running

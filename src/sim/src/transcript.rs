@@ -657,6 +657,10 @@ fn describe_driver_event(event: &DriverEvent) -> Option<String> {
                 latency.millis()
             )
         }
+        DriverEvent::ClockBehindLeases(lag) => format!(
+            "stays a standby: its clock is {} ms behind the stored leases",
+            lag.millis()
+        ),
         DriverEvent::StoreSlow(true) => "the store answers too late for renewals".to_owned(),
         DriverEvent::BalancingPaused => "the store is too slow for balancing".to_owned(),
         DriverEvent::StoreSlow(false) => "the store answers in time again".to_owned(),

@@ -131,6 +131,8 @@ fn scenario_of(bug: Bug) -> &'static str {
         Bug::WrongClockIgnored => FAST_CLOCK,
         Bug::RecordedWaitsIgnored => include_str!("data/safety/deleted-waits.toml"),
         Bug::DenialTrusted => include_str!("data/safety/deleted-denial.toml"),
+        Bug::OfferSetsClockBack => include_str!("data/safety/offer-sets-clock-back.toml"),
+        Bug::GapAfterReadIsShort => include_str!("data/safety/replayed-takeover.toml"),
         _ => DEFAULT_SWARM,
     }
 }
@@ -195,6 +197,8 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
         | Bug::EarlierWaitsIgnored
         | Bug::RecordedWaitsIgnored
         | Bug::ActiveWithOldClock
+        | Bug::OfferSetsClockBack
+        | Bug::GapAfterReadIsShort
         | Bug::DenialTrusted => {
             return Some(0);
         }
@@ -462,6 +466,31 @@ fn each_known_hole_is_found_without_its_mend_and_only_then() {
             "safety/frozen-standby-takes-over",
             Bug::ActiveWithOldClock,
             Invariant::PhysicalTime,
+        ),
+        (
+            "safety/late-read-old-clock",
+            Bug::ActiveWithOldClock,
+            Invariant::PhysicalTime,
+        ),
+        (
+            "safety/own-heartbeat-hides-old-clock",
+            Bug::ActiveWithOldClock,
+            Invariant::PhysicalTime,
+        ),
+        (
+            "safety/offer-sets-clock-back",
+            Bug::OfferSetsClockBack,
+            Invariant::EstimateNotBehind,
+        ),
+        (
+            "safety/replayed-takeover",
+            Bug::GapAfterReadIsShort,
+            Invariant::LostLeasesAwaited,
+        ),
+        (
+            "safety/replayed-renewal",
+            Bug::GapAfterReadIsShort,
+            Invariant::OneServer,
         ),
         (
             "safety/deleted-denial",

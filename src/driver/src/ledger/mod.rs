@@ -131,19 +131,14 @@ impl Ledger {
         if let Some(time) = stored.batch_time {
             self.own.batch_time = self.own.batch_time.max(time);
         }
-        let rows = || stored.delta_log.batch().rows().iter();
-        let unprolongable = rows().filter(|row| is_unprolongable(row));
+        let rows = stored.delta_log.batch().rows().iter();
+        let unprolongable = rows.filter(|row| is_unprolongable(row));
         self.unprolongable = unprolongable.map(Row::group).collect();
-        // `stored.time` is the timestamp of the last write or heartbeat, which may be that of another driver.
-        // The start of a lease that was handed over can be ahead of all drivers by the skew.
-        let latest_start = rows().map(Row::start).max();
-        let granted_at = latest_start
-            .map(|start| HybridTimestamp::from_time(start.time() - env.timings.max_skew));
-        if let Some(latest) = granted_at.max(stored.time) {
-            env.clock.restore(latest);
-        }
+        env.clock
+            .restore(latest_stored_time(stored, env.timings.max_skew));
         let time = env.clock.now(env.physical);
         self.wait_for_lost_leases(reason, unknown_for, env);
+        self.lost.short_gaps_from = self.lost.short_gaps_from.max(env.now + env.wait_length);
         self.lost.holders = holders(stored.delta_log.batch()).collect();
         self.lost.replaced_expiration = None;
         time
@@ -343,6 +338,14 @@ impl Ledger {
     }
 }
 
+/// The latest time that the clock of some driver has shown, according to the store.
+pub(crate) fn latest_stored_time(stored: &StoreContents, max_skew: Duration) -> HybridTimestamp {
+    // The start of a lease that was handed over can be ahead of all drivers by the skew.
+    let latest_start = stored.delta_log.batch().rows().iter().map(Row::start).max();
+    let granted_at = latest_start.map(|start| HybridTimestamp::from_time(start.time() - max_skew));
+    granted_at.max(stored.time).unwrap_or(HybridTimestamp::MIN)
+}
+
 fn holders(batch: &LeaseBatch) -> impl Iterator<Item = NodeId> {
     batch.lease_counts().map(|(node, _)| node.id)
 }
@@ -396,11 +399,16 @@ mod tests {
             prolongable: partition == 0,
             ..Lease::new(group(partition), &node(), at(1), at(5_000))
         };
-        let leases: GroupMap<_> = (0..2)
-            .map(|partition| (group(partition), Some(lease(partition))))
+        ledger_with([0, 1].map(lease), at(5_000))
+    }
+
+    fn ledger_with(leases: [Lease; 2], common_expiration: HybridTimestamp) -> Ledger {
+        let leases: GroupMap<_> = leases
+            .into_iter()
+            .map(|lease| (lease.group, Some(lease)))
             .collect();
         let mut batch = LeaseBatch::default();
-        batch.set_common_expiration(at(5_000));
+        batch.set_common_expiration(common_expiration);
         batch.edit(leases.iter());
         let stored = StoreContents {
             delta_log: DeltaLog::new(1, batch),
@@ -416,6 +424,7 @@ mod tests {
         let env = &mut environment(&mut clock, &timings);
         let lost = LostLeases::new(EpochConfirmation::default(), None);
         let (mut ledger, _) = Ledger::open(own, lost, &stored, Duration::ZERO, env);
+        ledger.lost.short_gaps_from = LocalTime::ZERO;
         ledger.tick(env);
         assert!(ledger.lost().wait.is_none());
         ledger
@@ -433,6 +442,47 @@ mod tests {
             assert_eq!(draft.remove(row), is_allowed);
             assert!(!draft.publish(row));
         }
+    }
+
+    #[test]
+    fn gap_soon_after_reading_the_leases_needs_the_whole_wait() {
+        let timings = Timings::default();
+        for (sent_at, is_long) in [(6_003, true), (6_004, false)] {
+            let mut ledger = ledger();
+            let mut clock = HybridClock::new(DEFAULT_MAX_SKEW);
+            let env = &mut environment(&mut clock, &timings);
+            env.has_other_drivers = true;
+            let stored = StoreContents::default();
+            ledger.load(&stored, WaitReason::UnexpectedLeases, Duration::ZERO, env);
+
+            let sent_at = LocalTime::from_millis(sent_at);
+            ledger.lost.confirmation = EpochConfirmation {
+                sent_at,
+                answered_at: sent_at,
+            };
+            env.now = sent_at + timings.takeover;
+            ledger.check_epoch(env);
+            let unknown_until = ledger.lost().wait.as_ref().unwrap().unknown_until;
+            assert_eq!(unknown_until, is_long.then_some(env.now + env.wait_length));
+        }
+    }
+
+    /// A snapshot takes the most frequent expiration as the common one, even that of offers.
+    #[test]
+    fn renewal_does_not_give_an_accepted_lease_the_expiration_of_offers() {
+        let offered = Lease {
+            accepted: false,
+            ..Lease::new(group(1), &node(), at(1), at(120_000))
+        };
+        let accepted = Lease::new(group(0), &node(), at(1), at(5_000));
+        let ledger = ledger_with([accepted, offered], at(120_000));
+        let timings = Timings::default();
+        let mut draft = ledger.draft(at(3_000), at(3_000), &timings, Rules::default());
+        let row = ledger.stored().batch().get(group(0)).unwrap();
+        draft.prolong(&[row], &GroupSet::default());
+        let changes = draft.finish();
+        let renewed = changes.leases().get(&group(0)).unwrap().as_ref().unwrap();
+        assert_eq!(renewed.expiration, at(8_000));
     }
 
     /// A standby may have taken over and prolonged the lease before the driver sees a gap. If the

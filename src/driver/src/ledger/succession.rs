@@ -196,7 +196,8 @@ impl Draft<'_> {
             .filter(|group| !excepted.contains(group));
         let kept = excepted.iter().chain(others);
         let kept: Vec<_> = kept.filter_map(|group| batch.get(group)).collect();
-        let common = if kept.len() == batch.len() {
+        let is_common_unused = batch.holders_on_common().next().is_none();
+        let common = if is_common_unused || kept.len() == batch.len() {
             // No lease depends on the common expiration, which may be far in the future.
             self.renewed
         } else if self.has_lapsed(old) {

@@ -6,7 +6,9 @@ use leasehold_driver::placement::PlacementDriver;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::records::request::{StoreReply, StoreRequest};
 
-use crate::harness::{Harness, TAKEOVER, TICK, at, default_config, ms, single_driver_config};
+use crate::harness::{
+    Harness, START, TAKEOVER, TICK, at, default_config, ms, single_driver_config,
+};
 
 #[test]
 fn driver_without_an_epoch_to_replace_waits_the_takeover_time_if_there_are_others() {
@@ -76,29 +78,36 @@ fn standby_takes_over_after_1500_ms_without_a_heartbeat_and_keeps_the_leases() {
 }
 
 #[test]
-fn driver_whose_clock_is_behind_the_stored_times_does_not_become_active() {
-    // By how many milliseconds the last batch and the last heartbeat are ahead when the driver
-    // sends its read, and how long the reply takes.
-    for (batch, heartbeat, delay, role) in [
-        (500, 500, 0, Role::Active),
-        (500, 3_000, 3_000, Role::Active),
-        (501, 501, 0, Role::Standby),
-        (0, 501, 0, Role::Standby),
-        (501, 501, 3_000, Role::Standby),
+fn driver_whose_clock_is_behind_the_stored_leases_does_not_become_active() {
+    // By how many milliseconds the last renewal is ahead when the driver sends its read, and how
+    // long the reply takes.
+    for (ahead, delay, role) in [
+        (500, 0, Role::Active),
+        (501, 0, Role::Standby),
+        (501, 3_000, Role::Standby),
     ] {
-        let mut harness = Harness::new(1);
-        harness.input(Input::Start);
-        harness.held_requests = Some(Vec::new());
-        harness.advance(TAKEOVER);
-        let mut requests = harness.held_requests.take().unwrap().into_iter();
-        let (id, read) = requests
-            .find(|(_, request)| matches!(request, StoreRequest::Read))
-            .unwrap();
-        harness.store.stored.batch_time = Some(at(harness.time + ms(batch)));
-        harness.store.stored.time = Some(at(harness.time + ms(heartbeat)));
-        harness.time += ms(delay);
-        harness.execute(id, read);
-        assert_eq!(harness.driver.role(), role, "{batch}, {heartbeat}, {delay}");
+        let mut active = Harness::with_leases(1);
+        active.advance(ms(5_000));
+        let expiration = active.lease(0).expiration;
+        let mut standby = Harness::new(1);
+        standby.store = active.store;
+        standby.store.stored.time = None;
+        standby.time = (expiration.time() - START) - ms(5_000 + ahead) - TAKEOVER;
+        standby.input(Input::Start);
+        standby.advance(TAKEOVER - TICK);
+
+        // The takeover is executed at once, and only the read is delayed.
+        standby.held_requests = Some(Vec::new());
+        standby.advance(TICK);
+        while let Some((id, request)) = standby.held_requests.as_mut().unwrap().pop() {
+            if matches!(request, StoreRequest::Read) {
+                standby.time += ms(delay);
+            }
+            standby.execute(id, request);
+        }
+        assert_eq!(standby.driver.role(), role, "{ahead}, {delay}");
+        let warning = DriverEvent::ClockBehindLeases(ms(ahead));
+        assert_eq!(standby.events.contains(&warning), role == Role::Standby);
     }
 }
 

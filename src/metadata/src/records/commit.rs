@@ -2,6 +2,7 @@
 //!
 //! Only the driver that has last written the epoch can write. It can't overwrite a batch that it has not read, or continue
 //! one that the store has lost. Once a batch is stored, its conditions are false, so repeating its request stores nothing.
+//! But if the store loses a batch or a takeover, a late copy of that request can be stored again.
 //!
 //! Each time in this file is a timestamp of cluster time, from the hybrid clock of the driver that made the write. It only
 //! identifies that write, and is never compared with a clock.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_driver::store_call::StoreCall;
-use leasehold_format::model::time::{MILLISECOND, SignedDuration};
+use leasehold_format::model::time::{ClusterTime, MILLISECOND, SignedDuration};
 use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::request::BatchWrite;
 use leasehold_scenario::Process;
@@ -21,6 +21,8 @@ pub(crate) struct ClockCheck {
     /// The lowest offset from true time that the clock of each driver has had. A node can't know
     /// of a step forwards until its next heartbeat, so such a step counts as skew.
     lowest_offsets: BTreeMap<usize, SignedDuration>,
+    /// What the clock of each driver showed when the store last read the leases for it.
+    read_at: BTreeMap<usize, ClusterTime>,
 }
 
 impl ClockCheck {
@@ -34,6 +36,49 @@ impl ClockCheck {
                 *lowest = offset.min(*lowest);
             }
         }
+    }
+
+    /// Records that the store reads the leases for a driver.
+    pub(crate) fn on_read(&mut self, cluster: &Cluster, index: usize) {
+        if let Some(time) = cluster.drivers()[index].cluster_time(cluster.now()) {
+            self.read_at.insert(index, time);
+        }
+    }
+
+    /// Checks that the leases of a driver that becomes active don't last too long on its clock. The
+    /// next driver can begin its wait right after the read. `longest` has the longest timings that
+    /// may be in force.
+    pub(crate) fn on_active(
+        &self,
+        cluster: &Cluster,
+        index: usize,
+        longest: &Timings,
+    ) -> CheckResult {
+        if cluster.drivers().len() == 1 || !cluster.scenario().rules().waits_for_lost_leases {
+            return Ok(());
+        }
+        let running = cluster.drivers()[index].running.as_ref();
+        let leases = running.and_then(|driver| driver.placement().stored_leases());
+        let expiration = leases.and_then(|(.., batch)| batch.expirations().max());
+        let (Some(expiration), Some(&read_at)) = (expiration, self.read_at.get(&index)) else {
+            return Ok(());
+        };
+        if expiration.time() <= read_at + longest.lease_interval + longest.max_skew + MILLISECOND {
+            return Ok(());
+        }
+        check_failed(
+            Invariant::PhysicalTime,
+            None,
+            format!(
+                "{} read the leases when its clock showed {}",
+                Process::Driver(index),
+                format_clock(read_at)
+            ),
+            format!(
+                "it became active with a lease that lasts until {}",
+                format_time(expiration)
+            ),
+        )
     }
 
     /// Checks the estimates of all running nodes.

@@ -39,6 +39,8 @@ pub(crate) struct WaitCheck {
     /// The leases that were stored too early, each with the reason. That can happen to a pending
     /// write, so it is a violation only if the holder does not treat the lease as stale.
     early_leases: BTreeMap<LeaseId, String>,
+    /// When a batch with a newly accepted lease was last stored.
+    published_at: ClusterTime,
     /// The last Done of each node.
     done_until: BTreeMap<NodeId, HybridTimestamp>,
 }
@@ -231,6 +233,10 @@ impl WaitCheck {
             return;
         }
         let driver = self.drivers.entry(call.driver).or_default();
+        // Only another driver can have published a lease since this driver's last write.
+        if self.published_at > driver.stored_at.time {
+            driver.unknown_until = driver.unknown_until.max(cluster.now() + expiry(cluster));
+        }
         if !matches!(call.request, StoreRequest::TakeEpoch { .. }) {
             driver.find_gap(cluster, call.driver, longest);
         }
@@ -251,6 +257,7 @@ impl WaitCheck {
         }
         for lease in published_leases(write) {
             counts.count(Invariant::LostLeasesAwaited);
+            self.published_at = cluster.now();
             let reason = if call.sent_at < self.earlier_generation_until {
                 let until = format_clock(self.earlier_generation_until);
                 format!("leases of an earlier generation may last until {until}")

@@ -404,6 +404,9 @@ impl Observer for Checker {
             request,
         });
         self.outage_log.on_request(&call.request);
+        if let StoreRequest::Read = call.request {
+            self.clocks.on_read(cluster, call.driver);
+        }
         if let StoreRequest::Compact(revision) = call.request {
             let result = self.history.on_compact(
                 cluster,
@@ -586,6 +589,10 @@ impl Observer for Checker {
             }
             ClusterEvent::Driver(driver, DriverEvent::Active { epoch }) => {
                 let result = self.leadership.on_active(cluster, *driver, *epoch);
+                self.record(cluster, result);
+                let result = self
+                    .clocks
+                    .on_active(cluster, *driver, &self.fault_model.timings);
                 self.record(cluster, result);
                 self.waits.on_active(cluster, *driver);
             }

@@ -15,7 +15,7 @@ const EXCLUDED: [(&str, &str); 7] = [
     ("deleted-heartbeat", SHORT_RESTORE),
     ("pause-is-no-heartbeat", SHORT_RESTORE),
     ("two-restores", SHORT_RESTORE),
-    ("late-takeover", "loses writes again"),
+    ("restores-in-a-row", "loses writes again"),
     ("standby-misses-timings", "has lost longer timings"),
     ("unread-record", "has lost longer timings"),
     ("restore-during-freeze", "a driver's clock may be behind"),
@@ -119,6 +119,10 @@ fn each_excluded_combination_of_faults_is_named() {
         (
             "pause-driver at 20001ms for 1s, restore-store at 20100ms age 1s down 2s",
             "its slowest reply of 901ms",
+        ),
+        (
+            "restore-store at 10s age 1s down 2s, delete-keys at 15s",
+            "loses writes again",
         ),
         (
             "freeze-driver at 10s, delete-keys at 20s",

@@ -154,12 +154,12 @@ impl NodeProcess {
         }
     }
 
-    /// The index of the driver that the node follows, and the node's estimate of its clock.
+    /// The index of the driver that has sent the node's leases, and the node's estimate of its clock.
     pub(crate) fn estimate(&self, now: ClusterTime) -> Option<(usize, ClusterTime)> {
         let RunningNode::Connected(node) = self.running.as_ref()? else {
             return None;
         };
-        node.followed_driver()
+        node.last_driver()
             .zip(node.exact_time(self.monotonic.read(now)))
     }
 
