@@ -374,7 +374,8 @@ impl Election {
 /// outlast the wait of the next driver. `sent_at` is when the driver has requested the leases.
 fn find_clock_lag(stored: &StoreContents, sent_at: LocalTime, step: &Step<'_>) -> Option<Duration> {
     inject!(ActiveWithOldClock, return None);
-    if !step.has_other_drivers() {
+    // A new cluster has only imported leases, which can be longer than its lease interval.
+    if !step.has_other_drivers() || step.unknown_leases.is_new_cluster {
         return None;
     }
     let waits = stored.waits.unwrap_or(step.in_force.waits());

@@ -116,7 +116,7 @@ bugs! {
     FrozenDriverGivesTime "a driver trusts its clock after its machine was frozen",
     ActiveWithOldClock "a driver becomes active although its clock is behind the stored times",
     OfferSetsClockBack "a node forgets that it was frozen when it gets an offer",
-    GapAfterReadIsShort "a driver assumes that a lost write can't be stored a second time",
+    EarlyGapIsShort "a driver assumes that a lost write can't be stored a second time",
     DenialTrusted "a driver assumes that no other driver can renew a lease that it has denied",
 }
 

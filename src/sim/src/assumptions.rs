@@ -56,6 +56,9 @@ struct Restore {
     began_at: ClusterTime,
     downtime: Duration,
     takeover: Duration,
+    /// The longest freeze that a driver would not notice. Zero if no driver is frozen before the
+    /// store is back.
+    hidden_freeze: Duration,
 }
 
 impl Assumptions {
@@ -133,10 +136,20 @@ impl Assumptions {
             let takeover = running
                 .map(|driver| driver.placement().timings().takeover)
                 .fold(scenario.timings.takeover, Duration::max);
+            let back_after = (cluster.now() - cluster.started_at()) + operation.down();
+            let mut others = scenario.operations.iter();
+            let may_be_frozen =
+                others.any(|other| other.action == Action::FreezeDriver && other.at < back_after);
+            let hidden_freeze = if may_be_frozen {
+                scenario.timings.max_skew
+            } else {
+                Duration::ZERO
+            };
             let restore = Restore {
                 began_at: cluster.now(),
                 downtime: operation.down(),
                 takeover,
+                hidden_freeze,
             };
             self.check_restore(restore, scenario.network.max_request());
             for reply in std::mem::take(&mut self.open_replies) {
@@ -147,14 +160,21 @@ impl Assumptions {
 
     /// Compares a restore with the time that a reply has taken or can take.
     fn check_restore(&mut self, restore: Restore, reply: Duration) {
-        if restore.downtime < restore.takeover + reply && self.fast_restore.is_none() {
-            self.fast_restore = Some(format!(
-                "a restored store is offline for {}, less than takeover = {} plus its slowest reply of {}",
-                duration_text(restore.downtime),
-                duration_text(restore.takeover),
-                duration_text(reply.ceil_millis())
-            ));
+        let needed = restore.takeover + reply + restore.hidden_freeze;
+        if restore.downtime >= needed || self.fast_restore.is_some() {
+            return;
         }
+        let mut text = format!(
+            "a restored store is offline for {}, less than takeover = {} plus its slowest reply of {}",
+            duration_text(restore.downtime),
+            duration_text(restore.takeover),
+            duration_text(reply.ceil_millis())
+        );
+        if !restore.hidden_freeze.is_zero() {
+            let skew = duration_text(restore.hidden_freeze);
+            text += &format!(", plus max-skew = {skew} for a frozen driver");
+        }
+        self.fast_restore = Some(text);
     }
 
     pub(crate) fn before_event(&mut self, cluster: &Cluster, event: &Event) {

@@ -132,7 +132,7 @@ fn scenario_of(bug: Bug) -> &'static str {
         Bug::RecordedWaitsIgnored => include_str!("data/safety/deleted-waits.toml"),
         Bug::DenialTrusted => include_str!("data/safety/deleted-denial.toml"),
         Bug::OfferSetsClockBack => include_str!("data/safety/offer-sets-clock-back.toml"),
-        Bug::GapAfterReadIsShort => include_str!("data/safety/replayed-takeover.toml"),
+        Bug::EarlyGapIsShort => include_str!("data/safety/replayed-takeover.toml"),
         _ => DEFAULT_SWARM,
     }
 }
@@ -198,7 +198,7 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
         | Bug::RecordedWaitsIgnored
         | Bug::ActiveWithOldClock
         | Bug::OfferSetsClockBack
-        | Bug::GapAfterReadIsShort
+        | Bug::EarlyGapIsShort
         | Bug::DenialTrusted => {
             return Some(0);
         }
@@ -480,16 +480,16 @@ fn each_known_hole_is_found_without_its_mend_and_only_then() {
         (
             "safety/offer-sets-clock-back",
             Bug::OfferSetsClockBack,
-            Invariant::EstimateNotBehind,
+            Invariant::OneServer,
         ),
         (
             "safety/replayed-takeover",
-            Bug::GapAfterReadIsShort,
+            Bug::EarlyGapIsShort,
             Invariant::LostLeasesAwaited,
         ),
         (
             "safety/replayed-renewal",
-            Bug::GapAfterReadIsShort,
+            Bug::EarlyGapIsShort,
             Invariant::OneServer,
         ),
         (

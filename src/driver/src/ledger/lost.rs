@@ -15,7 +15,7 @@
 //!    nodes were serving during the gap. Such a lease gets no successor until its holder has confirmed a later batch, or until a
 //!    whole wait has passed. A lease that had expired before the gap is not delayed, so repeated gaps can't block a failover.
 //!    But if the pending write already replaces a lease that may have been prolonged, the driver does begin a term.
-//!    A gap that begins soon after the driver has read the leases always counts as long.
+//!    A gap that begins soon after the driver has become active always counts as long.
 //!
 //! A new lease starts after the wait, so fencing tokens still grow. This crate's `tests/lost_writes_model.rs` checks the rule
 //! exhaustively. docs/ARCHITECTURE.md has the safety argument and its assumptions.
@@ -84,8 +84,8 @@ pub(crate) struct LostLeases {
     pub confirmation: EpochConfirmation,
     /// For how long the monotonic clock may have stood still since that write was sent.
     pub unmeasured: Duration,
-    /// A gap that begins before this time counts as long. It is one wait after the driver has last
-    /// read the leases. Until then, a late copy of a lost batch can give another driver leases to
+    /// A gap that begins before this time counts as long. It is one wait after the driver has
+    /// become active. Until then, a late copy of a lost batch can give another driver leases to
     /// prolong that this driver does not know. A restore can also give the epoch back to the previous
     /// driver, until a late copy of this driver's takeover is stored again.
     pub short_gaps_from: LocalTime,
@@ -263,11 +263,11 @@ impl LostLeases {
             return false;
         }
         let longest_gap = env.now - self.confirmation.sent_at;
-        let follows_read = self.confirmation.sent_at < self.short_gaps_from;
-        inject!(GapAfterReadIsShort, let follows_read = false);
+        let is_early = self.confirmation.sent_at < self.short_gaps_from;
+        inject!(EarlyGapIsShort, let is_early = false);
         // After a freeze the driver's clock is behind, so it can't tell which batches are later.
         let is_short = self.unmeasured.is_zero()
-            && !follows_read
+            && !is_early
             && longest_gap < with_margin(env.timings.takeover + env.timings.lease_interval);
         inject!(LongGapConfirmed, let is_short = true);
         if is_short {

@@ -90,6 +90,7 @@ impl Ledger {
             done_until: BTreeMap::new(),
             lost,
         };
+        ledger.lost.short_gaps_from = env.now + env.wait_length;
         let time = ledger.load(stored, WaitReason::BecameActive, unknown_for, env);
         (ledger, time)
     }
@@ -138,7 +139,6 @@ impl Ledger {
             .restore(latest_stored_time(stored, env.timings.max_skew));
         let time = env.clock.now(env.physical);
         self.wait_for_lost_leases(reason, unknown_for, env);
-        self.lost.short_gaps_from = self.lost.short_gaps_from.max(env.now + env.wait_length);
         self.lost.holders = holders(stored.delta_log.batch()).collect();
         self.lost.replaced_expiration = None;
         time
@@ -445,15 +445,15 @@ mod tests {
     }
 
     #[test]
-    fn gap_soon_after_reading_the_leases_needs_the_whole_wait() {
+    fn gap_soon_after_becoming_active_needs_the_whole_wait() {
         let timings = Timings::default();
         for (sent_at, is_long) in [(6_003, true), (6_004, false)] {
-            let mut ledger = ledger();
             let mut clock = HybridClock::new(DEFAULT_MAX_SKEW);
             let env = &mut environment(&mut clock, &timings);
             env.has_other_drivers = true;
+            let lost = LostLeases::new(EpochConfirmation::default(), None);
             let stored = StoreContents::default();
-            ledger.load(&stored, WaitReason::UnexpectedLeases, Duration::ZERO, env);
+            let (mut ledger, _) = Ledger::open(ledger().own(), lost, &stored, env.wait_length, env);
 
             let sent_at = LocalTime::from_millis(sent_at);
             ledger.lost.confirmation = EpochConfirmation {

@@ -293,17 +293,16 @@ fn short_pause_does_not_delay_a_new_table() {
     assert_eq!(run_until_published(&mut harness, 3, &[]), ms(500));
 }
 
+/// A restore in that pause can erase the takeover, and a late copy can store it again.
 #[test]
-fn short_pause_does_not_change_the_wait_after_a_takeover() {
+fn short_pause_restarts_the_wait_after_a_takeover() {
     let mut harness = take_over(&Harness::with_leases(3));
-    let taken_over_at = harness.time;
     harness.create_groups(3..4);
     for _ in 0..4 {
         run_tick(&mut harness, ALL_NODES);
     }
     pause(&mut harness, ALL_NODES);
-    run_until_published(&mut harness, 3, ALL_NODES);
-    assert_eq!(harness.time, taken_over_at + WHOLE_WAIT);
+    assert_eq!(run_until_published(&mut harness, 3, ALL_NODES), WHOLE_WAIT);
 }
 
 #[test]

@@ -33,7 +33,7 @@ const STORED_STEP: Duration = Duration::from_secs(2);
 pub(crate) struct WaitCheck {
     /// By the index of each running driver that has stored something.
     drivers: BTreeMap<usize, DriverWrites>,
-    has_had_active_driver: bool,
+    pub has_had_active_driver: bool,
     /// Until this time, leases of an earlier generation may be valid.
     earlier_generation_until: ClusterTime,
     /// The leases that were stored too early, each with the reason. That can happen to a pending

@@ -590,10 +590,12 @@ impl Observer for Checker {
             ClusterEvent::Driver(driver, DriverEvent::Active { epoch }) => {
                 let result = self.leadership.on_active(cluster, *driver, *epoch);
                 self.record(cluster, result);
-                let result = self
-                    .clocks
-                    .on_active(cluster, *driver, &self.fault_model.timings);
-                self.record(cluster, result);
+                // The first driver can find imported leases of any length.
+                if self.waits.has_had_active_driver {
+                    let longest = &self.fault_model.timings;
+                    let result = self.clocks.on_active(cluster, *driver, longest);
+                    self.record(cluster, result);
+                }
                 self.waits.on_active(cluster, *driver);
             }
             ClusterEvent::DriverDown(driver) => self.waits.on_driver_down(*driver),

@@ -11,10 +11,11 @@ use leasehold_sim::check::{Invariant, Violation};
 use leasehold_sim::explanation::Explanation;
 
 /// These schedules are not safe. Each has a part of the message about the assumption that it breaks.
-const EXCLUDED: [(&str, &str); 7] = [
+const EXCLUDED: [(&str, &str); 8] = [
     ("deleted-heartbeat", SHORT_RESTORE),
     ("pause-is-no-heartbeat", SHORT_RESTORE),
     ("two-restores", SHORT_RESTORE),
+    ("short-freeze-hides-restore", SHORT_RESTORE),
     ("restores-in-a-row", "loses writes again"),
     ("standby-misses-timings", "has lost longer timings"),
     ("unread-record", "has lost longer timings"),
@@ -64,9 +65,13 @@ fn assert_safe(offsets: Range<u64>) {
 
 /// Gives each restore the shortest downtime that the assumption allows.
 fn lengthen_restores(scenario: &mut Scenario) {
+    let mut downtime = scenario.timings.takeover + scenario.network.max_request();
+    if scenario.has_any(&[Action::FreezeDriver]) {
+        downtime += scenario.timings.max_skew;
+    }
     for operation in &mut scenario.operations {
         if operation.action == Action::RestoreStore {
-            operation.down = Some(scenario.timings.takeover + scenario.network.max_request());
+            operation.down = Some(downtime);
         }
     }
     let (_, broken) = check(scenario);
