@@ -453,7 +453,7 @@ mod tests {
             env.has_other_drivers = true;
             let lost = LostLeases::new(EpochConfirmation::default(), None);
             let stored = StoreContents::default();
-            let (mut ledger, _) = Ledger::open(ledger().own(), lost, &stored, env.wait_length, env);
+            let (mut ledger, _) = Ledger::open(ledger().own(), lost, &stored, Duration::ZERO, env);
 
             let sent_at = LocalTime::from_millis(sent_at);
             ledger.lost.confirmation = EpochConfirmation {
