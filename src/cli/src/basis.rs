@@ -7,6 +7,7 @@ use leasehold_format::model::ids::GroupKind;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::catalog::setting::Key;
+use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_metadata::records::LEASE_PREFIX;
 use leasehold_metadata::records::cluster::RECORD_KEY;
@@ -182,10 +183,23 @@ impl Basis {
         }
         settings.add_layer(&layer)?;
         let mut scenario = Scenario::from_settings(&settings)?;
-        settings.check_size_flags(&scenario.config())?;
         scenario.initial_state = state;
 
         Ok(Self { scenario, settings })
+    }
+
+    /// Refuses the given settings that have no effect, or warns of them.
+    pub(crate) fn check_effects(&self) -> Result<(), CommandError> {
+        let mut config = self.scenario.config();
+        let swarm = self.scenario.swarm.as_ref();
+        if swarm.is_some_and(|swarm| swarm.draws("layout")) {
+            // Some of the seeds store deltas.
+            config.store.layout = Layout::Delta;
+        }
+        for warning in self.settings.check_effects(&config)? {
+            warn(warning);
+        }
+        Ok(())
     }
 
     /// Whether any of the settings with these names is assumed.

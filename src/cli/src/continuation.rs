@@ -11,10 +11,8 @@ use crate::scenarios;
 
 /// The source of the scenario, if the start continues the stored one.
 fn continued_source(plan: &SimulationStart) -> Option<&Source> {
-    match (&plan.previous, &plan.definition) {
-        (PreviousScenario::Continued { .. }, Some(definition)) => Some(&definition.source),
-        _ => None,
-    }
+    let source = plan.definition.source.as_ref();
+    source.filter(|_| plan.previous == PreviousScenario::Continued)
 }
 
 /// A place in a scenario. The default is for a run without a scenario.
@@ -107,7 +105,7 @@ pub(crate) fn describe_changed_file(plan: &SimulationStart, flags: &[&str]) -> O
 pub(crate) fn describe_start(plan: &SimulationStart) -> Vec<String> {
     let mut notes = Vec::new();
     match &plan.previous {
-        PreviousScenario::Missing => {}
+        PreviousScenario::Missing | PreviousScenario::OnlyWorld => {}
         PreviousScenario::Ended {
             name,
             position,
@@ -118,24 +116,28 @@ pub(crate) fn describe_start(plan: &SimulationStart) -> Vec<String> {
                 note += ": its remaining operations are dropped";
             }
             notes.push(note);
-            if let Some(definition) = &plan.definition {
-                let name = &definition.source.name;
+            if let Some(source) = &plan.definition.source {
+                let name = &source.name;
                 notes.push(format!("starting the scenario {name} from its beginning"));
             }
         }
-        PreviousScenario::Continued { interrupted } => {
-            notes.extend(describe_position(plan));
-            for operation in interrupted {
-                notes.push(format!(
-                    "`{operation}` was going on when the run stopped, and ends early"
-                ));
-            }
-            let crashed = plan.progress.crashed.iter().map(ToString::to_string);
-            let crashed: Vec<_> = crashed.collect();
-            if !crashed.is_empty() {
-                let names = first_names(&crashed);
-                notes.push(format!("still down after `crash-node`: {names}"));
-            }
+        PreviousScenario::Continued => notes.extend(describe_position(plan)),
+    }
+    for operation in &plan.interrupted {
+        notes.push(format!(
+            "`{operation}` was going on when the run stopped, and ends early"
+        ));
+    }
+    for (state, nodes) in [
+        ("still down", &plan.progress.crashed),
+        ("starting again", &plan.restarted),
+    ] {
+        let names: Vec<_> = nodes.iter().map(ToString::to_string).collect();
+        if !names.is_empty() {
+            notes.push(format!(
+                "{state} after `crash-node`: {}",
+                first_names(&names)
+            ));
         }
     }
     notes.iter().map(|note| wrapped_text(note)).collect()

@@ -21,11 +21,14 @@ use crate::output::{self, CommandError, counted};
 use crate::output_file;
 use crate::query::SourceArgs;
 use crate::service::{check_new_cluster, check_real_settings};
+use crate::stored_text::describe_storage;
 
 /// Create a cluster for `leasehold driver` and `leasehold node`
 ///
 /// The command stores the tables and settings, and gives the cluster an id. Run it once, either on a data
 /// directory, on an etcd prefix, or with the --url of a driver that is waiting on an empty store.
+///
+/// Unlike a simulated cluster, a real one stores its batches as columnar with deltas by default.
 ///
 /// If you have lost the store and have no backup, use --cluster-id to create the cluster again, with the size that
 /// it had before. This begins a new generation, so that the nodes can't go back to a driver on the old store.
@@ -108,16 +111,16 @@ impl Init {
         if self.json {
             return output::print_json(&serde_json::json!(cluster));
         }
-        cluster
-            .notes
-            .iter()
-            .for_each(|note| output::print_message(note));
+        for note in &cluster.notes {
+            output::print_message(note);
+        }
         output::print(&format!(
-            "cluster {}, generation {}\n{} with {} each\nstored in {place}\n",
+            "cluster {}, generation {}\n{} with {} each\nbatches are stored as {}\nstored in {place}\n",
             cluster.cluster_id,
             cluster.generation,
             counted(cluster.groups, "partition"),
-            counted(cluster.replicas.into(), "replica")
+            counted(cluster.replicas.into(), "replica"),
+            describe_storage(&cluster.format, cluster.layout),
         ))
     }
 }

@@ -16,7 +16,7 @@ use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::start::StartError;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Metastorage;
-use leasehold_scenario::{InitialState, Scenario, SimulationStart, StartOptions};
+use leasehold_scenario::{InitialState, Scenario, SimulationStart, StartOptions, keys};
 use leasehold_sim::plan::trial::Trial;
 use leasehold_sim::plan::volume::Written;
 use leasehold_sim_runtime::SimulatedCluster;
@@ -24,6 +24,8 @@ use serde_json::json;
 
 use crate::args::given::Given;
 use crate::args::leases::LeasesArgs;
+use crate::args::settings::has_flag;
+use crate::args::shell::{flag, quoted};
 use crate::continuation::{self, Position};
 use crate::live;
 use crate::output::{
@@ -43,8 +45,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// one batch in sled, an embedded key-value store. The status line, the final summary and the dashboard show how
 /// much smaller the stored data is than in the naive format.
 ///
-/// Without a scenario, a new cluster stores each batch whole in the compact format, as Apache Ignite does. With a
-/// scenario or with --format columnar, it mostly stores only the changes (deltas), which are far smaller.
+/// A new cluster stores each batch whole in the compact format, as Apache Ignite does. With --format columnar, it
+/// mostly stores only the changes (deltas), which are far smaller.
 ///
 /// The cluster runs until you stop it. If you start it again with the same data directory, it continues with its
 /// stored state and settings. Any settings that you give replace the stored ones, but a different size or seed also
@@ -125,9 +127,6 @@ impl Run {
             self.check_new_simulation(given.clone())
         })?;
         let stored = read_catalog(&*context.store.store).map_err(StartError::from)?;
-        if stored.is_none() {
-            set_default_format(&mut given)?;
-        }
         self.leases.apply(&mut given.settings, stored.as_ref())?;
         let mut context =
             context.reclaim_space(self.speed, |store| Ok(self.plan(store, &given)?.start))?;
@@ -147,12 +146,18 @@ impl Run {
             }
             return Ok(());
         }
-        let mut notes = plan.start.notes.clone();
+        let mut notes: Vec<_> = plan
+            .start
+            .notes
+            .iter()
+            .map(|note| wrapped_text(note))
+            .collect();
         notes.extend(self.leases.describe_difference(&plan.start.record.tables));
         notes.extend(continuation::describe_start(&plan));
         let run_for = self.run_for.or(plan.progress.time_left(&plan.scenario));
         let run_for = run_for.map(|time| time.saturating_add(position.pause));
         context.position = position;
+        context.check_command = self.check_command(&plan, &given);
         let recovered = SimulatedCluster::start(plan, store, &SystemEnvironment)
             .map_err(|error| given.start_error(error))?
             .ok_or_else(|| {
@@ -162,12 +167,6 @@ impl Run {
             })?;
         for note in &notes {
             print_message(note);
-        }
-        if given.settings.is_given("store-latency") && self.speed != Speed::Max {
-            print_message(
-                "`store-latency` applies only with --speed max. At other speeds the\nstore has its real latency, \
-                 which you can raise with --store-faults latency=TIME",
-            );
         }
         let _instance_file = self.service.write_instance_file(&mut context)?;
         if recovered.resumed {
@@ -205,10 +204,40 @@ impl Run {
             may_resize: self.change_cluster,
             ends_scenario: self.end_operations,
         };
-        let plan = SimulationStart::plan(store, &given.settings, &options, &SystemEnvironment)
+        let mut plan = SimulationStart::plan(store, &given.settings, &options, &SystemEnvironment)
             .map_err(|error| given.start_error(error))?;
         check_balance(&plan)?;
+        // The delays pass in cluster time, so that they have the same effect at each speed.
+        let faults = self.service.store_faults.unwrap_or_default();
+        let network = &mut plan.scenario.network;
+        network.slow_down_store(faults.latency, faults.max_jitter);
+        network
+            .validate()
+            .map_err(|error| CommandError::Usage(format!("with --store-faults, {error}")))?;
         Ok(plan)
+    }
+
+    /// The command with which `check` simulates the same cluster and scenario.
+    fn check_command(&self, plan: &SimulationStart, given: &Given) -> String {
+        let source = plan.definition.source.as_ref();
+        let scenario = source.map_or("steady", |source| &source.name);
+        let mut command = format!("leasehold check {}", quoted(scenario));
+        if let Some(config) = given.config.as_deref().filter(|config| *config != scenario) {
+            command += &flag("config", config);
+        }
+        for key in keys().filter(|key| has_flag("check", key)) {
+            let has_changed = match key.name {
+                "store-latency" => self.service.store_faults.is_some(),
+                _ => plan.start.settings.origin(key.name) == Origin::Flag,
+            };
+            if has_changed {
+                command += &flag(key.name, &key.text(&plan.scenario));
+            }
+        }
+        if plan.scenario.seed != Scenario::default().seed {
+            command += &flag("replay", &plan.scenario.seed.to_string());
+        }
+        command
     }
 
     /// Validates the settings of a simulated cluster that is not stored yet.
@@ -216,23 +245,8 @@ impl Run {
         self.leases.apply(&mut given.settings, None)?;
         let surroundings = Scenario::from_settings(&given.settings)?.surroundings();
         check_new_cluster(&given, surroundings)?;
-        set_default_format(&mut given)?;
         self.plan(&MemoryStore::new(), &given).map(drop)
     }
-}
-
-/// Lets a new cluster without a scenario store whole compact batches, unless the user or the model has chosen how to store them.
-fn set_default_format(given: &mut Given) -> Result<(), CommandError> {
-    let is_chosen = ["format", "layout", "snapshot-every"]
-        .iter()
-        .any(|name| given.settings.is_given(name));
-    let has_usual_default = given.settings.to_config()?.store.format == Format::Columnar;
-    if given.scenario.is_none() && !is_chosen && has_usual_default {
-        given
-            .settings
-            .set("format", Format::Compact.name(), Origin::BuiltIn);
-    }
-    Ok(())
 }
 
 fn describe_renewals(scenario: &Scenario) -> String {

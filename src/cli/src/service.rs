@@ -40,7 +40,7 @@ use crate::output_file;
 use crate::query::ensure_restored;
 use crate::repeated_warnings::RepeatedWarnings;
 use crate::signals::Signals;
-use crate::status_text;
+use crate::status_text::{self, Caveats};
 
 /// Flags of `run` and `driver`.
 #[derive(Debug, Args)]
@@ -62,7 +62,7 @@ pub(crate) struct ServiceArgs {
         hide_short_help = true,
         value_name = "latency=TIME,delay=TIME,fail=N,lose=N,corrupt=N"
     )]
-    store_faults: Option<StoreFaults>,
+    pub store_faults: Option<StoreFaults>,
 
     #[command(flatten)]
     pub log: LogArgs,
@@ -112,6 +112,7 @@ impl ServiceArgs {
             commands,
             live,
             position: Position::default(),
+            check_command: String::new(),
         })
     }
 
@@ -140,7 +141,14 @@ impl ServiceArgs {
         status.set_store_settings(&settings.cluster.store);
         info!(seed = settings.seed, speed = %speed, store = status.store, "leasehold {}", status.version);
         let store = match self.store_faults {
-            Some(faults) => context.store.clone().with_faults(faults, settings.seed),
+            Some(mut faults) => {
+                // A simulation has added the delays to its simulated store.
+                if recovered.machine.is_simulated() {
+                    faults.latency = Duration::ZERO;
+                    faults.max_jitter = Duration::ZERO;
+                }
+                context.store.clone().with_faults(faults, settings.seed)
+            }
             None => context.store.clone(),
         };
         let view = Arc::new(View::new(context.store.store.clone(), status));
@@ -178,10 +186,14 @@ pub(crate) fn check_new_cluster(
     given: &Given,
     surroundings: Surroundings,
 ) -> Result<(), CommandError> {
-    let config = given.settings.to_config()?;
-    given.settings.check_snapshot_flag(&config)?;
-    given.settings.check_size_flags(&config)?;
-    given.check_timings(&given.settings, surroundings)?;
+    let mut settings = given.settings.clone();
+    if surroundings.is_real {
+        settings.add_real_defaults()?;
+    }
+    let config = settings.to_config()?;
+    // The start repeats the warnings as its notes.
+    settings.check_effects(&config)?;
+    given.check_timings(&settings, surroundings)?;
     config.validate().map_err(|error| given.error(error))
 }
 
@@ -215,6 +227,8 @@ pub(crate) struct ServiceContext {
     live: bool,
     /// Where in its scenario the run starts, for the status line and the summary.
     pub position: Position,
+    /// The command that the summary suggests if a simulation has broken an assumption.
+    pub check_command: String,
 }
 
 impl ServiceContext {
@@ -289,6 +303,7 @@ impl ServiceContext {
             commands,
             live,
             position,
+            check_command,
             ..
         } = self;
         let run_for = event_loop.run_for();
@@ -306,7 +321,11 @@ impl ServiceContext {
             reason = "the event loop blocks on the store, so it needs its own thread"
         )]
         let thread = std::thread::spawn(move || {
-            let result = event_loop.run(&commands);
+            let result = event_loop.run(&commands).map(|()| Caveats {
+                unstored_outages: event_loop.unstored_outages(),
+                broken_assumptions: event_loop.broken_assumptions(),
+                check_command,
+            });
             // The receiver may be gone if the process is ending.
             let _ = ended.send(());
             match result {
@@ -357,14 +376,16 @@ impl ServiceContext {
         for description in repeated.descriptions() {
             print_message(&description);
         }
-        result?;
+        let caveats = result?;
         sampler.finish();
         let status = view.status();
         let stored = view.size_summary();
         if json {
-            live::print_summary_json(&status_text::summary_json(&status, &stored, position))
+            live::print_summary_json(&status_text::summary_json(
+                &status, &stored, position, &caveats,
+            ))
         } else {
-            live::print_summary_text(&status_text::summary(&status, &stored, position))
+            live::print_summary_text(&status_text::summary(&status, &stored, position, &caveats))
         }
     }
 }

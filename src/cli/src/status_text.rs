@@ -171,10 +171,53 @@ fn elapsed(status: &Status) -> String {
     }
 }
 
+/// What the figures of a run don't show.
+#[derive(Debug, Default)]
+pub(crate) struct Caveats {
+    /// Number of outages that the summary counts, but that the store does not have.
+    pub unstored_outages: u64,
+    /// The assumptions of the safety argument that a simulation has broken.
+    pub broken_assumptions: Vec<String>,
+    /// The command with which `check` simulates the same scenario.
+    pub check_command: String,
+}
+
+impl Caveats {
+    /// A sentence on a new line. Empty if all outages are stored.
+    fn describe_unstored_outages(&self) -> String {
+        if self.unstored_outages == 0 {
+            return String::new();
+        }
+        format!(
+            "\n{} could not be stored, so `leasehold outages` lists fewer.",
+            counted(self.unstored_outages, "outage")
+        )
+    }
+
+    /// A paragraph after an empty line. Empty if the run has kept all assumptions.
+    fn describe_broken_assumptions(&self) -> String {
+        if self.broken_assumptions.is_empty() {
+            return String::new();
+        }
+        let warning = wrapped_text(&format!(
+            "This run broke an assumption of the protocol: {}. Two nodes may have served the same \
+             partition, and `run` does not check that. To find out, run the following command, and \
+             add any faults that you have injected over HTTP with --do:",
+            self.broken_assumptions.join("; ")
+        ));
+        format!("\n\n{warning}\n  {}", self.check_command)
+    }
+}
+
 /// The totals of a run, for its end.
-pub(crate) fn summary(status: &Status, stored: &SizeSummary, position: Position) -> String {
+pub(crate) fn summary(
+    status: &Status,
+    stored: &SizeSummary,
+    position: Position,
+    caveats: &Caveats,
+) -> String {
     format!(
-        "{}\n\nThe run covered {} of cluster time{}.{}\nIt ended with {} of {} served.{}{}{}{}",
+        "{}\n\nThe run covered {} of cluster time{}.{}\nIt ended with {} of {} served.{}{}{}{}{}{}",
         describe_result(stored),
         elapsed(status),
         describe_real_time(status),
@@ -182,17 +225,24 @@ pub(crate) fn summary(status: &Status, stored: &SizeSummary, position: Position)
         count(status.served),
         counted(status.groups, "partition"),
         describe_outages(status),
+        caveats.describe_unstored_outages(),
         describe_misread_batches(status),
         status
             .format_sample
             .as_ref()
             .map_or(String::new(), describe_formats),
         describe_commits(status),
+        caveats.describe_broken_assumptions(),
     )
 }
 
 /// The figures of the [`summary`], for `--json`. `stored` has the fields of `summary` in `sizes --json`.
-pub(crate) fn summary_json(status: &Status, stored: &SizeSummary, position: Position) -> Value {
+pub(crate) fn summary_json(
+    status: &Status,
+    stored: &SizeSummary,
+    position: Position,
+    caveats: &Caveats,
+) -> Value {
     json!({
         "stored": stored,
         "elapsed_ms": status.elapsed_ms,
@@ -204,6 +254,8 @@ pub(crate) fn summary_json(status: &Status, stored: &SizeSummary, position: Posi
         "outages": status.outages + status.open_outages,
         "open_outages": status.open_outages,
         "longest_outage_ms": longest_outage(status).millis(),
+        "unstored_outages": caveats.unstored_outages,
+        "broken_assumptions": caveats.broken_assumptions,
         "misread_batches": status.misread_batches,
         "format_sample": status.format_sample,
         "commit_times": status.commit_times,
@@ -391,9 +443,14 @@ mod tests {
             naive_bytes: status.total_naive_bytes,
             ..SizeSummary::default()
         };
+        let caveats = Caveats {
+            unstored_outages: 1_000_000,
+            broken_assumptions: vec!["an assumption ".repeat(9)],
+            check_command: "leasehold check steady".to_owned(),
+        };
         for text in [
             detail_lines(&status, None, Position::default(), 12),
-            summary(&status, &stored, Position::default()),
+            summary(&status, &stored, Position::default(), &caveats),
         ] {
             output::assert_fits_80_columns(&text);
             let commit = "123 µs to encode and 4.6 ms to store without fsync";

@@ -1,5 +1,6 @@
 //! The first lines of `sizes` and of the summary of a run: what was stored, and what that saves.
 
+use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::records::sizes::SizeSummary;
 
 use crate::output::{against_naive, bytes, counted, wrapped_text};
@@ -18,6 +19,14 @@ pub(crate) fn describe_stored(summary: &SizeSummary) -> String {
         bytes(summary.stored_bytes as f64),
         bytes(summary.bookkeeping_bytes as f64),
     )
+}
+
+/// Names a format and a layout, for example `columnar with deltas`.
+pub(crate) fn describe_storage(format: &str, layout: Layout) -> String {
+    match layout {
+        Layout::Delta => format!("{format} with deltas"),
+        Layout::Full => format.to_owned(),
+    }
 }
 
 /// Names the forms of [`SizeSummary::stored_as`], for example `naive and columnar with deltas`.

@@ -49,8 +49,8 @@ const STALL_DRAIN_TIME: Duration = Duration::from_millis(50);
 /// outputs.
 ///
 /// In real time, store calls run on threads and cluster time advances
-/// meanwhile (see `StoreClient`). Otherwise they run in this thread, and cluster time waits for them: a cluster that
-/// can't keep up with its speed gets slower.
+/// meanwhile (see `StoreClient`). At higher speeds, and if a slow store is simulated, they run in this thread,
+/// and cluster time waits for them: a cluster that can't keep up with its speed gets slower.
 pub struct EventLoop {
     machine: Box<dyn StateMachine>,
     store: StoreClient,
@@ -64,6 +64,9 @@ pub struct EventLoop {
     /// When the event loop ends.
     end: LocalTime,
     run_for: Option<Duration>,
+    /// Whether cluster time waits while the store refuses a call. At full speed, a full disk would
+    /// otherwise cost days of cluster time. Injected failures always reach the drivers.
+    waits_for_refused_calls: bool,
     /// A store call that was refused at full speed. Cluster time waits until it succeeds.
     refused_call: Option<StoreCall>,
     /// The clients that wait for answers.
@@ -94,6 +97,8 @@ impl EventLoop {
         let clock = ScaledClock::new(start, speed);
         let end = run_for.map_or(LocalTime::MAX, |run_for| start + run_for);
         let leases = recovered.state.as_ref().zip(recovered.update.as_ref());
+        // The view has the store without injected faults.
+        let has_injected_faults = !Arc::ptr_eq(&store.store, view.store());
         Ok(Self {
             store: StoreClient::new(
                 store,
@@ -111,6 +116,7 @@ impl EventLoop {
             speed,
             end,
             run_for,
+            waits_for_refused_calls: speed == Speed::Max && !has_injected_faults,
             refused_call: None,
             replies: BTreeMap::new(),
             tasks_run_at: None,
@@ -123,14 +129,30 @@ impl EventLoop {
         self.run_for
     }
 
+    /// Describes the assumptions of the safety argument that the run has broken.
+    pub fn broken_assumptions(&self) -> Vec<String> {
+        self.machine.broken_assumptions()
+    }
+
+    /// The number of shown outages that the store does not have. Call it after [`run`](Self::run). May block.
+    pub fn unstored_outages(&self) -> u64 {
+        // The next driver on a shared store records the outages that are still going on.
+        if self.progress_store.is_shared() {
+            return 0;
+        }
+        self.view.outages.count_unstored()
+    }
+
     /// Moves store calls to threads, unless cluster time waits for the store. Results arrive through `commands`,
     /// whose receiver must be passed to [`run`](Self::run).
     pub fn start_store_threads(&mut self, commands: &CommandQueue) -> Result<(), DaemonError> {
         let commands = commands.clone();
         match self.speed {
-            Speed::Times(factor) if factor <= 1.0 => self.store.start_threads(move |event| {
-                commands.send(Command::Store(event));
-            }),
+            Speed::Times(factor) if factor <= 1.0 && !self.machine.has_slow_store() => {
+                self.store.start_threads(move |event| {
+                    commands.send(Command::Store(event));
+                })
+            }
             _ => Ok(()),
         }
     }
@@ -348,7 +370,7 @@ impl EventLoop {
 
     fn send_store_call(&mut self, call: StoreCall) -> Result<(), DaemonError> {
         self.view.on_call(&call.request);
-        let retry = (self.speed == Speed::Max).then(|| call.clone());
+        let retry = self.waits_for_refused_calls.then(|| call.clone());
         let Some(completed) = self.store.request(call) else {
             return Ok(());
         };
@@ -392,7 +414,10 @@ impl EventLoop {
         let duration = match self.speed {
             // Cluster time has advanced during the call.
             _ if self.store.has_threads() => self.loop_time() - self.machine.now(),
-            Speed::Times(_) => store_time.floor_micros(),
+            Speed::Times(_) => self
+                .machine
+                .draw_store_latency()
+                .max(store_time.floor_micros()),
             Speed::Max => self.machine.draw_store_latency(),
         };
         let completed_at = self.machine.complete_store_call(duration, call, reply);

@@ -141,6 +141,17 @@ impl OutageLog {
             .collect()
     }
 
+    /// The number of shown outages that the store does not have. Only open ones can be missing,
+    /// because an end is shown when it is stored. May block.
+    pub(crate) fn count_unstored(&self) -> u64 {
+        let is_stored =
+            |number| matches!(outages::get(&**self.view.store(), number, &[]), Ok(Some(_)));
+        self.open
+            .keys()
+            .filter(|number| !is_stored(**number))
+            .count() as u64
+    }
+
     fn show(&mut self, record: &Arc<OutageRecord>) {
         let outage = &record.outage;
         let number = outage.number;

@@ -109,7 +109,17 @@ pub trait StateMachine: Send {
         Duration::ZERO
     }
 
-    /// Draws the cluster time that a store call takes at [`Speed::Max`](crate::clock::Speed::Max).
+    /// Whether the simulated store is slower than usual. Its latency must then apply in real time too.
+    fn has_slow_store(&self) -> bool {
+        false
+    }
+
+    /// Describes the assumptions of the safety argument that a simulation has broken so far.
+    fn broken_assumptions(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Draws the cluster time that a call of the simulated store takes.
     fn draw_store_latency(&mut self) -> Duration {
         Duration::ZERO
     }

@@ -3,22 +3,26 @@
 use std::path::PathBuf;
 
 use leasehold_format::model::time::{ClusterTime, as_micros};
-use leasehold_metadata::catalog::setting::{Key, Scope};
+use leasehold_metadata::catalog::setting::{Key, Scope, to_text};
 use leasehold_metadata::config::{Origin, Settings};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::{OriginalCluster, Scenario, keys};
 
-/// The parts of a scenario that the cluster record does not have.
+/// The settings that have a time in their scenario. A run without a scenario does not keep them.
+const SCHEDULE: [&str; 3] = ["operation", "duration", "heal"];
+
+/// The parts of a scenario that the cluster record does not have. A run without a scenario has a
+/// definition too, with its clients and the rest of its simulated world.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Definition {
     /// Cluster time at the start of the scenario. The scenario counts only while the cluster
-    /// record has the same time in `operations_from`.
+    /// record has the same time in `operations_from`. It is zero without a scenario.
     #[serde(with = "as_micros")]
     pub started_at: ClusterTime,
-    /// Where the scenario came from.
-    pub source: Source,
+    /// Where the scenario came from. `None` if the run has no scenario.
+    pub source: Option<Source>,
     /// The operations and the simulated world, as in a settings file.
     pub settings: Map<String, Value>,
     /// The cluster at the start of the scenario.
@@ -59,13 +63,41 @@ impl Definition {
         })
     }
 
-    /// The values of a scenario for [`settings`](Self::settings), without those that `origins` only assumes.
-    pub(crate) fn values_of(scenario: &Scenario, origins: &Settings) -> Map<String, Value> {
+    /// Replaces the [`settings`](Self::settings) by those of a scenario, without those that
+    /// `origins` only assumes.
+    pub(crate) fn set_values(&mut self, scenario: &Scenario, origins: &Settings) {
         let fields = serde_json::json!(scenario);
-        Self::keys()
+        self.settings = Self::keys()
             .filter(|key| !origins.is_assumed(key.name))
+            .filter(|key| self.source.is_some() || !SCHEDULE.contains(&key.name))
             .filter_map(|key| Some((key.name.to_owned(), key.read(&fields)?)))
-            .collect()
+            .collect();
+    }
+
+    /// Notes for the user on the settings that an earlier definition had with another value.
+    pub(crate) fn describe_changes(&self, earlier: &Self) -> Vec<String> {
+        let mut notes = Vec::new();
+        let mut dropped = Vec::new();
+        for (name, old) in &earlier.settings {
+            if name == "description" || name == "operation" {
+                continue;
+            }
+            match self.settings.get(name) {
+                Some(new) if new != old => {
+                    let [old, new] = [old, new].map(to_text);
+                    notes.push(format!("changing {name} from {old} to {new}"));
+                }
+                None if !SCHEDULE.contains(&name.as_str()) => dropped.push(name.as_str()),
+                _ => {}
+            }
+        }
+        if !dropped.is_empty() {
+            notes.push(format!(
+                "going back to the default of {}",
+                dropped.join(", ")
+            ));
+        }
+        notes
     }
 
     /// The stored settings as a layer.

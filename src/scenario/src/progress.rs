@@ -47,6 +47,18 @@ pub struct Progress {
     pub ends: BTreeMap<usize, Option<Duration>>,
     /// The nodes that stay down after `crash-node`.
     pub crashed: BTreeSet<NodeName>,
+    /// The operations that were requested over HTTP, and that may still be going on.
+    pub requested: Vec<RequestedOperation>,
+}
+
+/// An operation that is not part of the scenario.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RequestedOperation {
+    /// The operation as text.
+    pub description: String,
+    /// The position at which it is over. `None` if its effect has no end.
+    #[serde(with = "as_micros")]
+    pub end: Option<Duration>,
 }
 
 /// The next run of an operation.
@@ -132,14 +144,14 @@ impl Progress {
             .collect()
     }
 
-    /// Prepares a stored progress for a run that starts at `time`, the latest cluster time in the store. Returns the operations
+    /// Prepares a stored progress for a run that starts at `time`, the latest cluster time in the store. Describes the operations
     /// that were still going on. They end, because the new run starts with new processes, links and clocks.
     pub(crate) fn continue_at(
         &mut self,
         time: ClusterTime,
         scenario: &Scenario,
         record: &ClusterRecord,
-    ) -> Vec<Operation> {
+    ) -> Vec<String> {
         let heal = scenario.heal.map(Duration::floor_micros);
         if let Some(heal) = heal {
             // At the position of `heal`, a first run comes before the end of the faults, and a repetition after it.
@@ -176,11 +188,16 @@ impl Progress {
         });
         self.crashed
             .retain(|name| record.members.get(name).is_some());
-        std::mem::take(&mut self.ends)
+        let is_going_on = |end: Option<Duration>| end.is_none_or(|end| end > self.position);
+        let scheduled = std::mem::take(&mut self.ends)
             .into_iter()
-            .filter(|(_, end)| end.is_none_or(|end| end > self.position))
-            .filter_map(|(index, _)| scenario.operations.get(index).cloned())
-            .collect()
+            .filter(|(_, end)| is_going_on(*end))
+            .filter_map(|(index, _)| Some(scenario.operations.get(index)?.to_string()));
+        let requested = std::mem::take(&mut self.requested)
+            .into_iter()
+            .filter(|operation| is_going_on(operation.end))
+            .map(|operation| operation.description);
+        scheduled.chain(requested).collect()
     }
 }
 

@@ -152,6 +152,30 @@ impl NetworkSettings {
         self.store_max = None;
     }
 
+    /// Makes each request to the store slower by `latency`. Half of the requests get a further
+    /// random delay of up to `max_delay`.
+    pub fn slow_down_store(&mut self, latency: Duration, max_delay: Duration) {
+        if self.store_p99.is_some() || self.store_max.is_some() || !max_delay.is_zero() {
+            self.store_max = Some(self.store_max() + latency + max_delay);
+            self.store_p99 = Some(self.store_p99() + latency + max_delay);
+        }
+        self.store_latency += latency;
+    }
+
+    /// Whether a request to the store can take longer than by default.
+    pub fn has_slow_store(&self) -> bool {
+        self.store_max() > Self::default().store_latency
+    }
+
+    /// These settings with the default delays of messages and of the store.
+    #[must_use]
+    pub fn with_usual_delays(self) -> Self {
+        Self {
+            timeout: self.timeout,
+            ..Self::default()
+        }
+    }
+
     /// Draws the store's latency. Half of all requests take the median. The others are uniformly
     /// distributed between the given percentiles, so they are slower than those of most real stores.
     pub fn draw_store_latency(&self, rng: &mut ChaCha8Rng) -> Duration {
@@ -163,7 +187,8 @@ impl NetworkSettings {
         Duration::from_micros(rng.random_range(min.micros()..=max.micros()))
     }
 
-    pub(crate) fn validate(&self) -> Result<(), ScenarioError> {
+    /// Checks the ranges of the delays.
+    pub fn validate(&self) -> Result<(), ScenarioError> {
         check_time("network-delay", self.max_delay, Duration::ZERO..=MAX_DELAY)?;
         check_time(
             "the minimum of network-delay",
@@ -196,7 +221,7 @@ settings! {
     /// Clocks of nodes and drivers.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Clocks in "clocks" {
-        /// Largest actual difference between the clocks. For leasehold, `plan` assumes all that --max-skew allows.
+        /// Largest actual difference between the clocks.
         #[millis = "max_offset_ms"]
         max_offset: Duration = Duration::ZERO => key("clock-skew", Millis, World).range(0, 3_600_000);
         /// Maximum offset of a clock whatever happens to it. The default is the protocol's

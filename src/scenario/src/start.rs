@@ -3,20 +3,22 @@
 //! The store has the scenario in two parts: its [`Definition`], which each start writes, and its [`Progress`], which each
 //! operation changes.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::error::SettingError;
-use leasehold_metadata::catalog::setting::to_text;
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_metadata::records::ReadError;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::scenario::{self, DEFINITION_KEY, PROGRESS_KEY};
 use leasehold_metadata::start::{Environment, Start, StartError};
 use leasehold_metastorage::store::Metastorage;
+use serde_json::Map;
 
 use crate::definition::{Definition, Source};
-use crate::{Action, Operation, OriginalCluster, Progress, Scenario, ScenarioError, keys};
+use crate::{Action, OriginalCluster, Progress, Scenario, ScenarioError, keys};
 
 const CHANGED_SCENARIO: &str = "it has changed since it was started on this cluster\n\
     To continue the stored version, run the same command without this file.\n\
@@ -42,22 +44,25 @@ pub struct SimulationStart {
     pub scenario: Scenario,
     /// The position in the scenario at which the run starts.
     pub progress: Progress,
-    /// What to store of the scenario. `None` if the run has none.
-    pub definition: Option<Definition>,
+    /// What to store of the scenario and of the simulated world.
+    pub definition: Definition,
     /// What becomes of the scenario that was stored before.
     pub previous: PreviousScenario,
+    /// The operations that were going on when the last run stopped, and that end early.
+    pub interrupted: Vec<String>,
+    /// The nodes that were down after `crash-node`, and that this run starts again.
+    pub restarted: BTreeSet<NodeName>,
 }
 
 /// What a start does with the stored scenario.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PreviousScenario {
-    /// The store has no scenario, or a damaged one that the user ends.
+    /// The store has no definition, or a damaged one that the user ends.
     Missing,
+    /// The last run has stored a definition, but it had no scenario.
+    OnlyWorld,
     /// The run continues the stored scenario.
-    Continued {
-        /// The operations that were going on when the last run stopped, and that end early.
-        interrupted: Vec<Operation>,
-    },
+    Continued,
     /// The stored scenario ends, on request or because another one starts.
     Ended {
         /// Its name or file.
@@ -95,6 +100,13 @@ impl SimulationStart {
         }
     }
 
+    /// Whether the store must get the definition even if nothing happens in the run.
+    pub fn must_store_definition(&self) -> bool {
+        self.previous != PreviousScenario::Missing
+            || self.definition.source.is_some()
+            || !self.definition.settings.is_empty()
+    }
+
     fn start_new(
         store: &dyn Metastorage,
         stored: Option<StoredScenario>,
@@ -102,35 +114,61 @@ impl SimulationStart {
         options: &StartOptions,
         environment: &dyn Environment,
     ) -> Result<Self, StartError> {
-        let mut start = plan_cluster(store, given, options, environment)?;
+        let has_no_scenario = |stored: &&StoredScenario| {
+            stored.definition.source.is_none() && options.source.is_none() && !options.ends_scenario
+        };
+        // From one run without a scenario to the next, the simulated world stays as it is.
+        let world = stored.as_ref().filter(has_no_scenario);
+        let keeps_world = world.is_some();
+        let mut settings =
+            world.map_or_else(Settings::default, |world| world.definition.to_layer());
+        settings.add_layer(given)?;
+        let mut start = plan_cluster(store, &settings, options, environment)?;
         let scenario = Scenario::from_settings(&start.settings)?;
         scenario.validate()?;
         scenario.validate_for_real_store()?;
-        let mut previous = PreviousScenario::Missing;
-        if let Some(stored) = stored {
+        if let Some(stored) = &stored {
             continue_time(&mut start, &stored.progress);
-            previous = stored.end(&start);
         }
-        let definition = options.source.clone().map(|source| Definition {
-            started_at: start.time,
-            source,
-            settings: Definition::values_of(&scenario, &start.settings),
+        if options.source.is_some() {
+            start.record.settings.operations_from = start.time;
+        }
+        let mut definition = Definition {
+            started_at: start.record.settings.operations_from,
+            source: options.source.clone(),
+            settings: Map::new(),
             original: OriginalCluster {
                 nodes: scenario.process_names().nodes().to_vec(),
                 timings: scenario.timings,
                 detection: scenario.failures.detection,
             },
-        });
-        if definition.is_some() {
-            start.record.settings.operations_from = start.time;
-        }
-        Ok(Self {
+        };
+        definition.set_values(&scenario, &start.settings);
+        let mut plan = Self {
             progress: Progress::new(&scenario, start.time),
             start,
             scenario,
             definition,
-            previous,
-        })
+            previous: PreviousScenario::Missing,
+            interrupted: Vec::new(),
+            restarted: BTreeSet::new(),
+        };
+        if let Some(mut stored) = stored {
+            let start = &mut plan.start;
+            let changes = plan.definition.describe_changes(&stored.definition);
+            start.notes.extend(changes);
+            plan.interrupted =
+                stored
+                    .progress
+                    .continue_at(start.time, &stored.scenario, &start.record);
+            plan.previous = stored.end();
+            if keeps_world {
+                plan.progress.crashed = stored.progress.crashed;
+            } else {
+                plan.restarted = stored.progress.crashed;
+            }
+        }
+        Ok(plan)
     }
 
     fn continue_stored(
@@ -159,28 +197,23 @@ impl SimulationStart {
         let interrupted = progress.continue_at(start.time, &scenario, &start.record);
         validate_remaining(&scenario, &progress)?;
 
-        let values = Definition::values_of(&scenario, &start.settings);
-        for (name, new) in &values {
-            if let Some(old) = definition.settings.get(name).filter(|old| *old != new) {
-                let [old, new] = [old, new].map(to_text);
-                start
-                    .notes
-                    .push(format!("changing {name} from {old} to {new}"));
-            }
-        }
-        definition.settings = values;
+        let earlier = definition.clone();
+        definition.set_values(&scenario, &start.settings);
+        start.notes.extend(definition.describe_changes(&earlier));
         // The file may have been moved.
-        if let Some(source) = &options.source
-            && source.checksum == definition.source.checksum
+        if let (Some(given), Some(source)) = (&options.source, &mut definition.source)
+            && given.checksum == source.checksum
         {
-            definition.source = source.clone();
+            *source = given.clone();
         }
         Ok(Self {
             start,
             scenario,
             progress,
-            definition: Some(definition),
-            previous: PreviousScenario::Continued { interrupted },
+            definition,
+            previous: PreviousScenario::Continued,
+            interrupted,
+            restarted: BTreeSet::new(),
         })
     }
 }
@@ -229,15 +262,12 @@ struct StoredScenario {
 }
 
 impl StoredScenario {
-    /// Returns `None` if the cluster has no scenario. May block.
+    /// Returns `None` if the cluster has no definition. May block.
     fn read(store: &dyn Metastorage) -> Result<Option<Self>, StartError> {
         let catalog = read_catalog(store)?;
         let started_at = catalog.map_or(ClusterTime::ZERO, |catalog| {
             catalog.record().settings.operations_from
         });
-        if started_at == ClusterTime::ZERO {
-            return Ok(None);
-        }
         let to_start_error = |error| match error {
             ReadError::Record(error) => StartError::DamagedScenario(error.to_string()),
             error => error.into(),
@@ -252,7 +282,10 @@ impl StoredScenario {
             .map_err(|error| StartError::DamagedScenario(error.to_string()))?;
         let progress: Option<Progress> =
             scenario::read(store, PROGRESS_KEY).map_err(to_start_error)?;
-        match progress.filter(|progress| progress.belongs_to(&scenario)) {
+        // Without a source, the operations of a run are not stored.
+        let fits =
+            |progress: &Progress| definition.source.is_none() || progress.belongs_to(&scenario);
+        match progress.filter(fits) {
             Some(progress) => Ok(Some(Self {
                 definition,
                 progress,
@@ -270,6 +303,9 @@ impl StoredScenario {
         given: &Settings,
         options: &StartOptions,
     ) -> Result<bool, ScenarioError> {
+        let Some(stored_source) = &self.definition.source else {
+            return Ok(false);
+        };
         if options.ends_scenario {
             return Ok(false);
         }
@@ -279,7 +315,7 @@ impl StoredScenario {
         Ok(match checksum {
             // The file of `--config` can replace the operations of a scenario.
             Some(_) => {
-                checksum == self.definition.source.checksum
+                checksum == stored_source.checksum
                     && (given.origin("operation") < Origin::Config || has_same_operations)
             }
             None => !given.is_given("operation") || has_same_operations,
@@ -288,8 +324,8 @@ impl StoredScenario {
 
     /// Whether a scenario that differs from this one is a new version of it, which the user may not want to start yet.
     fn is_changed_before_end(&self, options: &StartOptions) -> bool {
-        let source = options.source.as_ref();
-        source.is_some_and(|source| source.is_same_file(&self.definition.source))
+        let sources = options.source.as_ref().zip(self.definition.source.as_ref());
+        sources.is_some_and(|(given, stored)| given.is_same_file(stored))
             && !options.ends_scenario
             && !self.progress.has_ended(&self.scenario)
     }
@@ -327,14 +363,15 @@ impl StoredScenario {
     }
 
     /// Describes the end of this scenario at a start that does not continue it.
-    fn end(&self, start: &Start) -> PreviousScenario {
-        let mut progress = self.progress.clone();
-        progress.continue_at(start.time, &self.scenario, &start.record);
+    fn end(&self) -> PreviousScenario {
+        let Some(source) = &self.definition.source else {
+            return PreviousScenario::OnlyWorld;
+        };
         PreviousScenario::Ended {
-            name: self.definition.source.name.clone(),
-            position: progress.position,
-            has_remaining_operations: !progress.has_ended(&self.scenario)
-                && !progress.remaining(&self.scenario).is_empty(),
+            name: source.name.clone(),
+            position: self.progress.position,
+            has_remaining_operations: !self.progress.has_ended(&self.scenario)
+                && !self.progress.remaining(&self.scenario).is_empty(),
         }
     }
 }

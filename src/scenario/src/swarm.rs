@@ -101,9 +101,13 @@ macro_rules! drawn_settings {
             /// Whether each seed draws the setting with this name.
             pub fn draws(&self, name: &str) -> bool {
                 let is_free = |name| self.settings && !self.fixed.contains(&name);
-                match TIMING_NAMES.contains(&name) {
-                    true => TIMING_NAMES.into_iter().all(is_free),
-                    false => [$($name),*].contains(&name) && is_free(name),
+                if TIMING_NAMES.contains(&name) {
+                    TIMING_NAMES.into_iter().all(is_free)
+                } else if name == "layout" {
+                    // A given format has its usual layout, as in any other scenario.
+                    is_free(name) && is_free("format")
+                } else {
+                    [$($name),*].contains(&name) && is_free(name)
                 }
             }
 

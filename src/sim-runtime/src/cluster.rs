@@ -23,7 +23,8 @@ use leasehold_metadata::records::scenario::{self, DEFINITION_KEY, PROGRESS_KEY};
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metadata::start::{Environment, StartError};
 use leasehold_metastorage::store::{Metastorage, StoreError, Transaction};
-use leasehold_scenario::{Progress, Scenario, SimulationStart};
+use leasehold_scenario::{Definition, Progress, Scenario, SimulationStart};
+use leasehold_sim::assumptions::Assumptions;
 use leasehold_sim::cluster::event::{ClusterEvent, ClusterOutput};
 use leasehold_sim::cluster::operations::ClusterRequest;
 use leasehold_sim::cluster::process::NodeProcess;
@@ -50,12 +51,17 @@ pub struct SimulatedCluster {
     /// The scenario from which `settings` was made.
     shown_scenario: Scenario,
     settings: Arc<ProcessSettings>,
-    /// Draws the latency of the store at full speed.
+    /// Draws the latency of the simulated store.
     latency_rng: ChaCha8Rng,
     /// Indexes of the nodes that have started with the cluster.
     first_nodes: BTreeSet<usize>,
-    /// The [number of changes](Cluster::progress_changes) in the stored progress. `None` if the scenario is not stored.
+    /// The definition, until it is stored together with the first progress.
+    unstored_definition: Option<Definition>,
+    /// Whether the progress is stored. A run with the default world needs none until it gets a fault.
+    keeps_progress: bool,
+    /// The [number of changes](Cluster::progress_changes) in the stored progress.
     stored_changes: Option<u64>,
+    assumptions: Assumptions,
 }
 
 impl SimulatedCluster {
@@ -63,25 +69,17 @@ impl SimulatedCluster {
     /// cluster record since the start was planned. May block.
     ///
     /// # Errors
-    /// If the record or the scenario can't be stored.
+    /// If the record can't be stored.
     pub fn start(
         plan: SimulationStart,
         store: &dyn Metastorage,
         environment: &dyn Environment,
     ) -> Result<Option<Recovered<Self>>, StartError> {
         let time = plan.start.time;
+        let keeps_progress = plan.must_store_definition();
         let Some(started) = plan.start.commit(store, environment)? else {
             return Ok(None);
         };
-        if let Some(definition) = &plan.definition {
-            store.invoke(Transaction {
-                success: vec![
-                    scenario::put(DEFINITION_KEY, definition)?,
-                    scenario::put(PROGRESS_KEY, &plan.progress)?,
-                ],
-                ..Transaction::default()
-            })?;
-        }
         let update = started.leases.to_update();
         // Processes may still run under the ids of real nodes.
         let has_real_nodes = started.catalog.record().kind == ClusterKind::Real;
@@ -103,11 +101,11 @@ impl SimulatedCluster {
             cluster.schedule_watch_event(time, &event);
             cluster.on_stored_leases(&update.batch, ClusterTime::ZERO);
         }
-        let machine = Self::new(cluster, plan.definition.is_some());
+        let machine = Self::new(cluster, plan.definition, keeps_progress);
         Ok(Some(Recovered::new(machine, started, update)))
     }
 
-    fn new(cluster: Cluster, is_scenario_stored: bool) -> Self {
+    fn new(cluster: Cluster, definition: Definition, keeps_progress: bool) -> Self {
         let scenario = cluster.scenario();
         let running = cluster.nodes().iter().filter(|node| node.id().is_some());
         Self {
@@ -115,9 +113,23 @@ impl SimulatedCluster {
             settings: Arc::new(process_settings(scenario)),
             latency_rng: ChaCha8Rng::seed_from_u64(scenario.seed),
             first_nodes: running.map(|node| node.index).collect(),
-            stored_changes: is_scenario_stored.then_some(0),
+            unstored_definition: Some(definition),
+            keeps_progress,
+            stored_changes: None,
+            assumptions: Assumptions::default(),
             cluster,
         }
+    }
+
+    /// Checks the assumptions after a step of the cluster, and translates the outputs of that step.
+    fn finish_step(&mut self, outputs: Vec<ClusterOutput>) -> Vec<DaemonOutput> {
+        for output in &outputs {
+            if let ClusterOutput::Event(event) = output {
+                self.assumptions.on_cluster_event(&self.cluster, event);
+            }
+        }
+        self.assumptions.after_step(&self.cluster);
+        outputs.into_iter().filter_map(translate_output).collect()
     }
 
     /// The simulated cluster.
@@ -141,20 +153,32 @@ impl StateMachine for SimulatedCluster {
         has_stopped: bool,
     ) -> Result<(), StoreError> {
         let changes = self.cluster.progress_changes();
-        if let Some(stored_changes) = &mut self.stored_changes
-            && (has_stopped || *stored_changes != changes)
-        {
-            let progress = Progress {
-                has_stopped,
-                ..self.cluster.progress()
-            };
-            store.invoke(Transaction {
-                success: vec![scenario::put(PROGRESS_KEY, &progress)?],
-                ..Transaction::default()
-            })?;
-            *stored_changes = changes;
+        if !self.keeps_progress || (!has_stopped && self.stored_changes == Some(changes)) {
+            return Ok(());
         }
+        let progress = Progress {
+            has_stopped,
+            ..self.cluster.progress()
+        };
+        let mut writes = vec![scenario::put(PROGRESS_KEY, &progress)?];
+        if let Some(definition) = &self.unstored_definition {
+            writes.push(scenario::put(DEFINITION_KEY, definition)?);
+        }
+        store.invoke(Transaction {
+            success: writes,
+            ..Transaction::default()
+        })?;
+        self.unstored_definition = None;
+        self.stored_changes = Some(changes);
         Ok(())
+    }
+
+    fn has_slow_store(&self) -> bool {
+        self.cluster.first_scenario().network.has_slow_store()
+    }
+
+    fn broken_assumptions(&self) -> Vec<String> {
+        self.assumptions.broken()
     }
 
     fn injected_store_delay(&self) -> Duration {
@@ -207,7 +231,8 @@ impl StateMachine for SimulatedCluster {
     }
 
     fn step_until(&mut self, time: LocalTime) -> Vec<DaemonOutput> {
-        translate_outputs(self.cluster.step_until(true_time(time)))
+        let outputs = self.cluster.step_until(true_time(time));
+        self.finish_step(outputs)
     }
 
     fn complete_store_call(
@@ -235,6 +260,7 @@ impl StateMachine for SimulatedCluster {
         let request = match request {
             AdminRequest::Command(command) => ClusterRequest::Command(command),
             AdminRequest::Operation(operation) => {
+                self.keeps_progress = true;
                 match serde_json::from_value(operation.fields.into()) {
                     Ok(operation) => ClusterRequest::Operation(operation),
                     Err(error) => {
@@ -244,7 +270,8 @@ impl StateMachine for SimulatedCluster {
                 }
             }
         };
-        translate_outputs(self.cluster.execute(true_time(at), id, request))
+        let outputs = self.cluster.execute(true_time(at), id, request);
+        self.finish_step(outputs)
     }
 
     fn is_planned_end(&self, lease: &Lease) -> bool {
@@ -327,10 +354,6 @@ const fn loop_time(time: ClusterTime) -> LocalTime {
 /// The true time of the simulation at a time of the event loop. This is the inverse of [`loop_time`].
 const fn true_time(time: LocalTime) -> ClusterTime {
     ClusterTime::from_micros(time.micros())
-}
-
-fn translate_outputs(outputs: Vec<ClusterOutput>) -> Vec<DaemonOutput> {
-    outputs.into_iter().filter_map(translate_output).collect()
 }
 
 fn translate_output(output: ClusterOutput) -> Option<DaemonOutput> {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use leasehold_driver::messages::{Input, RequestId};
+use leasehold_driver::messages::{DriverEvent, Input, RequestId};
 use leasehold_format::model::time::{ClusterTime, DurationExt, MAX_DRIFT_PPM, SignedDuration};
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::catalog::timings::Waits;
@@ -15,14 +15,14 @@ use leasehold_scenario::{Action, Operation};
 
 use crate::check::Budgets;
 use crate::cluster::Cluster;
-use crate::cluster::event::Event;
+use crate::cluster::event::{ClusterEvent, Event};
 
 /// The index of a driver, how often it has restarted, and the id of its request.
 type ReplyId = (usize, u64, RequestId);
 
 /// Follows the clocks, the operations and the replies of the store in one run.
 #[derive(Debug, Default)]
-pub(crate) struct Assumptions {
+pub struct Assumptions {
     /// The offsets of the clocks on which leases have expired.
     offsets: Option<OffsetRange>,
     max_skew: Duration,
@@ -63,7 +63,7 @@ struct Restore {
 
 impl Assumptions {
     /// Describes each assumption that the run has broken.
-    pub(crate) fn broken(&self) -> Vec<String> {
+    pub fn broken(&self) -> Vec<String> {
         let mut broken = Vec::new();
         let spread = self.offsets.map_or(Duration::ZERO, |range| {
             (range.max - range.min).unsigned_abs().floor_millis()
@@ -106,7 +106,18 @@ impl Assumptions {
         broken
     }
 
-    pub(crate) fn on_operation(&mut self, cluster: &Cluster, operation: &Operation) {
+    /// Takes an event that the cluster has reported.
+    pub fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+        match event {
+            ClusterEvent::OperationExecuted(operation) => self.on_operation(cluster, operation),
+            ClusterEvent::Driver(_, DriverEvent::Active { .. }) => {
+                self.is_latency_unsteady = !Budgets::of(cluster.first_scenario()).is_latency_steady;
+            }
+            _ => {}
+        }
+    }
+
+    fn on_operation(&mut self, cluster: &Cluster, operation: &Operation) {
         let scenario = cluster.scenario();
         for earlier in &self.operations {
             self.has_lost_timings |=
@@ -203,11 +214,8 @@ impl Assumptions {
         }
     }
 
-    pub(crate) fn on_active(&mut self, cluster: &Cluster) {
-        self.is_latency_unsteady = !Budgets::of(cluster.first_scenario()).is_latency_steady;
-    }
-
-    pub(crate) fn after_step(&mut self, cluster: &Cluster) {
+    /// Looks at the clocks of the cluster.
+    pub fn after_step(&mut self, cluster: &Cluster) {
         let now = cluster.now();
         let scenario = cluster.scenario();
         self.max_skew = scenario.timings.max_skew;

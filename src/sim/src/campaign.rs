@@ -15,6 +15,7 @@ use leasehold_scenario::{Action, Scenario};
 
 use crate::check::{Budgets, Checker, Invariant, Omission, PartitionTime, Violation};
 use crate::cluster::Cluster;
+use crate::expectations::{ExpectationResult, evaluate_runs};
 use crate::measure::{MetricsCollector, RunMetrics};
 use crate::observer::Observer;
 use crate::simulation::{Simulation, SimulationError};
@@ -80,6 +81,8 @@ pub struct RunResult {
     pub omissions: Vec<Omission>,
     /// Measured values.
     pub measures: RunMetrics,
+    /// The results of the scenario's expectations for this run alone.
+    pub expectations: Vec<ExpectationResult>,
     /// The first violation, which ended the run.
     pub violation: Option<Violation>,
     /// Whether the run was stopped before its end.
@@ -161,16 +164,24 @@ pub(crate) fn run_observed(
         Ok(Err(error)) => checker.fail(elapsed, &error.to_string()),
         Err(panic) => checker.fail(elapsed, &format!("panic: {}", panic_message(&*panic))),
     }
+    let operations = std::mem::take(&mut metrics.operations);
+    let measures = metrics.finish(cluster);
+    let totals = [RunTotals::of(&measures, elapsed)];
+    let mut expectations = evaluate_runs(&scenario.expectations, &measures, &totals);
+    for result in &mut expectations {
+        result.worst_seed = Some(scenario.seed);
+    }
     Ok(RunResult {
         seed: scenario.seed,
         trace_hash: cluster.trace_hash(),
         events,
         elapsed,
-        operations: std::mem::take(&mut metrics.operations),
+        operations,
         checks: checker.checks().collect(),
         partition_time: checker.partition_time(),
         omissions: checker.omissions(cluster),
-        measures: metrics.finish(cluster),
+        measures,
+        expectations,
         is_stopped_early: !has_ended(&simulation) && checker.violation().is_none(),
         violation: checker.into_violation(),
     })
@@ -314,6 +325,8 @@ pub struct CampaignSummary {
     pub measures: RunMetrics,
     /// The totals of each run, by seed.
     pub totals: BTreeMap<u64, RunTotals>,
+    /// For each limit of the scenario's expectations, the result of the run that was worst for it.
+    pub worst_runs: Vec<ExpectationResult>,
     /// Of the runs with a violation, the one with the lowest seed.
     pub failed: Option<RunResult>,
 }
@@ -327,6 +340,17 @@ pub struct RunTotals {
     pub holder_changes: u64,
     /// See [`RunMetrics::expiries`].
     pub expiries: u64,
+}
+
+impl RunTotals {
+    fn of(measures: &RunMetrics, elapsed: Duration) -> Self {
+        let days = elapsed.micros().max(1) as f64 / 86_400e6;
+        Self {
+            bytes_per_day: (measures.written_bytes as f64 / days).round() as u64,
+            holder_changes: measures.holder_changes,
+            expiries: measures.expiries,
+        }
+    }
 }
 
 impl CampaignSummary {
@@ -357,13 +381,16 @@ impl CampaignSummary {
             1 => result.measures.outages.clone(),
             _ => Vec::new(),
         };
-        let days = result.elapsed.micros().max(1) as f64 / 86_400e6;
-        let totals = RunTotals {
-            bytes_per_day: (result.measures.written_bytes as f64 / days).round() as u64,
-            holder_changes: result.measures.holder_changes,
-            expiries: result.measures.expiries,
-        };
+        let totals = RunTotals::of(&result.measures, result.elapsed);
         self.totals.insert(result.seed, totals);
+        if self.worst_runs.is_empty() {
+            self.worst_runs.clone_from(&result.expectations);
+        }
+        for (worst, new) in self.worst_runs.iter_mut().zip(&result.expectations) {
+            if new.is_worse_than(worst) {
+                *worst = *new;
+            }
+        }
         let is_first = |failed: &RunResult| result.seed < failed.seed;
         if result.violation.is_some() && self.failed.as_ref().is_none_or(is_first) {
             self.failed = Some(result);

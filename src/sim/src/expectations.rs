@@ -5,6 +5,7 @@ use leasehold_scenario::{Expectation, Limit, Measure, Unit};
 use serde::Serialize;
 
 use crate::campaign::{CampaignSummary, RunTotals};
+use crate::measure::RunMetrics;
 
 /// One limit of an expectation, and the value that was measured for it.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
@@ -22,10 +23,45 @@ pub struct ExpectationResult {
     pub measured: Option<u64>,
     /// Whether there is a value, and it is within the limit.
     pub is_met: bool,
+    /// The seed whose own value is worst for this limit. Of equally bad seeds it is the lowest.
+    pub worst_seed: Option<u64>,
+}
+
+impl ExpectationResult {
+    fn has_same_limit(&self, other: &Self) -> bool {
+        self.measure == other.measure
+            && self.percentile == other.percentile
+            && self.limit == other.limit
+    }
+
+    /// Compares the results of two single runs. A run without a renewal has the worst margin.
+    pub(crate) fn is_worse_than(&self, other: &Self) -> bool {
+        let order = match self.limit {
+            Limit::AtLeast(_) => other.measured.cmp(&self.measured),
+            Limit::AtMost(_) => self.measured.cmp(&other.measured),
+        };
+        order.then(other.worst_seed.cmp(&self.worst_seed)).is_gt()
+    }
 }
 
 /// Evaluates each limit of valid expectations.
 pub fn evaluate(expectations: &[Expectation], summary: &CampaignSummary) -> Vec<ExpectationResult> {
+    let totals: Vec<_> = summary.totals.values().copied().collect();
+    let mut results = evaluate_runs(expectations, &summary.measures, &totals);
+    for result in &mut results {
+        let mut worst_runs = summary.worst_runs.iter();
+        let worst = worst_runs.find(|run| run.has_same_limit(result));
+        result.worst_seed = worst.and_then(|run| run.worst_seed);
+    }
+    results
+}
+
+/// Evaluates each limit for the combined measures of some runs, and the totals of each of them.
+pub(crate) fn evaluate_runs(
+    expectations: &[Expectation],
+    metrics: &RunMetrics,
+    totals: &[RunTotals],
+) -> Vec<ExpectationResult> {
     let mut results = Vec::new();
     for expectation in expectations {
         #[expect(
@@ -40,7 +76,7 @@ pub fn evaluate(expectations: &[Expectation], summary: &CampaignSummary) -> Vec<
             };
             let measure = expectation.measure;
             let percentile = expectation.percentile.unwrap_or(worst);
-            let measured = measured(summary, measure, percentile);
+            let measured = measured(metrics, totals, measure, percentile);
             let is_met = measured.is_some_and(|value| allowed.contains(&value));
             results.push(ExpectationResult {
                 measure,
@@ -49,16 +85,21 @@ pub fn evaluate(expectations: &[Expectation], summary: &CampaignSummary) -> Vec<
                 limit,
                 measured,
                 is_met,
+                worst_seed: None,
             });
         }
     }
     results
 }
 
-fn measured(summary: &CampaignSummary, measure: Measure, percentile: f64) -> Option<u64> {
-    let metrics = &summary.measures;
+fn measured(
+    metrics: &RunMetrics,
+    totals: &[RunTotals],
+    measure: Measure,
+    percentile: f64,
+) -> Option<u64> {
     let of_runs = |value: fn(&RunTotals) -> u64| {
-        let mut values: Vec<_> = summary.totals.values().map(value).collect();
+        let mut values: Vec<_> = totals.iter().map(value).collect();
         values.sort_unstable();
         let rank = (percentile * values.len() as f64 / 100.0).ceil() as usize;
         values.get(rank.saturating_sub(1)).copied()

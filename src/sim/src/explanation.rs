@@ -143,9 +143,9 @@ impl Observer for Explanation {
     }
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
+        self.assumptions.on_cluster_event(cluster, event);
         let text = match event {
             ClusterEvent::OperationExecuted(operation) => {
-                self.assumptions.on_operation(cluster, operation);
                 let every = operation
                     .every
                     .map(|period| format!(" every {}", humantime::format_duration(period)));
@@ -161,7 +161,6 @@ impl Observer for Explanation {
                     .push(entry(cluster, "all faults end".to_owned()));
             }
             ClusterEvent::Driver(index, DriverEvent::Active { .. }) => {
-                self.assumptions.on_active(cluster);
                 format!("{} becomes active", Process::Driver(*index))
             }
             ClusterEvent::Driver(index, DriverEvent::SteppedDown) => {

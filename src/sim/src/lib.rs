@@ -17,6 +17,7 @@
 //! | [`campaign`] | runs many seeds on several threads |
 //! | [`expectations`] | compares measured values with the scenario's limits |
 //! | [`shrink`] | shortens the schedule of a failed run |
+//! | [`assumptions`] | finds the assumptions of the safety argument that a run breaks |
 //! | [`explanation`] | collects the faults and the timeline of a failed run |
 //! | [`seed_chart`] | collects what the page of `check --html` draws |
 //! | [`plan`] | forecasts outages and stored bytes from many short simulations |
@@ -24,7 +25,7 @@
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
-mod assumptions;
+pub mod assumptions;
 pub mod campaign;
 pub mod check;
 pub mod cluster;

@@ -6,6 +6,7 @@ pub(crate) mod given;
 pub(crate) mod ignite;
 pub(crate) mod leases;
 pub(crate) mod settings;
+pub(crate) mod shell;
 pub(crate) mod store;
 pub(crate) mod tls;
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, value_parser};
 use leasehold_metadata::catalog::setting::{Key, Scope};
+use leasehold_metadata::catalog::settings::StoreSettings;
 use leasehold_scenario::{Scenario, keys};
 use serde_json::Value;
 
@@ -53,6 +54,27 @@ fn flag_of(key: &Key) -> Option<Flag> {
         value_name,
         commands,
     })
+}
+
+/// Whether one of the [`COMMANDS`] has a flag for a setting.
+pub(crate) fn has_flag(command: &str, key: &Key) -> bool {
+    flag_of(key).is_some_and(|flag| flag.commands.contains(&command))
+}
+
+/// The default of a setting, as the help of a command states it.
+fn describe_default(command: &str, key: &Key, defaults: &Value) -> String {
+    let default = match (command, key.name) {
+        ("init" | "driver", "format") => StoreSettings::of_real_cluster().format.to_string(),
+        ("plan", "clock-skew") => "all of --max-skew, or 0s with ignite-3".to_owned(),
+        (_, "layout") => "delta with columnar, else full".to_owned(),
+        _ => key.text(defaults),
+    };
+    // The default scenario of `check` has a small cluster, and draws most other settings.
+    if command == "check" {
+        format!("the scenario's value, or {default}")
+    } else {
+        default
+    }
 }
 
 /// Whether a setting has an effect on one of the [`COMMANDS`].
@@ -107,11 +129,7 @@ pub(crate) fn add_flags(command: Command) -> Command {
         } else {
             ""
         };
-        let default = match (&*command_name, name) {
-            ("run", "format") => "compact; columnar with a scenario or --layout".to_owned(),
-            ("run", "layout") => "delta with columnar, else full".to_owned(),
-            _ => key.text(&defaults),
-        };
+        let default = describe_default(&command_name, key, &defaults);
         let help = format!("{}{only} [default: {default}]", key.help());
         let is_list = command_name == "plan" && name == "model";
         flag(name, value_name, help)

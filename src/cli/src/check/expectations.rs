@@ -6,6 +6,7 @@ use leasehold_scenario::{Limit, Measure, Unit};
 use leasehold_sim::campaign::CampaignSummary;
 use leasehold_sim::expectations::ExpectationResult;
 
+use crate::check::report::CampaignInfo;
 use crate::output::{CommandError, Table, bytes, count, precise_duration, warn};
 
 pub(crate) fn to_text(results: &[ExpectationResult]) -> String {
@@ -27,6 +28,26 @@ pub(crate) fn to_text(results: &[ExpectationResult]) -> String {
         text += "bytes-per-day counts only batches. `plan` and `sizes` also count bookkeeping.\n";
     }
     text
+}
+
+/// For each expectation that is not met, its worst seed and the command that replays this seed.
+pub(crate) fn describe_worst_seeds(info: &CampaignInfo<'_>) -> String {
+    let mut text = String::new();
+    for result in info.expectations.iter().filter(|result| !result.is_met) {
+        if let Some(seed) = result.worst_seed {
+            text += &format!(
+                "For {}, the worst is seed {seed}. To replay it:\n  {}\n",
+                name(result),
+                info.seed_command(seed)
+            );
+        }
+    }
+    text
+}
+
+/// The worst seed of the first expectation that is not met.
+pub(crate) fn first_failed_seed(results: &[ExpectationResult]) -> Option<u64> {
+    results.iter().find(|result| !result.is_met)?.worst_seed
 }
 
 /// An error with a line for each expectation that is not met.

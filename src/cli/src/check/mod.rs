@@ -21,7 +21,7 @@ use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::time::{DurationExt, MILLISECOND, SignedDuration};
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::config::Origin;
-use leasehold_scenario::{Action, Operation, Scenario};
+use leasehold_scenario::{Action, Operation, Scenario, keys};
 use leasehold_sim::campaign::{
     Campaign, CampaignSummary, DEFAULT_SEEDS, RunResult, run_duration, set_run_duration,
 };
@@ -33,6 +33,7 @@ use leasehold_sim::shrink::shrink;
 use leasehold_sim::transcript::Filter;
 
 use crate::args::given::Given;
+use crate::args::shell::{flag, quoted};
 use crate::basis::{Basis, ClusterArgs, SIMULATED};
 use crate::check::page::SeedPage;
 use crate::check::progress::{Progress, explain, print_transcript};
@@ -117,8 +118,8 @@ pub(crate) struct Check {
     /// time such as "1.000+1 s", the "+1" is a counter that orders the events within one millisecond
     #[arg(long, requires = "replay", conflicts_with = "json")]
     trace: bool,
-    /// Also write an HTML page that shows the run with the violation on a time axis. If only one seed runs, the page is
-    /// written even without a violation. With --keep-going, it shows the lowest seed that has a violation
+    /// Also write an HTML page that shows one run on a time axis: the lowest seed with a violation, or else the worst seed
+    /// of a failed expectation. If only one seed runs, the page is always written
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Limit the transcript to this partition, for example table/7/3 or zone/1/0. The HTML page shows the leases of this partition
@@ -228,15 +229,13 @@ impl Check {
             .map(|name| scenarios::load(name, &[]));
         let mut given = default.transpose()?.unwrap_or_default().settings;
         given.add_layer(&self.given.settings)?;
+        let basis = self.cluster.load()?.with(&given)?;
+        basis.check_effects()?;
         let Basis {
             mut scenario,
             settings,
-        } = self.cluster.load()?.with(&given)?;
+        } = basis;
         let name = self.scenario_name().unwrap_or(UNNAMED);
-        // The limits of a built-in scenario are those of its own settings.
-        if settings.origin("expect") == Origin::BuiltIn && !self.scenario_flags().is_empty() {
-            scenario.expectations.clear();
-        }
         let invalid = |error| self.given.error(error);
         self.given
             .check_timings(&settings, scenario.surroundings())?;
@@ -248,6 +247,15 @@ impl Check {
                     "--for is too short for the scenario {name}: it needs at least {min}"
                 ))
             })?;
+        }
+        // The limits of a built-in scenario are those of its own settings.
+        if settings.origin("expect") == Origin::BuiltIn && self.has_changed(name, &scenario)? {
+            scenario.expectations.clear();
+            if self.given.scenario.is_some() {
+                print_message(&format!(
+                    "the expectations of {name} are not checked, because you have changed it"
+                ));
+            }
         }
         self.store.restrict(&mut scenario);
         scenario.validate().map_err(invalid)?;
@@ -280,6 +288,17 @@ impl Check {
             ));
         }
         Ok(Basis { scenario, settings })
+    }
+
+    /// Whether the command line has changed the built-in scenario with this name.
+    fn has_changed(&self, name: &str, scenario: &Scenario) -> Result<bool, CommandError> {
+        let built_in = Scenario::from_settings(&scenarios::load(name, &[])?.settings)?;
+        Ok(scenario.initial_state.is_some()
+            || !self.operations.is_empty()
+            || run_duration(scenario) != run_duration(&built_in)
+            || keys()
+                .filter(|key| key.name != "duration")
+                .any(|key| key.value(scenario) != key.value(&built_in)))
     }
 
     fn seeds(&self, scenario: &Scenario) -> Range<u64> {
@@ -340,7 +359,10 @@ impl Check {
             .collect();
         let printed = self.print(basis, &info, &summary, &violations);
         let first = violations.first();
-        let seed = first.map(|report| report.result.seed).or(only_seed);
+        let seed = first
+            .map(|report| report.result.seed)
+            .or(expectations::first_failed_seed(&info.expectations))
+            .or(only_seed);
         self.write_page(scenario, seed, &info, first, &interrupt)?;
         printed?;
         exit_result(&info, &interrupt, &violations)
@@ -380,7 +402,7 @@ impl Check {
                 .scenario
                 .as_deref()
                 .or(self.default_scenario())
-                .map(|name| format!(" {name}"))
+                .map(|name| format!(" {}", quoted(name)))
                 .unwrap_or_default()
                 + &self.scenario_flags(),
             store_flag: match self.store {
@@ -538,7 +560,7 @@ impl Check {
         };
         let Some(seed) = seed else {
             warn(
-                "no page is written, because no seed has a violation: choose one with --replay"
+                "no page is written, because no seed has failed: choose one with --replay"
                     .to_owned(),
             );
             return Ok(());
@@ -700,18 +722,6 @@ fn exit_result(
             "{} seeds violate an invariant",
             output::count(several.len() as u64)
         ))),
-    }
-}
-
-/// A flag and its value for a shell command, after a space.
-fn flag(name: &str, value: &str) -> String {
-    if value
-        .chars()
-        .all(|c| c.is_ascii_alphanumeric() || "-./".contains(c))
-    {
-        format!(" --{name} {value}")
-    } else {
-        format!(" --{name} '{}'", value.replace('\'', r"'\''"))
     }
 }
 

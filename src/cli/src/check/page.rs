@@ -28,12 +28,11 @@ pub(crate) struct SeedPage<'a> {
 impl SeedPage<'_> {
     pub(crate) fn to_html(&self) -> String {
         let violation = self.report.and_then(ViolationReport::violation);
+        let run = format!("{}, seed {}", self.info.scenario, self.scenario.seed);
         let title = match violation {
             Some(violation) => format!("Violation of {}", violation_title(violation)),
-            None => format!(
-                "{}, seed {}: no violation",
-                self.info.scenario, self.scenario.seed
-            ),
+            None if self.has_failed_expectation() => format!("{run}: an expectation is not met"),
+            None => format!("{run}: no violation"),
         };
         let data = json!({
             "chart": self.chart,
@@ -63,6 +62,10 @@ impl SeedPage<'_> {
             sections: &sections,
         };
         page.to_html()
+    }
+
+    fn has_failed_expectation(&self) -> bool {
+        self.info.expectations.iter().any(|result| !result.is_met)
     }
 
     fn describe_run(&self) -> String {
@@ -126,12 +129,7 @@ impl SeedPage<'_> {
             }
             add("command", "Replay", &report.replay_command(self.info));
         } else {
-            if self
-                .info
-                .expectations
-                .iter()
-                .any(|expectation| !expectation.is_met)
-            {
+            if self.has_failed_expectation() {
                 add(
                     "bad",
                     "Expectations",

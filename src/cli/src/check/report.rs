@@ -179,8 +179,13 @@ impl ViolationReport {
 impl CampaignInfo<'_> {
     /// The command that prints all events of a seed.
     pub(crate) fn replay_command(&self, seed: u64) -> String {
+        self.seed_command(seed) + " --trace"
+    }
+
+    /// The command that prints the report of one seed.
+    pub(crate) fn seed_command(&self, seed: u64) -> String {
         format!(
-            "leasehold check{}{} --replay {seed} --trace",
+            "leasehold check{}{} --replay {seed}",
             self.arguments, self.store_flag
         )
     }
@@ -391,6 +396,9 @@ fn describe_answer(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
     }
     if !info.expectations.is_empty() {
         let _ = write!(text, "\n{}", expectations::to_text(&info.expectations));
+        if summary.seeds > 1 {
+            text.push_str(&expectations::describe_worst_seeds(info));
+        }
     }
     text
 }

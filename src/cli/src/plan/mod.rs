@@ -208,6 +208,7 @@ impl Plan {
     /// The cluster with the given settings and without faults, validated.
     fn basis(&self, stored: &Basis, given: &Given) -> Result<Basis, CommandError> {
         let basis = self.without_faults(stored.with(&given.settings)?)?;
+        basis.check_effects()?;
         let surroundings = match self.sweep {
             // A sweep marks the cells in which the clocks differ too much.
             Some(_) => basis.scenario.surroundings(),

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use leasehold_format::model::time::{DurationExt, MAX_DRIFT_PPM};
-use leasehold_metadata::catalog::settings::Layout;
+use leasehold_metadata::catalog::settings::StoreSettings;
 use leasehold_scenario::StoreMajority;
 use leasehold_sim::plan::failures::{DRIVER_DOWNTIME, Failure, FailureCost};
 use leasehold_sim::plan::margin::Verdict;
@@ -18,6 +18,7 @@ use crate::output::{bytes, count, counted, paragraph};
 use crate::plan::report::{
     MAX_DAYS, Report, days_text, growing_objects, in_seconds, misread_warning, percent, short_time,
 };
+use crate::stored_text::describe_storage;
 
 /// Why a margin is [tight](Verdict::Tight).
 pub(crate) const TIGHT: &str = "leases can lapse if a write is a tick late and twice as slow";
@@ -30,6 +31,7 @@ pub(crate) fn of_report(report: &Report<'_>) -> String {
     statements.extend(other_failures(report));
     statements.extend(missing_standby(report.basis));
     statements.extend(stored_bytes(report));
+    statements.extend(stored_by_real_cluster(report));
     statements.extend(limits(report));
     to_paragraphs(&statements, report.trial).concat()
 }
@@ -279,16 +281,31 @@ fn stored_bytes(report: &Report<'_>) -> Option<String> {
     Some(statement)
 }
 
+/// What the cluster would store in a day with the defaults of real clusters, if it has other settings.
+fn stored_by_real_cluster(report: &Report<'_>) -> Option<String> {
+    let model = report.trial.scenario.model;
+    if !ForecastRules::of(model).stores_size_records {
+        return None;
+    }
+    let real = StoreSettings::of_real_cluster();
+    let mut costs = report.storage.formats.iter();
+    let cost =
+        costs.find(|cost| cost.format == real.format.name() && cost.layout == real.layout)?;
+    (!cost.is_chosen).then(|| {
+        format!(
+            "As {}, the default of real clusters, it would be {}.",
+            describe_storage(cost.format, cost.layout),
+            bytes(cost.bytes_per_day as f64)
+        )
+    })
+}
+
 fn stored_in_next_day(trial: &Trial, amount: &str) -> String {
     if ForecastRules::of(trial.scenario.model).stores_size_records {
         let store = &trial.scenario.store;
-        let deltas = match store.layout {
-            Layout::Delta => " with deltas",
-            Layout::Full => "",
-        };
         format!(
-            "The cluster stores {amount} in the next day as {}{deltas}, including all bookkeeping.",
-            store.format
+            "The cluster stores {amount} in the next day as {}, including all bookkeeping.",
+            describe_storage(store.format.name(), store.layout)
         )
     } else {
         format!("The cluster stores {amount} of batches in the next day, plus Ignite's other data.")

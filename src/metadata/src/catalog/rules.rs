@@ -14,7 +14,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::ignite::{IgniteTimers, MEDIAN_ELECTION};
-use crate::catalog::storage_policy::{RetentionConfig, StorageFormat};
+use crate::catalog::storage_policy::RetentionConfig;
 use crate::catalog::timings::Timings;
 
 /// What it means if a model [misreads](Rules::misreads) a batch.
@@ -173,8 +173,8 @@ pub struct Defaults {
     pub election: Duration,
     /// Number of placement drivers.
     pub drivers: u32,
-    /// How batches are stored.
-    pub storage: StorageFormat,
+    /// Format of the stored batches.
+    pub format: Format,
     /// How long replaced batches are kept.
     pub retain: Duration,
     /// Whether forecasts assume equal clocks. Otherwise the clocks differ by the maximum skew.
@@ -243,7 +243,7 @@ impl Model {
                 detection: Duration::from_secs(1),
                 election: Duration::from_millis(500),
                 drivers: 1,
-                storage: StorageFormat::default(),
+                format: Format::Compact,
                 retain: RetentionConfig::default().batches,
                 assumes_equal_clocks: false,
                 // The limits of etcd.
@@ -254,10 +254,7 @@ impl Model {
                 detection: IgniteTimers::default().detection(nodes),
                 election: MEDIAN_ELECTION,
                 drivers: if nodes >= 5 { 5 } else { nodes.clamp(1, 3) },
-                storage: StorageFormat {
-                    format: Format::CompactV1,
-                    snapshot_every: 1,
-                },
+                format: Format::CompactV1,
                 retain: Duration::from_secs(3_600),
                 // Its holders already allow for the maximum skew.
                 assumes_equal_clocks: true,

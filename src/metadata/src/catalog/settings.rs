@@ -152,15 +152,14 @@ settings! {
     /// How batches are stored, and for how long.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct StoreSettings in "store" {
-        /// Format of new batches. The formats are naive, compact and columnar. compact uses the oldest of its
-        /// variants that can store the batch. You can also name a variant: compact-v1-tables-only, compact-v1 or
-        /// compact-v2.
+        /// Format of new batches: naive, compact or columnar.
+        ///
+        /// `compact` uses the oldest of its variants that can store the batch. A variant can also be
+        /// named: `compact-v1-tables-only`, `compact-v1` or `compact-v2`.
         #[serde(with = "format")]
-        format: Format = StorageFormat::default().format => key("format", Plain, Cluster);
-        /// How batches are stored: full or delta. With full, each batch is stored whole, as a snapshot. With delta,
-        /// most batches are stored as their changes. Formats other than columnar use full by default, unless you
-        /// give --snapshot-every.
-        layout: Layout = Layout::Delta => key("layout", Plain, Cluster);
+        format: Format = Format::Compact => key("format", Plain, Cluster);
+        /// With full, each batch is stored whole. With delta, most are stored as their changes.
+        layout: Layout = Layout::Full => key("layout", Plain, Cluster);
         /// With --layout delta, store a snapshot instead of every Kth delta. Successive renewals that change
         /// nothing else count as one delta.
         snapshot_every: u32 = StorageFormat::default().snapshot_every
@@ -176,6 +175,15 @@ settings! {
 }
 
 impl StoreSettings {
+    /// The defaults of a real cluster: `columnar` with deltas. They store the fewest bytes.
+    pub fn of_real_cluster() -> Self {
+        Self {
+            format: Format::Columnar,
+            layout: Layout::Delta,
+            ..Self::default()
+        }
+    }
+
     /// The storage format that drivers use.
     pub fn storage_format(&self) -> StorageFormat {
         StorageFormat {
@@ -229,6 +237,15 @@ pub enum Layout {
 impl Layout {
     /// All layouts.
     pub const ALL: [Self; 2] = [Self::Full, Self::Delta];
+
+    /// The layout of a format if none is given. `naive` and `compact` are Ignite's formats, and
+    /// Ignite stores each batch whole.
+    pub const fn default_for(format: Format) -> Self {
+        match format {
+            Format::Columnar => Self::Delta,
+            _ => Self::Full,
+        }
+    }
 
     /// Name in settings and reports.
     pub const fn name(self) -> &'static str {

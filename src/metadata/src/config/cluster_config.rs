@@ -11,7 +11,7 @@ use crate::catalog::record::ClusterRecord;
 use crate::catalog::rules::{Model, Rules};
 use crate::catalog::setting::{Key, check_ranges};
 use crate::catalog::settings::{
-    BalanceConfig, BalancePolicy, ClusterSettings, Failures, Layout, StoreSettings,
+    BalanceConfig, BalancePolicy, ClusterSettings, Failures, StoreSettings,
 };
 use crate::catalog::timings::Timings;
 use crate::config::sections::{ClusterShape, Exchange};
@@ -82,14 +82,11 @@ impl ClusterConfig {
         config.cluster.drivers = defaults.drivers;
         config.failures.detection = defaults.detection;
         config.failures.election = defaults.election;
-        config.store.format = defaults.storage.format;
+        config.store.format = defaults.format;
         config.store.retain = defaults.retain;
         if !model.rules().hands_over_leases {
             config.balance.by = BalancePolicy::Off;
             config.failures.replace_after = None;
-        }
-        if defaults.storage.snapshot_every == 1 {
-            config.store.layout = Layout::Full;
         }
         config
     }

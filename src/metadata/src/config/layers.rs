@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_format::codec::Format;
 use leasehold_format::model::time::SHORT_LEASE;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -11,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use crate::catalog::error::SettingError;
 use crate::catalog::setting::Key;
-use crate::catalog::settings::{Failures, Layout};
+use crate::catalog::settings::{Failures, Layout, StoreSettings};
 use crate::catalog::timings::Timings;
 use crate::config::ClusterConfig;
 
@@ -91,34 +90,52 @@ impl Settings {
         self.origin(name) > Origin::Stored
     }
 
-    /// Checks that the flags for the size of a cluster have an effect in their configuration.
+    /// Finds the given settings that have no effect in their configuration. Returns a warning for
+    /// each that comes from a file, or that only repeats its default.
     ///
     /// # Errors
-    /// If one has none.
-    pub fn check_size_flags(&self, config: &ClusterConfig) -> Result<(), SettingError> {
-        let is_flag = |name| self.origin(name) == Origin::Flag;
-        let reason = if is_flag("zone-partitions") && config.cluster.zones == 0 {
-            "--zone-partitions requires --zones"
-        } else if is_flag("partitions") && config.cluster.has_only_zone_leases(config.model) {
-            "--partitions is for tables, but only distribution zones have leases: use --zone-partitions"
-        } else {
-            return Ok(());
-        };
-        Err(SettingError(reason.to_owned()))
+    /// If a flag asks for a change that would not happen.
+    pub fn check_effects(&self, config: &ClusterConfig) -> Result<Vec<String>, SettingError> {
+        let mut warnings = Vec::new();
+        for key in ClusterConfig::keys().filter(|key| self.origin(key.name) >= Origin::File) {
+            let name = key.name;
+            let (cause, reason) = match name {
+                "zone-partitions" if config.cluster.zones == 0 => ("zones", "requires --zones"),
+                "partitions" if config.cluster.has_only_zone_leases(config.model) => (
+                    "zones",
+                    "is for tables, but only distribution zones have leases: use --zone-partitions",
+                ),
+                "snapshot-every" if config.store.layout == Layout::Full => (
+                    "layout",
+                    "requires --layout delta: with full, each batch is a snapshot",
+                ),
+                _ => continue,
+            };
+            let is_default = key.value(config) == key.value(&ClusterConfig::default());
+            match self.origin(name) {
+                Origin::Flag if !is_default => {
+                    return Err(SettingError(format!("--{name} {reason}")));
+                }
+                // A saved scenario lists all settings, including those that another one turns off.
+                Origin::File if self.origin(cause) == Origin::File => {}
+                _ => warnings.push(format!("`{name}` has no effect, because it {reason}")),
+            }
+        }
+        Ok(warnings)
     }
 
-    /// Checks that the flag `--snapshot-every` has an effect in its configuration.
+    /// Chooses the format of real clusters, unless a format is given or stored.
     ///
     /// # Errors
-    /// If it has none.
-    pub fn check_snapshot_flag(&self, config: &ClusterConfig) -> Result<(), SettingError> {
-        if self.origin("snapshot-every") == Origin::Flag && config.store.layout == Layout::Full {
-            return Err(SettingError(
-                "--snapshot-every requires --layout delta: with full, each batch is a snapshot"
-                    .to_owned(),
-            ));
+    /// If a value has the wrong type.
+    pub fn add_real_defaults(&mut self) -> Result<(), SettingError> {
+        if !self.is_assumed("format") {
+            return Ok(());
         }
-        Ok(())
+        let format = StoreSettings::of_real_cluster().format;
+        let mut layer = Self::default();
+        layer.set("format", format.name(), Origin::BuiltIn);
+        self.add_layer(&layer)
     }
 
     /// Adds a layer that overrides these settings. A stored default is dropped if the layer changes that default: by
@@ -156,12 +173,8 @@ impl Settings {
         let ClusterConfig { model, cluster, .. } = apply(&ClusterConfig::default())?;
         let mut config = apply(&ClusterConfig::of_model(model, cluster.nodes))?;
         self.fit_to_later_layers(&mut config);
-        // `naive` and `compact` are Ignite's formats, and Ignite stores each batch whole.
-        if config.store.format != Format::Columnar
-            && self.is_assumed("layout")
-            && self.origin("snapshot-every") < Origin::Stored
-        {
-            config.store.layout = Layout::Full;
+        if self.is_assumed("layout") {
+            config.store.layout = Layout::default_for(config.store.format);
         }
         Ok(config)
     }

@@ -103,15 +103,15 @@ impl OutageDetector {
         }
     }
 
-    /// Passes the outages to the log, and closes those in which no group waits.
+    /// Passes the outages to the log, and closes those that have ended.
     fn publish(&mut self, now: ClusterTime) {
         self.open.retain(|id, outage| {
             let Some(span) = self.gaps.span(*id) else {
                 return false;
             };
-            outage.follow(span, &self.evidence, now);
+            outage.follow(span, &self.leases, &self.evidence, now);
             self.log.put(&mut outage.record, now);
-            let has_ended = span.waiting.is_empty();
+            let has_ended = outage.record.outage.to.is_some();
             if has_ended {
                 self.gaps.close(*id);
             }

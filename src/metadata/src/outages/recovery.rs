@@ -9,7 +9,7 @@ use leasehold_format::model::time::ClusterTime;
 use crate::outages::causes::{Diagnosis, StepSetting};
 use crate::outages::evidence::Evidence;
 use crate::outages::gaps::Span;
-use crate::outages::lapses::{GroupState, Groups, WatchedLeases};
+use crate::outages::lapses::{GroupState, Groups, WatchedLeases, latest_expirations};
 use crate::outages::outage::{OutageCause, OutageRecord, StepKind};
 
 /// How far the waiting groups of an outage have got.
@@ -272,15 +272,37 @@ impl OpenOutage {
         };
     }
 
-    /// Copies the times and the groups of the span into the record. The outage ends if no group waits.
-    pub(super) fn follow(&mut self, span: &Span, evidence: &Evidence, now: ClusterTime) {
+    /// Whether a lost holder has further leases that are about to expire. Their groups belong to
+    /// this outage too. For example, the leases that were being moved expire before the others.
+    fn awaits_lapse(&self, leases: &WatchedLeases, evidence: &Evidence, now: ClusterTime) -> bool {
+        if self.record.outage.cause != OutageCause::NodeLost
+            || now > self.last_lapse + evidence.timings.lease_interval
+        {
+            return false;
+        }
+        let expirations = latest_expirations(leases.batch());
+        self.holders
+            .iter()
+            .any(|holder| evidence.node(*holder).is_away() && expirations.get(holder) >= Some(&now))
+    }
+
+    /// Copies the times and the groups of the span into the record. The outage ends if no group
+    /// waits, and no further one is about to join it.
+    pub(super) fn follow(
+        &mut self,
+        span: &Span,
+        leases: &WatchedLeases,
+        evidence: &Evidence,
+        now: ClusterTime,
+    ) {
+        let has_ended = span.waiting.is_empty() && !self.awaits_lapse(leases, evidence, now);
         let record = &mut self.record;
         record.is_imported |= evidence.is_dump;
         record.groups = span.groups.clone();
         record.outage.from = span.from;
         record.outage.partitions = span.groups.len() as u64;
         record.outage.unserved = span.waiting.len() as u64;
-        if span.waiting.is_empty() {
+        if has_ended {
             let to = span.served_at.unwrap_or(now).max(span.from);
             record.outage.to = Some(to);
             record.timeline.retain(|step| step.time <= to);

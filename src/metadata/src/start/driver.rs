@@ -47,7 +47,6 @@ pub fn plan_driver(
     let stored = StoredRecord::read(store)?;
     check_initialized(stored.catalog.as_ref())?;
     let start = Start::plan(store, stored, given, Surroundings::REAL, false, environment)?;
-    start.settings.check_snapshot_flag(&start.config)?;
     let stored = start.record.identity.id;
     match cluster_id {
         Some(given) if given != stored => Err(StartError::WrongClusterId { stored, given }),

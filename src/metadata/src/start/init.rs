@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::catalog::error::SettingError;
+use crate::catalog::settings::Layout;
 use crate::config::{ClusterConfig, Origin, Settings, Surroundings};
 use crate::records::LEASE_PREFIX;
 use crate::start::driver::check_restore_finished;
@@ -56,6 +57,10 @@ pub struct Initialized {
     pub wait_ms: Option<u64>,
     /// Number of replicas of each partition.
     pub replicas: u32,
+    /// Format of the stored batches.
+    pub format: String,
+    /// Whether batches are stored whole, or as deltas.
+    pub layout: Layout,
     /// The changes of what the store had before.
     pub notes: Vec<String>,
 }
@@ -125,6 +130,8 @@ pub fn initialize(
                     .earlier_generation_wait()
                     .map(|wait| wait.millis()),
                 replicas: record.replicas,
+                format: started.config.store.format.to_string(),
+                layout: started.config.store.layout,
                 notes: started.notes,
             });
         }

@@ -83,9 +83,7 @@ impl Start {
         if old.is_some_and(|old| old.record().may_have_real_leases()) {
             return Err(StartError::RealCluster);
         }
-        let start = Self::plan(store, stored, given, surroundings, may_resize, environment)?;
-        start.settings.check_snapshot_flag(&start.config)?;
-        Ok(start)
+        Self::plan(store, stored, given, surroundings, may_resize, environment)
     }
 
     /// Plans a start from the record that the caller has read and accepted.
@@ -119,14 +117,14 @@ impl Start {
 
         let mut notes = Vec::new();
         let stored_settings;
-        let settings;
+        let mut settings;
         let config;
         let mut record;
         if let Some(old) = &replaced.catalog {
             let given = without_nodes(given, kind);
             stored_settings = settings_of(old.record(), kind);
             settings = stored::continue_with(&stored_settings, &given)?;
-            config = valid_config(&settings, surroundings)?;
+            config = valid_config(&mut settings, surroundings)?;
             record = old.record().clone();
             notes = change_record(&mut record, &stored_settings, &settings, &given, may_resize)?;
             if kind == ClusterKind::Real {
@@ -135,7 +133,7 @@ impl Start {
         } else {
             stored_settings = Settings::default();
             settings = given.clone();
-            config = valid_config(&settings, surroundings)?;
+            config = valid_config(&mut settings, surroundings)?;
             record = config.new_record();
             record.settings = stored::to_stored(&config, &settings, |_| false);
             if let Some(batch) = leases.batch().filter(|batch| !batch.is_empty()) {
@@ -148,6 +146,7 @@ impl Start {
                 );
             }
         }
+        notes.extend(settings.check_effects(&config)?);
         set_kind(&mut record, kind, &config);
         check_capacity(
             store,
@@ -234,10 +233,14 @@ impl Start {
     }
 }
 
+/// Adds the defaults of real processes to their settings, and validates the configuration.
 fn valid_config(
-    settings: &Settings,
+    settings: &mut Settings,
     surroundings: Surroundings,
 ) -> Result<ClusterConfig, SettingError> {
+    if surroundings.is_real {
+        settings.add_real_defaults()?;
+    }
     let config = settings.to_config()?;
     if surroundings.is_real {
         config.validate_for_real_processes()?;

@@ -173,6 +173,12 @@ impl Cluster {
             NEW_CLUSTER_SALT
         };
         let mut ctx = Context::new(scenario, started_at, salt);
+        // All processes start again, which is no event of the simulated world. With a slow store or
+        // network, that would take so long that the leases expire. So these are fast until a driver
+        // is active.
+        if is_resumed {
+            ctx.scenario.network = ctx.scenario.network.with_usual_delays();
+        }
         let scenario = &ctx.scenario;
         let shape = scenario.cluster;
         let names = scenario.all_process_names();
@@ -337,7 +343,11 @@ impl Cluster {
                 self.on_event(event);
             }
             let mut new = self.ctx.outputs.iter().skip(previous);
-            let needs_action = new.any(|output| !matches!(output, ClusterOutput::Event(_)));
+            let needs_action = new.any(|output| match output {
+                // The caller may want to see the state right after an operation.
+                ClusterOutput::Event(event) => matches!(event, ClusterEvent::OperationExecuted(_)),
+                _ => true,
+            });
             if needs_action || self.next_at().is_none_or(|next| next > time) {
                 break;
             }
@@ -671,7 +681,8 @@ impl Cluster {
     }
 
     /// The scenario as it was at the start. `scale-timings` sets no shorter timings than it has.
-    pub(crate) fn first_scenario(&self) -> &Scenario {
+    #[doc(hidden)]
+    pub fn first_scenario(&self) -> &Scenario {
         &self.ctx.first_scenario
     }
 

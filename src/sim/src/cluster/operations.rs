@@ -463,6 +463,9 @@ impl Cluster {
         self.resume_streams();
         self.moves_end_at = ClusterTime::ZERO;
         self.progress.ends.retain(|_, end| end.is_none());
+        self.progress
+            .requested
+            .retain(|operation| operation.end.is_none());
         self.progress_changes += 1;
         self.heal_nodes();
         self.heal_drivers();
@@ -574,7 +577,7 @@ impl Cluster {
                     );
                     self.ctx.emit(ClusterEvent::OperationExecuted(operation));
                 } else {
-                    self.run_operation(&operation);
+                    self.run_requested_operation(&operation);
                     self.on_answer(id, Ok(AdminResult::Started));
                 }
             }

@@ -116,6 +116,8 @@ impl Cluster {
                         .on_active(epoch, index, self.drivers[index].generation);
                     let is_takeover = std::mem::replace(&mut self.had_active_driver, true);
                     self.progress_changes += 1;
+                    // The start of a continued run is over.
+                    self.ctx.scenario.network = self.ctx.first_scenario.network;
                     for driver in self
                         .drivers
                         .iter_mut()

@@ -7,7 +7,7 @@ use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::command::AdminCommand;
 use leasehold_metadata::records::request::StoreRequest;
-use leasehold_scenario::{NextRun, Progress, SentCommand, Trigger};
+use leasehold_scenario::{NextRun, Operation, Progress, RequestedOperation, SentCommand, Trigger};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 
@@ -110,10 +110,7 @@ impl Cluster {
             Effect::Endless => {
                 self.progress.ends.insert(index, None);
             }
-            Effect::Crashed(node) => {
-                let name = self.nodes[node].name.clone();
-                self.progress.crashed.insert(name);
-            }
+            Effect::Crashed(node) => self.keep_down(node),
             Effect::Command(None) => {}
             Effect::Command(Some(change)) => {
                 let command = SentCommand {
@@ -125,6 +122,30 @@ impl Cluster {
                 self.send_operation(command);
             }
         }
+    }
+
+    /// Runs an operation that is not part of the scenario, and that needs no command to a driver.
+    pub(super) fn run_requested_operation(&mut self, operation: &Operation) {
+        self.progress_changes += 1;
+        let end = match self.run_operation(operation) {
+            Effect::Until(time) => Some(self.progress.position_at(time)),
+            Effect::Endless => None,
+            Effect::Crashed(node) => return self.keep_down(node),
+            Effect::Command(_) => return,
+        };
+        let description = operation.to_string();
+        let position = self.progress.position_at(self.ctx.now);
+        self.progress.requested.retain(|earlier| {
+            earlier.description != description && earlier.end.is_none_or(|end| end > position)
+        });
+        self.progress
+            .requested
+            .push(RequestedOperation { description, end });
+    }
+
+    /// Records that a crashed node also stays down in later runs.
+    fn keep_down(&mut self, node: usize) {
+        self.progress.crashed.insert(self.nodes[node].name.clone());
     }
 
     /// Sends the command of an operation of the scenario.

@@ -258,8 +258,8 @@ impl Trial {
                 max_offset: Duration::ZERO,
                 bound: Some(self.scenario.timings.lease_interval),
             },
-            // The format changes no simulated time, and the default one is the fastest to compute.
-            store: StoreSettings::default(),
+            // The format changes no simulated time, and deltas are the fastest to compute.
+            store: StoreSettings::of_real_cluster(),
             ..self.scenario.clone()
         };
         Ok(Simulation::new(scenario, MemoryStore::new_crashable()?)?)
