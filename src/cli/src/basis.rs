@@ -197,7 +197,7 @@ impl Basis {
             config.store.layout = Layout::Delta;
         }
         for warning in self.settings.check_effects(&config)? {
-            warn(warning);
+            warn(wrapped_text(&warning));
         }
         Ok(())
     }

@@ -251,6 +251,12 @@ impl Driver {
         self.placement.set_new_cluster(is_new);
     }
 
+    /// Lets this driver take over as soon as it has read the store, without waiting for heartbeats.
+    /// The caller must know that no other driver is active, as a simulation does when it is continued.
+    pub fn take_over_at_once(&mut self) {
+        self.placement.take_over_at_once();
+    }
+
     /// The tables, members and settings that the driver follows.
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog

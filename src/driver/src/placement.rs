@@ -158,6 +158,11 @@ impl PlacementDriver {
         self.is_new_cluster = is_new;
     }
 
+    /// Lets the first takeover skip the wait for heartbeats.
+    pub(crate) fn take_over_at_once(&mut self) {
+        self.election.takeover.has_previous_ended = true;
+    }
+
     /// Sets the number by which this driver tells its takeovers from those of others.
     pub fn set_nonce(&mut self, nonce: NonZeroU64) {
         self.election.takeover.nonce = self.config.has_other_drivers.then_some(nonce);

@@ -34,6 +34,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) struct Takeover {
     /// Whether this driver may become active.
     pub is_allowed: bool,
+    /// Whether the driver of the stored epoch is known to have ended. It holds for one request.
+    pub has_previous_ended: bool,
     /// See [`TakeoverId::nonce`].
     pub nonce: Option<NonZeroU64>,
     /// The other driver's epoch; 0 if the store has none.
@@ -129,7 +131,8 @@ impl Takeover {
         if !self.is_allowed || step.store.undecided_since().is_some() {
             return;
         }
-        if self.is_silent(now, &timings) && self.has_store_worked(step) {
+        let has_previous_ended = std::mem::take(&mut self.has_previous_ended);
+        if has_previous_ended || (self.is_silent(now, &timings) && self.has_store_worked(step)) {
             // If the epoch was deleted, its driver may have written a moment ago.
             let may_be_deleted =
                 self.epoch == 0 && step.has_other_drivers() && !step.unknown_leases.is_new_cluster;

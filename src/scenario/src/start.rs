@@ -128,7 +128,7 @@ impl SimulationStart {
         scenario.validate()?;
         scenario.validate_for_real_store()?;
         if let Some(stored) = &stored {
-            continue_time(&mut start, &stored.progress);
+            start.continue_from(stored.progress.time);
         }
         if options.source.is_some() {
             start.record.settings.operations_from = start.time;
@@ -193,7 +193,7 @@ impl SimulationStart {
         }
         scenario.original = Some(definition.original.clone());
         start.record.settings.operations_from = definition.started_at;
-        continue_time(&mut start, &progress);
+        start.continue_from(progress.time);
         let interrupted = progress.continue_at(start.time, &scenario, &start.record);
         validate_remaining(&scenario, &progress)?;
 
@@ -226,16 +226,6 @@ fn plan_cluster(
 ) -> Result<Start, StartError> {
     let surroundings = Scenario::from_settings(given)?.surroundings();
     Start::plan_simulation(store, given, surroundings, options.may_resize, environment)
-}
-
-/// Lets cluster time go on from where the last run has stopped, which can be a renewal after its last write.
-fn continue_time(start: &mut Start, progress: &Progress) {
-    if start.config.model.rules().restricts_timings {
-        start.continue_from(progress.time);
-    } else {
-        // These timings leave a new driver too little time to renew the leases, so it starts at the last write.
-        start.continue_from(progress.time.min(start.time));
-    }
 }
 
 /// Validates a scenario without the operations that are over. Those may name a node that the cluster no longer has.

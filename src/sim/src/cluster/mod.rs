@@ -173,9 +173,9 @@ impl Cluster {
             NEW_CLUSTER_SALT
         };
         let mut ctx = Context::new(scenario, started_at, salt);
-        // All processes start again, which is no event of the simulated world. With a slow store or
-        // network, that would take so long that the leases expire. So these are fast until a driver
-        // is active.
+        // A continued run starts all processes again. That is no event of the simulated world, so it
+        // must not let leases expire: the store and the network are fast until a driver is active,
+        // and the first driver does not wait for its predecessor.
         if is_resumed {
             ctx.scenario.network = ctx.scenario.network.with_usual_delays();
         }
@@ -235,6 +235,13 @@ impl Cluster {
             ctx,
         };
         cluster.start(&holder_ids(leases));
+        let mut running = cluster
+            .drivers
+            .iter_mut()
+            .flat_map(|driver| &mut driver.running);
+        if is_resumed && let Some(first) = running.next() {
+            first.take_over_at_once();
+        }
         cluster
     }
 
