@@ -1,6 +1,6 @@
 //! [`Basis`]: the settings on which an answer of `check`, `plan` or `compare` rests.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use leasehold_format::model::ids::GroupKind;
@@ -22,7 +22,7 @@ use crate::live;
 use crate::output::{
     CommandError, Context, counted, first_names, warn, wrapped_list, wrapped_text,
 };
-use crate::query::{Client, LOCK_TIMEOUT, open_directory};
+use crate::query::{Client, Source, connect_or_open};
 
 /// The settings that the answers of simulations name.
 pub(crate) const SIMULATED: &[&str] = &[
@@ -68,7 +68,8 @@ pub(crate) fn object_noun(kind: GroupKind) -> &'static str {
 /// Selects the existing cluster that `check` or `plan` begins with.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ClusterArgs {
-    /// Simulate the cluster in this data directory. Its nodes, tables, settings and leases are read, but not changed
+    /// Simulate the cluster in this data directory. Its nodes, tables, settings and leases are read, but not changed.
+    /// An instance may be running on it
     #[arg(long, value_name = "DIR", conflicts_with_all = ["tables", "partitions", "nodes"])]
     data: Option<PathBuf>,
     /// Simulate the cluster of the running driver at this URL, as if all its nodes were up
@@ -91,21 +92,20 @@ impl ClusterArgs {
         self.url.clone().map(|url| ("url", url)).or(data)
     }
 
-    /// As [`Basis::load`].
+    /// The selected cluster, which is not changed, or the defaults. Afterwards the caller must handle signals.
     pub(crate) fn load(&self) -> Result<Basis, CommandError> {
-        let Some(url) = &self.url else {
-            return Basis::load(self.data.as_deref());
-        };
-        let client = Client::new(url, self.token_file.as_deref(), &self.tls.load()?)?;
-        // A backup has the record and the leases of one revision.
-        let mut backup = BackupReader::new(client.stream("/v1/backup")?).context(url)?;
-        let mut entries = Vec::new();
-        while let Some(entry) = backup.next().context(url)? {
-            if entry.key.starts_with(LEASE_PREFIX) || *entry.key == *RECORD_KEY {
-                entries.push(entry);
-            }
+        if let Some(url) = &self.url {
+            let client = Client::new(url, self.token_file.as_deref(), &self.tls.load()?)?;
+            return Basis::of_instance(&client, url);
         }
-        Basis::of_stored(scenario_of_entries(&entries)?, url)
+        let Some(data) = &self.data else {
+            return Ok(Basis::default());
+        };
+        let name = data.to_string_lossy();
+        match connect_or_open(data)? {
+            Source::Instance(client) => Basis::of_instance(&client, &name),
+            Source::Store(store) => Basis::of_store(store, &name),
+        }
     }
 }
 
@@ -117,13 +117,18 @@ pub(crate) struct Basis {
 }
 
 impl Basis {
-    /// The cluster of a data directory, which is not changed, or the defaults. Afterwards the caller must handle
-    /// signals.
-    pub(crate) fn load(data: Option<&Path>) -> Result<Self, CommandError> {
-        let Some(data) = data else {
-            return Ok(Self::default());
-        };
-        Self::of_store(open_directory(data, LOCK_TIMEOUT)?, &data.to_string_lossy())
+    /// The cluster of a running instance. `name` is used in messages.
+    fn of_instance(client: &Client, name: &str) -> Result<Self, CommandError> {
+        // A backup has the record and the leases of one revision.
+        let mut backup = BackupReader::new(client.stream("/v1/backup")?).context(name)?;
+        let mut entries = Vec::new();
+        while let Some(entry) = backup.next().context(name)? {
+            if entry.key.starts_with(LEASE_PREFIX) || *entry.key == *RECORD_KEY {
+                entries.push(entry);
+            }
+        }
+        live::forget_temporary_files();
+        Self::of_stored(scenario_of_entries(&entries)?, name)
     }
 
     /// The cluster of the data directory with this name. Closes the store. Afterwards the caller must handle signals.

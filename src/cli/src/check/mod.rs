@@ -190,12 +190,21 @@ impl Check {
 
     /// Adds the operations of `--do`.
     fn add_operations(&self, scenario: &mut Scenario) -> Result<(), CommandError> {
+        let invalid = |text, error| CommandError::Usage(format!("--do '{text}': {error}"));
+        let mut operations = Vec::new();
+        // As in a scenario file, an operation can name a node that any other operation adds.
+        let mut names = scenario.all_process_names();
         for text in &self.operations {
-            let invalid = |error| CommandError::Usage(format!("--do '{text}': {error}"));
-            let mut operation: Operation = text.parse().map_err(invalid)?;
+            let operation: Operation = text.parse().map_err(|error| invalid(text, error))?;
+            if let (Action::AddNode, Some(node)) = (operation.action, &operation.node) {
+                names.add_node(node);
+            }
+            operations.push((text, operation));
+        }
+        for (text, mut operation) in operations {
             operation
-                .validate(&scenario.process_names())
-                .map_err(invalid)?;
+                .validate(&names)
+                .map_err(|error| invalid(text, error))?;
             if !text.split_whitespace().any(|word| word == "at") {
                 operation.at = match scenario.initial_state {
                     // A new cluster has no leases yet.
@@ -275,6 +284,7 @@ impl Check {
                 output::short_duration(operation.at)
             ));
         }
+        warn_of_operations_before_their_node(&scenario);
         let bound = scenario.clock_bound();
         if scenario.operations.iter().any(|operation| {
             operation.action == Action::StepClock
@@ -693,6 +703,28 @@ fn why_ineffective(operation: &Operation, scenario: &Scenario) -> Option<&'stati
         Some("a simulated clock is never behind true time: set the other clocks forward instead")
     } else {
         None
+    }
+}
+
+/// Warns of each operation that happens only before `add-node` has started its node.
+fn warn_of_operations_before_their_node(scenario: &Scenario) {
+    let initial = scenario.process_names();
+    for operation in &scenario.operations {
+        let Some(node) = &operation.node else {
+            continue;
+        };
+        let is_added_before = scenario.operations.iter().any(|other| {
+            other.action == Action::AddNode
+                && other.node == operation.node
+                && other.at < operation.at
+        });
+        let may_exist = is_added_before || initial.node(node).is_ok();
+        let may_happen_later = operation.every.is_some() || operation.on.is_some();
+        if operation.action != Action::AddNode && !may_exist && !may_happen_later {
+            warn(format!(
+                "`{operation}` happens before {node} is added: give it a later `at`"
+            ));
+        }
     }
 }
 

@@ -176,8 +176,23 @@ impl SourceArgs {
     }
 }
 
-/// Connects to the instance that runs on a data directory. If there is none, opens the directory.
+/// Like [`connect_or_open`], but warns if the stored leases are assumed.
 pub(crate) fn open_data(data: &Path) -> Result<Source, CommandError> {
+    let source = connect_or_open(data)?;
+    if let Source::Store(store) = &source
+        && let Ok(Some(catalog)) = read_catalog(&**store)
+        && catalog.record().ignite.has_assumed_holders
+    {
+        warn(
+            "the imported leases are assumed: Ignite's REST API shows neither\ntheir holders nor their \
+             history. Import a dump to get the real leases",
+        );
+    }
+    Ok(source)
+}
+
+/// Connects to the instance that runs on a data directory. If there is none, opens the directory.
+pub(crate) fn connect_or_open(data: &Path) -> Result<Source, CommandError> {
     // An instance that has written its file probably still runs.
     let first_timeout = match Instance::read(data) {
         Some(_) => INSTANCE_LOCK_TIMEOUT,
@@ -185,17 +200,7 @@ pub(crate) fn open_data(data: &Path) -> Result<Source, CommandError> {
     };
     let instance = match open_directory(data, first_timeout) {
         Err(OpenStoreError::InUse(_, instance)) => instance,
-        result => {
-            let store = result?;
-            if matches!(read_catalog(&*store), Ok(Some(catalog)) if catalog.record().ignite.has_assumed_holders)
-            {
-                warn(
-                    "the imported leases are assumed: Ignite's REST API shows neither\ntheir holders nor their \
-                     history. Import a dump to get the real leases",
-                );
-            }
-            return Ok(Source::Store(store));
-        }
+        result => return Ok(Source::Store(result?)),
     };
     let why = match Client::connect(&instance) {
         Ok(client) => return Ok(Source::Instance(client)),
