@@ -171,7 +171,12 @@ fn requests_without_an_effect_are_refused() {
     }
     let unknown = call(&live.server.url, "GET", "/v1/leases?holder=node9", "");
     assert_eq!(unknown.status, 404);
-    let reversed = call(&live.server.url, "GET", "/v1/batches?since=2&until=1", "");
+    let reversed = call(
+        &live.server.url,
+        "GET",
+        "/v1/batches?since=2026-03-21&until=2026-03-20",
+        "",
+    );
     assert_eq!(reversed.status, 400);
 }
 

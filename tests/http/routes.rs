@@ -36,7 +36,7 @@ fn batches_are_listed_oldest_first_with_a_summary() {
         (format!("since={since}&last=1"), &rows[rows.len() - 1..]),
         // Fewer rows than the default number.
         (String::new(), rows),
-        ("since=140737488355327".to_owned(), &[]),
+        ("since=2200-01-01".to_owned(), &[]),
     ] {
         let page = get(url, &format!("/v1/batches?{query}"));
         assert_eq!(page["rows"].as_array().unwrap()[..], *expected, "{query}");
@@ -66,7 +66,7 @@ fn sizes_are_summed_up_in_buckets_also_during_backups() {
             ("/v1/sizes?by=0", 400, "at least 1s"),
             ("/v1/sizes?max_buckets=0", 400, "max_buckets"),
             (
-                "/v1/sizes?since=2&until=1",
+                "/v1/sizes?since=2026-03-21&until=2026-03-20",
                 400,
                 "`since` must not be after",
             ),
@@ -136,6 +136,9 @@ fn errors_name_the_problem() {
             ("/v1/batches?last=0", 400, "last: "),
             ("/v1/batches?last=-1", 400, "last: "),
             ("/v1/batches?since=yesterday", 400, "since: "),
+            ("/v1/batches?since=1774000000", 400, "since: "),
+            ("/v1/outages?until=202603200946", 400, "until: "),
+            ("/v1/sizes?since=20260320", 400, "since: "),
             ("/v1/batches?latest=3", 400, "unknown field `latest`"),
             ("/v1/batches?last=3&last=4", 400, "duplicate field `last`"),
             ("/v1/leases?after=table/7", 400, "`table/7` is not a group"),

@@ -21,7 +21,6 @@ use crate::output::{
     CommandError, Table, count, counted, print_message, print_with, relative_time,
     stdout_is_terminal, utc, utc_seconds, warn, write_json,
 };
-use crate::query::range::parse_past_time;
 use crate::query::{Client, Source, SourceArgs};
 
 /// More leases are omitted on a terminal.
@@ -62,8 +61,7 @@ pub(crate) struct Leases {
     revision: Option<u64>,
     /// Show the leases at this cluster time. Write 10m for ten minutes ago, or a time in UTC such as
     /// 2026-12-23T06:22:28. This works only as long as the store keeps that history
-    #[arg(long, value_name = "TIME", conflicts_with_all = ["revision", "watch"],
-          value_parser = parse_past_time)]
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["revision", "watch"])]
     at: Option<PastTime>,
     /// Print each new leaseholder and each expired lease until interrupted
     #[arg(long)]

@@ -12,6 +12,7 @@ use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::catalog::node_names::check_node;
 use leasehold_metadata::outages::Outage;
 use leasehold_metadata::records::outages;
+use leasehold_text::time::PastTime;
 use serde_json::json;
 
 use crate::outage_table::{duration, marked_duration, outage_table};
@@ -74,8 +75,8 @@ impl Outages {
         }
         let (since, until) = self.range.resolve(now)?;
         let list = source.ask(&OutagesQuery {
-            since: Some(since.millis()),
-            until: until.map(ClusterTime::millis),
+            since: Some(PastTime::At(since)),
+            until: until.map(PastTime::At),
             node: self.node.clone(),
             group: self.group,
         })?;

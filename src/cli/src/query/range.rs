@@ -1,31 +1,20 @@
-//! Cluster times on the command line, and the range of `--since` and `--until`.
+//! The range of `--since` and `--until`.
 
 use clap::Args;
 use leasehold_format::model::time::ClusterTime;
-use leasehold_text::time::{InvalidTime, PastTime};
+use leasehold_text::time::PastTime;
 
 use crate::output::{CommandError, utc};
-
-/// Shorter numbers are probably seconds, years, or durations without a unit.
-const MIN_UNIX_MS_DIGITS: usize = 12;
-
-/// Parses a duration, a date with an optional time of day, or milliseconds since the Unix epoch.
-pub(crate) fn parse_past_time(text: &str) -> Result<PastTime, InvalidTime> {
-    match text.parse::<u64>() {
-        Ok(1..) if text.len() < MIN_UNIX_MS_DIGITS => Err(InvalidTime),
-        _ => text.parse(),
-    }
-}
 
 /// Selects a range of cluster time.
 #[derive(Debug, Args)]
 pub(crate) struct TimeRangeArgs {
     /// Start of the range: a duration before the newest stored time (90s, 1h, 2d), a time in UTC
     /// (2026-03-20, "2026-03-20 09:46", RFC 3339), or Unix milliseconds
-    #[arg(long, value_name = "TIME", value_parser = parse_past_time)]
+    #[arg(long, value_name = "TIME")]
     since: Option<PastTime>,
     /// End of the range (exclusive), in the same forms as --since
-    #[arg(long, value_name = "TIME", value_parser = parse_past_time)]
+    #[arg(long, value_name = "TIME")]
     until: Option<PastTime>,
 }
 
@@ -73,32 +62,6 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-
-    #[test]
-    fn times_are_parsed_in_all_notations() {
-        const MIDNIGHT: u64 = 1_773_964_800_000;
-        const MINUTE: u64 = MIDNIGHT + (9 * 60 + 46) * 60_000;
-        for (text, time) in [
-            ("0", 0),
-            ("2026-03-20", MIDNIGHT),
-            ("2026-03-20 09:46", MINUTE),
-            ("2026-03-20T09:46:40Z", MINUTE + 40_000),
-            ("2026-03-20 09:46:40.123 UTC", MINUTE + 40_123),
-            ("2026-03-20T11:16:00+01:30", MINUTE),
-            ("2026-03-20T04:46-05:00", MINUTE),
-            ("1774000000123", MINUTE + 40_123),
-        ] {
-            let time = ClusterTime::from_millis(time);
-            assert_eq!(parse_past_time(text), Ok(PastTime::At(time)), "{text}");
-        }
-        assert_eq!(
-            parse_past_time("90s"),
-            Ok(PastTime::Ago(Duration::from_secs(90)))
-        );
-        for text in ["", "10", "1774000000", "2026-13-01", "2026-03-20 9", "ä+ä"] {
-            assert!(parse_past_time(text).is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn range_must_not_be_empty() {

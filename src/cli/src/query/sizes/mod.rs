@@ -21,6 +21,7 @@ use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::sizes::{BucketWidth, MergedRange, SizeReport, SizeSummary};
 use leasehold_text::size_records;
+use leasehold_text::time::PastTime;
 
 use crate::args::parse_revision;
 use crate::output::{
@@ -301,8 +302,8 @@ impl Sizes {
         }
         // Renewals can be regular while some partitions have no lease.
         let query = OutagesQuery {
-            since: summary.first_time.map(ClusterTime::millis),
-            until: summary.last_time.map(ClusterTime::millis),
+            since: summary.first_time.map(PastTime::At),
+            until: summary.last_time.map(PastTime::At),
             ..OutagesQuery::default()
         };
         if let Ok(outages @ 1..) = source.ask(&query).map(|list| list.outages.len()) {

@@ -63,7 +63,7 @@ impl Source {
         if count <= MAX_ROWS {
             let last = NonZero::new(count);
             let since = None;
-            let until = until.map(ClusterTime::millis);
+            let until = until.map(PastTime::At);
             return Ok(self.ask(&BatchesQuery { last, since, until })?.rows);
         }
         let mut rows = Vec::new();
@@ -82,11 +82,17 @@ impl Source {
         until: Option<ClusterTime>,
         mut visit: impl FnMut(Vec<SizeRecord>) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
-        let (last, mut since) = (None, Some(since.millis()));
-        let until = until.map(ClusterTime::millis);
-        while since.is_some() {
-            let page = self.ask(&BatchesQuery { last, since, until })?;
-            since = page.next.filter(|_| page.next > since);
+        let mut next = Some(since);
+        while let Some(since) = next {
+            let page = self.ask(&BatchesQuery {
+                last: None,
+                since: Some(PastTime::At(since)),
+                until: until.map(PastTime::At),
+            })?;
+            next = page
+                .next
+                .map(ClusterTime::from_millis)
+                .filter(|next| *next > since);
             visit(page.rows)?;
         }
         Ok(())

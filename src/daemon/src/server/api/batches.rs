@@ -13,10 +13,11 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::{self, BATCH_KEY, DELTA_PREFIX, sizes};
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Revision, StoreError};
+use leasehold_text::time::PastTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::server::api::query::{StoreQuery, check_time_range};
+use crate::server::api::query::{StoreQuery, resolve_time_range};
 use crate::server::api::{Batches, Formats, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, Json, NumberOrLatest, Path, Query};
@@ -46,9 +47,14 @@ pub struct BatchesQuery {
     /// Returns this number of the newest size records, at most 10,000. Without `since`, the default is 100.
     pub last: Option<NonZeroUsize>,
     /// Only size records written at this time or later. Without `last`, the response has the oldest 10,000 of them.
-    pub since: Option<u64>,
+    /// The time has the same forms as in `/v1/sizes`.
+    #[serde(default, with = "optional_text")]
+    #[schemars(with = "Option<String>")]
+    pub since: Option<PastTime>,
     /// Only size records written before this time.
-    pub until: Option<u64>,
+    #[serde(default, with = "optional_text")]
+    #[schemars(with = "Option<String>")]
+    pub until: Option<PastTime>,
 }
 
 impl StoreQuery for BatchesQuery {
@@ -63,9 +69,7 @@ impl StoreQuery for BatchesQuery {
     }
 
     fn answer(&self, store: &dyn Metastorage) -> Result<Batches, ApiError> {
-        let since = self.since.map(ClusterTime::from_millis);
-        let until = self.until.map(ClusterTime::from_millis);
-        check_time_range(since, until)?;
+        let (since, until) = resolve_time_range(store, self.since, self.until)?;
         if let (Some(since), None) = (since, self.last) {
             let (rows, next) = sizes::read_page(store, since, until, MAX_ROWS)?;
             return Ok(Batches {

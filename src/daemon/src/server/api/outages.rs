@@ -10,10 +10,11 @@ use leasehold_metadata::outages::OutageRecord;
 use leasehold_metadata::records::ReadError;
 use leasehold_metadata::records::outages::{self, OutageFilter, OutageList};
 use leasehold_metastorage::store::Metastorage;
+use leasehold_text::time::PastTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::server::api::query::{StoreQuery, check_time_range};
+use crate::server::api::query::{StoreQuery, resolve_time_range};
 use crate::server::api::{OutageDetails, optional_text};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, NoParameters, Path, Query};
@@ -23,9 +24,14 @@ use crate::server::extract::{ApiError, NoParameters, Path, Query};
 #[serde(deny_unknown_fields)]
 pub struct OutagesQuery {
     /// Only outages that lasted at this time or later.
-    pub since: Option<u64>,
+    /// The time has the same forms as in `/v1/sizes`.
+    #[serde(default, with = "optional_text")]
+    #[schemars(with = "Option<String>")]
+    pub since: Option<PastTime>,
     /// Only outages that began before this time.
-    pub until: Option<u64>,
+    #[serde(default, with = "optional_text")]
+    #[schemars(with = "Option<String>")]
+    pub until: Option<PastTime>,
     /// Only outages of leases of this node.
     pub node: Option<String>,
     /// Only outages of this table, distribution zone or partition.
@@ -35,10 +41,8 @@ pub struct OutagesQuery {
 }
 
 impl OutagesQuery {
-    fn filter(&self) -> Result<OutageFilter, ApiError> {
-        let since = self.since.map(ClusterTime::from_millis);
-        let until = self.until.map(ClusterTime::from_millis);
-        check_time_range(since, until)?;
+    fn filter(&self, store: &dyn Metastorage) -> Result<OutageFilter, ApiError> {
+        let (since, until) = resolve_time_range(store, self.since, self.until)?;
         Ok(OutageFilter {
             since: since.unwrap_or(ClusterTime::ZERO),
             until,
@@ -56,7 +60,7 @@ impl StoreQuery for OutagesQuery {
     }
 
     fn answer(&self, store: &dyn Metastorage) -> Result<OutageList, ApiError> {
-        Ok(outages::list(store, &self.filter()?, &[])?)
+        Ok(outages::list(store, &self.filter(store)?, &[])?)
     }
 }
 
@@ -66,7 +70,7 @@ pub(crate) async fn list(
     Query(query): Query<OutagesQuery>,
 ) -> Result<Response, ApiError> {
     app.respond_json(move |view| {
-        let filter = query.filter()?;
+        let filter = query.filter(&**view.store())?;
         let open = view.open_outages();
         match outages::list(&**view.store(), &filter, &open) {
             // The store may be the cause of the present outage.

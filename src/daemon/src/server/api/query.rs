@@ -1,7 +1,9 @@
 //! [`StoreQuery`]: the requests that routes and commands answer with the same code.
 
 use leasehold_format::model::time::ClusterTime;
+use leasehold_metadata::records::sizes::{self, BucketWidth, ReportError, SizeReport};
 use leasehold_metastorage::store::Metastorage;
+use leasehold_text::time::PastTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -26,13 +28,31 @@ pub trait StoreQuery: Serialize {
     }
 }
 
-pub(super) fn check_time_range(
-    since: Option<ClusterTime>,
-    until: Option<ClusterTime>,
-) -> Result<(), ApiError> {
-    if until.is_some() && since > until {
-        Err(ApiError::bad_request("`since` must not be after `until`"))
+/// The absolute times of the parameters `since` and `until`. Reads the store only if one of them is a duration.
+pub(super) fn resolve_time_range(
+    store: &dyn Metastorage,
+    since: Option<PastTime>,
+    until: Option<PastTime>,
+) -> Result<(Option<ClusterTime>, Option<ClusterTime>), ApiError> {
+    let is_relative = |time| matches!(time, Some(PastTime::Ago(_)));
+    let newest = if is_relative(since) || is_relative(until) {
+        newest_time(store)?
     } else {
-        Ok(())
+        ClusterTime::ZERO
+    };
+    let since = since.map(|time| time.resolve(newest));
+    let until = until.map(|time| time.resolve(newest));
+    if until.is_some() && since > until {
+        return Err(ApiError::bad_request("`since` must not be after `until`"));
     }
+    Ok((since, until))
+}
+
+/// Time of the newest batch, or the Unix epoch if there is none.
+fn newest_time(store: &dyn Metastorage) -> Result<ClusterTime, ReportError> {
+    if let Some(row) = sizes::read(store, ClusterTime::ZERO, None, Some(1))?.pop() {
+        return Ok(row.time);
+    }
+    let merged = SizeReport::read(store, ClusterTime::ZERO, None, BucketWidth::ForCount(1))?;
+    Ok(merged.summary.last_time.unwrap_or(ClusterTime::ZERO))
 }

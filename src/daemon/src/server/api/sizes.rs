@@ -8,14 +8,14 @@ use axum::response::Response;
 use leasehold_format::model::time::{ClusterTime, DurationExt};
 use leasehold_metadata::catalog::duration::parse_millis;
 use leasehold_metadata::catalog::error::SettingError;
-use leasehold_metadata::records::sizes::{self, BucketWidth, MIN_BUCKET, ReportError, SizeReport};
+use leasehold_metadata::records::sizes::{BucketWidth, MIN_BUCKET, ReportError, SizeReport};
 use leasehold_metastorage::store::Metastorage;
 use leasehold_text::time::PastTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::server::api::optional_text;
-use crate::server::api::query::{StoreQuery, check_time_range};
+use crate::server::api::query::{StoreQuery, resolve_time_range};
 use crate::server::app::App;
 use crate::server::extract::{ApiError, Query};
 
@@ -62,15 +62,7 @@ impl StoreQuery for SizesQuery {
                 BucketWidth::ForCount(self.max_buckets.map_or(DEFAULT_BUCKETS, NonZeroU64::get))
             }
         };
-        let is_relative = |time| matches!(time, Some(PastTime::Ago(_)));
-        let newest = if is_relative(self.since) || is_relative(self.until) {
-            newest_time(store)?
-        } else {
-            ClusterTime::ZERO
-        };
-        let since = self.since.map(|time| time.resolve(newest));
-        let until = self.until.map(|time| time.resolve(newest));
-        check_time_range(since, until)?;
+        let (since, until) = resolve_time_range(store, self.since, self.until)?;
         Ok(SizeReport::read(
             store,
             since.unwrap_or(ClusterTime::ZERO),
@@ -108,15 +100,6 @@ pub fn parse_width(text: &str) -> Result<Duration, SettingError> {
     } else {
         Ok(width)
     }
-}
-
-/// Time of the newest batch, or the Unix epoch if there is none.
-fn newest_time(store: &dyn Metastorage) -> Result<ClusterTime, ReportError> {
-    if let Some(row) = sizes::read(store, ClusterTime::ZERO, None, Some(1))?.pop() {
-        return Ok(row.time);
-    }
-    let merged = SizeReport::read(store, ClusterTime::ZERO, None, BucketWidth::ForCount(1))?;
-    Ok(merged.summary.last_time.unwrap_or(ClusterTime::ZERO))
 }
 
 /// `GET /v1/sizes`

@@ -83,7 +83,9 @@ function loadIfDue() {
 
 async function load() {
   const { number, from, to } = selection();
-  const query = `since=${from}${isZoomed() ? `&until=${to}` : ''}`;
+  // The server takes a number only for the years 2000 to 2099.
+  const [since, until] = [from, to].map((time) => new Date(time).toISOString());
+  const query = `since=${since}${isZoomed() ? `&until=${until}` : ''}`;
   const start = performance.now();
   [isLoading, isOutdated, streamed] = [true, false, []];
   /** @type {Sizes | null} */
