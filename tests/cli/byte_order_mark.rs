@@ -14,7 +14,7 @@ fn all_readers_of_text_skip_the_mark() {
         ("hot --file input --json", "a\na\n"),
         ("encode input --format compact", &lines),
         ("compare input --steps", &lines),
-        ("compare input --steps", "1,0,a,1,2\n"),
+        ("compare input --steps", "1,0,a,2026-03-20,\n"),
         ("compare --config input --steps", "tables = 2\n"),
         (
             "check ./input --replay 1 --trace --until 1s",

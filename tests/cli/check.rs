@@ -57,6 +57,49 @@ fn usage_error(folder: &Path, arguments: &str) -> String {
 }
 
 #[test]
+fn operation_can_name_a_node_that_another_one_adds() {
+    let folder = folder();
+    let (add, crash) = ("--do add-node+node4+at+30s", "--do crash-node+node4+at+1m");
+    for flags in [format!("{add} {crash}"), format!("{crash} {add}")] {
+        stdout_of(
+            folder.path(),
+            0,
+            &format!("check --tables 1 --for 2m {flags}"),
+        );
+    }
+    let early = format!("check --tables 1 --for 2m {add} --do crash-node+node4");
+    let warning = text(&leasehold(folder.path(), &early).stderr);
+    assert!(warning.contains("before node4 is added"), "{warning}");
+    let error = usage_error(folder.path(), &format!("check --tables 1 {crash}"));
+    assert!(error.contains("node4"), "{error}");
+}
+
+#[test]
+fn directory_without_its_flag_gets_a_tip() {
+    let folder = folder();
+    std::fs::create_dir(folder.path().join("mine")).unwrap();
+    for command in [
+        "sizes",
+        "leases --json",
+        "outages",
+        "hot",
+        "nodes",
+        "verify",
+        "inspect",
+        "inspect --raw",
+        "decode",
+        "plan",
+        "check",
+        "run",
+    ] {
+        let error = usage_error(folder.path(), &format!("{command} mine"));
+        assert!(error.contains("write --data mine"), "{command}: {error}");
+    }
+    let error = usage_error(folder.path(), "sizes --data mine --since soon");
+    assert!(!error.contains("write --data"), "{error}");
+}
+
+#[test]
 fn report_says_what_was_not_checked() {
     let folder = folder();
     let scenario = "duration = '1m'\ncluster = { tables = 2 }";

@@ -99,6 +99,7 @@ fn errors_name_the_position_in_malformed_files() {
                 // `compare` also reads text, so an empty input is a file without leases.
                 let start = match (command[0], case.bytes().len()) {
                     ("compare", 0) => "error: standard input: no leases",
+                    (_, 0) => "error: standard input: it is empty",
                     _ => "error: standard input: byte ",
                 };
                 assert!(error.starts_with(start), "{error}");
@@ -232,6 +233,66 @@ fn errors_name_the_line_and_field() {
     let (_, error) = failure_of(run(&["encode", "--format", "naive"], twice.as_bytes()));
     let expected = "line 3, group: table/1/0 has a lease on line 1 already";
     assert!(error.contains(expected), "{error}");
+}
+
+#[test]
+fn leases_are_read_as_other_programs_write_them() {
+    let leases = vectors()[4].leases.clone();
+    let indented = leases
+        .iter()
+        .map(|lease| serde_json::to_string_pretty(lease).unwrap() + "\r\n");
+    let indented: String = indented.collect();
+    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for command in [
+        &["encode", "--format", "compact"][..],
+        &["compare", "-", "--steps"],
+    ] {
+        let expected = stdout_of(run(command, &lines(&leases)));
+        for input in [
+            indented.clone().into_bytes(),
+            serde_json::to_vec_pretty(&leases).unwrap(),
+            utf16(&indented),
+            utf16(&format!("\u{feff}{indented}")),
+        ] {
+            assert_eq!(stdout_of(run(command, &input)), expected);
+        }
+        let array = serde_json::to_string(&leases).unwrap();
+        for (input, expected) in [
+            (array.trim_end_matches(']'), "line 1, expected `,` or `]`"),
+            (
+                "\n{\n  \"accepted\" true",
+                "line 2, expected `:` at line 3, column 14",
+            ),
+            ("[ {\"accepted\" true", "line 1, column 15: expected `:`"),
+        ] {
+            let (code, error) = failure_of(run(command, input.as_bytes()));
+            assert!(code == 1 && error.contains(expected), "{error}");
+        }
+    }
+}
+
+#[test]
+fn missing_leases_and_implausible_times_are_reported() {
+    let encode = ["encode", "--format", "compact"];
+    for input in ["", "\u{feff}\r\n"] {
+        let (code, error) = failure_of(run(&encode, input.as_bytes()));
+        assert!(code == 1 && error.contains("it is empty"), "{error}");
+    }
+    let good = String::from_utf8(lines(&vectors()[1].leases)).unwrap();
+    let in_seconds = good.replace("1729500000000", "1729500000");
+    for command in [&encode, &["compare", "-", "--steps"]] {
+        for (input, expected) in [
+            ("[]", "no leases"),
+            (&in_seconds, "start of table/1/0 is 1970"),
+        ] {
+            let output = run(command, input.as_bytes());
+            let warning = String::from_utf8(output.stderr).unwrap();
+            assert!(
+                output.status.success() && warning.contains(expected),
+                "{warning}"
+            );
+        }
+    }
 }
 
 #[test]

@@ -141,7 +141,7 @@ fn name_of_a_file_is_escaped_and_the_file_is_not_replaced() {
     let folder = folder();
     let path = folder.path();
     let name = "=<b>,\"&";
-    fs::write(path.join(name), "1,0,a,1,2").unwrap();
+    fs::write(path.join(name), "1,0,a,2026-03-20,").unwrap();
     stdout_of(path, 2, &format!("compare {name} --force --html ./{name}"));
     let csv = stdout_of(path, 0, &format!("compare {name} --csv --html page.html"));
     assert_eq!(csv.matches(",\"./=<b>,\"\"&\",\n").count(), 5, "{csv}");

@@ -80,12 +80,15 @@ fn clock_before_1970_is_named_as_the_error() {
 fn directory_is_synced_after_a_file_gets_its_name() {
     let folder = tempfile::tempdir().unwrap();
     failure(
-        &shell(folder.path(), "run --tables 1 --for 5s; mkdir out"),
+        &shell(
+            folder.path(),
+            "run --tables 1 --for 5s; mkdir out; echo [] > empty",
+        ),
         0,
     );
     for command in [
         "backup out/file --data data",
-        "encode /dev/null --format naive --force --output out/file",
+        "encode empty --format naive --force --output out/file",
     ] {
         let script = format!(r#"strace -y -e trace=/rename,/link,fsync "$0" {command}"#);
         let calls = failure(&shell(folder.path(), &script), 0);

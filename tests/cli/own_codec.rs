@@ -15,7 +15,10 @@ mod example;
 const CSV: &str = "tests/data/leases.csv";
 
 fn three_leases() -> Subject {
-    Subject::parse("three", b"1,0,a,1,9\n1,1,b,2,9\n1,2,a,3,9").unwrap()
+    let csv = b"1,0,a,1970-01-01T00:00:01,1970-01-01T00:00:09\n\
+                1,1,b,1970-01-01T00:00:02,1970-01-01T00:00:09\n\
+                1,2,a,1970-01-01T00:00:03,1970-01-01T00:00:09";
+    Subject::parse("three", csv).unwrap()
 }
 
 /// A codec whose decoder changes the leases.

@@ -79,6 +79,20 @@ impl Input {
     }
 }
 
+/// Fails if a command that has the flag `--data` gets a directory instead of a file.
+pub(crate) fn refuse_directory(path: &Path) -> Result<(), CommandError> {
+    if path != Path::new("-") && path.is_dir() {
+        return Err(CommandError::Usage(suggest_data_flag(path)));
+    }
+    Ok(())
+}
+
+/// The advice for a directory that is given without `--data`.
+pub(crate) fn suggest_data_flag(directory: &Path) -> String {
+    let directory = directory.display();
+    format!("{directory} is a directory: to use its cluster, write --data {directory}")
+}
+
 /// Names the right command for the files of leasehold that are not batches.
 pub(crate) fn refuse_delta_or_backup(name: &str, bytes: &[u8]) -> Result<(), CommandError> {
     if codec::is_delta(bytes) {
@@ -114,6 +128,12 @@ impl Payload {
         bytes: Vec<u8>,
         format: Option<Format>,
     ) -> Result<Self, CommandError> {
+        if bytes.is_empty() {
+            return Err(CommandError::with_context(
+                name,
+                "it is empty: expected a batch",
+            ));
+        }
         refuse_delta_or_backup(&name, &bytes)?;
         let mut payload = Self {
             header_size: 0,

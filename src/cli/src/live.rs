@@ -3,6 +3,7 @@
 //! On a terminal `run` and `node` redraw their status 4 times a second. Elsewhere they write log
 //! lines.
 
+use std::fmt;
 use std::fs;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -14,13 +15,16 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use tokio::runtime::Runtime;
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt::FormatFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::output::{
-    self, BlockingWriter, CommandError, Context, LogFormat, MessageWriter, StatusLineGuard,
-    clear_status_line, is_json, print_message,
+    self, BlockingWriter, CommandError, Context, EscapingWriter, LogFormat, MessageWriter,
+    StatusLineGuard, clear_status_line, escape_control, is_json, print_message,
 };
 use crate::output_queue;
 use crate::repeated_warnings::RepeatedWarnings;
@@ -135,22 +139,36 @@ impl LogArgs {
         let max_level = levels.chain(filter.default_level()).max();
         let lines = tracing_subscriber::fmt()
             .with_max_level(max_level.unwrap_or(LevelFilter::OFF))
-            .with_writer(|| MessageWriter)
             // It reports a failed write to standard error, and panics if that fails as well.
             .log_internal_errors(false);
         match self.log_format {
             LogFormat::Text => {
                 let lines = lines.with_ansi(ansi).with_target(false);
+                let lines = lines
+                    .fmt_fields(EscapedFields)
+                    .with_writer(|| MessageWriter);
                 let repeated = repeated.filter(|_| !has_filter);
                 lines.finish().with(repeated).with(filter).init();
             }
             LogFormat::Json => {
                 let lines = lines.json().flatten_event(true);
+                let lines = lines.with_writer(|| EscapingWriter(MessageWriter));
                 lines.finish().with(filter).init();
             }
         }
         output::set_log_format(self.log_format);
         Ok(live)
+    }
+}
+
+/// Escapes control characters in the fields of a log line. Escaping the whole line would break its colours.
+struct EscapedFields;
+
+impl<'a> FormatFields<'a> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'a>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escape_control(&text))
     }
 }
 

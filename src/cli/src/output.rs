@@ -1,7 +1,8 @@
 //! Output of commands: results and JSON on standard output, messages and errors on standard error.
 
+use std::borrow::Cow;
 use std::fmt::Display;
-use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
+use std::io::{self, BufWriter, IsTerminal, Write};
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -11,6 +12,7 @@ use indicatif::ProgressBar;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::rules::MISREAD_EXPLANATION;
 pub(crate) use leasehold_metadata::counted::{count, counted};
+use leasehold_text::characters;
 pub(crate) use leasehold_text::numbers::{against_naive, bytes, decimal, factor, rounded_time};
 pub(crate) use leasehold_text::table::table;
 use leasehold_text::table::{Column, write_columns};
@@ -72,7 +74,7 @@ impl CommandError {
         if is_json() {
             tracing::error!("{message}");
         } else {
-            print_above_status(&format!("error: {}", escape_control(&message)));
+            print_above_status(&format!("error: {message}"));
         }
         ExitCode::from(code)
     }
@@ -159,7 +161,7 @@ impl Write for BlockingWriter {
 
 fn print_above_status(message: &str) {
     // An error is ignored: standard error is closed as well.
-    let _ = MessageWriter.write_all(format!("{message}\n").as_bytes());
+    let _ = EscapingWriter(MessageWriter).write_all(format!("{message}\n").as_bytes());
 }
 
 /// Set once logging has started. Commands that do not log leave it unset.
@@ -180,7 +182,7 @@ pub(crate) fn print_message(message: &str) {
     if is_json() {
         return tracing::info!("{message}");
     }
-    print_above_status(&escape_control(message));
+    print_above_status(message);
 }
 
 /// Prints a warning to standard error, or logs it if the log is JSON.
@@ -188,36 +190,50 @@ pub(crate) fn warn(message: impl Display) {
     if is_json() {
         return tracing::warn!("{message}");
     }
-    let message = escape_control(&message.to_string());
     print_above_status(&format!("warning: {message}"));
 }
 
-/// Escapes control characters: a file name may contain terminal commands.
-fn escape_control(message: &str) -> String {
-    let escape = |c: char| match c {
-        '\n' | '\t' => c.to_string(),
-        c if c.is_control() => c.escape_default().to_string(),
-        c => c.to_string(),
-    };
-    message.chars().map(escape).collect()
+/// Escapes the control characters in lines of text, because a name may contain terminal commands.
+pub(crate) fn escape_control(text: &str) -> Cow<'_, str> {
+    characters::escape_control(text, &['\n', '\t'])
 }
 
-/// Runs `write` on buffered standard output.
+/// An output that escapes control characters. Each write must have whole characters.
+pub(crate) struct EscapingWriter<W>(pub W);
+
+impl<W: Write> Write for EscapingWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(bytes);
+        self.0.write_all(escape_control(&text).as_bytes())?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+/// Buffered standard output. Control characters are escaped on a terminal, but a file or a pipe gets the exact bytes.
+pub(crate) fn stdout() -> BufWriter<Box<dyn Write>> {
+    let out = io::stdout().lock();
+    if out.is_terminal() {
+        BufWriter::new(Box::new(EscapingWriter(out)))
+    } else {
+        BufWriter::new(Box::new(out))
+    }
+}
+
+/// Runs `write` on [`stdout`].
 pub(crate) fn print_with(
-    write: impl FnOnce(&mut BufWriter<StdoutLock<'static>>) -> io::Result<()>,
+    write: impl FnOnce(&mut BufWriter<Box<dyn Write>>) -> io::Result<()>,
 ) -> Result<(), CommandError> {
-    let mut out = BufWriter::new(io::stdout().lock());
+    let mut out = stdout();
     let written = write(&mut out).and_then(|()| out.flush());
     written.map_err(CommandError::from_output_error)
 }
 
-/// Writes text to standard output. Control characters are escaped on a terminal, but a file or a pipe gets the exact text.
+/// Writes text to [`stdout`].
 pub(crate) fn print(text: &str) -> Result<(), CommandError> {
-    let text = if stdout_is_terminal() {
-        &escape_control(text)
-    } else {
-        text
-    };
     print_with(|out| out.write_all(text.as_bytes()))
 }
 

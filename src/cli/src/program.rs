@@ -1,9 +1,11 @@
 //! [`main`]: parses the command line, and runs a command.
 
+use std::ffi::OsStr;
 use std::panic;
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use leasehold_embed::clock::wall_clock;
 use leasehold_format::model::time::WallTime;
@@ -19,6 +21,7 @@ use crate::formats::inspect::Inspect;
 use crate::formats::{Decode, Encode};
 use crate::import::Import;
 use crate::init::Init;
+use crate::input::suggest_data_flag;
 use crate::node::NodeArgs;
 use crate::output::{CommandError, USAGE_EXIT_CODE};
 use crate::plan::Plan;
@@ -178,7 +181,7 @@ fn parse_arguments() -> Result<(Arguments, Given), ExitCode> {
     let matches = program
         .clone()
         .try_get_matches()
-        .map_err(print_clap_error)?;
+        .map_err(|error| print_clap_error(with_data_tip(error, &program)))?;
     let mut given = Given::read(&mut program, &matches).map_err(CommandError::report)?;
     let matches = program.try_get_matches().map_err(print_clap_error)?;
     let arguments = Arguments::from_arg_matches(&matches).map_err(print_clap_error)?;
@@ -191,6 +194,36 @@ fn parse_arguments() -> Result<(Arguments, Given), ExitCode> {
         given.files = NamedFiles::new(matches, scenario);
     }
     Ok((arguments, given))
+}
+
+/// Adds a tip to the error for a command line such as `sizes DIR`, which lacks `--data`.
+fn with_data_tip(mut error: clap::Error, program: &clap::Command) -> clap::Error {
+    let words: Vec<_> = std::env::args_os().skip(1).collect();
+    let Some(command) = words.first().and_then(|name| program.find_subcommand(name)) else {
+        return error;
+    };
+    let flag = |word: &OsStr| {
+        let name = word.to_str()?.strip_prefix("--")?;
+        command
+            .get_arguments()
+            .find(|flag| flag.get_long() == Some(name))
+    };
+    // `compare DIR` is valid.
+    if flag("--data".as_ref()).is_none() || command.get_name() == "compare" {
+        return error;
+    }
+    let directory = words
+        .iter()
+        .zip(words.iter().skip(1))
+        .find(|(previous, word)| {
+            let is_value = flag(previous).is_some_and(|flag| flag.get_action().takes_values());
+            !is_value && command.find_subcommand(word).is_none() && Path::new(word).is_dir()
+        });
+    if let Some((_, directory)) = directory {
+        let tip = suggest_data_flag(Path::new(directory)).into();
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip]));
+    }
+    error
 }
 
 fn print_clap_error(error: clap::Error) -> ExitCode {

@@ -118,6 +118,9 @@ impl Replay {
         runtime.shutdown_background();
         drop(status_line);
         let early_end = result?;
+        if early_end.is_none() && transfer.counts().read == 0 {
+            warn(format_args!("{name} has no rows"));
+        }
         let printed = if self.json {
             print_json(&to_json(&transfer))
         } else if early_end.is_some() && transfer.counts().read == 0 {

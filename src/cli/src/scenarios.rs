@@ -13,7 +13,7 @@ use leasehold_stores::files::NewDirectories;
 use serde_json::{Value, json};
 
 use crate::build_info;
-use crate::input::{MAX_SCENARIO_BYTES, read_text};
+use crate::input::{MAX_SCENARIO_BYTES, read_text, refuse_directory};
 use crate::output::{self, CommandError, Context};
 use crate::output_file;
 
@@ -116,9 +116,12 @@ pub(crate) fn load(name: &str, flags: &[&str]) -> Result<SettingsFile, CommandEr
     let is_path = name.contains(['/', '\\', '.']) || Path::new(name).exists();
     let text = match find(name) {
         Some((_, text)) => (*text).to_owned(),
-        None if is_path => read_text(Path::new(name), MAX_SCENARIO_BYTES).map_err(|error| {
-            CommandError::Usage(format!("can't read the scenario {name}: {error}"))
-        })?,
+        None if is_path => {
+            refuse_directory(Path::new(name))?;
+            read_text(Path::new(name), MAX_SCENARIO_BYTES).map_err(|error| {
+                CommandError::Usage(format!("can't read the scenario {name}: {error}"))
+            })?
+        }
         None => return Err(unknown_scenario(name)),
     };
     let origin = if is_built_in(name) {

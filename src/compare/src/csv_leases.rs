@@ -1,17 +1,19 @@
 //! Reads the leases of other systems from a CSV.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::iter;
 
 use csv::{ByteRecord, ReaderBuilder, Trim};
+use leasehold_format::bom::strip_bom;
 use leasehold_format::model::batch::{LeaseBatch, most_frequent};
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, GroupKind, Incarnation, NodeId, shorten};
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::random::SplitMix64;
 use leasehold_metadata::catalog::timings::Timings;
-use leasehold_text::time::parse_date;
+use leasehold_text::characters;
+use leasehold_text::time::{parse_date, plausible_time};
 use thiserror::Error;
 
 const COLUMNS: [&str; 5] = ["table", "partition", "holder", "start", "expiration"];
@@ -19,14 +21,10 @@ const COLUMNS: [&str; 5] = ["table", "partition", "holder", "start", "expiration
 /// The characters that can separate fields. The last one wins if several fit equally well.
 const DELIMITERS: [u8; 4] = [b'|', b'\t', b';', b','];
 
-/// A smaller Unix time is in seconds. As milliseconds it would be before 1974.
-const MIN_UNIX_MILLIS: f64 = 1e11;
-
-/// As milliseconds, a larger number would be after 2286. It is rather a date without separators, such as 20260320093000.
-const MAX_UNIX_MILLIS: f64 = 1e13;
-
 /// How databases export a missing value.
 const NULLS: [&[u8]; 3] = [b"", b"NULL", b"\\N"];
+
+const UNCLOSED_QUOTE: &str = "a quote is not closed on this line: close it or remove it";
 
 /// Why a CSV is not a batch of leases. The message names the line and the column.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -39,14 +37,19 @@ pub struct CsvError(String);
 /// numbers, they are numbered in the order of their first lines. A lease without an expiration gets the common one.
 /// Commas, semicolons, tabs or `|` can separate the fields.
 pub fn parse(bytes: &[u8]) -> Result<LeaseBatch, CsvError> {
+    let bytes = strip_bom(bytes);
+    let delimiter = detect_delimiter(bytes);
     let mut parser = Parser::default();
     let mut header = None;
-    for record in records(bytes, detect_delimiter(bytes)) {
-        let record = record.map_err(|error| CsvError(error.to_string()))?;
-        let offset = record
-            .position()
-            .map_or(0, |position| position.byte() as usize);
+    for record in records(bytes, delimiter) {
+        let Record {
+            fields: record,
+            offset,
+            text,
+        } = record.map_err(|error| CsvError(error.to_string()))?;
         let at = |why| CsvError(format!("line {}, {why}", line_at(bytes, offset)));
+        let (positions, len) = header.unwrap_or(([0, 1, 2, 3, 4], COLUMNS.len()));
+        check_text(text, delimiter, len).map_err(at)?;
         if header.is_none() && parser.offsets.is_empty() {
             header = parse_header(&record)
                 .map_err(at)?
@@ -55,7 +58,6 @@ pub fn parse(bytes: &[u8]) -> Result<LeaseBatch, CsvError> {
                 continue;
             }
         }
-        let (positions, len) = header.unwrap_or(([0, 1, 2, 3, 4], COLUMNS.len()));
         if record.len() != len {
             return Err(at(layout_error(format_args!(
                 "expected {len} fields, found {}",
@@ -75,39 +77,72 @@ pub fn parse(bytes: &[u8]) -> Result<LeaseBatch, CsvError> {
     parser.finish().map_err(CsvError)
 }
 
-/// Converts text in UTF-16 with a byte order mark, as Excel and PowerShell write it. Returns all other bytes unchanged.
-pub fn to_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let (pairs, rest) = bytes.as_chunks();
-    let from_bytes = match (pairs.first(), rest) {
-        (Some([0xff, 0xfe]), []) => u16::from_le_bytes,
-        (Some([0xfe, 0xff]), []) => u16::from_be_bytes,
-        _ => return Cow::Borrowed(bytes),
-    };
-    let units = pairs.iter().copied().map(from_bytes);
-    match char::decode_utf16(units).collect::<Result<String, _>>() {
-        // A batch in `naive` begins with its number of leases, which can look like the mark. It contains zeros.
-        Ok(text) if !text.contains('\0') => Cow::Owned(text.into_bytes()),
-        _ => Cow::Borrowed(bytes),
-    }
+struct Record<'a> {
+    fields: ByteRecord,
+    /// The offset of `text` in the file.
+    offset: usize,
+    /// The record as it is in the file, with the empty lines that precede it.
+    text: &'a [u8],
 }
 
 /// The records of a CSV, without empty ones and without Excel's line `sep=;`.
-fn records(bytes: &[u8], delimiter: u8) -> impl Iterator<Item = csv::Result<ByteRecord>> {
-    let is_skipped = |record: &ByteRecord| matches!(record.as_slice(), b"" | b"sep=");
-    ReaderBuilder::new()
+fn records(bytes: &[u8], delimiter: u8) -> impl Iterator<Item = csv::Result<Record<'_>>> {
+    let mut reader = ReaderBuilder::new()
         .delimiter(delimiter)
         .has_headers(false)
         .flexible(true)
         .trim(Trim::All)
-        .from_reader(bytes)
-        .into_byte_records()
-        .filter(move |record| !record.as_ref().is_ok_and(is_skipped))
+        .from_reader(bytes);
+    let all = iter::from_fn(move || {
+        let offset = reader.position().byte() as usize;
+        let mut fields = ByteRecord::new();
+        let has_record = reader.read_byte_record(&mut fields);
+        let text = bytes
+            .get(offset..reader.position().byte() as usize)
+            .unwrap_or_default();
+        let record = Record {
+            fields,
+            offset,
+            text,
+        };
+        has_record
+            .map(|has_record| has_record.then_some(record))
+            .transpose()
+    });
+    let is_skipped = |record: &Record<'_>| matches!(record.fields.as_slice(), b"" | b"sep=");
+    all.filter(move |record| !record.as_ref().is_ok_and(is_skipped))
+}
+
+/// Finds the damage that the reader of CSV accepts. `text` is one record, which should have this number of fields.
+fn check_text(text: &[u8], delimiter: u8, fields: usize) -> Result<(), String> {
+    let text = text.trim_ascii();
+    if text.contains(&0) {
+        return Err("a zero byte: the file is damaged, so export it again".to_owned());
+    }
+    if strip_bom(text) != text {
+        return Err("a byte order mark within the file: remove it".to_owned());
+    }
+    if !text.iter().any(is_line_break) {
+        return Ok(());
+    }
+    // A field in quotes can have several lines. After a stray quote, those lines are further records.
+    let count = |text: &[u8], wanted: u8| text.iter().filter(|byte| **byte == wanted).count();
+    let lines = text.split(is_line_break);
+    let whole_records = lines.filter(|line| count(line, delimiter) + 1 >= fields);
+    if count(text, b'"') % 2 == 1 || whole_records.count() > 1 {
+        return Err(UNCLOSED_QUOTE.to_owned());
+    }
+    Ok(())
+}
+
+fn is_line_break(byte: &u8) -> bool {
+    matches!(byte, b'\n' | b'\r')
 }
 
 /// The delimiter with which the first record looks most like a header, or else like a lease.
 fn detect_delimiter(bytes: &[u8]) -> u8 {
     let fit = |delimiter: &u8| {
-        let first = records(bytes, *delimiter).next()?.ok()?;
+        let first = records(bytes, *delimiter).next()?.ok()?.fields;
         Some((
             count_column_names(&first),
             first.len() == COLUMNS.len(),
@@ -138,10 +173,12 @@ fn parse_header(record: &ByteRecord) -> Result<Option<[usize; 5]>, String> {
     }
     let mut positions = [0; 5];
     for (name, position) in COLUMNS.iter().zip(&mut positions) {
-        let found = record
-            .iter()
-            .position(|field| field.eq_ignore_ascii_case(name.as_bytes()));
+        let is_name = |field: &[u8]| field.eq_ignore_ascii_case(name.as_bytes());
+        let found = record.iter().position(is_name);
         *position = found.ok_or_else(|| layout_error(format_args!("no column `{name}`")))?;
+        if record.iter().skip(*position + 1).any(is_name) {
+            return Err(format!("two columns are named `{name}`: rename one"));
+        }
     }
     Ok(Some(positions))
 }
@@ -153,8 +190,7 @@ fn layout_error(what: impl Display) -> String {
 /// The line of a record. Its offset is before the empty lines that precede it.
 fn line_at(bytes: &[u8], offset: usize) -> usize {
     let rest = bytes.get(offset..).unwrap_or_default().trim_ascii_start();
-    let before = bytes.iter().take(bytes.len() - rest.len());
-    1 + before.filter(|byte| **byte == b'\n').count()
+    characters::line_at(bytes, bytes.len() - rest.len())
 }
 
 #[derive(Default)]
@@ -167,6 +203,8 @@ struct Parser {
     leases: Vec<Lease>,
     /// Leases without an expiration, such as epoch leases. Their expiration is set at the end.
     without_expiration: Vec<Lease>,
+    /// Whether any start can't be a date without separators.
+    has_unambiguous_start: bool,
 }
 
 impl Parser {
@@ -176,13 +214,17 @@ impl Parser {
         [table, partition, holder, start, expiration]: [&[u8]; 5],
     ) -> Result<GroupId, String> {
         const NAME: &str = "a name or a number, in UTF-8";
-        const TIME: &str =
-            "a time such as 2026-03-20T09:30:00Z, or seconds or milliseconds since 1970";
+        const TIME: &str = "a time like\n\
+            2026-03-20T09:30:00Z, or all digits of a Unix time in seconds or milliseconds,\n\
+            in the years 2000 to 2099";
         for (column, value) in [("table", table), ("holder", holder)] {
             if is_null(value) {
                 return Err(format!(
                     "{column}: it is empty or NULL: fill it in, or remove the line"
                 ));
+            }
+            if value.iter().any(is_line_break) {
+                return Err(format!("{column}: {UNCLOSED_QUOTE}"));
             }
         }
         let name = |text: &str| Some(text.to_owned());
@@ -201,6 +243,7 @@ impl Parser {
             name: name.as_str().into(),
             id: NodeId::from_halves(random.next(), random.next()),
         });
+        self.has_unambiguous_start = self.has_unambiguous_start || !may_be_date(start);
         let start = field("start", start, TIME, parse_timestamp)?;
         if is_null(expiration) {
             let lease = Lease::new(group, holder, start, start);
@@ -240,6 +283,11 @@ impl Parser {
         if self.leases.is_empty() {
             return Err(layout_error("no leases"));
         }
+        if !self.has_unambiguous_start {
+            let why = "start: all values look like dates without separators:\n\
+                       write them like 2026-03-20T09:30:00Z";
+            return Err(why.to_owned());
+        }
         // `07` is a name, because `7` can be another table.
         let id = |name: &str| name.parse().ok().filter(|id: &i32| id.to_string() == name);
         let ids = self
@@ -275,19 +323,45 @@ fn field<T>(
 fn parse_timestamp(text: &str) -> Option<HybridTimestamp> {
     // Exports in many languages have a decimal comma.
     let text = &text.replace(',', ".");
-    // Negative numbers become 0, which is no timestamp.
-    let millis = match text.parse::<f64>() {
-        Ok(seconds @ ..MIN_UNIX_MILLIS) => (seconds * 1e3).round() as u64,
-        Ok(millis @ ..MAX_UNIX_MILLIS) => millis as u64,
-        Ok(_) => return None,
-        Err(_) => parse_date(text)?.millis(),
+    // A number with an exponent, as spreadsheets write it, has lost its last digits.
+    let time = if text
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || byte == b'.')
+    {
+        let number: f64 = text.parse().ok()?;
+        plausible_time(number as u64).or(plausible_time((number * 1e3).round() as u64))?
+    } else {
+        parse_date(text)?
     };
-    HybridTimestamp::new(millis, 0).ok()
+    HybridTimestamp::new(time.millis(), 0).ok()
+}
+
+/// Whether a field can be YYYYMMDDhh or YYMMDDhhmm. As Unix seconds, such numbers are plausible times after 2033.
+fn may_be_date(field: &[u8]) -> bool {
+    let Ok(text) = str::from_utf8(field) else {
+        return false;
+    };
+    let is_date = |digits: &str| {
+        let part = |range| digits.get(range).unwrap_or_default();
+        let [year, month, day, hour, minute] = [0..4, 4..6, 6..8, 8..10, 10..12].map(part);
+        parse_date(&format!("{year}-{month}-{day} {hour}:{minute}")).is_some()
+    };
+    text.len() == 10
+        && text.starts_with(['2', '3'])
+        && (is_date(&format!("{text}00")) || is_date(&format!("20{text}")))
 }
 
 #[cfg(test)]
 mod tests {
+    use leasehold_text::characters::to_utf8;
+
     use super::*;
+
+    /// Parses a CSV in which `@` stands for the first 8 digits of a time in seconds.
+    fn parse(bytes: &[u8]) -> Result<LeaseBatch, CsvError> {
+        let parts: Vec<_> = bytes.split(|byte| *byte == b'@').collect();
+        super::parse(&parts.join(&b"17000000"[..]))
+    }
 
     #[test]
     fn times_have_several_forms() {
@@ -318,7 +392,13 @@ mod tests {
             "nan",
             "inf",
             "1e30",
+            "46101.28240741",
+            "20260320",
+            "202603200930",
             "20260320093000",
+            "1.77399E+12",
+            "1,77399E+09",
+            "1700000000250000",
             "2023-02-30",
             "9999-01-01",
             "2023-11-14 22:13:20 CET",
@@ -333,36 +413,35 @@ mod tests {
 
     #[test]
     fn header_is_optional_and_gives_the_order() {
-        let exported =
-            "\u{feff}Holder,note,table,partition,start,expiration\r\n\"a,b\",, 7 ,3,1,2\r\n \r\n";
+        let exported = "\u{feff}Holder,note,table,partition,start,expiration\r\n\"a,b\",, 7 ,3,@01,@02\r\n \r\n";
         let batch = parse(exported.as_bytes()).unwrap();
-        assert_eq!(batch, parse(b"7,3,\"a,b\",1,2").unwrap());
+        assert_eq!(batch, parse(b"7,3,\"a,b\",@01,@02").unwrap());
         let lease = batch.leases().next().unwrap();
         assert_eq!(lease.group.to_string(), "table/7/3");
         assert_eq!(
             (lease.holder_name, lease.expiration.physical()),
-            ("a,b", 2000)
+            ("a,b", 1_700_000_002_000)
         );
     }
 
     #[test]
     fn usual_exports_are_read() {
-        let expected = parse(b"7,3,a,1,2").unwrap();
+        let expected = parse(b"7,3,a,@01,@02").unwrap();
         for text in [
-            "table,partition,holder,start,expiration,2nd_replica,2026\n7,3,a,1,2,b,c",
-            ",table,partition,holder,start,expiration\r0,7,3,a,1,2\r",
-            "sep=;\r\ntable;partition;holder;start;expiration;a,b,c,d,e,f,g\r\n7;3;a;1,0;2,0;",
-            "\n7\t3\ta\t1\t2",
-            "\"7\"|3|\"a\"|1|2",
+            "table,partition,holder,start,expiration,2nd_replica,2026\n7,3,a,@01,@02,b,c",
+            ",table,partition,holder,start,expiration\r0,7,3,a,@01,@02\r",
+            "sep=;\r\ntable;partition;holder;start;expiration;a,b,c,d,e,f,g\r\n7;3;a;@01,0;@02,0;",
+            "table,partition,holder,start,expiration,note\n7,3,a,@01,@02,\"two\nlines, or \"\"three\"\"\"\n",
+            "\n7\t3\ta\t@01\t@02",
+            "\"7\"|3|\"a\"|@01|@02",
         ] {
             assert_eq!(parse(text.as_bytes()).as_ref(), Ok(&expected), "{text}");
         }
         for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
-            let bytes: Vec<_> = "\u{feff}7,3,a,1,2"
-                .encode_utf16()
-                .flat_map(to_bytes)
-                .collect();
-            assert_eq!(parse(&to_utf8(&bytes)).as_ref(), Ok(&expected));
+            for text in ["\u{feff}7,3,a,@01,@02", "7,3,a,@01,@02"] {
+                let bytes: Vec<_> = text.encode_utf16().flat_map(to_bytes).collect();
+                assert_eq!(parse(&to_utf8(&bytes)).as_ref(), Ok(&expected));
+            }
         }
     }
 
@@ -372,18 +451,18 @@ mod tests {
             let batch = parse(text.as_bytes()).unwrap();
             let common = batch.common_expiration();
             let rows = batch.rows().iter();
-            rows.map(|row| row.expiration(common).physical() / 1_000)
+            rows.map(|row| row.expiration(common).physical() / 1_000 % 100)
                 .collect()
         };
-        let mixed = "1,0,a,1,NULL\n1,1,a,1,9\n1,2,a,1,9\n1,3,a,1,7\n1,4,a,2,\n1,5,a,2,\\N";
+        let mixed = "1,0,a,@01,NULL\n1,1,a,@01,@09\n1,2,a,@01,@09\n1,3,a,@01,@07\n1,4,a,@02,\n1,5,a,@02,\\N";
         assert_eq!(expirations(mixed), [9, 9, 9, 7, 9, 9]);
-        assert_eq!(expirations("1,0,a,1,null\n1,1,a,20,"), [25, 25]);
-        assert_eq!(expirations("1,0,a,1,9\n1,1,a,20,"), [9, 25]);
+        assert_eq!(expirations("1,0,a,@01,null\n1,1,a,@20,"), [25, 25]);
+        assert_eq!(expirations("1,0,a,@01,@09\n1,1,a,@20,"), [9, 25]);
     }
 
     #[test]
     fn named_tables_do_not_collide_with_numbers() {
-        let batch = parse(b"orders,0,a,1,2\n0,0,b,1,2\norders,1,a,1,2").unwrap();
+        let batch = parse(b"orders,0,a,@01,@02\n0,0,b,@01,@02\norders,1,a,@01,@02").unwrap();
         let groups: Vec<_> = batch
             .leases()
             .map(|lease| lease.group.to_string())
@@ -393,23 +472,70 @@ mod tests {
     }
 
     #[test]
+    fn stray_quote_hides_no_lease() {
+        let header = "table,partition,holder,start,expiration,note";
+        let rows = [
+            header,
+            "1,0,a,@01,@02,",
+            "1,1,a,@01,@02,x",
+            "1,2,a,@01,@02,y",
+        ];
+        for line_end in ["\n", "\r\n", "\r"] {
+            let text = rows.join(line_end);
+            // A quote opens a field only at its start.
+            let separators = text.match_indices([',', '\n', '\r']);
+            for first in separators.map(|(index, _)| index + 1) {
+                for second in first..=text.len() {
+                    let mut text = text.clone();
+                    text.insert(second, '"');
+                    if first < second {
+                        text.insert(first, '"');
+                    }
+                    if let Ok(batch) = parse(text.as_bytes()) {
+                        assert_eq!(batch.len(), 3, "{text}");
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn ten_digits_are_seconds_unless_all_look_like_dates() {
+        for start in ["2026032009", "2603200946"] {
+            let row = format!("1,0,a,{start},\n");
+            let error = parse(row.as_bytes()).unwrap_err().to_string();
+            assert!(error.starts_with("start: all values"), "{error}");
+            assert!(parse(format!("{row}1,1,a,2026039999,").as_bytes()).is_ok());
+        }
+    }
+
+    #[test]
     fn errors_name_line_and_column() {
         for (text, expected) in [
             (&b"table,partition,node"[..], "line 1, no column `holder`"),
             (b"table,partition,holder,start,expiration", "no leases"),
             (b"1 0 a 1 2", "line 1, expected 5 fields, found 1"),
             (
-                b"1,0,a,1,2\r\n\r\n1,-1,a,1,2",
+                b"1,0,a,@01,@02\r\n\r\n1,-1,a,@01,@02",
                 "line 3, partition: found `-1`",
             ),
-            (b",0,a,1,2", "line 1, table: "),
-            (b"1,0,\xff,1,2", "line 1, holder: "),
-            (b"\\N,0,a,1,2", "line 1, table: it is empty or NULL"),
-            (b"1,0,NULL,1,2", "line 1, holder: it is empty or NULL"),
-            (b"1,0,a,now,2", "line 1, start: found `now`"),
-            (b"1,0,a,2,1", "line 1, expiration: it is before"),
+            (b",0,a,@01,@02", "line 1, table: "),
+            (b"1,0,\xff,@01,@02", "line 1, holder: "),
+            (b"\\N,0,a,@01,@02", "line 1, table: it is empty or NULL"),
+            (b"1,0,NULL,@01,@02", "line 1, holder: it is empty or NULL"),
+            (b"table,partition,holder,start,start", "line 1, two columns"),
+            (b"1,0,a,@01,\r1,1,a\0,@01,", "line 2, a zero byte"),
             (
-                b"\n1,0,a,1,2\n1,0,b,1,2",
+                b"1,0,a,@01,\n\xef\xbb\xbf1,1,a,@01,",
+                "line 2, a byte order",
+            ),
+            (b"1,0,a,@01,\n1,1,\"a,@01,\n1,2,a,@01,", "line 2, a quote"),
+            (b"1,0,a,@01,\n1;1;a;@01;", "line 2, expected 5 fields"),
+            (b"1,0,a,@01,\n# comment", "line 2, expected 5 fields"),
+            (b"1,0,a,now,2", "line 1, start: found `now`"),
+            (b"1,0,a,@02,@01", "line 1, expiration: it is before"),
+            (
+                b"\n1,0,a,@01,@02\n1,0,b,@01,@02",
                 "line 3, partition: it has a lease on line 2",
             ),
         ] {

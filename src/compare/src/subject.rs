@@ -15,6 +15,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::workload::Workload;
 use leasehold_metadata::counted::{count, counted};
 use leasehold_metadata::records::capacity::check_name_bytes;
+use leasehold_text::characters::to_utf8;
 use leasehold_text::json_lines;
 use leasehold_text::time::short_duration;
 use leasehold_text::wrap::wrapped_text;
@@ -41,8 +42,8 @@ pub struct Subject {
     batch: LeaseBatch,
     is_reference: bool,
     gaps: Option<Gaps>,
-    /// The number of leases in the file that can be decoded in more than one way.
-    ambiguous_leases: usize,
+    /// Why the leases may not be those that the file was meant to have.
+    problem: Option<String>,
 }
 
 /// Why leases can't be measured. The message names the file or the workload, and the position of an error in a file.
@@ -104,7 +105,7 @@ impl Subject {
     }
 
     fn detect_and_parse(name: &str, bytes: &[u8]) -> Result<Self, Box<dyn Error>> {
-        let text = csv_leases::to_utf8(bytes);
+        let text = to_utf8(bytes);
         // Each stored form has a version or a length in its first bytes.
         let is_binary = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
         if text.iter().take(64).any(is_binary) {
@@ -114,13 +115,17 @@ impl Subject {
                 codec::decode(bytes)?
             };
             return Ok(Self {
-                ambiguous_leases: decoded.ambiguous_leases,
+                problem: describe_ambiguity(decoded.ambiguous_leases, decoded.batch.len()),
                 ..Self::checked(name, decoded.batch)?
             });
         }
         let text = strip_bom(&text);
         if matches!(text.trim_ascii_start().first(), Some(b'{' | b'[')) {
-            return Self::checked(name, json_lines::parse(text)?);
+            let batch = json_lines::parse(text)?;
+            return Ok(Self {
+                problem: json_lines::warning(&batch),
+                ..Self::checked(name, batch)?
+            });
         }
         // A CSV comes from another system, whose numbers often count through the whole cluster. Their gaps would hide
         // what the formats save.
@@ -147,7 +152,7 @@ impl Subject {
             gaps: Gaps::of(&batch),
             batch,
             is_reference: false,
-            ambiguous_leases: 0,
+            problem: None,
         })
     }
 
@@ -197,7 +202,7 @@ impl Subject {
     /// A warning if the leases may not be those that were written to the file.
     #[doc(hidden)]
     pub fn warning(&self) -> Option<String> {
-        let problem = describe_ambiguity(self.ambiguous_leases, self.batch.len())?;
+        let problem = self.problem.as_ref()?;
         Some(format!("{}: {problem}", self.name))
     }
 

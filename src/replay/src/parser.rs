@@ -107,20 +107,35 @@ impl RowParser {
         if self.is_first_row && fields.map(|field| field.trim().to_lowercase()) == HEADER {
             return Ok(());
         }
-        let table = table
-            .parse()
-            .map(ObjectId::table)
-            .or_else(|_| table.parse())
-            .map_err(|_| {
-                format!(
-                    "table `{table:.MAX_SHOWN_CHARS$}`: expected an id such as 7, table/7 or zone/1"
-                )
-            })?;
+        if spans_rows(key) {
+            return Err("the key contains further rows: is a closing quote missing?".to_owned());
+        }
+        let table = parse_table(table).ok_or_else(|| {
+            format!(
+                "table `{table:.MAX_SHOWN_CHARS$}`: expected an id such as 7, table/7 or zone/1"
+            )
+        })?;
         let cost = cost.parse().map_err(|_| {
             format!("cost `{cost:.MAX_SHOWN_CHARS$}`: expected a whole number from 0 to 2^64 - 1")
         })?;
         push(table, key, cost).map_err(|error| error.to_string())
     }
+}
+
+fn parse_table(text: &str) -> Option<ObjectId> {
+    text.parse()
+        .map(ObjectId::table)
+        .or_else(|_| text.parse())
+        .ok()
+}
+
+/// Whether a key has a line that begins like a row. Two stray quotes make one key of all the rows between them.
+fn spans_rows(key: &str) -> bool {
+    let mut further_lines = key.split(['\n', '\r']).skip(1);
+    further_lines.any(|line| {
+        line.split_once(',')
+            .is_some_and(|(table, _)| parse_table(table.trim_ascii()).is_some())
+    })
 }
 
 #[cfg(test)]
@@ -173,6 +188,7 @@ mod tests {
             ),
             (b"table,key,cost\n", "table `table`: expected an id"),
             (b"1,\"a\nb\",-1\n", "cost `-1`: expected a whole number"),
+            (b"1,\"a,1\n1,\"b,1\n", "the key contains further rows"),
             (b"1,\xff,1\n", "the row is not UTF-8"),
             (b"1,\xc3,\xa9\n", "the row is not UTF-8"),
             (unclosed.as_bytes(), "the row has more than 131072 bytes"),

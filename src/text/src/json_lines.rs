@@ -9,12 +9,18 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::{GroupId, NodeId};
 use leasehold_format::model::lease::Lease;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
+use serde_json::{Deserializer, Value};
 use thiserror::Error;
+
+use crate::characters::{line_at, to_utf8};
+use crate::time::{plausible_time, utc_seconds};
 
 /// Why lines of JSON are not a batch.
 #[derive(Debug, Error)]
 pub enum JsonLinesError {
+    /// There is no text, probably because an earlier command of a pipeline has failed.
+    #[error("it is empty: for a batch without leases, write []")]
+    Empty,
     /// A line is not a lease, or its group has one already.
     #[error("line {line}, {reason}")]
     InvalidLine {
@@ -40,41 +46,143 @@ pub fn write(out: &mut dyn Write, batch: &LeaseBatch) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads leases, and skips empty lines. The dictionary of nodes follows the order of the lines.
+/// Reads leases from objects or arrays of objects, in UTF-8 or UTF-16. An object can have several lines, as `jq` prints it.
+/// The dictionary of nodes follows the order of the leases.
 pub fn parse(bytes: &[u8]) -> Result<LeaseBatch, JsonLinesError> {
-    let at = |index: usize, reason: String| JsonLinesError::InvalidLine {
-        line: index + 1,
-        reason,
+    let text = to_utf8(bytes);
+    let text = strip_bom(&text);
+    let mut parser = Parser {
+        text,
+        rest: text.trim_ascii_start(),
+        leases: Vec::new(),
+        offsets: GroupMap::new(),
     };
-    let mut leases = Vec::new();
-    let mut lines = GroupMap::new();
-    for (line, text) in bytes.split(|byte| *byte == b'\n').enumerate() {
-        if text.iter().all(u8::is_ascii_whitespace) {
-            continue;
+    if parser.rest.is_empty() {
+        return Err(JsonLinesError::Empty);
+    }
+    while !parser.rest.is_empty() {
+        if parser.skip(b"[") {
+            parser.read_array()?;
+        } else {
+            parser.read_lease()?;
         }
+    }
+    Ok(LeaseBatch::from_leases(&parser.leases)?)
+}
+
+/// A warning if the parsed leases are probably a mistake. They are not refused, because `decode` prints them for a valid batch.
+pub fn warning(batch: &LeaseBatch) -> Option<String> {
+    if batch.is_empty() {
+        return Some("there are no leases".to_owned());
+    }
+    batch.leases().find_map(|lease| {
+        let (field, time) = [("start", lease.start), ("expiration", lease.expiration)]
+            .into_iter()
+            .find(|(_, time)| plausible_time(time.physical()).is_none())?;
+        Some(format!(
+            "the {field} of {} is {} UTC:\ncheck that `physical` is in milliseconds since 1970",
+            lease.group,
+            utc_seconds(time.time())
+        ))
+    })
+}
+
+struct Parser<'a> {
+    text: &'a [u8],
+    /// The part of `text` that is not read yet. It never begins with white space.
+    rest: &'a [u8],
+    leases: Vec<Lease>,
+    /// The offset of each group's lease.
+    offsets: GroupMap<usize>,
+}
+
+impl Parser<'_> {
+    /// Reads the rest of an array after its `[`.
+    fn read_array(&mut self) -> Result<(), JsonLinesError> {
+        if self.skip(b"]") {
+            return Ok(());
+        }
+        self.read_lease()?;
+        while !self.skip(b"]") {
+            if !self.skip(b",") {
+                return Err(self.error("expected `,` or `]` after a lease".to_owned()));
+            }
+            self.read_lease()?;
+        }
+        Ok(())
+    }
+
+    fn read_lease(&mut self) -> Result<(), JsonLinesError> {
+        let mut values = Deserializer::from_slice(self.rest).into_iter::<Lease>();
         // The deserializer would also accept an array of values.
-        if text.trim_ascii_start().first() != Some(&b'{') {
-            let why = if strip_bom(text) == text {
-                "not a JSON object"
+        let (Some(b'{'), Some(lease)) = (self.rest.first(), values.next()) else {
+            let why = if strip_bom(self.rest) == self.rest {
+                "not a JSON object: write the leases as `leasehold decode` does"
             } else {
                 "a byte order mark within the file: remove it"
             };
-            return Err(at(line, why.to_owned()));
+            return Err(self.error(why.to_owned()));
+        };
+        let lease = lease.map_err(|error| self.json_error(&error))?;
+        let group = lease.group;
+        if let Some(first) = self.offsets.insert(group, self.offset()) {
+            let first = line_at(self.text, first);
+            return Err(self.error(format!(
+                "group: {group} has a lease on line {first} already"
+            )));
         }
-        let lease = serde_json::from_slice::<Lease>(text);
-        let lease = lease.map_err(|error| at(line, diagnose(text, &error)))?;
-        if let Some(first) = lines.insert(lease.group, line + 1) {
-            let group = lease.group;
-            let why = format!("group: {group} has a lease on line {first} already");
-            return Err(at(line, why));
-        }
-        leases.push(lease);
+        self.leases.push(lease);
+        self.advance(values.byte_offset());
+        Ok(())
     }
-    Ok(LeaseBatch::from_leases(&leases)?)
+
+    /// Skips a token if it is the next one, and returns whether it was.
+    fn skip(&mut self, token: &[u8]) -> bool {
+        let is_next = self.rest.starts_with(token);
+        if is_next {
+            self.advance(token.len());
+        }
+        is_next
+    }
+
+    fn advance(&mut self, bytes: usize) {
+        self.rest = self
+            .rest
+            .get(bytes..)
+            .unwrap_or_default()
+            .trim_ascii_start();
+    }
+
+    fn offset(&self) -> usize {
+        self.text.len() - self.rest.len()
+    }
+
+    fn error(&self, reason: String) -> JsonLinesError {
+        let line = line_at(self.text, self.offset());
+        JsonLinesError::InvalidLine { line, reason }
+    }
+
+    /// The error for the next lease. It names the line on which the lease begins, and for wrong syntax the exact position.
+    fn json_error(&self, error: &serde_json::Error) -> JsonLinesError {
+        let message = error.to_string();
+        let message = message.split(" at line ").next().unwrap_or_default();
+        if error.is_data() {
+            return self.error(diagnose(self.rest).unwrap_or_else(|| message.to_owned()));
+        }
+        // The position in `error` counts from the start of the lease.
+        let mut column = error.column();
+        if error.line() > 1 {
+            let line = line_at(self.text, self.offset()) + error.line() - 1;
+            return self.error(format!("{message} at line {line}, column {column}"));
+        }
+        let before = self.text.iter().take(self.offset()).rev();
+        column += before.take_while(|byte| **byte != b'\n').count();
+        self.error(format!("column {column}: {message}"))
+    }
 }
 
-/// Why a line is not a lease. Adds the name of the field to serde's message about a wrong value.
-fn diagnose(text: &[u8], error: &serde_json::Error) -> String {
+/// Names the wrong value in the object at the start of `text`, because serde's message does not name the field.
+fn diagnose(text: &[u8]) -> Option<String> {
     type Validator = fn(&Value) -> Option<String>;
     const FIELDS: [(&str, Validator); 8] = [
         ("group", field_error::<GroupId>),
@@ -86,19 +194,11 @@ fn diagnose(text: &[u8], error: &serde_json::Error) -> String {
         ("prolongable", field_error::<bool>),
         ("proposed_candidate", field_error::<Option<String>>),
     ];
-    let fields = serde_json::from_slice::<Map<String, Value>>(text).unwrap_or_default();
-    for (name, validate) in FIELDS {
-        if let Some(why) = fields.get(name).and_then(validate) {
-            return format!("{name}: {why}");
-        }
-    }
-    let message = error.to_string();
-    let message = message.split(" at line ").next().unwrap_or_default();
-    if error.is_data() {
-        message.to_owned()
-    } else {
-        format!("column {}: {message}", error.column())
-    }
+    let fields: Value = Deserializer::from_slice(text).into_iter().next()?.ok()?;
+    FIELDS.into_iter().find_map(|(name, validate)| {
+        let why = validate(fields.get(name)?)?;
+        Some(format!("{name}: {why}"))
+    })
 }
 
 fn field_error<T: DeserializeOwned>(value: &Value) -> Option<String> {

@@ -1,6 +1,9 @@
 //! The layout of a table: the widths and the alignment of its columns.
 
+use std::borrow::Cow;
 use std::io::{self, Write};
+
+use crate::characters::escape_control;
 
 /// A column of a table.
 pub struct Column<'a> {
@@ -22,7 +25,12 @@ pub fn write_columns(out: &mut dyn Write, columns: &[Column<'_>], rows: usize) -
             .map(|name| name.unwrap_or_default().to_owned())
             .collect()
     });
-    let cells = |row| columns.iter().map(|column| (column.cell)(row)).collect();
+    let cells = |row| {
+        columns
+            .iter()
+            .map(|column| escape_cell((column.cell)(row)))
+            .collect()
+    };
     let lines: Vec<Vec<String>> = header.chain((0..rows).map(cells)).collect();
     let mut widths = vec![0; columns.len()];
     for line in &lines {
@@ -44,6 +52,14 @@ pub fn write_columns(out: &mut dyn Write, columns: &[Column<'_>], rows: usize) -
         writeln!(out, "{}", text.trim_end())?;
     }
     Ok(())
+}
+
+/// A name with a line break or another control character must not change the layout.
+fn escape_cell(cell: String) -> String {
+    match escape_control(&cell, &[]) {
+        Cow::Borrowed(_) => cell,
+        Cow::Owned(escaped) => escaped,
+    }
 }
 
 /// Formats a table of texts. The first column is aligned left, the others right.

@@ -1,6 +1,6 @@
 //! Progress and transcript of simulated runs.
 
-use std::io::{BufWriter, Write};
+use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use leasehold_sim::transcript::{Filter, Transcript};
 use crate::check::report::{describe_violation, operation_counts};
 use crate::live;
 use crate::output::{
-    CommandError, StatusLineGuard, count, counted, decimal, print_message, short_duration,
+    CommandError, StatusLineGuard, count, counted, decimal, print_message, short_duration, stdout,
 };
 
 /// Interval of progress lines if standard error is not a terminal.
@@ -112,7 +112,7 @@ pub(crate) fn print_transcript(
     seed: u64,
     filter: Filter,
 ) -> Result<RunResult, CommandError> {
-    let mut out = BufWriter::new(std::io::stdout().lock());
+    let mut out = stdout();
     let mut failed = None;
     let mut write_line = |line: &str| {
         if failed.is_none() {

@@ -11,7 +11,7 @@ use leasehold_format::model::ids::GroupId;
 use serde_json::{Value, json};
 
 use crate::args::{name_parser, parse_revision};
-use crate::input::{Input, Payload};
+use crate::input::{Input, Payload, refuse_directory};
 use crate::output::{
     CommandError, Context, Table, count, counted, decimal, print, print_json, print_with, table,
     utc,
@@ -63,6 +63,7 @@ impl Inspect {
                 return Err(CommandError::Usage(message.to_owned()));
             }
             None => {
+                refuse_directory(&self.file)?;
                 let input = Input::new(self.file);
                 (input.name(), input.read()?, None)
             }

@@ -7,14 +7,13 @@ use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 
 use clap::Args;
-use leasehold_format::bom::strip_bom;
 use leasehold_format::codec::{self, Format, record};
 use leasehold_text::json_lines;
 
 use crate::args::files::NamedFiles;
 use crate::args::{name_parser, parse_revision};
-use crate::input::{Input, Payload};
-use crate::output::{CommandError, Context, print_with};
+use crate::input::{Input, Payload, refuse_directory};
+use crate::output::{CommandError, Context, print_with, warn};
 use crate::output_file;
 use crate::query::records::print_leases;
 
@@ -53,6 +52,7 @@ impl Decode {
                 return Err(CommandError::Usage(message.to_owned()));
             }
             (None, None) => {
+                refuse_directory(&self.file)?;
                 let payload = Payload::read(&Input::new(self.file), self.format)?;
                 payload.decode(self.strict)?.batch
             }
@@ -63,8 +63,8 @@ impl Decode {
 
 /// Write a batch from leases, one JSON object per line
 ///
-/// The input has the form that `leasehold decode` prints. The order of the lines can change the bytes of the batch,
-/// because nodes enter its dictionary in the order in which they first appear.
+/// The input has the form that `leasehold decode` prints. It can also be indented, or be a JSON array. The order of
+/// the leases can change the bytes of the batch, because nodes enter its dictionary in the order in which they first appear.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
     leasehold decode old.bin | leasehold encode --format compact -o new.bin")]
@@ -97,9 +97,12 @@ impl Encode {
             output_file::check(&self.output, self.force, &files.except(&["output"]))?;
         }
         let input = Input::new(self.file);
-        let batch = json_lines::parse(strip_bom(&input.read()?)).context(input.name())?;
+        let batch = json_lines::parse(&input.read()?).context(input.name())?;
         let format = self.format.variant_for(&batch);
         let mut bytes = codec::encode(format, &batch).context(input.name())?;
+        if let Some(problem) = json_lines::warning(&batch) {
+            warn(format_args!("{}: {problem}", input.name()));
+        }
         if self.record {
             bytes = record::encode_record(format, &bytes).context(input.name())?;
         }

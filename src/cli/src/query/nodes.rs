@@ -18,7 +18,8 @@ use leasehold_metadata::catalog::settings::ClusterSettings;
 use crate::args::parse_name;
 use crate::live::{self, progress_bar};
 use crate::output::{
-    CommandError, StatusLineGuard, Table, count, counted, decimal, print_with, write_json,
+    CommandError, StatusLineGuard, Table, count, counted, decimal, escape_control, print_message,
+    print_with, write_json,
 };
 use crate::query::{Client, InstanceArgs, percent_encode};
 
@@ -211,8 +212,9 @@ impl Change {
                     // Without a terminal, a long wait gets one line.
                     if bar.is_hidden() && !has_hinted && started.elapsed() > wait.max_idle {
                         has_hinted = true;
-                        let _ = writeln!(io::stderr(), "{text}");
+                        print_message(&text);
                     }
+                    let text = escape_control(&text);
                     bar.set_message(format!("{text} · {} s", started.elapsed().as_secs()));
                 }
             }

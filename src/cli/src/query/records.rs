@@ -55,13 +55,14 @@ pub(crate) fn print_leases(data: &Path, revision: Option<Revision>) -> Result<()
     };
     let mut lines = client.stream(&batch_path(revision))?;
     loop {
-        let part = lines.fill_buf().context(client.url())?;
+        let mut part = lines.fill_buf().context(client.url())?.to_vec();
         if part.is_empty() {
             return Ok(());
         }
-        print_with(|out| out.write_all(part))?;
-        let length = part.len();
-        lines.consume(length);
+        lines.consume(part.len());
+        // The part must not end within a character.
+        lines.read_until(b'\n', &mut part).context(client.url())?;
+        print_with(|out| out.write_all(&part))?;
     }
 }
 
