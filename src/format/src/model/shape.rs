@@ -138,7 +138,7 @@ impl Shape {
                 Starts::InOrder(_) | Starts::AfterRestart(_) => NOW - self.age + elapsed,
             };
             if random.below(100) < self.moved {
-                start = NOW - random.below(MINUTE);
+                start = NOW - random.below(MINUTE.min(self.age));
             }
             let mut expiration = timestamp(NOW + LEASE_INTERVAL, 0);
             if random.below(100) < self.own_expirations {

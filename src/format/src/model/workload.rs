@@ -51,14 +51,25 @@ impl Workload {
 
     /// Generates the batch.
     pub fn generate(self) -> LeaseBatch {
-        let tables = if self == Self::Large { 40_000 } else { 1000 };
-        self.with_tables(tables)
+        self.config().generate()
     }
 
     /// Generates the batch with another number of tables. Each has 25 partitions.
     pub fn with_tables(self, tables: u32) -> LeaseBatch {
-        let config = match self {
-            Self::Reference => return reference(tables, FITTED_SEED),
+        let mut config = self.config();
+        config.tables = tables;
+        config.generate()
+    }
+
+    /// The parameters that generate the batch.
+    pub const fn config(self) -> WorkloadConfig {
+        match self {
+            Self::Reference => WorkloadConfig {
+                is_like_reference: true,
+                age: LEASE_INTERVAL,
+                start_spread: LEASE_INTERVAL,
+                ..WorkloadConfig::new(FITTED_SEED)
+            },
             Self::Steady => WorkloadConfig::new(43),
             Self::Churn => WorkloadConfig {
                 churn: Some(50),
@@ -69,11 +80,11 @@ impl Workload {
                 ..WorkloadConfig::new(46)
             },
             Self::Large => WorkloadConfig {
+                tables: 40_000,
                 nodes: 100,
                 ..WorkloadConfig::new(45)
             },
-        };
-        WorkloadConfig { tables, ..config }.generate()
+        }
     }
 }
 
@@ -83,37 +94,19 @@ impl fmt::Display for Workload {
     }
 }
 
-/// We searched for this seed, and chose the names, ages and candidates in [`reference()`], so that the batch has exactly
-/// the two sizes in IGNITE-23496. The equal sizes are therefore no evidence that our formats are Ignite's. That
-/// evidence is in the test vectors, which Ignite's code wrote.
+/// We searched for this seed, and chose the names, ages and candidates of [`Workload::Reference`], so that the batch
+/// has exactly the two sizes in IGNITE-23496. The equal sizes are therefore no evidence that our formats are Ignite's.
+/// That evidence is in the test vectors, which Ignite's code wrote.
 const FITTED_SEED: u64 = 35_750;
 
-fn reference(tables: u32, seed: u64) -> LeaseBatch {
-    let mut random = SplitMix64::new(seed);
-    let common = timestamp(1_729_500_005_000, 0);
-    let nodes = [1, 2, 3].map(|i: u64| Incarnation {
-        name: format!("metanode-{i:02}").into(),
-        id: NodeId::from_halves(0x1111_1111_1111_1111 * i, 0xA0A0_A0A0_A0A0_A0A0 + i),
-    });
-    let mut dictionary = DictionaryBuilder::default();
-    let mut rows = Vec::new();
-    for table in 1..=tables {
-        for partition in 0..25 {
-            let holder = (random.next() % 3) as usize;
-            let has_candidate = random.next() & 1 == 1;
-            let candidate = (random.next() % 3) as usize;
-            let duration = 1 + random.next() % 5000;
-            let start = timestamp(common.physical() - duration, 0);
-            let lease = Lease {
-                prolongable: !has_candidate,
-                proposed_candidate: has_candidate.then(|| nodes[candidate].name.clone()),
-                ..Lease::new(group(table, partition), &nodes[holder], start, common)
-            };
-            rows.push(Row::of(LeaseRef::from(&lease), common, &mut dictionary));
-        }
-    }
-    LeaseBatch::from_checked(common, dictionary.finish(), rows)
-}
+/// The times at which [`Workload::Reference`] and the other batches are taken, milliseconds since 1970.
+const REFERENCE_NOW: u64 = 1_729_500_000_000;
+const NOW: u64 = 1_774_000_000_000;
+
+const LEASE_INTERVAL: u64 = 5_000;
+const MINUTE: u64 = 60_000;
+const HOUR: u64 = 60 * MINUTE;
+const DEFAULT_AGE: u64 = 240 * HOUR;
 
 /// Parameters of a generated batch.
 #[derive(Clone, Debug)]
@@ -126,7 +119,10 @@ pub struct WorkloadConfig {
     pub partitions: u32,
     /// Number of nodes.
     pub nodes: u32,
-    /// Maximum age of a table in milliseconds, in addition to a minimum of one minute.
+    /// Whether the batch has the node names and the candidates of [`Workload::Reference`]. All its tables then have the
+    /// same age. Otherwise they were created at random times.
+    pub is_like_reference: bool,
+    /// Age of the oldest leases, milliseconds.
     pub age: u64,
     /// The leases of a table start within this time, milliseconds. With 1 they start together.
     pub start_spread: u64,
@@ -145,7 +141,8 @@ impl WorkloadConfig {
             tables: 1000,
             partitions: 25,
             nodes: 3,
-            age: 864_000_000,
+            is_like_reference: false,
+            age: DEFAULT_AGE,
             start_spread: 50,
             churn: None,
             failover: false,
@@ -154,36 +151,47 @@ impl WorkloadConfig {
 
     /// Generates the batch.
     pub fn generate(&self) -> LeaseBatch {
-        const NOW: u64 = 1_774_000_000_000;
-        const HOUR: u64 = 3_600_000;
+        let now = if self.is_like_reference {
+            REFERENCE_NOW
+        } else {
+            NOW
+        };
         let mut random = SplitMix64::new(self.seed);
-        let common = timestamp(NOW + 5000, 0);
+        let common = timestamp(now + LEASE_INTERVAL, 0);
         let nodes: Vec<_> = (1..=self.nodes)
-            .map(|i| Incarnation {
-                name: format!("node{i}").into(),
-                id: NodeId::from_halves(random.next(), random.next()),
-            })
+            .map(|number| self.node(number, &mut random))
             .collect();
         let node_count = u64::from(self.nodes);
+        // The newest tables are a minute old, or less in a younger cluster.
+        let min_age = MINUTE * self.age.min(DEFAULT_AGE) / DEFAULT_AGE;
         let mut dictionary = DictionaryBuilder::default();
         let mut rows = Vec::new();
         for table in 1..=self.tables {
-            let created = NOW - 60_000 - random.below(self.age);
+            let created = (!self.is_like_reference).then(|| now - min_age - random.below(self.age));
             for partition in 0..self.partitions {
-                let mut holder = random.below(node_count);
-                let mut start = created + random.below(self.start_spread);
+                let Grant {
+                    mut holder,
+                    mut start,
+                    mut candidate,
+                } = match created {
+                    Some(created) => Grant {
+                        holder: random.below(node_count),
+                        start: now.min(created + random.below(self.start_spread)),
+                        candidate: None,
+                    },
+                    None => self.reference_grant(&mut random),
+                };
                 let mut start_logical = 0;
                 let mut expiration = common;
-                let mut candidate = None;
                 let mut accepted = true;
                 if let Some(churn) = self.churn {
                     let draw =
                         |random: &mut SplitMix64, share| random.below(1000) < share * churn / 50;
                     if draw(&mut random, 20) {
-                        start = NOW - random.below(60_000);
+                        start = start.max(now - random.below(MINUTE));
                     }
                     if draw(&mut random, 10) {
-                        expiration = timestamp(NOW + 1 + random.below(4999), 0);
+                        expiration = timestamp(now.max(start) + 1 + random.below(4999), 0);
                     }
                     if draw(&mut random, 5) {
                         candidate = Some(random.below(node_count));
@@ -193,9 +201,10 @@ impl WorkloadConfig {
                         start_logical = 1 + random.below(16) as u16;
                     }
                 }
-                if self.failover && holder == 0 && created < NOW - HOUR {
-                    holder = 1 + random.below(2);
-                    start = NOW - HOUR + random.below(500);
+                let is_before_failure = created.is_some_and(|created| created < now - HOUR);
+                if self.failover && node_count > 1 && holder == 0 && is_before_failure {
+                    holder = 1 + random.below(node_count - 1);
+                    start = now - HOUR + random.below(500);
                 }
                 let group = group(table, partition);
                 let start = timestamp(start, start_logical);
@@ -210,6 +219,48 @@ impl WorkloadConfig {
         }
         LeaseBatch::from_checked(common, dictionary.finish(), rows)
     }
+
+    /// The node with this number, which counts from 1.
+    fn node(&self, number: u32, random: &mut SplitMix64) -> Incarnation {
+        if self.is_like_reference {
+            let high = u64::from(number).wrapping_mul(0x1111_1111_1111_1111);
+            Incarnation {
+                name: format!("metanode-{number:02}").into(),
+                id: NodeId::from_halves(high, 0xA0A0_A0A0_A0A0_A0A0 + u64::from(number)),
+            }
+        } else {
+            Incarnation {
+                name: format!("node{number}").into(),
+                id: NodeId::from_halves(random.next(), random.next()),
+            }
+        }
+    }
+
+    /// Draws a lease of [`Workload::Reference`].
+    fn reference_grant(&self, random: &mut SplitMix64) -> Grant {
+        let holder = random.next() % u64::from(self.nodes);
+        let has_candidate = random.next() & 1 == 1;
+        let candidate = random.next() % u64::from(self.nodes);
+        // The fitted batch counts the age of a lease up to its expiration, so its leases start within the last lease interval.
+        let first_start = if self.age > LEASE_INTERVAL {
+            REFERENCE_NOW - self.age
+        } else {
+            REFERENCE_NOW
+        };
+        let spread = self.start_spread.min(self.age).max(1);
+        Grant {
+            holder,
+            start: first_start + spread - 1 - random.next() % spread,
+            candidate: has_candidate.then_some(candidate),
+        }
+    }
+}
+
+/// A generated lease before churn and failover change it. Nodes are indexes, and the start is in milliseconds.
+struct Grant {
+    holder: u64,
+    start: u64,
+    candidate: Option<u64>,
 }
 
 fn group(table: u32, partition: u32) -> GroupId {
@@ -312,7 +363,9 @@ mod tests {
     #[test]
     fn saving_of_reference_does_not_depend_on_the_fitted_seed() {
         for seed in 1..=20 {
-            let batch = reference(1_000, seed);
+            let mut config = Workload::Reference.config();
+            config.seed = seed;
+            let batch = config.generate();
             let compact = codec::encode(Format::Compact, &batch).unwrap().len();
             let saving = codec::naive_size(&batch) as f64 / compact as f64;
             assert_eq!(saving.round(), 37.0, "seed {seed}");
