@@ -35,14 +35,14 @@ pub const ALL: [(&str, Measurement); 18] = [
     ),
     (
         "renewals",
-        Measurement::Program("compare --workload steady --changed 25"),
+        Measurement::Program("compare --workload steady --all --changed 25"),
     ),
     ("disk", Measurement::Bench("store_size")),
     ("etcd", Measurement::Bench("store_designs")),
     ("handover", Measurement::Bench("handover")),
     (
         "exchange",
-        Measurement::Program("compare --exchange --tables 1000"),
+        Measurement::Program("compare --exchange --all --workload run"),
     ),
     (
         "replay",

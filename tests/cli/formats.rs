@@ -347,10 +347,10 @@ fn invalid_arguments_exit_with_code_2() {
         &["decode", "--revision", "3"],
         &["decode", "x", "--data", "y"],
         &["compare", "--workload", "unknown"],
-        &["compare", "--workload", "steady", "--tables", "3"],
+        &["compare", "--workload", "run", "--tables", "3"],
         &["compare", "--nodes", "0"],
         &["compare", "--age", "99999y"],
-        &["compare", "--lease-interval", "0s"],
+        &["compare", "--all", "--lease-interval", "0s"],
         &["compare", "--tables", "1000000", "--partitions", "1000"],
     ] {
         let (code, error) = failure_of(run(arguments, b""));
@@ -434,7 +434,7 @@ fn compare_has_the_sizes_that_reference_was_fitted_to() {
 
 #[test]
 fn compare_and_run_agree_about_a_new_cluster() {
-    let compared = compare(&["--age", "0s"], b"");
+    let compared = compare(&["--workload", "steady", "--age", "0s"], b"");
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let data = data.to_str().unwrap();
@@ -511,7 +511,7 @@ fn compare_shows_octets_against_json() {
         assert!(octet["bytes"].as_u64().unwrap() < json["bytes"].as_u64().unwrap());
     }
     assert_eq!(
-        failure_of(run(&["compare", "--sketches", "--nodes", "5"], b"")).0,
+        failure_of(run(&["compare", "--sketches", "--leases", "5"], b"")).0,
         2
     );
 }

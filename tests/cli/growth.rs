@@ -55,27 +55,24 @@ fn wrong_arguments_are_refused_with_their_reason() {
         ("--leases 1,,2", "such as 1000,25000"),
         ("--leases 25,050", "without thousands separators"),
         (&format!("--leases {}", many.join(",")), "at most 20"),
-        ("--leases 5 --workload run", "has a fixed size"),
+        ("--leases 5 --workload run", "--leases has no effect"),
         ("--leases 5 --tables 3 --partitions 2", "all set the size"),
         ("--leases 5,50 --tables 6", "can't be spread over 6 tables"),
         ("--leases 5 --tables 0", "can't be spread over 0 tables"),
         ("--leases 5 --zones 1", "no lease for the tables"),
-        (
-            "--leases 5 --workload steady --nodes 4",
-            "cannot be used with",
-        ),
+        ("--workload run --nodes 4", "--nodes has no effect"),
+        ("batch.bin --age 1d", "--age has no effect on a file"),
+        ("--data . --tables 4", "--tables has no effect"),
+        ("--replicas 3", "unexpected argument"),
         ("--leases 5,6 --all", "only one number"),
-        ("--leases 5,6 --lease-interval 9s", "only one number"),
         ("--leases 5 --sketches", "cannot be used with"),
-        ("--tables 0 --partitions 4", "set --tables"),
         (". --data .", "cannot be used with"),
         ("http://127.0.0.1:7117", "use --url"),
         ("--steps --force", "--html"),
         ("--leases 5 batch.bin", "cannot be used with"),
         ("--leases 5 --csv --json", "cannot be used with"),
         ("--steps --csv", "cannot be used with"),
-        ("--leases 5 --changed 6", "give at most 5"),
-        ("--csv --changed 3", "cannot be used with"),
+        ("--leases 5 --all --changed 6", "give at most 5"),
         ("--exchange --html page.html", "cannot be used with"),
         ("--config my.toml", "`leases`"),
     ] {
@@ -122,20 +119,6 @@ fn leases_combine_with_the_flags_of_shape() {
 }
 
 #[test]
-fn flag_without_an_effect_gets_a_warning() {
-    for flag in ["--replicas 2", "--max-skew 1s", "--model ignite-3"] {
-        let output = leasehold(
-            folder().path(),
-            &format!("compare --leases 1 --steps {flag}"),
-        );
-        assert!(
-            output.status.success() && text(&output.stderr).contains("does not change"),
-            "{flag}"
-        );
-    }
-}
-
-#[test]
 #[cfg_attr(not(unix), ignore = "needs Unix")]
 fn name_of_a_file_is_escaped_and_the_file_is_not_replaced() {
     let folder = folder();
@@ -160,7 +143,7 @@ fn csv_and_page_say_why_a_format_is_missing() {
         "compare --tables 0 --zones 1 --all --csv --html page.html",
     );
     assert!(
-        csv.contains("\n25,naive,,,,,,,,,,generated,\"can't encode"),
+        csv.contains("\n25,naive,,,,,,,,,,reference (varied),\"can't encode"),
         "{csv}"
     );
     assert!(csv.contains("\n25,columnar (owned),"), "{csv}");

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use leasehold_format::codec::Format;
+use leasehold_format::model::workload::WorkloadConfig;
 use serde_json::Value;
 
 use crate::check::{folder, json, leasehold, stdout_of, text};
@@ -166,7 +168,8 @@ fn check_says_that_the_store_of_ignite_stops_with_half_of_its_nodes() {
 #[ignore = "slow"]
 fn batch_has_the_size_of_the_limit_at_the_forecast_number_of_tables() {
     let assert_size = |forecast: &Value, tables: u64, age: &str| {
-        let compare = format!("compare --json --changed 0 --tables {tables} --age {age}");
+        let compare =
+            format!("compare --workload steady --json --changed 0 --tables {tables} --age {age}");
         let sizes = json(Path::new("."), 0, &compare);
         let mut formats = sizes["formats"].as_array().unwrap().iter();
         let measured = formats.find(|entry| entry["format"] == forecast["format"]);
@@ -183,13 +186,16 @@ fn batch_has_the_size_of_the_limit_at_the_forecast_number_of_tables() {
         );
         assert_size(forecast, tables, &format!("{}s", tables * 864));
     }
-    // `compare` creates its tables at random times, which matters to `columnar`. So does `plan` without a rate.
+    // Without a rate, `plan` creates the tables at random times of a year, which matters to `columnar`.
     let columnar = &plan(&cluster)["storage"]["formats"][3];
-    assert_size(
-        columnar,
-        number(&columnar["request_limit"]["tables"]),
-        "365d",
-    );
+    let config = WorkloadConfig {
+        tables: number(&columnar["request_limit"]["tables"]) as u32,
+        age: 365 * 86_400_000,
+        start_spread: 1,
+        ..WorkloadConfig::new(43)
+    };
+    let bytes = leasehold::encode(Format::Columnar, &config.generate()).unwrap();
+    assert!(bytes.len().abs_diff(100_000) <= 10_000, "{columnar}");
 }
 
 #[test]

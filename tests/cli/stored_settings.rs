@@ -272,7 +272,7 @@ fn one_file_serves_all_commands() {
         "check --all",
         "check --all --config",
         "plan --config",
-        "compare --config",
+        "compare --all --config",
     ] {
         let answer = stdout_of(path, 0, &format!("{command} my.toml"));
         assert!(answer.contains("lease-interval 10s"), "{answer}");

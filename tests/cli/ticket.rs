@@ -70,7 +70,7 @@ fn bench_says_that_its_batch_is_fitted_and_quotes_only_the_times_of_the_ticket()
 fn other_batches_have_no_figures_of_the_ticket_and_all_fits_80_columns() {
     for flags in [
         "--tables 3 --all",
-        "--workload restart-storm --lease-interval 20s",
+        "--workload restart-storm --lease-interval 20s --all",
         "--zones 2 --tables 1 --all",
     ] {
         let report = stdout_of(Path::new("."), 0, &format!("compare {flags}"));

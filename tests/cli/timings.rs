@@ -83,7 +83,7 @@ fn compare_takes_any_lease_interval() {
     let path = folder.path();
     let file = "lease-interval = '200ms'\nmax-skew = '1h'\ndetection = '1d'";
     fs::write(path.join("my.toml"), file).unwrap();
-    let command = "compare --tables 1 --partitions 1";
+    let command = "compare --tables 1 --partitions 1 --all";
     let report = json(path, 0, &format!("{command} --config my.toml --json"));
     assert_eq!(report["settings"]["values"]["lease-interval"], "200ms");
     stdout_of(path, 0, &format!("{command} --lease-interval 1ms"));

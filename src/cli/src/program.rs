@@ -16,7 +16,7 @@ use crate::args::given::{Given, flag_names};
 use crate::backup::{Backup, Restore};
 use crate::check::Check;
 use crate::driver::DriverArgs;
-use crate::formats::compare::Compare;
+use crate::formats::compare::{self, Compare};
 use crate::formats::inspect::Inspect;
 use crate::formats::{Decode, Encode};
 use crate::import::Import;
@@ -166,7 +166,8 @@ fn hide_caught_panics_of_sled() {
 /// The command line. A negative number is a value, not a flag: the error is then that of the value.
 fn program() -> clap::Command {
     help::group_commands(Arguments::command()).mut_subcommands(|command| {
-        let command = help::shorten(args::settings::add_flags(command));
+        let command = compare::describe_settings(args::settings::add_flags(command));
+        let command = help::shorten(command);
         args::environment::add_variables(command).mut_args(|arg| {
             let has_value = arg.get_action().takes_values();
             arg.allow_negative_numbers(has_value)

@@ -10,6 +10,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::lease::LeaseRef;
+use leasehold_format::model::row::Row;
 use thiserror::Error;
 
 use crate::rounds::Rounds;
@@ -212,6 +213,10 @@ impl CodecTimes {
             });
         }
 
+        let encodings = checked.iter().flat_map(|entry| &entry.bytes);
+        let largest = encodings
+            .map(Vec::len)
+            .fold(batch.len() * size_of::<Row>(), usize::max);
         let mut tasks = vec![task(|| black_box(batch.rows()).contiguous().into_owned())];
         for entry in &mut checked {
             let Ok(bytes) = &entry.bytes else { continue };
@@ -229,7 +234,7 @@ impl CodecTimes {
             }));
         }
 
-        let (mut next_time, rounds) = measure_in_order(tasks, MEASURING_TIME, on_progress);
+        let (mut next_time, rounds) = measure_in_order(tasks, largest, MEASURING_TIME, on_progress);
         let copy = next_time();
         let mut results = Vec::new();
         for entry in checked {

@@ -218,7 +218,12 @@ fn compare(
         }
         tasks.extend([task(move || write(encoding)), task(read_all)]);
     }
-    let (mut next, rounds) = measure_in_order(tasks, MAX_MEASURING_TIME, on_progress);
+    let largest = sizes
+        .iter()
+        .map(|(_, _, wire_bytes)| *wire_bytes)
+        .max()
+        .unwrap_or(0);
+    let (mut next, rounds) = measure_in_order(tasks, largest, MAX_MEASURING_TIME, on_progress);
     let entry = |(encoding, raw_bytes, wire_bytes)| Entry {
         encoding,
         raw_bytes,

@@ -7,7 +7,7 @@
 //! leasehold's own pairs. [`renewals`], [`exchange`] and [`sketches`] measure other things than whole batches. [`steps`] and
 //! [`gaps`] give only sizes.
 //!
-//! A [`subject`] is the batch to measure, which can come from [`csv_leases`], [`scaled`] or [`zones`]. The results are
+//! A [`subject`] is the batch to measure, which can come from [`csv_leases`] or a [`generator`]. The results are
 //! printed as a [`table`] within an [`overview`]. [`report`] is the entry point of the library.
 //!
 //! The commands are compiled without optimisation, and generic code is compiled in the crate that calls it. So the functions
@@ -21,14 +21,14 @@ pub mod csv_leases;
 pub mod exchange;
 pub mod formats;
 pub mod gaps;
+pub mod generator;
 pub mod overview;
+mod page_faults;
 pub mod renewals;
 pub mod report;
 pub mod rounds;
-pub mod scaled;
 pub mod sketches;
 pub mod steps;
 pub mod subject;
 pub mod table;
 pub mod timing;
-pub mod zones;

@@ -6,7 +6,7 @@ use leasehold_text::numbers::{against_naive, factor};
 use leasehold_text::wrap::paragraph;
 
 use crate::codec::{CodecResult, CodecTimes};
-use crate::subject::Subject;
+use crate::subject::{AgedSizes, Subject};
 use crate::table::{TableRow, format_table};
 
 /// For reports on a batch that needs `compact-v2`.
@@ -24,6 +24,8 @@ pub struct Overview {
     pub leases: usize,
     /// The size in `naive`, which is known even if that format can't store the batch.
     pub naive_bytes: usize,
+    /// The sizes after a month, if the leases are generated and young.
+    pub aged: Option<AgedSizes>,
     /// The figures behind the rows.
     pub times: CodecTimes,
     /// A row for `naive`, and for each other codec that has figures.
@@ -67,10 +69,15 @@ impl Overview {
             let saving = against_naive(compact.bytes as u64, naive_bytes as u64);
             title += &format!("compact is {saving}.\n");
         }
+        if let Some(aged) = subject.aged() {
+            let saving = aged.saving();
+            title += &format!("When the leases are a month old (--age 30d), it is {saving}.\n");
+        }
         Self {
             title,
             leases: batch.len(),
             naive_bytes,
+            aged: subject.aged(),
             times,
             rows,
             notes,

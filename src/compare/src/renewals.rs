@@ -74,7 +74,8 @@ impl DeltaSeries {
                     task(|| delta_log.make_delta(batch.clone(), changed)),
                     task(|| delta_log.apply(frame)),
                 ];
-                let (mut next, rounds) = measure_in_order(tasks, MAX_SERIES_TIME, on_progress);
+                let (mut next, rounds) =
+                    measure_in_order(tasks, frame.len(), MAX_SERIES_TIME, on_progress);
                 (next(), next(), rounds)
             }
             None => Default::default(),

@@ -14,7 +14,7 @@ const DEBUG_WARNING: &str = "this is a debug build, so the times mean little. Th
 /// Measures your codecs and leasehold's formats in the same rounds.
 ///
 /// This takes about three seconds, or longer if five rounds need more time. Call it on the main thread, where glibc reuses
-/// large buffers, so that page faults don't distort the times.
+/// large buffers, so that page faults don't distort the times. If they do, the report has a warning.
 ///
 /// # Errors
 /// If one of your codecs fails, does not return the same leases, or has a name that is taken. If one of leasehold's formats
@@ -43,6 +43,7 @@ pub fn measure(subject: &Subject, codecs: Vec<Codec<'_>>) -> Result<Report, Code
     let warnings = [
         subject.warning(),
         times.rounds.busy_warning(),
+        times.rounds.page_fault_warning().map(str::to_owned),
         cfg!(debug_assertions).then(|| DEBUG_WARNING.to_owned()),
     ];
     Ok(Report {
@@ -78,7 +79,7 @@ impl Report {
         self.overview.times.rounds.count
     }
 
-    /// The reasons to distrust the figures, such as a busy machine or a debug build.
+    /// The reasons to distrust the figures, such as a busy machine, page faults or a debug build.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }

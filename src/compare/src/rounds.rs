@@ -1,8 +1,10 @@
-//! [`Rounds`]: how a measurement went, and whether the machine was too busy to trust its times.
+//! [`Rounds`]: how a measurement went, and whether other load or page faults have distorted its times.
 
 use std::time::Duration;
 
 use leasehold_text::numbers::factor;
+
+use crate::page_faults;
 
 /// A shorter measurement is not judged, because a few interruptions, which a quiet machine has too, would decide.
 const MIN_JUDGED_TIME: Duration = Duration::from_millis(500);
@@ -13,6 +15,14 @@ const MIN_CPU_SHARE: f64 = 0.95;
 /// The limit for the median round, relative to the fastest one. A quiet machine has up to about 1.2.
 const MAX_SLOWDOWN: f64 = 1.5;
 
+/// A page fault takes about a microsecond, so fewer faults than one in this time hardly change the time of a round.
+const MAX_TIME_PER_PAGE_FAULT: Duration = Duration::from_millis(1);
+
+const PAGE_FAULT_WARNING: &str = "\
+these times include page faults, because the allocator returns large
+buffers to the system. That slows large formats most, so the ratios of the times
+can be far off. The sizes are exact.";
+
 /// The rounds of one measurement.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Rounds {
@@ -22,6 +32,8 @@ pub struct Rounds {
     pub is_judged: bool,
     /// `None` if there was no sign of other load.
     pub interference: Option<Interference>,
+    /// Whether the times include page faults.
+    pub has_page_faults: bool,
 }
 
 /// A sign that other load on the machine has distorted the times.
@@ -45,6 +57,8 @@ pub(crate) struct RoundTime {
     pub elapsed: Duration,
     /// The CPU time of the measuring thread. `None` if the system does not report it.
     pub cpu: Option<Duration>,
+    /// The page faults of the measuring thread. `None` if the system does not count them.
+    pub page_faults: Option<u64>,
 }
 
 impl Rounds {
@@ -72,15 +86,35 @@ impl Rounds {
         ))
     }
 
-    pub(crate) fn of(rounds: &[RoundTime]) -> Self {
+    /// Says that the times include page faults. `None` if they don't.
+    pub fn page_fault_warning(self) -> Option<&'static str> {
+        self.has_page_faults.then_some(PAGE_FAULT_WARNING)
+    }
+
+    /// `largest_buffer_bytes` is the size of the largest result of a task. It is needed only if the page faults were not counted.
+    pub(crate) fn of(rounds: &[RoundTime], largest_buffer_bytes: usize) -> Self {
         let total: Duration = rounds.iter().map(|round| round.elapsed).sum();
         let is_judged = total >= MIN_JUDGED_TIME;
         Self {
             count: rounds.len(),
             is_judged,
             interference: find_interference(rounds).filter(|_| is_judged),
+            has_page_faults: most_have_page_faults(rounds)
+                .unwrap_or_else(|| page_faults::occur_in_new_buffers(largest_buffer_bytes)),
         }
     }
+}
+
+/// Whether page faults affect the medians. A few rounds can always have some, while the heap grows. `None` if they were not
+/// counted.
+fn most_have_page_faults(rounds: &[RoundTime]) -> Option<bool> {
+    let mut affected = 0;
+    for round in rounds {
+        if round.page_faults? as f64 > round.elapsed.div_duration_f64(MAX_TIME_PER_PAGE_FAULT) {
+            affected += 1;
+        }
+    }
+    Some(2 * affected > rounds.len())
 }
 
 fn find_interference(rounds: &[RoundTime]) -> Option<Interference> {
@@ -106,6 +140,7 @@ mod tests {
         let round = RoundTime {
             elapsed: Duration::from_millis(elapsed_ms),
             cpu: cpu_ms.map(Duration::from_millis),
+            page_faults: Some(0),
         };
         vec![round; count]
     }
@@ -157,6 +192,7 @@ mod tests {
                 count: 5,
                 is_judged: true,
                 interference: Some(interference),
+                has_page_faults: false,
             };
             let warning = format!("warning: {}", rounds.busy_warning().unwrap());
             assert!(warning.contains(figure), "{warning}");
@@ -166,12 +202,34 @@ mod tests {
     }
 
     #[test]
+    fn page_faults_count_if_most_rounds_have_many() {
+        for (page_faults, expected) in [
+            ([Some(900), Some(900), Some(0)], Some(true)),
+            ([Some(900), Some(0), Some(0)], Some(false)),
+            ([Some(3); 3], Some(false)),
+            ([None; 3], None),
+        ] {
+            let times = page_faults.map(|page_faults| RoundTime {
+                page_faults,
+                ..rounds(1, 20, None)[0]
+            });
+            assert_eq!(most_have_page_faults(&times), expected);
+        }
+    }
+
+    #[test]
     fn short_measurement_is_not_judged() {
-        let short = Rounds::of(&rounds(5, 4, Some(1)));
+        let short = Rounds::of(&rounds(5, 4, Some(1)), 0);
         assert_eq!(short.busy_warning(), None);
         assert_eq!(short.was_busy(), None);
-        assert_eq!(Rounds::of(&[]).was_busy(), None);
-        assert_eq!(Rounds::of(&rounds(200, 4, Some(1))).was_busy(), Some(true));
-        assert_eq!(Rounds::of(&rounds(200, 4, Some(4))).was_busy(), Some(false));
+        assert_eq!(Rounds::of(&[], 0).was_busy(), None);
+        assert_eq!(
+            Rounds::of(&rounds(200, 4, Some(1)), 0).was_busy(),
+            Some(true)
+        );
+        assert_eq!(
+            Rounds::of(&rounds(200, 4, Some(4)), 0).was_busy(),
+            Some(false)
+        );
     }
 }

@@ -50,8 +50,8 @@ pub fn compare(
         })?;
         tasks.extend([task(|| transfer.write()), task(|| transfer.read())]);
     }
-    let (mut next, rounds) = measure_in_order(tasks, MAX_SAMPLE_TIME, on_progress);
     let json_bytes = transfers[0].write();
+    let (mut next, rounds) = measure_in_order(tasks, json_bytes, MAX_SAMPLE_TIME, on_progress);
     Ok(transfers.map(|transfer| {
         let bytes = transfer.write();
         Entry {

@@ -10,19 +10,22 @@ use std::time::Duration;
 use leasehold_format::bom::strip_bom;
 use leasehold_format::codec::breakdown::BatchProfile;
 use leasehold_format::codec::samples::Sample;
-use leasehold_format::codec::{self, record};
+use leasehold_format::codec::{self, Format, record};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::workload::Workload;
 use leasehold_metadata::counted::{count, counted};
 use leasehold_metadata::records::capacity::check_name_bytes;
 use leasehold_text::characters::to_utf8;
 use leasehold_text::json_lines;
+use leasehold_text::numbers::against_naive;
 use leasehold_text::time::short_duration;
 use leasehold_text::wrap::wrapped_text;
+use serde::Serialize;
 use thiserror::Error;
 
 use crate::csv_leases;
 use crate::gaps::{Gaps, describe_gaps};
+use crate::generator::Generator;
 
 /// The default batch, which is fitted to the sizes in IGNITE-23496.
 pub const REFERENCE: Sample = Sample::Synthetic(Workload::Reference);
@@ -33,6 +36,44 @@ pub const MAX_LEASES: u64 = 4_000_000;
 /// Enough for [`MAX_LEASES`] in the largest format.
 const MAX_FILE_BYTES: u64 = 1 << 30;
 
+/// Generated leases count as young below this age. From about then on, `compact` needs the same five bytes for the age of a
+/// lease as after a month.
+const MAX_YOUNG_AGE: Duration = Duration::from_secs(3 * 86_400);
+const MONTH: Duration = Duration::from_secs(30 * 86_400);
+
+/// The sizes that a generated batch has when its leases are a month old, bytes.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct AgedSizes {
+    /// The size in `naive`.
+    pub naive_bytes: usize,
+    /// The size in `compact`.
+    pub compact_bytes: usize,
+}
+
+impl AgedSizes {
+    /// Generates and encodes the aged batch. `None` if the leases are not young, or if there are none.
+    fn of(mut generator: Generator) -> Option<Self> {
+        if generator.age >= MAX_YOUNG_AGE {
+            return None;
+        }
+        generator.age = MONTH;
+        let batch = generator
+            .generate()
+            .ok()
+            .filter(|batch| !batch.is_empty())?;
+        let compact = codec::encode(Format::Compact.variant_for(&batch), &batch).ok()?;
+        Some(Self {
+            naive_bytes: codec::naive_size(&batch),
+            compact_bytes: compact.len(),
+        })
+    }
+
+    /// The saving of `compact` in words, such as `23× smaller than naive`.
+    pub fn saving(self) -> String {
+        against_naive(self.compact_bytes as u64, self.naive_bytes as u64)
+    }
+}
+
 /// The leases to measure: a named workload, a file, or a batch that you have built.
 #[derive(Clone, Debug)]
 pub struct Subject {
@@ -41,6 +82,7 @@ pub struct Subject {
     description: String,
     batch: LeaseBatch,
     is_reference: bool,
+    aged: Option<AgedSizes>,
     gaps: Option<Gaps>,
     /// Why the leases may not be those that the file was meant to have.
     problem: Option<String>,
@@ -79,6 +121,21 @@ impl Subject {
         Ok(Self {
             description: format!("The workload {name}, {origin}"),
             is_reference: sample == REFERENCE,
+            aged: Generator::of(sample).and_then(AgedSizes::of),
+            ..Self::new(name, batch)?
+        })
+    }
+
+    /// The batch of a generator.
+    #[doc(hidden)]
+    pub fn generate(name: &str, generator: &Generator) -> Result<Self, SubjectError> {
+        // The aged batch comes first, so that only one batch is in memory.
+        let aged = AgedSizes::of(*generator);
+        let batch = generator
+            .generate()
+            .map_err(|error| SubjectError(format!("{name}: {error}")))?;
+        Ok(Self {
+            aged,
             ..Self::new(name, batch)?
         })
     }
@@ -152,6 +209,7 @@ impl Subject {
             gaps: Gaps::of(&batch),
             batch,
             is_reference: false,
+            aged: None,
             problem: None,
         })
     }
@@ -185,6 +243,12 @@ impl Subject {
     #[doc(hidden)]
     pub fn is_reference(&self) -> bool {
         self.is_reference
+    }
+
+    /// The sizes after a month, if the leases are generated and young.
+    #[doc(hidden)]
+    pub fn aged(&self) -> Option<AgedSizes> {
+        self.aged
     }
 
     /// The gaps between the partitions of the given batch, if it has any.

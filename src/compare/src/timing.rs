@@ -11,6 +11,7 @@ use rand::rngs::ChaCha8Rng;
 use rand::seq::SliceRandom;
 use serde::Serialize;
 
+use crate::page_faults;
 use crate::rounds::{RoundTime, Rounds};
 
 const MIN_ROUNDS: u32 = 5;
@@ -68,13 +69,14 @@ pub fn measure(
     budget: Duration,
     mut on_progress: impl FnMut(f64),
 ) -> Vec<Timing> {
-    let (timings, _) = measure_rounds(tasks, budget, &mut on_progress);
+    let (timings, _) = measure_rounds(tasks, 0, budget, &mut on_progress);
     timings
 }
 
 /// Returns the time of each task as [`measure`] does, and how the rounds went.
 fn measure_rounds(
     mut tasks: Vec<Task<'_>>,
+    largest_buffer_bytes: usize,
     budget: Duration,
     on_progress: OnProgress<'_>,
 ) -> (Vec<Timing>, Rounds) {
@@ -92,6 +94,7 @@ fn measure_rounds(
         // A task finds the caches as the previous one left them, so the order changes. The first
         // task stays in place, so that none runs twice in a row.
         order.get_mut(1..).unwrap_or_default().shuffle(&mut random);
+        let faults_before = page_faults::count_of_thread();
         let cpu_start = thread_cpu_time();
         let round_start = now();
         for (repeats, task, samples) in &mut order {
@@ -100,6 +103,8 @@ fn measure_rounds(
         round_times.push(RoundTime {
             elapsed: round_start.elapsed(),
             cpu: thread_cpu_time().and_then(|end| end.checked_sub(cpu_start?)),
+            page_faults: page_faults::count_of_thread()
+                .and_then(|count| count.checked_sub(faults_before?)),
         });
         let share_of = |rounds| f64::from(round) / f64::from(rounds);
         let spent = begin.elapsed().div_duration_f64(budget);
@@ -110,24 +115,25 @@ fn measure_rounds(
         }
     }
     let timings = samples.into_iter().map(Timing::of).collect();
-    (timings, Rounds::of(&round_times))
+    (timings, Rounds::of(&round_times, largest_buffer_bytes))
 }
 
 /// Gets the finished share of a measurement, 0 to 1, after each round.
 pub type OnProgress<'a> = &'a mut dyn FnMut(f64);
 
 /// Measures the tasks. Each call of the returned function gives the time of the next task, so it must be called at most
-/// once for each task.
+/// once for each task. `largest_buffer_bytes` is about the size of the largest result of a task.
 #[expect(
     clippy::expect_used,
     reason = "callers take one time for each of their tasks"
 )]
 pub(crate) fn measure_in_order(
     tasks: Vec<Task<'_>>,
+    largest_buffer_bytes: usize,
     budget: Duration,
     on_progress: OnProgress<'_>,
 ) -> (impl FnMut() -> Timing + use<>, Rounds) {
-    let (timings, rounds) = measure_rounds(tasks, budget, on_progress);
+    let (timings, rounds) = measure_rounds(tasks, largest_buffer_bytes, budget, on_progress);
     let mut timings = timings.into_iter();
     (
         move || timings.next().expect("each task has a time"),
@@ -168,7 +174,7 @@ pub fn retain_freed_memory() -> Option<Vec<u8>> {
 }
 
 #[allow(clippy::disallowed_methods, reason = "this module measures time")]
-fn now() -> Instant {
+pub(crate) fn now() -> Instant {
     Instant::now()
 }
 

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::catalog::limits::FixedLimits;
@@ -32,6 +33,8 @@ pub(crate) struct Given {
     pub source: Option<Source>,
     /// Names and values of the flags for settings.
     pub flags: Vec<(&'static str, String)>,
+    /// The keys of the files that are no settings of a scenario, and that no flag overrides.
+    pub other_keys: Vec<String>,
     /// The files that the command uses.
     pub files: NamedFiles,
 }
@@ -91,6 +94,10 @@ impl Given {
         }
         for (name, file) in files {
             given.settings.add_layer(&file.settings)?;
+            let others = file.others.iter().map(|key| key.name.clone());
+            given
+                .other_keys
+                .extend(others.filter(|name| !is_on_command_line(matches, name)));
             // `--store` of `check` is not the store of the cluster.
             for key in file
                 .others
@@ -193,6 +200,13 @@ pub(crate) fn flag_names(program: &Command) -> Vec<&str> {
     flags
         .filter(|name| !["config", "leases"].contains(name))
         .collect()
+}
+
+/// Whether the command line has the flag with this name.
+fn is_on_command_line(matches: &ArgMatches, name: &str) -> bool {
+    let id = name.replace('-', "_");
+    matches.ids().any(|other| *other == *id)
+        && matches.value_source(&id) == Some(ValueSource::CommandLine)
 }
 
 /// Reads the file of `--config`, and the scenario that it names.

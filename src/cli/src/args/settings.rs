@@ -33,12 +33,12 @@ struct Flag {
 /// The flag of a setting. `None` if only a file can have the setting.
 fn flag_of(key: &Key) -> Option<Flag> {
     let (value_name, commands): (_, &[_]) = match key.name {
-        "tables" | "partitions" | "zones" | "zone-partitions" | "nodes" | "replicas" => {
-            ("N", COMMANDS)
-        }
+        "tables" | "partitions" | "zones" | "zone-partitions" | "nodes" => ("N", COMMANDS),
+        "replicas" => ("N", WITH_STORE),
         "drivers" => ("N", &["run", "check", "plan", "compare"]),
         "model" => ("MODEL", COMMANDS),
-        "lease-interval" | "max-skew" => ("DURATION", COMMANDS),
+        "lease-interval" => ("DURATION", COMMANDS),
+        "max-skew" => ("DURATION", WITH_STORE),
         "snapshot-every" => ("K", COMMANDS),
         "format" => ("FORMAT", WITH_STORE),
         "layout" => ("LAYOUT", WITH_STORE),

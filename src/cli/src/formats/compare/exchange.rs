@@ -11,22 +11,24 @@ use leasehold_format::model::batch::LeaseBatch;
 use serde_json::{Value, json};
 
 use crate::formats::compare::times::{
-    micros_json, print_results, warn_if_busy, with_progress, with_rounds,
+    micros_json, print_results, print_warnings, with_progress, with_rounds,
 };
 use crate::output::{CommandError, count, counted, print};
 
-/// Prints the comparison. Without `all` or `json` it leaves out the leases, and the chunks without compression.
-pub(super) fn run(batch: &LeaseBatch, all: bool, json: bool) -> Result<(), CommandError> {
+/// Prints the comparison of the requests, without the encodings that compress nothing.
+pub(super) fn run_requests() -> Result<(), CommandError> {
     let mut requests = with_progress(compare_requests)?;
+    requests.entries.retain(|entry| {
+        entry.encoding.version == 0 || (entry.measured.bytes as u64) < entry.raw_bytes
+    });
+    print(&text(&counted(REQUESTS as u64, "request"), &requests))?;
+    print_warnings(&[requests.rounds], true)
+}
+
+/// Prints the comparison of the leases and of the requests, in all encodings.
+pub(super) fn run_all(batch: &LeaseBatch, json: bool) -> Result<(), CommandError> {
+    let requests = with_progress(compare_requests)?;
     let title = counted(REQUESTS as u64, "request");
-    if !all && !json {
-        requests.entries.retain(|entry| {
-            entry.encoding.version == 0 || (entry.measured.bytes as u64) < entry.raw_bytes
-        });
-        print(&text(&title, &requests))?;
-        warn_if_busy(&[requests.rounds]);
-        return Ok(());
-    }
     let leases = with_progress(|on_progress| compare_leases(batch, on_progress))?;
     if json {
         print_results(json!({
@@ -46,8 +48,7 @@ pub(super) fn run(batch: &LeaseBatch, all: bool, json: bool) -> Result<(), Comma
             count(KEYS as u64),
         ))?;
     }
-    warn_if_busy(&[leases.rounds, requests.rounds]);
-    Ok(())
+    print_warnings(&[leases.rounds, requests.rounds], !json)
 }
 
 fn name(encoding: PacketEncoding) -> String {

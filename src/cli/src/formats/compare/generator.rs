@@ -1,105 +1,45 @@
-//! [`Generator`]: makes a batch from flags such as `--tables`, `--nodes` and `--leases`.
+//! [`Variation`]: applies flags such as `--tables`, `--nodes` and `--leases` to a generated workload.
 
 use std::time::Duration;
 
-use leasehold_compare::scaled::{fill_tables, spread_over_tables};
+use leasehold_compare::generator::{Generator, Objects};
 use leasehold_compare::subject::{MAX_LEASES, Subject};
-use leasehold_compare::zones::with_zones;
-use leasehold_format::model::batch::LeaseBatch;
-use leasehold_format::model::workload::WorkloadConfig;
-use leasehold_metadata::config::{ClusterShape, Origin, Settings};
+use leasehold_format::codec::samples::Sample;
+use leasehold_metadata::config::{ClusterShape, Settings};
 
-use crate::output::{CommandError, Context, count, counted, short_duration};
+use crate::output::{CommandError, count, counted, short_duration, wrapped_text};
 
-const DEFAULT_AGE: Duration = Duration::from_secs(10 * 86_400);
 /// 50 years. The clock of the generator starts in 1970.
 const MAX_AGE: Duration = Duration::from_secs(50 * 365 * 86_400);
 
-/// The shape of a generated batch.
-pub(super) struct Generator {
-    tables: Objects,
-    zones: Objects,
+/// What the user has chosen for a generated workload. Everything else stays as it is in that workload.
+pub(super) struct Variation<'a> {
+    /// Has the values of the settings in `given`.
+    pub cluster: ClusterShape,
+    pub given: &'a Settings,
+    pub age: Option<Duration>,
+    /// In percent.
+    pub churn: Option<u64>,
+    /// The exact number of leases.
+    pub leases: Option<u32>,
 }
 
-/// The tables or the distribution zones of a batch. Zones are generated as tables, and converted afterwards.
-struct Objects {
-    config: WorkloadConfig,
-    /// The name of the setting for their number.
-    count_key: &'static str,
-    /// The name of the setting for the partitions of each.
-    partitions_key: &'static str,
-    has_count_flag: bool,
-    has_partitions_flag: bool,
-}
-
-impl Generator {
-    /// `churn` is in percent.
-    pub(crate) fn new(
-        cluster: &ClusterShape,
-        given: &Settings,
-        age: Option<Duration>,
-        churn: Option<u64>,
-    ) -> Result<Self, CommandError> {
-        let age = age.unwrap_or(DEFAULT_AGE);
-        if age > MAX_AGE {
-            let message = "--age must be at most 50 years";
-            return Err(CommandError::Usage(message.to_owned()));
-        }
-        let objects = |count_key, number, partitions_key, partitions| {
-            let has_partitions_flag = given.origin(partitions_key) == Origin::Flag;
-            if number == 0 && has_partitions_flag {
-                return Err(CommandError::Usage(format!(
-                    "--{partitions_key} has no effect without {count_key}: set --{count_key} to 1 or more"
-                )));
-            }
-            Ok(Objects {
-                config: WorkloadConfig {
-                    tables: number,
-                    partitions,
-                    nodes: cluster.nodes,
-                    age: age.as_millis() as u64,
-                    start_spread: 1,
-                    churn: churn.map(|percent| percent * 10),
-                    ..WorkloadConfig::new(43)
-                },
-                count_key,
-                partitions_key,
-                has_count_flag: given.origin(count_key) == Origin::Flag,
-                has_partitions_flag,
-            })
+impl Variation<'_> {
+    /// Generates the batch of `sample`, whose own parameters are `original`.
+    pub(crate) fn generate(
+        &self,
+        sample: Sample,
+        original: Generator,
+    ) -> Result<Subject, CommandError> {
+        let varied = self.vary(original)?;
+        let sized = match self.leases {
+            Some(leases) => self.resize(varied, leases)?,
+            None => varied,
         };
-        Ok(Self {
-            tables: objects("tables", cluster.tables, "partitions", cluster.partitions)?,
-            zones: objects(
-                "zones",
-                cluster.zones,
-                "zone-partitions",
-                cluster.zone_partitions,
-            )?,
-        })
-    }
-
-    /// Generates the batch, with exactly this number of leases if one is given.
-    pub(crate) fn generate(&self, leases: Option<u32>) -> Result<Subject, CommandError> {
-        let mut description = "A generated batch".to_owned();
-        let (mut batch, zones) = match leases {
-            Some(leases) => {
-                let nodes = counted(self.tables.config.nodes.into(), "node");
-                let age = short_duration(Duration::from_millis(self.tables.config.age));
-                description += &format!(" for {nodes}, with leases up to {age} old");
-                self.resized(leases)?
-            }
-            None => self.as_configured()?,
-        };
-        if !zones.is_empty() {
-            batch = with_zones(&batch, &zones).context("--zones")?;
+        if self.leases.is_none() && varied == original {
+            return Ok(Subject::workload(sample.name())?);
         }
-        Ok(Subject::new("generated", batch)?.with_description(description))
-    }
-
-    /// The leases of the tables, and those of the zones.
-    fn as_configured(&self) -> Result<(LeaseBatch, LeaseBatch), CommandError> {
-        let leases = self.tables.leases() + self.zones.leases();
+        let leases = sized.tables.leases() + sized.zones.leases();
         if leases > MAX_LEASES {
             let leases = count(leases);
             let limit = count(MAX_LEASES);
@@ -107,54 +47,107 @@ impl Generator {
                 "the cluster has {leases} leases, above the limit of this command, {limit}"
             )));
         }
-        Ok((self.tables.config.generate(), self.zones.config.generate()))
+        let (name, description) = describe(sample, &original, &varied);
+        Ok(Subject::generate(&name, &sized)?.with_description(description))
     }
 
-    /// The leases of the tables, and those of the zones. The zones keep their size, unless there are no tables.
-    fn resized(&self, leases: u32) -> Result<(LeaseBatch, LeaseBatch), CommandError> {
-        let in_zones = self.zones.leases();
-        if self.tables.leases() == 0 && in_zones > 0 {
-            return Ok((LeaseBatch::default(), self.zones.with_leases(leases)?));
+    fn vary(&self, original: Generator) -> Result<Generator, CommandError> {
+        let cluster = &self.cluster;
+        let mut varied = original;
+        // With some models, zones replace the tables although `tables` is not given.
+        let tables = if self.given.is_given("tables") || cluster.tables == 0 {
+            cluster.tables
+        } else {
+            original.tables.count()
+        };
+        let partitions = if self.given.is_given("partitions") {
+            cluster.partitions
+        } else {
+            original.tables.partitions()
+        };
+        varied.tables = Objects::new(tables, partitions);
+        if cluster.zones > 0 {
+            varied.zones = Objects::new(cluster.zones, cluster.zone_partitions);
         }
-        if in_zones >= u64::from(leases) {
+        if self.given.is_given("nodes") {
+            varied.nodes = cluster.nodes;
+        }
+        varied.churn = self.churn.unwrap_or(original.churn);
+        varied.age = self.age.unwrap_or(original.age);
+        if varied.age > MAX_AGE {
+            let message = "--age must be at most 50 years";
+            return Err(CommandError::Usage(message.to_owned()));
+        }
+        Ok(varied)
+    }
+
+    /// Gives the batch this number of leases. The zones keep their size, unless there are no tables.
+    fn resize(&self, mut generator: Generator, leases: u32) -> Result<Generator, CommandError> {
+        let in_zones = generator.zones.leases();
+        if generator.tables.leases() == 0 && in_zones > 0 {
+            generator.zones =
+                self.resize_objects(generator.zones, "zones", "zone-partitions", leases)?;
+        } else if in_zones < u64::from(leases) {
+            let leases = leases - in_zones as u32;
+            generator.tables =
+                self.resize_objects(generator.tables, "tables", "partitions", leases)?;
+        } else {
             return Err(CommandError::Usage(format!(
                 "--leases {leases} leaves no lease for the tables: the distribution zones\nhave {}. Give more leases, or fewer zones",
                 count(in_zones)
             )));
         }
-        let tables = self.tables.with_leases(leases - in_zones as u32)?;
-        Ok((tables, self.zones.config.generate()))
-    }
-}
-
-impl Objects {
-    fn leases(&self) -> u64 {
-        u64::from(self.config.tables) * u64::from(self.config.partitions)
+        Ok(generator)
     }
 
-    /// Changes the number of the objects, or their size if a flag sets their number.
-    fn with_leases(&self, leases: u32) -> Result<LeaseBatch, CommandError> {
-        let Self {
-            config,
-            count_key,
-            partitions_key,
-            ..
-        } = self;
-        if !self.has_count_flag {
-            return Ok(fill_tables(config, leases));
+    /// Changes the number of the objects, or their size if their number is given. The keys are the names of both settings.
+    fn resize_objects(
+        &self,
+        objects: Objects,
+        count_key: &str,
+        partitions_key: &str,
+        leases: u32,
+    ) -> Result<Objects, CommandError> {
+        if !self.given.is_given(count_key) {
+            return Ok(objects.with_more_objects(leases));
         }
-        if self.has_partitions_flag {
+        if self.given.is_given(partitions_key) && objects.leases() != u64::from(leases) {
             return Err(CommandError::Usage(format!(
                 "--leases, --{count_key} and --{partitions_key} all set the size: remove one"
             )));
         }
-        if !(1..=leases).contains(&config.tables) {
+        if !(1..=leases).contains(&objects.count()) {
             return Err(CommandError::Usage(format!(
                 "{} can't be spread over {} {count_key}: change --leases or --{count_key}",
                 counted(leases.into(), "lease"),
-                count(config.tables.into())
+                count(objects.count().into())
             )));
         }
-        Ok(spread_over_tables(config, leases))
+        Ok(objects.with_more_partitions(leases))
     }
+}
+
+/// The name and the description of a batch. They are the same for all numbers of `--leases`.
+fn describe(sample: Sample, original: &Generator, varied: &Generator) -> (String, String) {
+    let description = format!("The generated workload {sample}");
+    if varied == original {
+        return (sample.name().to_owned(), description);
+    }
+    let mut changes = Vec::from(flags(varied));
+    changes.retain(|flag| !flags(original).contains(flag));
+    let description = format!("{description}, with {}", changes.join(" "));
+    (format!("{sample} (varied)"), wrapped_text(&description))
+}
+
+/// The flags that give these parameters.
+fn flags(generator: &Generator) -> [String; 7] {
+    [
+        format!("--tables {}", generator.tables.count()),
+        format!("--partitions {}", generator.tables.partitions()),
+        format!("--zones {}", generator.zones.count()),
+        format!("--zone-partitions {}", generator.zones.partitions()),
+        format!("--nodes {}", generator.nodes),
+        format!("--age {}", short_duration(generator.age)),
+        format!("--churn {}", generator.churn),
+    ]
 }

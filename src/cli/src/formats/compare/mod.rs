@@ -11,17 +11,18 @@ mod steps;
 mod subject;
 mod ticket;
 mod times;
+mod unused;
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, Command};
 use leasehold_compare::codec::CodecTimes;
 use leasehold_compare::formats::{FormatVariant, LeaseList, compared_codecs};
 use leasehold_compare::overview::Overview;
 use leasehold_compare::subject::Subject;
 use leasehold_format::codec::Format;
 use leasehold_format::codec::breakdown::BatchProfile;
-use leasehold_metadata::config::Origin;
+use leasehold_scenario::keys;
 use serde_json::json;
 
 use crate::args::given::Given;
@@ -30,9 +31,10 @@ use crate::formats::compare::formats::Comparison;
 use crate::formats::compare::renewals::RenewalComparison;
 use crate::formats::compare::results::Results;
 use crate::formats::compare::steps::StepSizes;
-use crate::formats::compare::subject::{GENERATOR_FLAGS, SubjectArgs};
+use crate::formats::compare::subject::{SHAPE_SETTINGS, SubjectArgs};
 use crate::formats::compare::ticket::TICKET;
-use crate::formats::compare::times::{print_results, warn_if_busy, with_progress};
+use crate::formats::compare::times::{print_results, print_warnings, with_progress};
+use crate::formats::compare::unused::Unused;
 use crate::live::progress_bar;
 use crate::output::{
     CommandError, StatusLineGuard, counted, print, print_json, print_message, warn,
@@ -41,80 +43,46 @@ use crate::output_file;
 
 /// Benchmark size and speed of the formats (alias: bench)
 ///
-/// The command encodes and decodes one batch of leases in each format. It uses no store, so the times are those of
-/// the codecs alone.
+/// The command encodes and decodes one batch of leases in each format, without a store. "smaller" and "faster" compare
+/// the size and the median time with naive.
 ///
-/// Without arguments, it generates the workload reference, and also quotes the times from Apache Ignite's ticket
-/// IGNITE-23496. That ticket gives counts and two sizes, but no leases. We chose the shape and the seed of reference
-/// so that it has these two sizes, so the match is no evidence that the formats are right.
+/// The default batch is the generated workload reference, which we fitted to the two sizes in Apache Ignite's ticket
+/// IGNITE-23496. Flags such as --nodes and --age vary a generated workload. The defaults below are those of reference.
 ///
-/// You can instead measure a file, a named workload, or the latest batch of a cluster. If you give a size such as
-/// --tables, the command generates a batch like that of `leasehold run`: the tables were created one after the
-/// other, and the leases of a table start together. --replicas, --drivers and --max-skew do not change the batch.
-///
-/// A CSV file needs the columns table,partition,holder,start,expiration, and may have a header. Tables and holders
-/// can be names or numbers. Write a time as 2026-03-20T09:30:00Z, or as seconds or milliseconds since 1970. A lease
-/// whose expiration is empty or NULL gets the common expiration of the batch. If the partition numbers have gaps,
-/// the partitions of each table are renumbered from 0. Commas, semicolons, tabs or | can separate the fields. With a
-/// header, further columns are ignored.
-///
-/// In the report, compact means the oldest variant of that format that can store the batch, and +zstd means that
-/// the bytes are also compressed with zstd at level 1. The columns "smaller" and "faster" compare the size and the
-/// median time with naive, so a figure below 1× is worse than naive.
-///
-/// Each format must first decode its own bytes to the same leases. To measure a format of your own beside them, use
-/// the module leasehold::compare of the Rust library.
-///
-/// The formats are measured in turn, over many rounds. With fewer than 100 rounds, p99 is the slowest round. The
-/// command warns you if the machine was too busy for reliable times.
+/// A CSV file needs the columns table,partition,holder,start,expiration. Write a time as 2026-03-20T09:30:00Z, or as
+/// seconds or milliseconds since 1970. docs/BENCHMARKS.md has the details, and explains how the times are measured.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold compare                        25,000 generated leases
   leasehold compare --steps                what each step of the ticket saves
   leasehold compare --leases 1000,25000,1000000 --html growth.html
-  leasehold compare mine --html mine.html  the leases in a data directory
-  leasehold compare --all                  zstd, deltas and bytes per day
-  leasehold compare --leases 100,10000 --workload steady --csv
-  leasehold compare --leases 1000,25000 --nodes 12
-  leasehold compare --url http://127.0.0.1:7117
-  leasehold compare batch.bin --csv
-  leasehold compare leases.csv --steps
-  leasehold compare --exchange
-  leasehold compare --sketches
-  leasehold compare --workload pauses
-  leasehold compare --workload steady --changed 250 --snapshot-every 32
-  leasehold compare --tables 200 --partitions 64 --nodes 12 --age 30d --churn 2
-  leasehold compare --lease-interval 20s   longer leases are renewed less often")]
+  leasehold compare --nodes 12 --age 30d   more nodes, and older leases
+  leasehold compare leases.csv --all       your own leases, with bytes per day")]
 pub(crate) struct Compare {
     #[command(flatten)]
     subject: SubjectArgs,
-    /// Show what each step from naive to compact saves, and what it costs to leave it out
-    #[arg(long, conflicts_with_all = ["all", "exchange", "changed", "snapshot-every", "lease-interval"])]
+    /// Show what each step from naive to compact saves
+    #[arg(long, conflicts_with_all = ["all", "exchange"])]
     steps: bool,
-    /// Also show each format with zstd, the minimum times, lists of leases, deltas, and the bytes per day. This is
-    /// implied by --changed, --lease-interval and --snapshot-every, and without --leases by --model. With --exchange or
-    /// --sketches, it shows all cases
+    /// Also show more formats, deltas and the bytes per day. With --exchange or --sketches, show all cases
     #[arg(long)]
     all: bool,
-    /// Number of leases that are newly granted in each renewal, for the measurement of deltas [default: 0.1 % of
-    /// the leases]
+    /// With --all, the number of new leases in each delta [default: 0.1 % of the leases]
     #[arg(long, hide_short_help = true, value_name = "N")]
     changed: Option<usize>,
-    /// Measure the exchange, the protocol between drivers and nodes, in each version and compression. The data are
-    /// generated client requests. With --all or a given batch, leases are measured too
-    #[arg(long, conflicts_with_all = ["sketches", "snapshot-every", "changed", "lease-interval"])]
+    /// Measure the protocol between drivers and nodes
+    #[arg(long, conflicts_with = "sketches")]
     exchange: bool,
-    /// Measure the two encodings of key statistics: the binary one (octet) and JSON
-    #[arg(long, conflicts_with_all = ["file", "data", "url", "workload", "changed", "steps", "max-skew", "leases", "config"],
-          conflicts_with_all = GENERATOR_FLAGS, conflicts_with_all = ["model", "lease-interval", "snapshot-every"])]
+    /// Measure the two encodings of key statistics
+    #[arg(long, conflicts_with_all = ["file", "data", "url", "workload", "steps", "leases"])]
     sketches: bool,
-    /// Print JSON. Without --leases, it includes everything that --all shows, and takes as long
+    /// Print JSON. Without --leases, it includes everything that --all shows
     #[arg(long)]
     json: bool,
-    /// Print CSV, with one line for each batch and format. For a single batch, --all adds lines for more formats
-    #[arg(long, conflicts_with_all = ["json", "changed", "snapshot-every", "lease-interval"])]
+    /// Print CSV, with one line for each batch and format
+    #[arg(long, conflicts_with = "json")]
     csv: bool,
-    /// Also write a page with charts of the main formats: bars for one batch, or lines for several --leases
+    /// Also write a page with charts
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Let --html replace an existing file
@@ -125,17 +93,53 @@ pub(crate) struct Compare {
 /// The settings on which the bytes per day rest.
 const SETTINGS: &[&str] = &["model", "lease-interval", "tick", "snapshot-every"];
 
+/// These settings give the number of heartbeats, which are a part of the bytes per day.
+const HEARTBEAT_SETTINGS: &[&str] = &["drivers", "heartbeat"];
+
 const MORE_FLAGS: &str =
     "Use --steps to see where the saving comes from, or --all for more figures.";
 
+/// Replaces the help of the settings with what they mean for this command.
+pub(crate) fn describe_settings(command: Command) -> Command {
+    if command.get_name() != "compare" {
+        return command;
+    }
+    command.mut_args(|flag| {
+        let text = match flag.get_id().as_str() {
+            "config" => "TOML file whose keys have the names of the flags",
+            "tables" => "Number of tables, unless --leases sets it",
+            "zones" => "Number of distribution zones",
+            "nodes" => "Number of nodes",
+            "model" => "With --all or --zones, the rules of the driver: leasehold or ignite-3",
+            "drivers" => "With --all, the number of placement drivers",
+            "lease-interval" => "With --all, the lifetime of a lease",
+            "snapshot-every" => "With --all, store a snapshot instead of every Kth delta",
+            _ => return flag,
+        };
+        let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+        let (_, default) = help.split_at(help.find(" [default: ").unwrap_or(help.len()));
+        flag.help(format!("{text}{default}"))
+    })
+}
+
 impl Compare {
-    pub(crate) fn run(self, given: &Given) -> Result<(), CommandError> {
+    pub(crate) fn run(mut self, given: &Given) -> Result<(), CommandError> {
         let lease_counts = self.subject.lease_counts()?;
+        let mut unused = Unused::new(given);
+        self.remove_unused(given, &lease_counts, &mut unused)?;
         self.check_flags(given, &lease_counts)?;
+        let given = &unused.warn();
+        if self.subject.has_unused_credentials()? {
+            warn("--token-file and the flags for TLS have no effect without --url");
+        }
+        let shows_all = self.all || self.json;
         if self.sketches {
             return sketches::run(self.all, self.json);
         }
-        if self.shows_growth(given, &lease_counts) {
+        if self.exchange && !shows_all {
+            return exchange::run_requests();
+        }
+        if self.shows_growth(&lease_counts) {
             return self.compare_sizes(given, &lease_counts);
         }
         let (subject, basis) = self.subject.load(given, lease_counts.first().copied())?;
@@ -148,15 +152,12 @@ impl Compare {
             )));
         }
         if self.exchange {
-            let has_batch = self.subject.has_workload() || !subject.is_reference();
-            return exchange::run(subject.batch(), self.all || has_batch, self.json);
+            return exchange::run_all(subject.batch(), self.json);
         }
         if self.steps {
             return self.print_steps(&subject);
         }
-        let is_given = |name: &&str| given.settings.is_given(name);
-        let implies_all = self.json || self.changed.is_some() || SETTINGS.iter().any(is_given);
-        self.compare_formats(&subject, &basis, self.all || (implies_all && !self.csv))
+        self.compare_formats(&subject, &basis, shows_all)
     }
 
     /// The name of the flag that selects another report than the comparison of the formats.
@@ -169,20 +170,91 @@ impl Compare {
     }
 
     /// The name of a given flag whose report describes only one batch.
-    fn single_batch_flag(&self, given: &Given) -> Option<&'static str> {
-        self.other_report_flag().or(first_given(&[
-            ("all", self.all),
-            ("changed", self.changed.is_some()),
-            ("lease-interval", is_flag(given, "lease-interval")),
-            ("snapshot-every", is_flag(given, "snapshot-every")),
-        ]))
+    fn single_batch_flag(&self) -> Option<&'static str> {
+        self.other_report_flag().or(self.all.then_some("all"))
     }
 
-    fn shows_growth(&self, given: &Given, lease_counts: &[u32]) -> bool {
-        !lease_counts.is_empty() && self.single_batch_flag(given).is_none()
+    fn shows_growth(&self, lease_counts: &[u32]) -> bool {
+        !lease_counts.is_empty() && self.single_batch_flag().is_none()
     }
 
-    /// Refuses flags that contradict each other, and warns of those that have no effect.
+    fn is_text(&self) -> bool {
+        !self.json && !self.csv
+    }
+
+    /// Moves everything that is given, but has no effect on the chosen report, to `unused`.
+    fn remove_unused(
+        &mut self,
+        given: &Given,
+        lease_counts: &[u32],
+        unused: &mut Unused<'_>,
+    ) -> Result<(), CommandError> {
+        self.choose_report(unused);
+        let why_no_batch = if self.sketches {
+            Some("with --sketches")
+        } else if self.exchange && !self.all && !self.json {
+            Some("on --exchange without --all")
+        } else {
+            None
+        };
+        let has_zones = self.subject.remove_unused(given, why_no_batch, unused)?;
+
+        let why_no_bytes_per_day = match self.other_report_flag().or(self.csv.then_some("csv")) {
+            Some(flag) => Some(format!("with --{flag}")),
+            None if self.all || (self.json && lease_counts.is_empty()) => None,
+            None => Some("without --all".to_owned()),
+        };
+        if let Some(reason) = &why_no_bytes_per_day
+            && self.changed.take().is_some()
+        {
+            unused.add("changed", reason);
+        }
+        for name in keys().map(|key| key.name) {
+            // The model also decides whether a cluster with zones has leases for tables.
+            let is_shape = SHAPE_SETTINGS.contains(&name) || (name == "model" && has_zones);
+            if is_shape || !given.settings.is_given(name) {
+                continue;
+            }
+            if !SETTINGS.contains(&name) && !HEARTBEAT_SETTINGS.contains(&name) {
+                unused.add(name, "on compare");
+            } else if let Some(reason) = &why_no_bytes_per_day {
+                unused.add(name, reason);
+            }
+        }
+
+        let command = Self::augment_args(Command::new("compare"));
+        for name in &given.other_keys {
+            let is_own = command
+                .get_arguments()
+                .any(|flag| flag.get_long() == Some(name));
+            if !is_own && name != "scenario" {
+                unused.add(name, "on compare");
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps one report and one kind of output. clap can't do that, because it ignores the conflicts of a file's keys.
+    fn choose_report(&mut self, unused: &mut Unused<'_>) {
+        let report = unused.choose(&[
+            ("steps", self.steps),
+            ("exchange", self.exchange),
+            ("sketches", self.sketches),
+        ]);
+        self.exchange = report == Some("exchange");
+        self.sketches = report == Some("sketches");
+        let report = unused.choose(&[("steps", report == Some("steps")), ("all", self.all)]);
+        self.steps = report == Some("steps");
+        self.all = report == Some("all");
+        let output = unused.choose(&[("json", self.json), ("csv", self.csv)]);
+        self.json = output == Some("json");
+        self.csv = output == Some("csv");
+        if self.force && self.html.is_none() {
+            unused.add("force", "without --html");
+        }
+    }
+
+    /// Refuses flags that contradict each other.
     fn check_flags(&self, given: &Given, lease_counts: &[u32]) -> Result<(), CommandError> {
         if let Some(report) = self.other_report_flag()
             && let Some(output) = first_given(&[("csv", self.csv), ("html", self.html.is_some())])
@@ -192,7 +264,7 @@ impl Compare {
             )));
         }
         if lease_counts.len() > 1
-            && let Some(flag) = self.single_batch_flag(given)
+            && let Some(flag) = self.single_batch_flag()
         {
             return Err(CommandError::Usage(format!(
                 "--{flag} is for one batch: give --leases only one number"
@@ -200,23 +272,6 @@ impl Compare {
         }
         if let Some(file) = &self.html {
             output_file::check(file, self.force, &given.files.except(&["html"]))?;
-        }
-
-        // These flags are accepted so that the description of a cluster can be copied from another command.
-        for name in ["replicas", "drivers", "max-skew"] {
-            if is_flag(given, name) {
-                warn(format_args!("--{name} does not change the batch"));
-            }
-        }
-        // The model decides the bytes per day, and whether a cluster with zones also has leases for tables.
-        let omits_bytes_per_day = self.csv
-            || self.other_report_flag().is_some()
-            || self.shows_growth(given, lease_counts);
-        if is_flag(given, "model") && omits_bytes_per_day && !given.settings.is_given("zones") {
-            warn("--model does not change this report");
-        }
-        if self.subject.has_unused_credentials()? {
-            warn("--token-file and the flags for TLS have no effect without --url");
         }
         Ok(())
     }
@@ -252,8 +307,8 @@ impl Compare {
         } else {
             print(&results.text())
         };
-        warn_if_busy(&results.rounds());
-        written.and(printed)
+        let warned = print_warnings(&results.rounds(), self.is_text());
+        written.and(printed).and(warned)
     }
 
     fn compare_formats(
@@ -290,8 +345,8 @@ impl Compare {
             let overview = overview_text(subject, &times);
             print(&format!("{overview}{MORE_FLAGS}\n{}", subject.gaps_text()))
         };
-        warn_if_busy(&rounds);
-        written.and(printed)
+        let warned = print_warnings(&rounds, self.is_text());
+        written.and(printed).and(warned)
     }
 
     fn write_page(&self, results: &Results) -> Result<(), CommandError> {
@@ -327,6 +382,7 @@ impl Compare {
             json["granted_within_ms"] = json!(BatchProfile::of(subject.batch()).granted_within_ms);
             json["delta"] = renewals.json();
             json["gaps"] = json!(subject.gaps());
+            json["after_a_month"] = json!(subject.aged());
             json["is_fitted_to_ticket"] = json!(subject.is_reference());
             json["ticket"] = json!(subject.is_reference().then_some(TICKET));
             return print_results(basis.add_to_json(SETTINGS, json));
@@ -340,11 +396,6 @@ impl Compare {
             subject.gaps_text()
         ))
     }
-}
-
-/// Whether a setting is given on the command line.
-fn is_flag(given: &Given, name: &str) -> bool {
-    given.settings.origin(name) == Origin::Flag
 }
 
 /// The name of the first flag that is given.

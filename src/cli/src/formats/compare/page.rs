@@ -5,7 +5,7 @@ use leasehold_compare::overview::Overview;
 use leasehold_format::codec::Format;
 
 use crate::formats::compare::results::{HEADER, Results};
-use crate::formats::compare::times::busy_warning;
+use crate::formats::compare::times::{busy_warning, page_fault_warning};
 use crate::output::{bytes, counted, rounded_time};
 use crate::page::{Page, table_row, x_tick, x_title, y_tick};
 
@@ -54,6 +54,9 @@ pub(super) fn to_html(results: &Results) -> String {
             results.description
         )],
     };
+    if results.batches.len() > 1 {
+        lines.extend(results.aged_note());
+    }
     lines.extend(results.notes());
     let list_row = LeaseList::Borrowed.codec_name(Format::Compact);
     if results
@@ -62,6 +65,9 @@ pub(super) fn to_html(results: &Results) -> String {
         .any(|batch| batch.times.result_of(&list_row).is_some())
     {
         lines.push(LISTS_NOTE.to_owned());
+    }
+    if let Some(warning) = page_fault_warning(&results.rounds()) {
+        lines.push(format!("Warning: {warning}"));
     }
     if let Some(warning) = busy_warning(&results.rounds()) {
         lines.push(format!("Warning: {warning}"));

@@ -70,6 +70,16 @@ impl Results {
         notes
     }
 
+    /// A sentence on the saving of the largest batch after a month, if its leases are generated and young.
+    pub(crate) fn aged_note(&self) -> Option<String> {
+        let batch = self.batches.last()?;
+        Some(format!(
+            "For {} at an age of a month, compact is {}.",
+            counted(batch.leases as u64, "lease"),
+            batch.aged?.saving()
+        ))
+    }
+
     /// The cells below [`HEADER`]. An empty row separates the batches.
     pub(crate) fn table_rows(&self) -> Vec<Vec<String>> {
         let mut rows = Vec::new();
@@ -95,7 +105,8 @@ impl Results {
 
     pub(crate) fn text(&self) -> String {
         let table = table(&HEADER, self.table_rows());
-        let notes: String = self.notes().iter().map(|note| paragraph(note)).collect();
+        let notes = self.aged_note().into_iter().chain(self.notes());
+        let notes: String = notes.map(|note| paragraph(&note)).collect();
         format!("{}.\n\n{table}\n{notes}", self.description)
     }
 

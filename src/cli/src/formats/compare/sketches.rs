@@ -6,7 +6,7 @@ use leasehold_sketch::benchmark::SketchSample;
 use serde_json::{Value, json};
 
 use crate::formats::compare::times::{
-    micros_json, print_results, warn_if_busy, with_progress, with_rounds,
+    micros_json, print_results, print_warnings, with_progress, with_rounds,
 };
 use crate::output::{CommandError, counted, print};
 
@@ -29,8 +29,7 @@ pub(super) fn run(all: bool, json: bool) -> Result<(), CommandError> {
         print_results(json!({"sketches": entries.iter().map(to_json).collect::<Value>()}))?;
     }
     let rounds: Vec<_> = entries.iter().map(|entry| entry.rounds).collect();
-    warn_if_busy(&rounds);
-    Ok(())
+    print_warnings(&rounds, !json)
 }
 
 fn to_json(entry: &Entry) -> Value {

@@ -5,13 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use leasehold_compare::scaled::{PARTITIONS_PER_TABLE, with_leases};
+use leasehold_compare::generator::Generator;
 use leasehold_compare::subject::{MAX_LEASES, REFERENCE, Subject, SubjectError};
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self};
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::MILLISECOND;
-use leasehold_format::model::workload::Workload;
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::config::{Origin, Settings};
 use leasehold_scenario::{Scenario, key_named};
@@ -21,27 +20,16 @@ use crate::args::given::Given;
 use crate::args::leases::parse_count;
 use crate::args::tls::TlsFileArgs;
 use crate::basis::Basis;
-use crate::formats::compare::generator::Generator;
+use crate::formats::compare::generator::Variation;
+use crate::formats::compare::unused::Unused;
 use crate::input::{Input, refuse_delta_or_backup};
 use crate::live;
 use crate::output::{CommandError, Context, warn};
 use crate::query::{Client, Source, open_data};
 
-/// The flags that describe the cluster of a generated batch.
-pub(super) const GENERATOR_FLAGS: [&str; 9] = [
-    "tables",
-    "partitions",
-    "zones",
-    "zone-partitions",
-    "nodes",
-    "replicas",
-    "drivers",
-    "age",
-    "churn",
-];
-
-/// The settings that change a generated batch.
-const SIZE_SETTINGS: [&str; 5] = ["tables", "partitions", "zones", "zone-partitions", "nodes"];
+/// The settings that vary a generated batch.
+pub(super) const SHAPE_SETTINGS: [&str; 5] =
+    ["tables", "partitions", "zones", "zone-partitions", "nodes"];
 
 /// Each batch of `--leases` takes seconds to measure.
 const MAX_BATCHES: usize = 20;
@@ -49,36 +37,30 @@ const MAX_BATCHES: usize = 20;
 /// Selects a batch.
 #[derive(Debug, Args)]
 pub(super) struct SubjectArgs {
-    /// A stored batch, the JSON lines of `leasehold decode`, a CSV, or a data directory as with --data. `-` is standard
-    /// input
-    #[arg(value_name = "FILE|DIR", conflicts_with = "workload", conflicts_with_all = GENERATOR_FLAGS)]
+    /// A stored batch, the output of `leasehold decode`, a CSV, or a data directory. `-` is standard input
+    #[arg(value_name = "FILE|DIR", conflicts_with = "workload")]
     file: Option<PathBuf>,
-    /// Measure the latest leases in this data directory. An instance may be running on it
-    #[arg(long, value_name = "DIR",
-          conflicts_with_all = ["file", "workload"], conflicts_with_all = GENERATOR_FLAGS)]
+    /// Measure the latest leases in this data directory
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["file", "workload"])]
     data: Option<PathBuf>,
     /// Measure the latest leases of the running instance at this URL
-    #[arg(long, value_name = "URL",
-          conflicts_with_all = ["file", "data", "workload"], conflicts_with_all = GENERATOR_FLAGS)]
+    #[arg(long, value_name = "URL", conflicts_with_all = ["file", "data", "workload"])]
     url: Option<String>,
-    /// File with the token for this instance
+    /// File with the token for --url
     #[arg(long, hide_short_help = true, value_name = "FILE", requires = "url")]
     token_file: Option<PathBuf>,
-    /// Measure a named workload. These are generated: reference (fitted to the sizes in IGNITE-23496), steady,
-    /// churn, failover, large and ignite. These were taken from simulated clusters: run, pauses, forty-nodes,
-    /// table-churn, restart-storm, creations, zones and month
-    #[arg(long, conflicts_with_all = GENERATOR_FLAGS)]
+    /// Measure a named workload. Generated: reference, steady, churn, failover, large and ignite. From simulated
+    /// clusters: run, pauses, forty-nodes, table-churn, restart-storm, creations, zones and month [default: reference]
+    #[arg(long)]
     workload: Option<Sample>,
-    /// Generate a batch for each of these numbers of leases: up to 20 numbers from 1 to 4000000. The batches are those
-    /// of --workload. With a flag such as --nodes, they resemble those of `leasehold run` instead. With --tables, the
-    /// tables grow instead of their number
+    /// Generate a batch for each of these numbers of leases. With --tables, the tables grow instead of their number
     #[arg(long, value_name = "N,…", value_delimiter = ',', value_parser = parse_leases,
           conflicts_with_all = ["file", "data", "url"])]
     leases: Vec<u32>,
-    /// Maximum age of the tables in a generated batch [default: 10d]
+    /// Age of the oldest generated leases [default: 5s]
     #[arg(long, hide_short_help = true, value_name = "DURATION", value_parser = humantime::parse_duration)]
     age: Option<Duration>,
-    /// Percentage of recently changed leases in a generated batch [default: 0]
+    /// Percentage of generated leases that have changed recently [default: 0]
     #[arg(long, hide_short_help = true, value_name = "PERCENT", value_parser = clap::value_parser!(u64).range(0..=100))]
     churn: Option<u64>,
     #[command(flatten)]
@@ -98,8 +80,81 @@ impl SubjectArgs {
         Ok(leases.into_iter().collect())
     }
 
-    pub(crate) fn has_workload(&self) -> bool {
-        self.workload.is_some()
+    /// Keeps one source of the batch, and only those flags and settings that vary it. `why_no_batch` is the reason why the
+    /// report needs no batch, if it needs none. Returns whether the batch has generated distribution zones.
+    pub(crate) fn remove_unused(
+        &mut self,
+        given: &Given,
+        why_no_batch: Option<&str>,
+        unused: &mut Unused<'_>,
+    ) -> Result<bool, CommandError> {
+        let has_leases = !self.leases.is_empty();
+        // `--leases` selects a generated batch, so it overrides a cluster that a file names.
+        let source = unused.choose(&[
+            ("file", self.file.is_some()),
+            ("leases", has_leases),
+            ("url", self.url.is_some()),
+            ("data", self.data.is_some()),
+            ("workload", self.workload.is_some() && !has_leases),
+        ]);
+        self.url.take_if(|_| source != Some("url"));
+        self.data.take_if(|_| source != Some("data"));
+        let why_fixed = match source {
+            Some("file") if self.directory().is_none() => Some("on a file".to_owned()),
+            Some("file" | "url" | "data") => Some("on the leases of a cluster".to_owned()),
+            _ if Generator::of(self.sample()).is_none() => {
+                Some(format!("on the recorded workload {}", self.sample()))
+            }
+            _ => None,
+        };
+
+        let mut shape: Vec<_> = SHAPE_SETTINGS
+            .into_iter()
+            .filter(|name| given.settings.is_given(name))
+            .collect();
+        for (name, is_given) in [
+            ("age", self.age.is_some()),
+            ("churn", self.churn.is_some()),
+            ("leases", has_leases),
+        ] {
+            if is_given {
+                shape.push(name);
+            }
+        }
+        if let Some(reason) = &why_fixed
+            && let Some(flag) = shape.iter().find(|name| unused.is_flag(name))
+        {
+            return Err(CommandError::Usage(format!(
+                "--{flag} has no effect {reason}:\nremove it, or choose a generated workload such as steady"
+            )));
+        }
+        if let Some(reason) = why_no_batch {
+            match source {
+                Some("file") => warn(format_args!("the file or directory has no effect {reason}")),
+                Some("leases") if self.workload.is_some() => shape.push("workload"),
+                Some("leases") | None => {}
+                Some(name) => shape.push(name),
+            }
+        }
+        if let Some(reason) = why_no_batch.or(why_fixed.as_deref()) {
+            for name in shape {
+                unused.add(name, reason);
+            }
+            return Ok(false);
+        }
+
+        let cluster = given.settings.to_config()?.cluster;
+        if cluster.tables == 0 && shape.contains(&"partitions") {
+            unused.add("partitions", "without tables");
+        }
+        if cluster.zones == 0 && shape.contains(&"zone-partitions") {
+            unused.add("zone-partitions", "without --zones");
+        }
+        Ok(cluster.zones > 0)
+    }
+
+    fn sample(&self) -> Sample {
+        self.workload.unwrap_or(REFERENCE)
     }
 
     /// Whether there are flags for a connection, but no `--url`.
@@ -121,22 +176,18 @@ impl SubjectArgs {
         given: &Given,
         leases: Option<u32>,
     ) -> Result<(Subject, Basis), CommandError> {
-        // A settings file may name a cluster or a workload although the command line describes another batch.
-        let has_shape_flag = SIZE_SETTINGS
-            .iter()
-            .any(|name| given.settings.origin(name) == Origin::Flag);
-        let has_batch = self.directory().is_none()
-            && (self.file.is_some() || self.workload.is_some() || leases.is_some());
-        let cluster = if has_batch || has_shape_flag {
-            None
-        } else {
-            self.read_cluster()?
-        };
-        let (stored, basis) = cluster.unzip();
+        let (stored, basis) = self.read_cluster()?.unzip();
         let mut basis = basis.unwrap_or_default().with(&given.settings)?;
         basis.scenario.swarm = None;
-        let shape = basis.scenario.cluster;
-        if has_batch {
+        let variation = Variation {
+            cluster: basis.scenario.cluster,
+            given: &given.settings,
+            age: self.age,
+            churn: self.churn,
+            leases,
+        };
+        let generator = Generator::of(self.sample()).filter(|_| self.file.is_none());
+        if stored.is_none() && generator.is_none() {
             basis.scenario.cluster.tables = 0;
         }
         // Of the timings, only these two matter: they give the number of renewals per day.
@@ -156,33 +207,21 @@ impl SubjectArgs {
         scenario.availability_zones.clear();
         scenario.validate().map_err(|error| given.error(error))?;
 
-        let has_history = self.age.is_some() || self.churn.is_some();
-        let is_named =
-            stored.is_some() || self.file.is_some() || (self.workload.is_some() && !has_shape_flag);
-        if has_history && is_named {
-            warn("--age and --churn have no effect on a workload, a file or a cluster");
-        }
-        let has_shape = has_history
-            || SIZE_SETTINGS
-                .iter()
-                .any(|name| given.settings.is_given(name));
         let subject = if let Some(stored) = stored {
             stored
         } else if let Some(file) = &self.file {
             read_file(&Input::new(file.clone()))?
-        } else if has_shape && !is_named {
-            Generator::new(&shape, &given.settings, self.age, self.churn)?.generate(leases)?
+        } else if let Some(generator) = generator {
+            variation.generate(self.sample(), generator)?
         } else {
-            load_workload(self.workload.unwrap_or(REFERENCE), leases)?
+            Subject::workload(self.sample().name())?
         };
         Ok((subject, basis))
     }
 
     /// The latest batch and the settings of the cluster of `--url` or `--data`.
     fn read_cluster(&self) -> Result<Option<(Subject, Basis)>, CommandError> {
-        let (name, source) = if let Some(url) = &self.url
-            && self.file.is_none()
-        {
+        let (name, source) = if let Some(url) = &self.url {
             let client = Client::new(url, self.token_file.as_deref(), &self.tls.load()?)?;
             (url.clone(), Source::Instance(client))
         } else if let Some(data) = self.directory().or(self.data.as_deref()) {
@@ -227,23 +266,6 @@ fn read_file(input: &Input) -> Result<Subject, CommandError> {
         warn(warning);
     }
     Ok(subject)
-}
-
-/// A workload with this number of leases, or else in its usual size.
-fn load_workload(sample: Sample, leases: Option<u32>) -> Result<Subject, CommandError> {
-    let Some(leases) = leases else {
-        return Ok(Subject::workload(sample.name())?);
-    };
-    let Sample::Synthetic(workload) = sample else {
-        let names = Workload::ALL.map(Workload::name).join(", ");
-        return Err(CommandError::Usage(format!(
-            "the workload {sample} has a fixed size: with --leases, choose one of {names}"
-        )));
-    };
-    let subject = Subject::new(workload.name(), with_leases(workload, leases))?;
-    Ok(subject.with_description(format!(
-        "The generated workload {workload}, in tables of {PARTITIONS_PER_TABLE} partitions"
-    )))
 }
 
 /// The latest batch of a running instance.

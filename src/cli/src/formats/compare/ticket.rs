@@ -29,9 +29,8 @@ pub(super) const TICKET: [TicketResult; 2] = [
     },
 ];
 
-const FITTED_NOTE: &str = "\
-The ticket lists no leases, so we chose the shape and the seed of this batch to
-give its two sizes. Older leases save less, as --workload steady shows.";
+const FITTED_NOTE: &str =
+    "The ticket lists no leases, so we chose a shape and a seed that give its sizes.";
 
 /// Follows the number of rounds on its line.
 const TICKET_NOTE: &str = "\

@@ -9,7 +9,7 @@ use leasehold_compare::timing::{Measurement, OnProgress, Timing};
 use serde_json::{Value, json};
 
 use crate::build_info;
-use crate::output::{CommandError, print_json, warn};
+use crate::output::{CommandError, print, print_json, warn};
 
 /// Shows a progress bar while `measure` runs.
 pub(super) fn with_progress<T>(measure: impl FnOnce(OnProgress<'_>) -> T) -> T {
@@ -36,17 +36,30 @@ pub(super) fn busy_warning(rounds: &[Rounds]) -> Option<String> {
     rounds.iter().find_map(|rounds| rounds.busy_warning())
 }
 
-/// Prints the [`busy_warning`] to standard error, if there is one.
-pub(super) fn warn_if_busy(rounds: &[Rounds]) {
+/// The warning if any of the measurements includes page faults.
+pub(super) fn page_fault_warning(rounds: &[Rounds]) -> Option<&'static str> {
+    rounds.iter().find_map(|rounds| rounds.page_fault_warning())
+}
+
+/// Prints the reasons to distrust the times. Another attempt would have the same page faults, so their warning is a part of
+/// a report in text. All other warnings go to standard error.
+pub(super) fn print_warnings(rounds: &[Rounds], is_text: bool) -> Result<(), CommandError> {
+    match page_fault_warning(rounds) {
+        Some(warning) if is_text => print(&format!("\nWarning: {warning}\n"))?,
+        Some(warning) => warn(warning),
+        None => {}
+    }
     if let Some(warning) = busy_warning(rounds) {
         warn(warning);
     }
+    Ok(())
 }
 
-/// Adds the fields `rounds` and `machine_was_busy` to a JSON object.
+/// Adds the fields `rounds`, `machine_was_busy` and `times_include_page_faults` to a JSON object.
 pub(super) fn with_rounds(rounds: Rounds, mut object: Value) -> Value {
     object["rounds"] = json!(rounds.count);
     object["machine_was_busy"] = json!(rounds.was_busy());
+    object["times_include_page_faults"] = json!(rounds.has_page_faults);
     object
 }
 
