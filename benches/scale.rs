@@ -27,7 +27,7 @@ use support::{Options, median, number};
 const PROGRAM: &str = env!("CARGO_BIN_EXE_leasehold");
 
 const RUN: &str = "run --speed max --format columnar --store memory --listen 127.0.0.1:0";
-const CHECK: &str = "check steady --jobs 1 --for 10m";
+const CHECK: &str = "check steady --format columnar --jobs 1 --for 10m";
 
 /// Operations of the scenario `table-churn` in an hour. Each changes at most 25 leases.
 const OPERATIONS_PER_HOUR: f64 = 300.0;

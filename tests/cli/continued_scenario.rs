@@ -9,11 +9,13 @@ use std::time::Duration;
 use leasehold_daemon::recovery::store_path;
 use leasehold_format::model::random::SplitMix64;
 use leasehold_metadata::catalog::record::ClusterRecord;
+use leasehold_metadata::outages::OutageCause;
 use leasehold_metadata::records;
 use leasehold_metadata::records::cluster::read_catalog;
-use leasehold_metadata::records::scenario::{self, PROGRESS_KEY};
+use leasehold_metadata::records::outages::{self, OutageFilter};
+use leasehold_metadata::records::scenario::{self, DEFINITION_KEY, PROGRESS_KEY};
 use leasehold_metastorage::store::{Metastorage, Range, Transaction};
-use leasehold_scenario::{Progress, Scenario};
+use leasehold_scenario::{Definition, Progress, Scenario};
 use leasehold_stores::backup::BackupWriter;
 use leasehold_stores::sled::SledStore;
 use leasehold_test_util::{RunningProcess, send_signal, wait_until};
@@ -21,9 +23,28 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::check::{leasehold, stdout_of, text};
+use crate::support::processes::start_run;
 use crate::support::{program, wait_for_instance};
 
 const RUN: &str = "run --speed max --listen 127.0.0.1:0";
+
+/// The built-in scenarios of a few minutes whose outages don't depend on when their faults hit a renewal, or on which node
+/// has got leases.
+const SHORT_SCENARIOS: [&str; 13] = [
+    "clock-step",
+    "failover",
+    "flapping-node",
+    "handover",
+    "hot-spot",
+    "incidents",
+    "lockstep-renewals",
+    "one-fast-clock",
+    "restart-storm",
+    "slow-store",
+    "store-stall",
+    "unreachable-node",
+    "zone-loss",
+];
 
 /// A folder with the scenario `my.toml`, for a cluster with few leases.
 fn folder_with(scenario: &str) -> TempDir {
@@ -66,6 +87,12 @@ fn record(folder: &Path, data: &str) -> ClusterRecord {
 fn progress(folder: &Path, data: &str) -> Progress {
     let progress = scenario::read(&open(folder, data), PROGRESS_KEY);
     progress.unwrap().unwrap()
+}
+
+/// The causes of the stored outages, oldest first.
+fn outage_causes(folder: &Path, data: &str) -> Vec<OutageCause> {
+    let list = outages::list(&open(folder, data), &OutageFilter::default(), &[]).unwrap();
+    list.outages.iter().map(|outage| outage.cause).collect()
 }
 
 /// Asserts that the directories `whole` and `split` have the same cluster, after the same operations.
@@ -172,6 +199,95 @@ fn interrupted_month_has_the_tables_nodes_and_operations_of_a_whole_one() {
     let record = record(path, "split");
     assert_eq!((record.tables.last_id, record.members.count()), (70, 5));
     stdout_of(path, 0, "verify --data split");
+}
+
+/// Runs a built-in scenario for 4 minutes, once in one piece, and once for each stop. Asserts that
+/// the runs leave the same cluster, and that no stop adds an outage to the log.
+fn assert_stops_leave_no_trace(name: &str, stops: &[u64]) {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path();
+    let first = format!("{name} --tables 4 --log error");
+    run(path, &format!("{first} --data whole --for 240s"));
+    let whole = outage_causes(path, "whole");
+    for stop in stops {
+        println!("{name} stops after {stop} s");
+        run(path, &format!("{first} --data split --for {stop}s"));
+        let second = run(
+            path,
+            &format!("--log error --data split --for {}s", 240 - stop),
+        );
+        // A fault that ends early changes what follows, and the run says so.
+        if !second.replace('\n', " ").contains("ends early") {
+            assert_same_result(path);
+            assert_eq!(outage_causes(path, "split"), whole);
+        }
+        fs::remove_dir_all(path.join("split")).unwrap();
+    }
+}
+
+#[test]
+fn stop_adds_no_outage_to_the_log() {
+    assert_stops_leave_no_trace("slow-store", &[17, 93]);
+    assert_stops_leave_no_trace("failover", &[120]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn stop_adds_no_outage_to_the_log_of_a_short_built_in_scenario() {
+    for name in SHORT_SCENARIOS {
+        assert_stops_leave_no_trace(name, &[17, 47, 93, 120, 151]);
+    }
+}
+
+#[test]
+fn run_without_a_scenario_keeps_its_clients_until_it_says_otherwise() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path();
+    let requests = || {
+        let definition: Option<Definition> =
+            scenario::read(&open(path, "leasehold-data"), DEFINITION_KEY).unwrap();
+        definition.unwrap().settings.get("requests").cloned()
+    };
+    run(path, "--tables 2 --requests 200 --for 10s");
+    // This flag is refused without clients.
+    let second = run(path, "--balance load --for 10s");
+    assert!(!second.contains("scenario"), "{second}");
+    assert_eq!(requests(), Some(200.into()));
+    let third = run(path, "--requests 100 --for 1s");
+    assert_has(&third, "changing requests from 200 to 100");
+    let last = run(path, "steady --tables 2 --for 1s");
+    assert_has(&last, "going back to the default of requests");
+    assert_eq!(requests(), None);
+}
+
+#[test]
+#[cfg_attr(not(unix), ignore = "needs Unix")]
+fn faults_from_http_continue_like_those_of_a_scenario() {
+    for scenario in ["", "steady "] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path();
+        let mut command = program();
+        let arguments = format!("run {scenario}--tables 2 --listen 127.0.0.1:0");
+        let (mut process, url, _) = start_run(command.current_dir(path).args(arguments.split(' ')));
+        for operation in [
+            r#"{"do": "crash-node", "node": "node2"}"#,
+            r#"{"do": "pause-node", "node": "node3", "for": "1h"}"#,
+        ] {
+            ureq::post(format!("{url}/v1/operations"))
+                .send(operation)
+                .unwrap();
+        }
+        send_signal(process.0.id(), "KILL");
+        process.0.wait().unwrap();
+
+        let second = run(path, "--for 20s");
+        assert_has(&second, "still down after `crash-node`: node2");
+        assert_has(&second, "`pause-node node3 for 1h` was going on");
+        assert!(!stdout_of(path, 0, "leases --json").contains("node2"));
+        let third = run(path, "--end-operations --for 1s");
+        assert_has(&third, "starting again after `crash-node`: node2");
+        assert!(!run(path, "--for 1s").contains("crash-node"));
+    }
 }
 
 /// A kill leaves the store as it was at one of its revisions.

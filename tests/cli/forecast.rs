@@ -1,4 +1,4 @@
-//! The forecasts of `leasehold plan`, compared with `leasehold run` in real time on sled with a slow store.
+//! The forecasts of `leasehold plan`, compared with the event loop of `leasehold run` in real time on sled with a slow store.
 //!
 //! `cargo test --test cli forecast -- --ignored --nocapture` prints both. `LEASEHOLD_FORECAST_TABLES` sets the size of the cluster.
 
@@ -6,13 +6,14 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use leasehold_daemon::clock::Speed;
+use leasehold_daemon::recovery::{StoreKind, open};
 use leasehold_daemon::view::Status;
-use leasehold_test_util::{RunningProcess, eventually, wait_until};
+use leasehold_test_util::{eventually, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::processes::start_run;
-use crate::support::program;
+use crate::support::live::Live;
 
 const LATENCY_MS: i64 = 600;
 const TICK_MS: i64 = 500;
@@ -31,24 +32,28 @@ fn tables() -> String {
 }
 
 struct RealRun {
-    _process: RunningProcess,
+    _live: Live,
     url: String,
     _data: TempDir,
 }
 
 impl RealRun {
-    /// Returns when all partitions are served.
-    fn start(flags: &str) -> Self {
+    /// Returns when all partitions are served. The store really sleeps for its latency, whereas
+    /// `run --store-faults` would only simulate that.
+    fn start(speed: Speed, latency_ms: i64, drivers: u32) -> Self {
         let data = tempfile::tempdir().unwrap();
-        let mut command = program();
-        let arguments = format!(
-            "run --log error --format columnar --listen 127.0.0.1:0 --tables {} {flags} --data",
+        let store = open(&StoreKind::Sled(data.path().join("data")), speed).unwrap();
+        let scenario = format!(
+            "format = 'columnar'\ntables = {}\ndrivers = {drivers}",
             tables()
         );
-        let (process, url, _) = start_run(command.args(arguments.split(' ')).arg(data.path()));
+        let faults = format!("latency={latency_ms}ms").parse().unwrap();
+        let live = Live::start_with(store, &scenario, speed, |store| {
+            store.with_faults(faults, 1)
+        });
         let run = Self {
-            _process: process,
-            url,
+            url: live.server.url.clone(),
+            _live: live,
             _data: data,
         };
         run.until(|status| status.groups > 0 && status.served == status.groups);
@@ -56,9 +61,7 @@ impl RealRun {
     }
 
     fn with_latency(latency_ms: i64, drivers: u32) -> Self {
-        Self::start(&format!(
-            "--store-faults latency={latency_ms}ms --drivers {drivers}"
-        ))
+        Self::start(Speed::Times(1.0), latency_ms, drivers)
     }
 
     fn get(&self, path: &str) -> Value {
@@ -102,7 +105,7 @@ impl RealRun {
 }
 
 fn bytes_per_day() -> i64 {
-    let run = RealRun::start("--speed max");
+    let run = RealRun::start(Speed::Max, 0, 1);
     let [first, .., last] = [1, 160, 160, 160, 160].map(|count| run.after_renewals(count));
     let bytes = |status: &Status| status.snapshot_bytes + status.delta_bytes;
     ((bytes(&last) - bytes(&first)) * 86_400_000 / (last.time - first.time)) as i64

@@ -8,6 +8,7 @@
 
 #[cfg(unix)]
 mod access;
+mod all_clear;
 mod backup;
 #[cfg(target_os = "linux")]
 mod blocked_output;
@@ -20,6 +21,7 @@ mod config_file;
 mod continued_scenario;
 #[cfg(target_os = "linux")]
 mod control_characters;
+mod defaults;
 #[cfg(target_os = "linux")]
 mod documents;
 #[cfg(all(unix, feature = "etcd"))]

@@ -1,0 +1,226 @@
+//! `run`, `plan`, `check` and `compare` have one set of defaults, and their help states it.
+
+use std::fs;
+use std::path::Path;
+use std::process::Stdio;
+
+use leasehold_test_util::{RunningProcess, wait_until};
+use serde_json::{Value, json};
+
+use crate::check::{folder, json, leasehold, stdout_of, text};
+use crate::support::program;
+
+const RUN: &str = "run --speed max --listen 127.0.0.1:0 --json";
+
+/// The commands whose defaults are typed. The scenario `empty.toml` has only a duration.
+const COMMANDS: [&str; 5] = [
+    "run --speed max --listen 127.0.0.1:0 --json --for 6s",
+    "plan --json",
+    "check empty.toml --json",
+    "compare --steps --json",
+    "compare --json",
+];
+
+/// Each flag of a command with the default that its help states, except for the flags that the command line has.
+fn stated_defaults(command: &str) -> Vec<String> {
+    let words: Vec<_> = command.split(' ').collect();
+    let help = stdout_of(Path::new("."), 0, &format!("{} --help", words[0]));
+    let mut defaults = Vec::new();
+    for entry in help.split("\n      --").skip(1) {
+        let entry = entry.split_whitespace().collect::<Vec<_>>().join(" ");
+        let flag = format!("--{}", entry.split(' ').next().unwrap());
+        let Some((_, default)) = entry.split_once("[default: ") else {
+            continue;
+        };
+        let (default, _) = default.split_once(']').unwrap();
+        let value = match default.trim_start_matches("the scenario's value, or ") {
+            "delta with columnar, else full" => "full",
+            "all of --max-skew, or 0s with ignite-3" => "500ms",
+            "etcd's 1.5MiB, or no limit with ignite-3" => "1.5MiB",
+            "etcd's 2GiB, or no limit with ignite-3" => "2GiB",
+            "0.1 % of the leases" => "25",
+            value => value,
+        };
+        // The other descriptions name no single value, such as "the number of CPU cores".
+        if !value.contains(' ') && !words.contains(&flag.as_str()) {
+            defaults.push(format!("{flag} {value}"));
+        }
+    }
+    assert!(defaults.len() > 10, "{help}");
+    defaults
+}
+
+/// Removes what depends on the machine or on the date, and the list of the settings that were not typed.
+fn remove_variable_fields(value: &mut Value, is_measured: &dyn Fn(&str) -> bool) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|name, _| name != "assumed" && !is_measured(name));
+            for field in fields.values_mut() {
+                remove_variable_fields(field, is_measured);
+            }
+        }
+        Value::Array(items) => {
+            for item in items {
+                remove_variable_fields(item, is_measured);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// The results of a command in a new folder.
+fn results(command: &str) -> Value {
+    let folder = folder();
+    fs::write(folder.path().join("empty.toml"), "duration = '6s'").unwrap();
+    let mut report = json(folder.path(), 0, command);
+    if command.starts_with("run") {
+        let stored = &report["stored"];
+        return json!({
+            "stored_as": stored["stored_as"],
+            "batches": stored["rows"],
+            "renewal_bytes": stored["bytes_by_purpose"]["renewals"],
+            "table_bytes": stored["bytes_by_purpose"]["tables"],
+            "served": report["served"],
+            "outages": report["outages"],
+        });
+    }
+    remove_variable_fields(&mut report, &|name| {
+        if command.starts_with("compare") {
+            [
+                "encode", "decode", "copy", "rounds", "busy", "faults", "_us", "_ns",
+            ]
+            .iter()
+            .any(|part| name.contains(part))
+        } else {
+            ["real_us", "time_ms"].contains(&name)
+        }
+    });
+    report
+}
+
+#[test]
+fn typing_all_defaults_changes_no_result() {
+    // The last command measures times for seconds.
+    for command in &COMMANDS[..4] {
+        let flags = stated_defaults(command).join(" ");
+        let typed = format!("{command} {flags}");
+        assert_eq!(results(&typed), results(command), "{typed}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn typing_one_default_changes_no_result() {
+    for command in COMMANDS {
+        let expected = results(command);
+        for flag in stated_defaults(command) {
+            let typed = format!("{command} {flag}");
+            assert_eq!(results(&typed), expected, "{typed}");
+        }
+    }
+}
+
+#[test]
+fn simulations_store_whole_compact_batches() {
+    let folder = folder();
+    let path = folder.path();
+    fs::write(path.join("my.toml"), "tables = 2\nduration = '6s'").unwrap();
+    for flags in ["--tables 2 --for 6s", "my.toml", "my.toml --layout full"] {
+        let summary = json(path, 0, &format!("{RUN} --store memory {flags}"));
+        assert_eq!(
+            summary["stored"]["stored_as"],
+            json!(["compact"]),
+            "{flags}"
+        );
+    }
+    for command in ["plan --tables 2", "plan my.toml", "check my.toml"] {
+        let report = json(path, 0, &format!("{command} --json"));
+        let values = &report["settings"]["values"];
+        assert_eq!(values["format"], "compact", "{command}");
+        assert_eq!(values["layout"], "full", "{command}");
+    }
+    let forecast = stdout_of(path, 0, "plan --tables 2");
+    assert!(forecast.contains("As columnar with deltas, the default of real clusters"));
+}
+
+#[test]
+fn real_cluster_stores_deltas_unless_another_format_is_given() {
+    let folder = folder();
+    for (flags, expected) in [
+        ("--data a", "stored as columnar with deltas\n"),
+        ("--data b --layout full", "stored as columnar\n"),
+        ("--data c --format compact", "stored as compact\n"),
+        (
+            "--data d --snapshot-every 8",
+            "stored as columnar with deltas\n",
+        ),
+        (
+            "--data a --change-cluster --format compact",
+            "stored as compact\n",
+        ),
+    ] {
+        let output = stdout_of(folder.path(), 0, &format!("init --tables 2 {flags}"));
+        assert!(output.contains(expected), "{flags}: {output}");
+    }
+}
+
+#[test]
+fn format_has_the_same_layout_in_each_built_in_scenario() {
+    for scenario in json(Path::new("."), 0, "scenarios --json")
+        .as_array()
+        .unwrap()
+    {
+        let name = scenario["name"].as_str().unwrap();
+        let folder = folder();
+        for (format, layout) in [("compact", "full"), ("columnar", "delta")] {
+            // The saved scenario has the settings after any random ones are drawn. It is written before the run.
+            let command = format!("check {name} --format {format} --replay 1 --save {format}.toml");
+            let file = folder.path().join(format!("{format}.toml"));
+            let mut process = program();
+            process.current_dir(folder.path()).args(command.split(' '));
+            process.stdout(Stdio::null()).stderr(Stdio::null());
+            let _process = RunningProcess(process.spawn().unwrap());
+            wait_until("the scenario is saved", || file.exists());
+            let saved = fs::read_to_string(file).unwrap();
+            assert!(
+                saved.contains(&format!("layout = \"{layout}\"")),
+                "{command}"
+            );
+        }
+    }
+}
+
+#[test]
+fn setting_without_an_effect_is_refused_or_named() {
+    let folder = folder();
+    let path = folder.path();
+    let run = format!("{RUN} --store memory --for 1s");
+    for command in [run.as_str(), "plan", "check steady --for 10s"] {
+        let command = format!("{command} --tables 2");
+        for name in ["snapshot-every", "zone-partitions"] {
+            let refused = leasehold(path, &format!("{command} --{name} 8"));
+            assert_eq!(refused.status.code(), Some(2), "{command} --{name}");
+            fs::write(path.join("unused.toml"), format!("{name} = 8")).unwrap();
+            let output = leasehold(path, &format!("{command} --config unused.toml"));
+            let warning = text(&output.stderr);
+            assert!(output.status.success(), "{warning}");
+            assert!(
+                warning.contains(&format!("`{name}` has no effect")),
+                "{command}: {warning}"
+            );
+        }
+    }
+}
+
+#[test]
+fn built_in_scenario_keeps_its_expectations_unless_a_flag_changes_it() {
+    let path = Path::new(".");
+    let same = json(
+        path,
+        0,
+        "check slow-store --json --nodes 3 --format compact --for 5m",
+    );
+    assert_eq!(same["expectations"].as_array().unwrap().len(), 2);
+    let changed = leasehold(path, "check slow-store --nodes 4");
+    assert!(text(&changed.stderr).contains("expectations of slow-store are not checked"));
+}
