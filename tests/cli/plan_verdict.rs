@@ -34,9 +34,10 @@ fn healthy_cluster() {
         &[
             "crashes, the outage of 9 partitions lasts up to 6.7 s.",
             "If the only driver is down for 10 s, the outage lasts up to 16.",
-            "The cluster stores 3.",
+            "The cluster stores 12.",
+            "As columnar with deltas, the default of real clusters, it would be 3.",
             "No limit is exceeded within a year.",
-            "limit of 625,000 partitions would be exceeded if the cluster grew to 25,001 tables.",
+            "request limit of 1.57 MB would be exceeded if the cluster grew to 7,",
             "is calculated, and outages are simulated",
             "Bytes are estimated",
             "lease-interval 5s*",

@@ -17,8 +17,7 @@ use crate::support::server::{TestServer, serve_simulation};
 /// 45 minutes from 2026-03-20 09:46:40. The rows before 10:20 are merged. The layout is full, because
 /// deltas refer to revisions, which the copy in the directory does not keep.
 fn merged_history() -> (tempfile::TempDir, TestServer) {
-    let scenario =
-        "[cluster]\ntables = 2\n[store]\nlayout = 'full'\nretain = '1m'\nretain-sizes = '10m'";
+    let scenario = "[cluster]\ntables = 2\n[store]\nformat = 'columnar'\nlayout = 'full'\nretain = '1m'\nretain-sizes = '10m'";
     let store = Arc::new(MemoryStore::new());
     let scenario = Scenario::parse(scenario).unwrap();
     let mut simulation = Simulation::new(scenario, store.clone()).unwrap();

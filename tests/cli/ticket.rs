@@ -174,7 +174,7 @@ fn stored_batch_is_measured_with_its_gaps_unless_they_are_too_many() {
 fn formats_of_ignite_store_whole_batches_unless_deltas_are_chosen() {
     for (flags, format, has_deltas) in [
         ("", "compact-v1-tables-only", false),
-        ("steady", "columnar", true),
+        ("steady", "compact-v1-tables-only", false),
         ("--format compact", "compact-v1-tables-only", false),
         ("--format compact --zones 1", "compact-v1", false),
         ("--format naive", "naive", false),
@@ -184,7 +184,7 @@ fn formats_of_ignite_store_whole_batches_unless_deltas_are_chosen() {
             true,
         ),
         (
-            "--format compact --snapshot-every 8",
+            "--layout delta --snapshot-every 8",
             "compact-v1-tables-only",
             true,
         ),

@@ -245,7 +245,10 @@ fn expectations_decide_the_exit_code() {
     ] {
         let file = format!("{scenario}\nexpect = [{{ measure = {expectation} }}]");
         fs::write(folder.path().join("my.toml"), &file).unwrap();
-        let output = leasehold(folder.path(), "check my.toml --tables 1 --for 1m --seeds 2");
+        let output = leasehold(
+            folder.path(),
+            "check my.toml --tables 1 --format columnar --for 1m --seeds 2",
+        );
         assert_eq!(
             output.status.code(),
             Some(i32::from(!error.is_empty())),

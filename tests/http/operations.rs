@@ -311,7 +311,8 @@ fn format_that_exceeds_the_value_limit_is_refused() {
         sled: None,
         is_shared: false,
     };
-    let live = Live::start_with(store, SMALL, Speed::Times(20.0), |store| store);
+    let scenario = format!("format = 'columnar'\n{SMALL}");
+    let live = Live::start_with(store, &scenario, Speed::Times(20.0), |store| store);
     live.until_held();
     let naive = json!({"format": "naive", "layout": "delta"});
     assert!(send(&live, "PATCH", "/v1/store", &naive, 400).contains("8000 bytes"));

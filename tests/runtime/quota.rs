@@ -116,7 +116,8 @@ fn batches_are_compacted_before_their_retention_time_ends() {
 #[test]
 fn commands_do_not_fill_the_store_between_two_checks() {
     // Each has two records of up to 6 kB.
-    assert_eq!(run_without_refused_write(0, &creations(200), 60), 5_050);
+    let settings = format!("[store]\nformat = 'columnar'\n{}", creations(200));
+    assert_eq!(run_without_refused_write(0, &settings, 60), 5_050);
 }
 
 #[test]

@@ -127,8 +127,7 @@ fn assert_stored_catches_up_in_real_time(store: Arc<dyn Metastorage>) {
 #[test]
 fn each_hour_at_full_speed_has_a_sample_also_when_it_is_merged() {
     let store = Arc::new(MemoryStore::new());
-    let scenario =
-        "[cluster]\ntables = 1\n[timings]\nlease-interval = '1m'\n[store]\nretain-sizes = '1h'";
+    let scenario = "[cluster]\ntables = 1\n[timings]\nlease-interval = '1m'\n[store]\nformat = 'columnar'\nretain-sizes = '1h'";
     run(
         &open_store(store.clone()),
         scenario,

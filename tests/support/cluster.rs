@@ -19,6 +19,9 @@ partitions = 4
 zones = 1
 zone_partitions = 4
 
+[store]
+format = "columnar"
+
 [[operation]]
 at = "60s"
 do = "restart-node"

@@ -4,9 +4,7 @@
 
 use std::fs;
 use std::hint::black_box;
-use std::time::Duration;
-
-use crate::timing::now;
+use std::time::{Duration, Instant};
 
 /// The smallest size of a page.
 const PAGE_BYTES: usize = 4096;
@@ -46,8 +44,9 @@ pub(crate) fn occur_in_new_buffers(bytes: usize) -> bool {
     first > second.max(Duration::from_micros(1)) * MAX_FIRST_WRITE_SLOWDOWN
 }
 
+#[allow(clippy::disallowed_methods, reason = "it measures time")]
 fn write_to_each_page(buffer: &mut Vec<u8>) -> Duration {
-    let start = now();
+    let start = Instant::now();
     for byte in buffer.spare_capacity_mut().iter_mut().step_by(PAGE_BYTES) {
         black_box(byte.write(1));
     }

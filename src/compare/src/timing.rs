@@ -174,7 +174,7 @@ pub fn retain_freed_memory() -> Option<Vec<u8>> {
 }
 
 #[allow(clippy::disallowed_methods, reason = "this module measures time")]
-pub(crate) fn now() -> Instant {
+fn now() -> Instant {
     Instant::now()
 }
 

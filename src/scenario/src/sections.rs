@@ -167,13 +167,11 @@ impl NetworkSettings {
         self.store_max() > Self::default().store_latency
     }
 
-    /// These settings with the default delays of messages and of the store.
-    #[must_use]
-    pub fn with_usual_delays(self) -> Self {
-        Self {
-            timeout: self.timeout,
-            ..Self::default()
-        }
+    /// Lets messages and requests to the store take no time.
+    pub fn remove_delays(&mut self) {
+        self.min_delay = Duration::ZERO;
+        self.max_delay = Duration::ZERO;
+        self.set_store_latency(Duration::ZERO);
     }
 
     /// Draws the store's latency. Half of all requests take the median. The others are uniformly

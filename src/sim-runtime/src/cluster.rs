@@ -69,7 +69,7 @@ impl SimulatedCluster {
     /// cluster record since the start was planned. May block.
     ///
     /// # Errors
-    /// If the record can't be stored.
+    /// If the record or the scenario can't be stored.
     pub fn start(
         plan: SimulationStart,
         store: &dyn Metastorage,
@@ -101,7 +101,12 @@ impl SimulatedCluster {
             cluster.schedule_watch_event(time, &event);
             cluster.on_stored_leases(&update.batch, ClusterTime::ZERO);
         }
-        let machine = Self::new(cluster, plan.definition, keeps_progress);
+        let has_scenario = plan.definition.source.is_some();
+        let mut machine = Self::new(cluster, plan.definition, keeps_progress);
+        // A run without a scenario can also start while the disk is full.
+        if has_scenario {
+            machine.store_progress(store, false)?;
+        }
         Ok(Some(Recovered::new(machine, started, update)))
     }
 

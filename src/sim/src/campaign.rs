@@ -9,13 +9,12 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use leasehold_format::model::time::DurationExt;
 use leasehold_metastorage::store::{CrashableStore, StoreError};
-use leasehold_scenario::{Action, Scenario};
+use leasehold_scenario::{Action, Expectation, Scenario};
 
 use crate::check::{Budgets, Checker, Invariant, Omission, PartitionTime, Violation};
 use crate::cluster::Cluster;
-use crate::expectations::{ExpectationResult, evaluate_runs};
+use crate::expectations::{ExpectationResult, RunTotals, evaluate};
 use crate::measure::{MetricsCollector, RunMetrics};
 use crate::observer::Observer;
 use crate::simulation::{Simulation, SimulationError};
@@ -167,7 +166,7 @@ pub(crate) fn run_observed(
     let operations = std::mem::take(&mut metrics.operations);
     let measures = metrics.finish(cluster);
     let totals = [RunTotals::of(&measures, elapsed)];
-    let mut expectations = evaluate_runs(&scenario.expectations, &measures, &totals);
+    let mut expectations = evaluate(&scenario.expectations, &measures, &totals);
     for result in &mut expectations {
         result.worst_seed = Some(scenario.seed);
     }
@@ -331,29 +330,21 @@ pub struct CampaignSummary {
     pub failed: Option<RunResult>,
 }
 
-/// The values of one run that expectations can limit.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct RunTotals {
-    /// Size of the stored batches, scaled to 24 hours.
-    pub bytes_per_day: u64,
-    /// See [`RunMetrics::holder_changes`].
-    pub holder_changes: u64,
-    /// See [`RunMetrics::expiries`].
-    pub expiries: u64,
-}
-
-impl RunTotals {
-    fn of(measures: &RunMetrics, elapsed: Duration) -> Self {
-        let days = elapsed.micros().max(1) as f64 / 86_400e6;
-        Self {
-            bytes_per_day: (measures.written_bytes as f64 / days).round() as u64,
-            holder_changes: measures.holder_changes,
-            expiries: measures.expiries,
-        }
-    }
-}
-
 impl CampaignSummary {
+    /// Evaluates each limit of valid expectations for all runs together.
+    pub fn evaluate(&self, expectations: &[Expectation]) -> Vec<ExpectationResult> {
+        let totals: Vec<_> = self.totals.values().copied().collect();
+        let mut results = evaluate(expectations, &self.measures, &totals);
+        for result in &mut results {
+            let worst = self
+                .worst_runs
+                .iter()
+                .find(|run| run.has_same_limit(result));
+            result.worst_seed = worst.and_then(|run| run.worst_seed);
+        }
+        results
+    }
+
     /// Adds a run.
     pub fn add(&mut self, result: RunResult) {
         self.seeds += 1;

@@ -1,10 +1,11 @@
-//! Compares the measured values of a campaign with the expectations of its scenario.
+//! Compares the measured values of runs with the expectations of their scenario.
+
+use std::time::Duration;
 
 use leasehold_format::model::time::DurationExt;
 use leasehold_scenario::{Expectation, Limit, Measure, Unit};
 use serde::Serialize;
 
-use crate::campaign::{CampaignSummary, RunTotals};
 use crate::measure::RunMetrics;
 
 /// One limit of an expectation, and the value that was measured for it.
@@ -28,7 +29,7 @@ pub struct ExpectationResult {
 }
 
 impl ExpectationResult {
-    fn has_same_limit(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_limit(&self, other: &Self) -> bool {
         self.measure == other.measure
             && self.percentile == other.percentile
             && self.limit == other.limit
@@ -44,20 +45,30 @@ impl ExpectationResult {
     }
 }
 
-/// Evaluates each limit of valid expectations.
-pub fn evaluate(expectations: &[Expectation], summary: &CampaignSummary) -> Vec<ExpectationResult> {
-    let totals: Vec<_> = summary.totals.values().copied().collect();
-    let mut results = evaluate_runs(expectations, &summary.measures, &totals);
-    for result in &mut results {
-        let mut worst_runs = summary.worst_runs.iter();
-        let worst = worst_runs.find(|run| run.has_same_limit(result));
-        result.worst_seed = worst.and_then(|run| run.worst_seed);
-    }
-    results
+/// The values of one run that expectations can limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RunTotals {
+    /// Size of the stored batches, scaled to 24 hours.
+    pub bytes_per_day: u64,
+    /// See [`RunMetrics::holder_changes`].
+    pub holder_changes: u64,
+    /// See [`RunMetrics::expiries`].
+    pub expiries: u64,
 }
 
-/// Evaluates each limit for the combined measures of some runs, and the totals of each of them.
-pub(crate) fn evaluate_runs(
+impl RunTotals {
+    pub(crate) fn of(measures: &RunMetrics, elapsed: Duration) -> Self {
+        let days = elapsed.micros().max(1) as f64 / 86_400e6;
+        Self {
+            bytes_per_day: (measures.written_bytes as f64 / days).round() as u64,
+            holder_changes: measures.holder_changes,
+            expiries: measures.expiries,
+        }
+    }
+}
+
+/// Evaluates each limit of valid expectations for the combined measures of some runs, and the totals of each of them.
+pub(crate) fn evaluate(
     expectations: &[Expectation],
     metrics: &RunMetrics,
     totals: &[RunTotals],

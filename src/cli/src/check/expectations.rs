@@ -6,7 +6,6 @@ use leasehold_scenario::{Limit, Measure, Unit};
 use leasehold_sim::campaign::CampaignSummary;
 use leasehold_sim::expectations::ExpectationResult;
 
-use crate::check::report::CampaignInfo;
 use crate::output::{CommandError, Table, bytes, count, precise_duration, warn};
 
 pub(crate) fn to_text(results: &[ExpectationResult]) -> String {
@@ -31,14 +30,17 @@ pub(crate) fn to_text(results: &[ExpectationResult]) -> String {
 }
 
 /// For each expectation that is not met, its worst seed and the command that replays this seed.
-pub(crate) fn describe_worst_seeds(info: &CampaignInfo<'_>) -> String {
+pub(crate) fn describe_worst_seeds(
+    results: &[ExpectationResult],
+    replay_command: impl Fn(u64) -> String,
+) -> String {
     let mut text = String::new();
-    for result in info.expectations.iter().filter(|result| !result.is_met) {
+    for result in results.iter().filter(|result| !result.is_met) {
         if let Some(seed) = result.worst_seed {
             text += &format!(
                 "For {}, the worst is seed {seed}. To replay it:\n  {}\n",
                 name(result),
-                info.seed_command(seed)
+                replay_command(seed)
             );
         }
     }

@@ -26,7 +26,6 @@ use leasehold_sim::campaign::{
     Campaign, CampaignSummary, DEFAULT_SEEDS, RunResult, run_duration, set_run_duration,
 };
 use leasehold_sim::check::Budgets;
-use leasehold_sim::expectations::evaluate;
 use leasehold_sim::first_renewal;
 use leasehold_sim::seed_chart::{BarKind, SeedChart};
 use leasehold_sim::shrink::shrink;
@@ -403,7 +402,7 @@ impl Check {
                 .map(|state| state.catalog.clone()),
             show_objects: self.cluster.flag().is_some() || !self.operations.is_empty(),
             expectations: if summary.seeds > 0 && summary.failed.is_none() {
-                evaluate(&scenario.expectations, summary)
+                summary.evaluate(&scenario.expectations)
             } else {
                 Vec::new()
             },

@@ -397,7 +397,10 @@ fn describe_answer(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
     if !info.expectations.is_empty() {
         let _ = write!(text, "\n{}", expectations::to_text(&info.expectations));
         if summary.seeds > 1 {
-            text.push_str(&expectations::describe_worst_seeds(info));
+            text.push_str(&expectations::describe_worst_seeds(
+                &info.expectations,
+                |seed| info.seed_command(seed),
+            ));
         }
     }
     text

@@ -174,10 +174,10 @@ impl Cluster {
         };
         let mut ctx = Context::new(scenario, started_at, salt);
         // A continued run starts all processes again. That is no event of the simulated world, so it
-        // must not let leases expire: the store and the network are fast until a driver is active,
-        // and the first driver does not wait for its predecessor.
+        // must not let leases expire: the store and the network have no delays until a driver is
+        // active, and the first driver does not wait for its predecessor.
         if is_resumed {
-            ctx.scenario.network = ctx.scenario.network.with_usual_delays();
+            ctx.scenario.network.remove_delays();
         }
         let scenario = &ctx.scenario;
         let shape = scenario.cluster;

@@ -13,7 +13,6 @@ use leasehold_metadata::catalog::limits::FixedLimits;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_scenario::{Action, Operation, Scenario};
 use leasehold_sim::campaign::{Campaign, CampaignSummary};
-use leasehold_sim::expectations::evaluate;
 
 fn swarm() -> Scenario {
     Scenario::parse(include_str!("../../../../sims/swarm.toml")).unwrap()
@@ -173,7 +172,8 @@ fn assert_tight_limits_are_met(offsets: Range<u64>) {
         let summary = run_from_own_seed(&scenario, &offsets);
         assert_eq!(summary.failed, None, "{}", scenario.description);
         assert!(
-            evaluate(&scenario.expectations, &summary)
+            summary
+                .evaluate(&scenario.expectations)
                 .iter()
                 .all(|result| result.is_met),
             "{}",

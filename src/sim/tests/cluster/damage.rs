@@ -14,7 +14,7 @@ use leasehold_sim::Simulation;
 
 /// A new kind of key is tested as soon as this scenario writes it.
 const SCENARIO: &str = "cluster = { tables = 2, partitions = 5, drivers = 2 }
-    store = { retain = '10s', retain-sizes = '10s' }
+    store = { format = 'columnar', retain = '10s', retain-sizes = '10s' }
     operation = [
         { at = '10s', do = 'partition', from = 'nodes', to = 'drivers', for = '10s' },
         { at = '40s', do = 'stop-node', node = 'node1' },

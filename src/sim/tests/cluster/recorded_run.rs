@@ -89,9 +89,15 @@ pub(crate) fn run_unchecked(text: &str) -> RecordedRun {
     run_on(MemoryStore::new_crashable, text)
 }
 
-/// Runs a scenario that may violate an invariant, on any store.
+/// Runs a scenario that may violate an invariant, on any store. Unless it names a format or the model of Ignite, it has
+/// the format of a real cluster, so that its faults also hit deltas.
 pub(crate) fn run_on(new_store: StoreFactory, text: &str) -> RecordedRun {
-    let scenario = Scenario::parse(text).unwrap();
+    let format = if text.contains("format") || text.contains("ignite-3") {
+        ""
+    } else {
+        "format = 'columnar'\n"
+    };
+    let scenario = Scenario::parse(&format!("{format}{text}")).unwrap();
     let mut log = EventLog::default();
     let result = campaign::run(&scenario, new_store, &AtomicBool::new(false), &mut log).unwrap();
     RecordedRun { result, log }

@@ -37,7 +37,7 @@ fn write_after_a_restore_is_not_taken_for_the_lost_batch() {
         run_scenario(&format!(
             "duration = '1m'
              cluster = {{ tables = 4, partitions = 5 }}
-             store = {{ layout = '{layout}' }}
+             store = {{ format = 'columnar', layout = '{layout}' }}
              operation = [
                  {{ at = '32s', do = 'restore-store', age = '2500ms', down = '1ms' }},
                  {{ at = '32100ms', do = 'concurrent-write' }},

@@ -88,7 +88,7 @@ fn empty_store_has_no_leases() {
 
 #[test]
 fn steady_leases_need_no_snapshot_and_share_their_rows() {
-    let steady = "[cluster]\ntables = 6\n[store]\nlayout = 'delta'\nsnapshot_every = 4";
+    let steady = "[cluster]\ntables = 6\n[store]\nformat = 'columnar'\nsnapshot_every = 4";
     let (store, updates) = support::run_scenario(steady, 60);
     let last_change = updates
         .iter()
