@@ -87,7 +87,7 @@ fn results(command: &str) -> Value {
     remove_variable_fields(&mut report, &|name| {
         if command.starts_with("compare") {
             [
-                "encode", "decode", "copy", "rounds", "busy", "faults", "_us", "_ns",
+                "encode", "decode", "copy", "rounds", "date", "busy", "faults", "_us", "_ns",
             ]
             .iter()
             .any(|part| name.contains(part))

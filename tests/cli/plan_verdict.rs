@@ -71,7 +71,7 @@ fn no_margin_an_endless_outage_and_growth() {
         &[
             "Leases may NOT be renewed in time.",
             "crashes, the cluster does NOT recover by itself",
-            "limit of 625,000 partitions will be exceeded on 20",
+            "limit of 196,340 partitions will be exceeded on 20",
             "request limit of 1.57 MB will be exceeded on 20",
         ],
     );

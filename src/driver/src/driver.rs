@@ -257,6 +257,12 @@ impl Driver {
         self.placement.take_over_at_once();
     }
 
+    /// Moves no leases to a node for even shares before a time of the monotonic clock. A continued
+    /// simulation passes on in this way which nodes have failed lately.
+    pub fn distrust_until(&mut self, node: NodeName, time: LocalTime) {
+        self.placement.distrust_until(node, time);
+    }
+
     /// The tables, members and settings that the driver follows.
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog

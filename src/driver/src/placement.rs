@@ -11,6 +11,7 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::hlc::{HybridClock, HybridTimestamp};
 use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
 use leasehold_format::model::lease::{AppliedLeases, LeaseGrantedResponse, NodeReport};
+use leasehold_format::model::time::LocalTime;
 use leasehold_format::model::topology::{Assignment, Assignments};
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::limits::FixedLimits;
@@ -156,6 +157,11 @@ impl PlacementDriver {
     /// Sets whether the cluster has not run before. That ends when this driver becomes active.
     pub(crate) fn set_new_cluster(&mut self, is_new: bool) {
         self.is_new_cluster = is_new;
+    }
+
+    /// See [`Driver::distrust_until`](crate::Driver::distrust_until).
+    pub(crate) fn distrust_until(&mut self, node: NodeName, time: LocalTime) {
+        self.roster.health.distrust_until(node, time);
     }
 
     /// Lets the first takeover skip the wait for heartbeats.

@@ -42,7 +42,7 @@ pub use crate::operation::{Action, CrashPoint, Operation, Swarm, Trigger};
 pub use crate::original_cluster::OriginalCluster;
 pub use crate::parameter::Parameter;
 pub use crate::process::{ACTIVE, Process, ProcessNames, ProcessSelector, STANDBY};
-pub use crate::progress::{NextRun, Progress, RequestedOperation, SentCommand};
+pub use crate::progress::{DistrustedNode, NextRun, Progress, RequestedOperation, SentCommand};
 pub use crate::scenario::{Scenario, key_named, keys};
 #[doc(hidden)]
 pub use crate::sections::RETRANSMIT_DELAY;

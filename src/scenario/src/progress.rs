@@ -47,8 +47,20 @@ pub struct Progress {
     pub ends: BTreeMap<usize, Option<Duration>>,
     /// The nodes that stay down after `crash-node`.
     pub crashed: BTreeSet<NodeName>,
+    /// The nodes that have failed lately, and that get no leases for even shares yet.
+    pub distrusted: Vec<DistrustedNode>,
     /// The operations that were requested over HTTP, and that may still be going on.
     pub requested: Vec<RequestedOperation>,
+}
+
+/// A node that the drivers don't trust yet.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DistrustedNode {
+    /// Its name.
+    pub name: NodeName,
+    /// The position from which they trust it.
+    #[serde(with = "as_micros")]
+    pub until: Duration,
 }
 
 /// An operation that is not part of the scenario.

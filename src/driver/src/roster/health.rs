@@ -59,6 +59,8 @@ pub(crate) struct NodeHealth {
     absences: BTreeMap<NodeName, Absences>,
     /// Planned stops, and moves for which the node did not get ready.
     interruptions: BTreeMap<NodeName, Interruptions>,
+    /// When the distrust ends that this driver has taken over from an earlier process.
+    inherited_distrust: BTreeMap<NodeName, LocalTime>,
     /// All nodes that are up.
     progress: BTreeMap<NodeId, Progress>,
     /// The nodes that have just left after reports with expired leases, and when. A node with a slow link can leave and return
@@ -333,6 +335,11 @@ impl NodeHealth {
         interruptions.ended_at = now;
     }
 
+    /// Lets no leases move to a node for even shares before a time.
+    pub(crate) fn distrust_until(&mut self, name: NodeName, time: LocalTime) {
+        self.inherited_distrust.insert(name, time);
+    }
+
     /// Whether leases may move to a node although their holder could keep them.
     pub(crate) fn is_trusted(
         &self,
@@ -356,6 +363,7 @@ impl NodeHealth {
         absences
             .map(|absences| absences.forget_at)
             .max(after_interruptions)
+            .max(self.inherited_distrust.get(name).copied())
             .unwrap_or(LocalTime::ZERO)
     }
 

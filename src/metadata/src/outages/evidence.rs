@@ -95,11 +95,6 @@ impl NodeEvidence {
         is_gone || self.reported_at.is_some_and(|time| time + max_age < now)
     }
 
-    /// Whether the node has left the topology, and has not come back.
-    pub(super) fn is_away(&self) -> bool {
-        self.left_at.is_some() && !self.is_up
-    }
-
     /// When the node left the topology, if it is still away or has left since `since`.
     pub(super) fn absence(&self, since: ClusterTime) -> Option<ClusterTime> {
         self.left_at.filter(|time| !self.is_up || *time >= since)

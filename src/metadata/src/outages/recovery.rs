@@ -80,7 +80,10 @@ impl OpenOutage {
 
     /// Whether a loss belongs to the same incident: it has the same cause, at about the same time.
     pub(super) fn is_similar(&self, diagnosis: &Diagnosis, evidence: &Evidence) -> bool {
+        let holder = diagnosis.holder.as_ref();
+        let is_same_holder = holder.is_some_and(|holder| self.holders.contains(&holder.id));
         let max_distance = match diagnosis.cause {
+            OutageCause::NodeLost if is_same_holder => max_spread_of_lapses(evidence),
             // Each planned move has its own time limit.
             OutageCause::LeaseMoved => Duration::ZERO,
             _ => evidence.timings.lease_interval,
@@ -276,14 +279,15 @@ impl OpenOutage {
     /// this outage too. For example, the leases that were being moved expire before the others.
     fn awaits_lapse(&self, leases: &WatchedLeases, evidence: &Evidence, now: ClusterTime) -> bool {
         if self.record.outage.cause != OutageCause::NodeLost
-            || now > self.last_lapse + evidence.timings.lease_interval
+            || now > self.last_lapse + max_spread_of_lapses(evidence)
         {
             return false;
         }
         let expirations = latest_expirations(leases.batch());
-        self.holders
-            .iter()
-            .any(|holder| evidence.node(*holder).is_away() && expirations.get(holder) >= Some(&now))
+        self.holders.iter().any(|holder| {
+            evidence.node(*holder).has_stopped_reporting(now)
+                && expirations.get(holder) >= Some(&now)
+        })
     }
 
     /// Copies the times and the groups of the span into the record. The outage ends if no group
@@ -310,4 +314,10 @@ impl OpenOutage {
             record.add_step(evidence.step(to, StepKind::Served, text, None));
         }
     }
+}
+
+/// The longest time between the lapses of a lost node that count as one outage. Its first leases can
+/// expire at once, and the others can still be renewed before the driver notices the loss.
+fn max_spread_of_lapses(evidence: &Evidence) -> Duration {
+    2 * evidence.timings.lease_interval
 }

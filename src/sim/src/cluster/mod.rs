@@ -235,12 +235,8 @@ impl Cluster {
             ctx,
         };
         cluster.start(&holder_ids(leases));
-        let mut running = cluster
-            .drivers
-            .iter_mut()
-            .flat_map(|driver| &mut driver.running);
-        if is_resumed && let Some(first) = running.next() {
-            first.take_over_at_once();
+        if is_resumed {
+            cluster.continue_drivers();
         }
         cluster
     }

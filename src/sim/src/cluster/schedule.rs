@@ -7,7 +7,9 @@ use leasehold_format::model::random::SplitMix64;
 use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::command::AdminCommand;
 use leasehold_metadata::records::request::StoreRequest;
-use leasehold_scenario::{NextRun, Operation, Progress, RequestedOperation, SentCommand, Trigger};
+use leasehold_scenario::{
+    DistrustedNode, NextRun, Operation, Progress, RequestedOperation, SentCommand, Trigger,
+};
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 
@@ -28,6 +30,24 @@ impl Cluster {
         let heal = self.ctx.scenario.heal.map(Duration::floor_micros);
         if let Some(heal) = heal.filter(|heal| *heal >= self.progress.position) {
             self.ctx.schedule(self.progress.time_at(heal), Event::Heal);
+        }
+    }
+
+    /// Lets the new drivers of a continued run go on where the previous ones have stopped.
+    pub(super) fn continue_drivers(&mut self) {
+        let now = self.ctx.now;
+        let mut is_first = true;
+        for driver in &mut self.drivers {
+            let Some(running) = &mut driver.running else {
+                continue;
+            };
+            if std::mem::take(&mut is_first) {
+                running.take_over_at_once();
+            }
+            for node in &self.progress.distrusted {
+                let left = self.progress.time_at(node.until) - now;
+                running.distrust_until(node.name.clone(), driver.monotonic.read(now) + left);
+            }
         }
     }
 
@@ -159,8 +179,16 @@ impl Cluster {
 impl Cluster {
     /// The progress of the scenario at the current time.
     pub fn progress(&self) -> Progress {
+        let position = self.progress.position_at(self.ctx.now);
+        let distrusted = self.nodes.iter().filter_map(|node| {
+            Some(DistrustedNode {
+                name: node.name.clone(),
+                until: position.saturating_add(self.trusted_in(&node.name)?),
+            })
+        });
         Progress {
-            position: self.progress.position_at(self.ctx.now),
+            position,
+            distrusted: distrusted.collect(),
             time: self.ctx.now,
             pause: self
                 .progress

@@ -59,7 +59,7 @@ fn score_of(scenario: &Scenario, seeds: u64) -> OutageScore {
 /// The leases that are being moved expire a renewal before the others.
 #[test]
 fn crash_during_a_move_is_one_outage() {
-    for at in ["31s", "31500ms", "32s", "32500ms", "33s"] {
+    for at in ["29s", "30s", "31s", "31500ms", "32s", "32400ms", "33s"] {
         let crash = format!("at = '{at}'\ndo = 'crash-node'\nnode = 'node2'");
         let resign = "at = '28s'\ndo = 'resign'\nnode = 'node2'\ncount = 3";
         let run = run_with("", &[resign, &crash]);
