@@ -46,6 +46,22 @@ fn slow_store_has_the_same_effect_in_real_time() {
 }
 
 #[test]
+fn summary_counts_the_stored_outages_wherever_a_slow_run_stops() {
+    for seconds in 36..44 {
+        let folder = folder();
+        let faults = "--store-faults latency=1500ms,delay=1500ms";
+        let command = format!("{RUN} --speed max --json {faults} --for {seconds}s");
+        let summary = json(folder.path(), 0, &command);
+        let stored = json(folder.path(), 0, "outages --json");
+        assert_eq!(
+            summary["outages"],
+            stored["outages"].as_array().unwrap().len(),
+            "{seconds}"
+        );
+    }
+}
+
+#[test]
 fn failed_writes_reach_the_driver_at_full_speed() {
     let folder = folder();
     let path = folder.path();
@@ -63,14 +79,22 @@ fn failed_writes_reach_the_driver_at_full_speed() {
 fn summary_names_a_broken_assumption_and_the_command_that_checks_it() {
     let folder = folder();
     let path = folder.path();
-    let summary = stdout_of(path, 0, &format!("{RUN} beyond-skew --speed max"));
+    stdout_of(
+        path,
+        0,
+        &format!("{RUN} beyond-skew --speed max --for 10s --retain 1h"),
+    );
+    let summary = stdout_of(path, 0, &format!("{RUN} --speed max"));
     let unwrapped = summary.replace('\n', " ");
     assert!(
         unwrapped.contains("clocks differ by 4s, more than max-skew"),
         "{summary}"
     );
     let command = summary.lines().last().unwrap().trim();
-    assert_eq!(command, "leasehold check beyond-skew --tables 2");
+    assert_eq!(
+        command,
+        "leasehold check beyond-skew --tables 2 --retain 1h"
+    );
     let report = stdout_of(path, 1, command.trim_start_matches("leasehold "));
     assert!(report.contains("clocks differ by 4s"), "{report}");
 

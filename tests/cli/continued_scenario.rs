@@ -277,6 +277,9 @@ fn faults_from_http_continue_like_those_of_a_scenario() {
                 .send(operation)
                 .unwrap();
         }
+        let step = r#"{"do": "step-clock", "target": "driver1", "step": "1h"}"#;
+        let refused = ureq::post(format!("{url}/v1/operations")).send(step);
+        assert!(matches!(refused, Err(ureq::Error::StatusCode(400))));
         send_signal(process.0.id(), "KILL");
         process.0.wait().unwrap();
 

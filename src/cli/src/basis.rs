@@ -20,7 +20,7 @@ use serde_json::Value;
 use crate::args::tls::TlsFileArgs;
 use crate::live;
 use crate::output::{
-    CommandError, Context, counted, first_names, warn, wrapped_list, wrapped_text,
+    CommandError, Context, counted, first_names, print_message, warn, wrapped_list, wrapped_text,
 };
 use crate::query::{Client, Source, connect_or_open};
 
@@ -202,7 +202,7 @@ impl Basis {
             config.store.layout = Layout::Delta;
         }
         for warning in self.settings.check_effects(&config)? {
-            warn(wrapped_text(&warning));
+            print_message(&wrapped_text(&format!("warning: {warning}")));
         }
         Ok(())
     }

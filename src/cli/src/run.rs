@@ -16,7 +16,7 @@ use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::start::StartError;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Metastorage;
-use leasehold_scenario::{InitialState, Scenario, SimulationStart, StartOptions, keys};
+use leasehold_scenario::{Action, InitialState, Scenario, SimulationStart, StartOptions, keys};
 use leasehold_sim::plan::trial::Trial;
 use leasehold_sim::plan::volume::Written;
 use leasehold_sim_runtime::SimulatedCluster;
@@ -32,6 +32,7 @@ use crate::output::{
     CommandError, bytes, counted, print_message, short_duration, warn, wrapped_text,
 };
 use crate::repeated_warnings::RepeatedWarnings;
+use crate::scenarios;
 use crate::service::{ServiceArgs, check_new_cluster};
 
 /// A run at full speed that stores more bytes than this says so first. sled writes about three times as much to the disk.
@@ -154,10 +155,14 @@ impl Run {
             .collect();
         notes.extend(self.leases.describe_difference(&plan.start.record.tables));
         notes.extend(continuation::describe_start(&plan));
+        if given.settings.origin("expect") >= Origin::File {
+            notes.push("only `leasehold check` tests the expectations of the scenario".to_owned());
+        }
+        scenarios::warn_of_limited_steps(&plan.scenario);
         let run_for = self.run_for.or(plan.progress.time_left(&plan.scenario));
         let run_for = run_for.map(|time| time.saturating_add(position.pause));
         context.position = position;
-        context.check_command = self.check_command(&plan, &given);
+        context.check_command = check_command(&plan, &given, flags);
         let recovered = SimulatedCluster::start(plan, store, &SystemEnvironment)
             .map_err(|error| given.start_error(error))?
             .ok_or_else(|| {
@@ -217,29 +222,6 @@ impl Run {
         Ok(plan)
     }
 
-    /// The command with which `check` simulates the same cluster and scenario.
-    fn check_command(&self, plan: &SimulationStart, given: &Given) -> String {
-        let source = plan.definition.source.as_ref();
-        let scenario = source.map_or("steady", |source| &source.name);
-        let mut command = format!("leasehold check {}", quoted(scenario));
-        if let Some(config) = given.config.as_deref().filter(|config| *config != scenario) {
-            command += &flag("config", config);
-        }
-        for key in keys().filter(|key| has_flag("check", key)) {
-            let has_changed = match key.name {
-                "store-latency" => self.service.store_faults.is_some(),
-                _ => plan.start.settings.origin(key.name) == Origin::Flag,
-            };
-            if has_changed {
-                command += &flag(key.name, &key.text(&plan.scenario));
-            }
-        }
-        if plan.scenario.seed != Scenario::default().seed {
-            command += &flag("replay", &plan.scenario.seed.to_string());
-        }
-        command
-    }
-
     /// Validates the settings of a simulated cluster that is not stored yet.
     fn check_new_simulation(&self, mut given: Given) -> Result<(), CommandError> {
         self.leases.apply(&mut given.settings, None)?;
@@ -247,6 +229,36 @@ impl Run {
         check_new_cluster(&given, surroundings)?;
         self.plan(&MemoryStore::new(), &given).map(drop)
     }
+}
+
+/// The command with which `check` simulates the same cluster and scenario. It has a flag for each chosen setting that differs
+/// from the scenario's own, also if an earlier run has chosen it.
+fn check_command(plan: &SimulationStart, given: &Given, flags: &[&str]) -> String {
+    let source = plan.definition.source.as_ref();
+    let name = source.map_or("steady", |source| &source.name);
+    let mut command = format!("leasehold check {}", quoted(name));
+    if let Some(config) = given.config.as_deref().filter(|config| *config != name) {
+        command += &flag("config", config);
+    }
+    let own = source.and_then(|source| scenarios::reload(source, flags));
+    let own = own.unwrap_or_default();
+    let changes_nodes = own.has_any(&[Action::AddNode, Action::RemoveNode]);
+    for key in keys().filter(|key| has_flag("check", key)) {
+        let origin = plan.start.settings.origin(key.name);
+        let is_chosen = match key.name {
+            // It includes the delays of `--store-faults`.
+            "store-latency" => true,
+            "nodes" if changes_nodes => origin == Origin::Flag,
+            _ => origin >= Origin::Stored,
+        };
+        if is_chosen && key.value(&plan.scenario) != key.value(&own) {
+            command += &flag(key.name, &key.text(&plan.scenario));
+        }
+    }
+    if plan.scenario.seed != own.seed {
+        command += &flag("replay", &plan.scenario.seed.to_string());
+    }
+    command
 }
 
 fn describe_renewals(scenario: &Scenario) -> String {

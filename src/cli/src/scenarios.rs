@@ -9,6 +9,7 @@ use clap_mangen::Man;
 use leasehold_metadata::config::Origin;
 use leasehold_scenario::Scenario;
 use leasehold_scenario::{FileError, SettingsFile, Source};
+use leasehold_sim_runtime::steps_clock_beyond;
 use leasehold_stores::files::NewDirectories;
 use serde_json::{Value, json};
 
@@ -132,6 +133,31 @@ pub(crate) fn load(name: &str, flags: &[&str]) -> Result<SettingsFile, CommandEr
     SettingsFile::parse(&text, origin, flags).map_err(|FileError { line, reason }| {
         CommandError::Usage(format!("{name}:{line}: {reason}"))
     })
+}
+
+/// Reads a stored scenario from its source again. `None` if that was a pipe, or is no longer valid.
+pub(crate) fn reload(source: &Source, flags: &[&str]) -> Option<Scenario> {
+    let name = match &source.path {
+        Some(path) if path.is_file() => path.to_str()?,
+        None if is_built_in(&source.name) => &source.name,
+        _ => return None,
+    };
+    Scenario::from_settings(&load(name, flags).ok()?.settings).ok()
+}
+
+/// Warns if an operation steps a clock further than the simulated clocks can go.
+pub(crate) fn warn_of_limited_steps(scenario: &Scenario) {
+    let bound = scenario.clock_bound();
+    if scenario
+        .operations
+        .iter()
+        .any(|operation| steps_clock_beyond(operation, bound))
+    {
+        output::warn(format!(
+            "clocks stay within {} ms: for a larger step, set `clock-bound` in a scenario",
+            bound.as_millis()
+        ));
+    }
 }
 
 fn unknown_scenario(name: &str) -> CommandError {

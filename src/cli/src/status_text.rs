@@ -183,15 +183,21 @@ pub(crate) struct Caveats {
 }
 
 impl Caveats {
-    /// A sentence on a new line. Empty if all outages are stored.
-    fn describe_unstored_outages(&self) -> String {
-        if self.unstored_outages == 0 {
-            return String::new();
+    /// Says on a new line where the stored outages differ from those of the summary. Empty if they don't.
+    fn describe_unstored_outages(&self, status: &Status) -> String {
+        if self.unstored_outages > 0 {
+            format!(
+                "\n{} could not be stored, so `leasehold outages` lists fewer.",
+                counted(self.unstored_outages, "outage")
+            )
+        } else if status.open_outages > 0 {
+            format!(
+                "\nNo end is stored for {}, which `leasehold outages` lists as going on.",
+                counted(status.open_outages, "outage")
+            )
+        } else {
+            String::new()
         }
-        format!(
-            "\n{} could not be stored, so `leasehold outages` lists fewer.",
-            counted(self.unstored_outages, "outage")
-        )
     }
 
     /// A paragraph after an empty line. Empty if the run has kept all assumptions.
@@ -218,14 +224,14 @@ pub(crate) fn summary(
 ) -> String {
     format!(
         "{}\n\nThe run covered {} of cluster time{}.{}\nIt ended with {} of {} served.{}{}{}{}{}{}",
-        describe_result(stored),
+        describe_result(status, stored),
         elapsed(status),
         describe_real_time(status),
         describe_position(status, position),
         count(status.served),
         counted(status.groups, "partition"),
         describe_outages(status),
-        caveats.describe_unstored_outages(),
+        caveats.describe_unstored_outages(status),
         describe_misread_batches(status),
         status
             .format_sample
@@ -262,9 +268,13 @@ pub(crate) fn summary_json(
     })
 }
 
-fn describe_result(stored: &SizeSummary) -> String {
+fn describe_result(status: &Status, stored: &SizeSummary) -> String {
     if stored.rows == 0 {
-        return "No batch was stored.".to_owned();
+        return match status.commit_times {
+            Some(_) => "Batches were stored, but could not be read back: see `leasehold sizes`.",
+            None => "No batch was stored.",
+        }
+        .to_owned();
     }
     format!(
         "{}\nIn the naive format, the batches of this run would have taken {}.",

@@ -164,6 +164,7 @@ impl EventLoop {
     pub fn run(&mut self, commands: &Receiver<Command>) -> Result<(), DaemonError> {
         let result = self.run_loop(commands);
         self.view.refresh(&mut *self.machine, Duration::ZERO);
+        self.view.outages.show_unacknowledged();
         self.store_open_outages(true);
         self.store.end_threads();
         if result.is_ok()

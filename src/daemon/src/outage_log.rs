@@ -141,6 +141,26 @@ impl OutageLog {
             .collect()
     }
 
+    /// Shows the outages whose writes are stored, but not acknowledged yet. Call it when a simulation
+    /// stops, so that its summary agrees with the store. May block.
+    pub(crate) fn show_unacknowledged(&mut self) {
+        if !self.is_simulated {
+            return;
+        }
+        let store = self.view.store().clone();
+        let mut numbers: Vec<_> = self.open.keys().copied().collect();
+        if let Ok(stored) = outages::read_stored(&*store) {
+            numbers.extend(self.progress.number.saturating_add(1)..=stored.progress.number);
+        }
+        for number in numbers {
+            if let Ok(Some(record)) = outages::get(&*store, number, &[])
+                && (record.outage.to.is_some() || !self.open.contains_key(&number))
+            {
+                self.show(&Arc::new(record));
+            }
+        }
+    }
+
     /// The number of shown outages that the store does not have. Only open ones can be missing,
     /// because an end is shown when it is stored. May block.
     pub(crate) fn count_unstored(&self) -> u64 {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_daemon::commands::{AdminRequest, DriverCommand, InvalidOperation};
+use leasehold_daemon::commands::{AdminRequest, DriverCommand, InvalidOperation, OperationRequest};
 use leasehold_daemon::event::{DaemonEvent, DaemonOutput, LocalClusterEvent};
 use leasehold_daemon::settings::ProcessSettings;
 use leasehold_daemon::state_machine::{LeasesByHolder, Recovered, StateMachine, driver_state};
@@ -23,7 +23,7 @@ use leasehold_metadata::records::scenario::{self, DEFINITION_KEY, PROGRESS_KEY};
 use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metadata::start::{Environment, StartError};
 use leasehold_metastorage::store::{Metastorage, StoreError, Transaction};
-use leasehold_scenario::{Definition, Progress, Scenario, SimulationStart};
+use leasehold_scenario::{Definition, Operation, Progress, Scenario, SimulationStart};
 use leasehold_sim::assumptions::Assumptions;
 use leasehold_sim::cluster::event::{ClusterEvent, ClusterOutput};
 use leasehold_sim::cluster::operations::ClusterRequest;
@@ -33,6 +33,8 @@ use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use serde_json::json;
 use tracing::debug;
+
+use crate::operation::steps_clock_beyond;
 
 /// The settings of a process that runs with this scenario.
 pub fn process_settings(scenario: &Scenario) -> ProcessSettings {
@@ -124,6 +126,20 @@ impl SimulatedCluster {
             assumptions: Assumptions::default(),
             cluster,
         }
+    }
+
+    /// The operation of an HTTP request. A step of a clock is refused if the cluster would make it smaller.
+    fn parse_requested(&self, request: OperationRequest) -> Result<Box<Operation>, String> {
+        let operation: Box<Operation> = serde_json::from_value(request.fields.into())
+            .map_err(|error| InvalidOperation::from(error).to_string())?;
+        let bound = self.cluster.scenario().clock_bound();
+        if steps_clock_beyond(&operation, bound) {
+            return Err(format!(
+                "clocks stay within {} ms: for a larger step, use `wrong-clock`, or set `clock-bound` in a scenario",
+                bound.millis()
+            ));
+        }
+        Ok(operation)
     }
 
     /// Checks the assumptions after a step of the cluster, and translates the outputs of that step.
@@ -266,11 +282,10 @@ impl StateMachine for SimulatedCluster {
             AdminRequest::Command(command) => ClusterRequest::Command(command),
             AdminRequest::Operation(operation) => {
                 self.keeps_progress = true;
-                match serde_json::from_value(operation.fields.into()) {
+                match self.parse_requested(*operation) {
                     Ok(operation) => ClusterRequest::Operation(operation),
-                    Err(error) => {
-                        let error = AdminError::Invalid(InvalidOperation::from(error).to_string());
-                        return vec![DaemonOutput::Answer(id, Err(error))];
+                    Err(reason) => {
+                        return vec![DaemonOutput::Answer(id, Err(AdminError::Invalid(reason)))];
                     }
                 }
             }

@@ -12,4 +12,4 @@ mod cluster;
 mod operation;
 
 pub use crate::cluster::{SimulatedCluster, process_settings};
-pub use crate::operation::parse_operation;
+pub use crate::operation::{parse_operation, steps_clock_beyond};

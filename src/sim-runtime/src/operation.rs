@@ -1,8 +1,10 @@
 //! Converts an operation from the format of scenario files into a request for the daemon.
 
+use std::time::Duration;
+
 use leasehold_daemon::commands::{InvalidOperation, OperationRequest};
 use leasehold_metadata::catalog::command::{AdminCommand, RecordChange};
-use leasehold_scenario::Operation;
+use leasehold_scenario::{Action, Operation};
 use serde_json::{Map, Value};
 
 /// Validates the body of `POST /v1/operations`: an operation without `at`.
@@ -28,4 +30,12 @@ pub fn parse_operation(
         command,
         fields,
     })
+}
+
+/// Whether an operation asks for a larger step of a clock than `bound`, at which simulated clocks stop.
+pub fn steps_clock_beyond(operation: &Operation, bound: Duration) -> bool {
+    operation.action == Action::StepClock
+        && operation
+            .step
+            .is_some_and(|step| step.unsigned_abs() > bound)
 }

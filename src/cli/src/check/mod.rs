@@ -284,18 +284,7 @@ impl Check {
             ));
         }
         warn_of_operations_before_their_node(&scenario);
-        let bound = scenario.clock_bound();
-        if scenario.operations.iter().any(|operation| {
-            operation.action == Action::StepClock
-                && operation
-                    .step
-                    .is_some_and(|step| step.unsigned_abs() > bound)
-        }) {
-            warn(format!(
-                "clocks stay within {} ms: for a larger step, set `clock-bound` in a scenario",
-                bound.millis()
-            ));
-        }
+        scenarios::warn_of_limited_steps(&scenario);
         Ok(Basis { scenario, settings })
     }
 
