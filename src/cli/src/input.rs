@@ -90,7 +90,7 @@ pub(crate) fn refuse_directory(path: &Path) -> Result<(), CommandError> {
 /// The advice for a directory that is given without `--data`.
 pub(crate) fn suggest_data_flag(directory: &Path) -> String {
     let directory = directory.display();
-    format!("{directory} is a directory:\nto use its cluster, write --data {directory}")
+    format!("{directory} is a directory: write --data {directory}")
 }
 
 /// Names the right command for the files of leasehold that are not batches.
