@@ -53,13 +53,12 @@ fn write_to_each_page(buffer: &mut Vec<u8>) -> Duration {
     start.elapsed()
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 
     /// glibc and musl map a buffer of this size anew each time.
     #[test]
-    #[cfg(target_os = "linux")]
     fn both_methods_notice_a_buffer_that_is_not_reused() {
         let before = count_of_thread();
         assert!(occur_in_new_buffers(128 << 20));
