@@ -1,7 +1,8 @@
 //! Encoding and decoding a batch in every format, to compare two commits: see docs/BENCHMARKS.md.
 //! The bench `formats` compares the formats with each other.
 //!
-//! `cargo bench --bench codec`; `-- reference/25000` for a part; `-- --noplot` saves the time for the report.
+//! `cargo bench --bench codec`; `-- reference/25000` for a part; `-- --noplot` saves the time for
+//! the report.
 
 #![allow(
     missing_docs,

@@ -1,4 +1,5 @@
-//! Delta frames: a renewal that changes no lease, one that changes some, and the first after a snapshot.
+//! Delta frames: a renewal that changes no lease, one that changes some, and the first after a
+//! snapshot.
 //!
 //! `cargo bench --bench delta`; `-- quiet` for a part.
 

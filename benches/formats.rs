@@ -1,5 +1,5 @@
-//! Bytes of each format and of two general peers, and the times to encode and decode them: minimum and median of
-//! interleaved rounds, as in `leasehold compare`.
+//! Bytes of each format and of two general peers, and the times to encode and decode them: minimum
+//! and median of interleaved rounds, as in `leasehold compare`.
 //!
 //! `cargo bench --bench formats`; `-- steady pauses` for some workloads; `-- --json`.
 //!

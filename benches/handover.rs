@@ -1,15 +1,17 @@
-//! For how long a node's share of 25,000 partitions is not served, against the same keys under an etcd lease.
+//! For how long a node's share of 25,000 partitions is not served, against the same keys under an
+//! etcd lease.
 //!
 //! ```sh
 //! cargo bench --features etcd --bench handover      # needs etcd; about eight minutes
 //! ```
 //!
-//! Both systems run as processes and use the same etcd server, tuned for a fast failover. Times are taken in the
-//! processes that serve, on the machine's common clock: from the last moment at which the old holder may serve, until both
-//! successors may serve all its partitions. Trials alternate between the systems.
+//! Both systems run as processes and use the same etcd server, tuned for a fast failover. Times are
+//! taken in the processes that serve, on the machine's common clock: from the last moment at which
+//! the old holder may serve, until both successors may serve all its partitions. Trials alternate
+//! between the systems.
 //!
-//! The successors on etcd do what is fastest there: they watch one key of the old owner, not all, know which keys to take,
-//! and send all their transactions of 1,000 keys at once.
+//! The successors on etcd do what is fastest there: they watch one key of the old owner, not all,
+//! know which keys to take, and send all their transactions of 1,000 keys at once.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a benchmark")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 
@@ -147,10 +149,12 @@ fn etcd_trial(server: &str, prefix: &str, end: End, delay: Duration) -> f64 {
     )
 }
 
-/// Starts three processes, and ends the first when they have even shares. Returns the time not served, milliseconds.
+/// Starts three processes, and ends the first when they have even shares. Returns the time not
+/// served, milliseconds.
 ///
-/// A process prints `serves COUNT TIME` when the number of its partitions changes, and `until 0 TIME` for the last moment at
-/// which it may serve. A line on its standard input makes it stop as planned.
+/// A process prints `serves COUNT TIME` when the number of its partitions changes, and
+/// `until 0 TIME` for the last moment at which it may serve. A line on its standard input makes it
+/// stop as planned.
 fn trial(arguments: impl Fn(usize) -> String, end: End, delay: Duration) -> f64 {
     let (sender, lines) = channel();
     let mut processes =
@@ -280,7 +284,8 @@ async fn leasehold_node(number: &str, driver: &str) {
         leaving.leave().await
     });
     loop {
-        // A renewal can be on its way when the node begins to leave, so the deadline is read again and again.
+        // A renewal can be on its way when the node begins to leave, so the deadline is read again
+        // and again.
         let event = tokio::time::timeout(Duration::from_millis(200), events.next()).await;
         match event {
             Ok(Some(LeaseEvent::Preparing(_))) => {}
@@ -311,7 +316,8 @@ async fn leasehold_node(number: &str, driver: &str) {
 /// Owns each third key. The owners 1 and 2 take the keys of owner 0 when its lease has ended.
 async fn etcd_owner(number: usize, server: &str, prefix: &str) {
     let mut client = Client::connect([server], None).await.unwrap();
-    // The leases of the successors outlast the benchmark. Deleting their keys would stall the server in a later trial.
+    // The leases of the successors outlast the benchmark. Deleting their keys would stall the
+    // server in a later trial.
     let ttl = if number == 0 { ETCD_TTL } else { 3_600 };
     let lease = client.lease_grant(ttl, None).await.unwrap();
     assert_eq!(lease.ttl(), ttl);
@@ -324,7 +330,8 @@ async fn etcd_owner(number: usize, server: &str, prefix: &str) {
     let key = |partition: usize| format!("{prefix}/table/{}/{}", partition / 25, partition % 25);
     let own: Vec<_> = (number..PARTITIONS).step_by(3).map(key).collect();
     let mut watch = client.watch(key(0), None).await.unwrap();
-    // This part is not timed. If all transactions were sent at once, etcd could be too busy to renew the lease of owner 0.
+    // This part is not timed. If all transactions were sent at once, etcd could be too busy to
+    // renew the lease of owner 0.
     for keys in own.chunks(KEYS_PER_TRANSACTION) {
         take_keys(&client, keys, number, lease.id()).await;
     }

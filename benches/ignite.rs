@@ -1,7 +1,8 @@
 //! The serializer of Apache Ignite 3.1.0 under JMH, against `compact`, on the workload `reference`.
 //!
-//! `cargo bench --bench ignite` takes four minutes. It needs a JDK and Maven, which downloads Ignite and JMH. Without them, the
-//! row of Java says so. It fails unless both write the same bytes.
+//! `cargo bench --bench ignite` takes four minutes. It needs a JDK and Maven, which downloads
+//! Ignite and JMH. Without them, the row of Java says so. It fails unless both write the same
+//! bytes.
 
 #![allow(
     missing_docs,

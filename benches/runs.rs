@@ -1,7 +1,7 @@
 //! CPU time, memory and disk of whole runs at full speed, and of checks. Only for Linux.
 //!
-//! `cargo bench --bench runs` takes about four minutes, 3 GB of memory, and 2 GB in the temporary directory.
-//! `-- --baseline PROGRAM` also runs another build of `leasehold`, and compares.
+//! `cargo bench --bench runs` takes about four minutes, 3 GB of memory, and 2 GB in the temporary
+//! directory. `-- --baseline PROGRAM` also runs another build of `leasehold`, and compares.
 
 #![allow(
     missing_docs,
@@ -100,7 +100,8 @@ fn main() {
     options.print(&header, rows.into_iter(), &results.into());
 }
 
-/// Runs a command in a new directory. Also returns the size of its store in bytes, if it has one on disk.
+/// Runs a command in a new directory. Also returns the size of its store in bytes, if it has one on
+/// disk.
 fn run(program: &str, arguments: &str) -> (Cost, Option<f64>) {
     let directory = tempfile::tempdir().unwrap();
     let mut command = Command::new(program);

@@ -1,7 +1,8 @@
-//! How CPU time and memory grow with the numbers of leases and nodes. Runs the program for each figure. Only for Linux.
+//! How CPU time and memory grow with the numbers of leases and nodes. Runs the program for each
+//! figure. Only for Linux.
 //!
-//! `cargo bench --bench scale` takes about two minutes. `-- --baseline PROGRAM` also runs another build of `leasehold`, and
-//! compares. The figures are drawn into `target/scale.svg`.
+//! `cargo bench --bench scale` takes about two minutes. `-- --baseline PROGRAM` also runs another
+//! build of `leasehold`, and compares. The figures are drawn into `target/scale.svg`.
 
 #![allow(
     missing_docs,
@@ -32,7 +33,8 @@ const CHECK: &str = "check steady --format columnar --jobs 1 --for 10m";
 /// Operations of the scenario `table-churn` in an hour. Each changes at most 25 leases.
 const OPERATIONS_PER_HOUR: f64 = 300.0;
 
-/// The time of an operation is the difference of two runs, and varies much more than they do. So it is a median.
+/// The time of an operation is the difference of two runs, and varies much more than they do. So it
+/// is a median.
 const OPERATION_ROUNDS: usize = 5;
 
 /// The baseline is not checked with more nodes: its time grows with their square.

@@ -1,12 +1,14 @@
-//! Key statistics: time to collect and merge them, and their transfer in binary form compared with JSON.
+//! Key statistics: time to collect and merge them, and their transfer in binary form compared with
+//! JSON.
 //!
 //! ```text
 //! cargo bench --bench sketch
 //! cargo bench --bench sketch -- --json
 //! ```
 //!
-//! Cases and times are those of `leasehold compare --sketches`. Memory is the peak during a transfer, without the
-//! statistics themselves. Counting it slows each allocation, so the published times are those of the command.
+//! Cases and times are those of `leasehold compare --sketches`. Memory is the peak during a
+//! transfer, without the statistics themselves. Counting it slows each allocation, so the published
+//! times are those of the command.
 
 #![allow(
     missing_docs,
@@ -82,7 +84,8 @@ fn main() {
     options.print(&HEADER, rows.into_iter(), &results.into());
 }
 
-/// Returns the result, and the peak of allocated memory without the result and earlier allocations, bytes.
+/// Returns the result, and the peak of allocated memory without the result and earlier allocations,
+/// bytes.
 fn peak_memory<T>(run: impl FnOnce() -> T) -> (T, usize) {
     let before = ALLOCATOR.current_usage();
     ALLOCATOR.reset_peak_usage();

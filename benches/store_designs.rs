@@ -1,13 +1,13 @@
-//! What a renewal of all leases costs on etcd: in one batch as leasehold stores them, with one key per lease, and with
-//! etcd's own leases.
+//! What a renewal of all leases costs on etcd: in one batch as leasehold stores them, with one key
+//! per lease, and with etcd's own leases.
 //!
 //! ```sh
 //! cargo bench --features etcd --bench store_designs      # needs etcd; -- --json for JSON
 //! ```
 //!
-//! Each row has a new etcd server, and is one renewal. Bytes, CPU time and database growth come from etcd's metrics.
-//! Bytes are those of gRPC messages, without the framing of HTTP/2. CPU time has a resolution of 10 ms for all renewals
-//! of a row together.
+//! Each row has a new etcd server, and is one renewal. Bytes, CPU time and database growth come
+//! from etcd's metrics. Bytes are those of gRPC messages, without the framing of HTTP/2. CPU time
+//! has a resolution of 10 ms for all renewals of a row together.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a benchmark")]
 #![allow(clippy::disallowed_methods, reason = "a real server takes real time")]
 
@@ -42,7 +42,8 @@ const KEEP_ALIVE_STREAMS: usize = 8;
 /// As large as the ids that etcd chooses, which matters for the size of a message.
 const FIRST_LEASE_ID: i64 = 1 << 61;
 
-/// Long, because granting thousands of leases takes time. The cost of a renewal does not depend on it.
+/// Long, because granting thousands of leases takes time. The cost of a renewal does not depend on
+/// it.
 const LEASE_TTL_SECONDS: i64 = 1800;
 
 /// Time until a write is in the database file: etcd commits every 100 ms.
@@ -125,7 +126,8 @@ fn keys(server: &Server, mut batch: LeaseBatch) -> Cost {
     cost
 }
 
-/// Attaches each key to one of `count` etcd leases. A renewal is a keep-alive for each of these, without a write.
+/// Attaches each key to one of `count` etcd leases. A renewal is a keep-alive for each of these,
+/// without a write.
 fn etcd_leases(
     server: &Server,
     batch: &LeaseBatch,
@@ -243,8 +245,9 @@ impl Server {
     /// Removes the effects of earlier writes on the next measurement, with a few small writes.
     ///
     /// - etcd counts the database pages that a write frees as free only after some further writes.
-    /// - The write buffers for keys and for leases shrink only after a few writes without such data. etcd 3.4 copies
-    ///   them at each keep-alive. After 25,000 grants this makes a keep-alive more than 10 times as slow.
+    /// - The write buffers for keys and for leases shrink only after a few writes without such
+    ///   data. etcd 3.4 copies them at each keep-alive. After 25,000 grants this makes a keep-alive
+    ///   more than 10 times as slow.
     fn settle(&self) {
         let mut client = self.client.clone();
         for _ in 0..3 {
@@ -262,7 +265,8 @@ impl Server {
         }
     }
 
-    /// Writes a key for each lease. Attaches it to the etcd lease `lease_of(index, row)`, or to none if that is 0.
+    /// Writes a key for each lease. Attaches it to the etcd lease `lease_of(index, row)`, or to
+    /// none if that is 0.
     fn put_keys(&self, batch: &LeaseBatch, lease_of: impl Fn(usize, &Row) -> i64) {
         let puts = batch.rows().iter().enumerate().map(|(index, row)| {
             let (key, value) = key_and_value(batch, row);

@@ -1,12 +1,12 @@
 //! What the sled store writes and keeps for a cluster with 25,000 leases.
 //!
-//! `cargo bench --bench store_size` prints what a renewal writes in three formats. It simulates a quiet cluster on
-//! sled, with a sync for each commit as in real time. Only for Linux.
+//! `cargo bench --bench store_size` prints what a renewal writes in three formats. It simulates a
+//! quiet cluster on sled, with a sync for each commit as in real time. Only for Linux.
 //!
-//! `cargo bench --bench store_size -- DIRECTORY [CLEANUP_MS [RENEWALS]]` prints time, disk space and
-//! memory for an hour: 1,440 renewals of 193,636 bytes with a size record each, and 5 heartbeats after each renewal.
-//! The history of 240 renewals is kept, and compacted after every 12th renewal. If the variable `ROWS` is set, it
-//! also measures a store with a million small rows.
+//! `cargo bench --bench store_size -- DIRECTORY [CLEANUP_MS [RENEWALS]]` prints time, disk space
+//! and memory for an hour: 1,440 renewals of 193,636 bytes with a size record each, and 5
+//! heartbeats after each renewal. The history of 240 renewals is kept, and compacted after every
+//! 12th renewal. If the variable `ROWS` is set, it also measures a store with a million small rows.
 #![allow(
     clippy::unwrap_used,
     reason = "a measurement that can't continue fails"

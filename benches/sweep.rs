@@ -1,7 +1,8 @@
-//! Where the formats are slow: times relative to `naive` for batches with the features of real clusters, and the worst
-//! case of each format. The output is Markdown.
+//! Where the formats are slow: times relative to `naive` for batches with the features of real
+//! clusters, and the worst case of each format. The output is Markdown.
 //!
-//! `cargo bench --bench sweep`; `-- logical nodes` for the batches with one of these words in their name; `-- --json`.
+//! `cargo bench --bench sweep`; `-- logical nodes` for the batches with one of these words in their
+//! name; `-- --json`.
 
 #![allow(
     missing_docs,

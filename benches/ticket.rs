@@ -1,5 +1,6 @@
-//! The four benchmarks of IGNITE-23496, which encode and decode a batch in `naive` and `compact`, and the same two for
-//! `columnar`. The ticket has no leases, so they use our generated workload `reference`.
+//! The four benchmarks of IGNITE-23496, which encode and decode a batch in `naive` and `compact`,
+//! and the same two for `columnar`. The ticket has no leases, so they use our generated workload
+//! `reference`.
 //!
 //! `cargo bench --bench ticket` writes a report with plots to `target/criterion/report/index.html`.
 //! `-- --save-baseline NAME` keeps the results, and `-- --baseline NAME` compares with them.
@@ -50,7 +51,8 @@ fn start_group<'a>(criterion: &'a mut Criterion, name: &str) -> BenchmarkGroup<'
     group
 }
 
-/// With criterion's defaults, a slow machine needs two minutes, half of them for the statistics and the plots.
+/// With criterion's defaults, a slow machine needs two minutes, half of them for the statistics and
+/// the plots.
 fn config() -> Criterion {
     Criterion::default()
         .warm_up_time(Duration::from_secs(1))

@@ -17,8 +17,8 @@ fn main() {
     println!("cargo:rustc-env=LEASEHOLD_COMMIT={commit}");
 }
 
-/// The commit, if this is a checkout of leasehold's repository. A copy of the sources may be in the repository of another
-/// project, and git would describe that one.
+/// The commit, if this is a checkout of leasehold's repository. A copy of the sources may be in the
+/// repository of another project, and git would describe that one.
 fn describe_commit() -> Option<String> {
     let is_package = Path::new("Cargo.toml.orig").exists();
     if is_package || !Path::new(".git").exists() {

@@ -1,7 +1,7 @@
 //! **leasehold**: a lease manager for a cluster's metadata that you can simulate, run and measure.
 //!
-//! The library reads and writes lease batches in several byte formats, simulates clusters under faults, forecasts
-//! their outages, and makes a program a node of a real cluster.
+//! The library reads and writes lease batches in several byte formats, simulates clusters under
+//! faults, forecasts their outages, and makes a program a node of a real cluster.
 //!
 //! | to | begin at |
 //! |---|---|
@@ -35,16 +35,19 @@
 //!
 //! # First steps
 //!
-//! [`decode`] reads a batch in any format, such as the value that Apache Ignite 3 stores. [`encode`] writes one:
+//! [`decode`] reads a batch in any format, such as the value that Apache Ignite 3 stores.
+//! [`encode`] writes one:
 //!
 //! ```
 //! use std::time::Duration;
-//! use leasehold::{Format, HybridTimestamp, Incarnation, Lease, LeaseBatch, NodeId, decode, encode};
+//! use leasehold::{Format, HybridTimestamp, Incarnation, Lease, LeaseBatch, NodeId};
+//! use leasehold::{decode, encode};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let holder = Incarnation { name: "node1".into(), id: NodeId::from_halves(1, 2) };
 //! let start = HybridTimestamp::new(1_700_000_000_000, 0)?;
-//! let lease = Lease::new("table/1/0".parse()?, &holder, start, start.plus(Duration::from_secs(5)));
+//! let expiration = start.plus(Duration::from_secs(5));
+//! let lease = Lease::new("table/1/0".parse()?, &holder, start, expiration);
 //!
 //! let bytes = encode(Format::CompactV2, &LeaseBatch::from_leases([&lease])?)?;
 //! let decoded = decode(&bytes)?;
@@ -90,10 +93,12 @@
 //!
 //! * `codec`: measure JSON beside leasehold's formats. Add `--release` to get meaningful times
 //! * `counter`: a sharded counter with fenced writes, on an `EmbeddedNode`
-//! * `failure`: simulate the crash of a node, and measure for how long partitions were without a lease
+//! * `failure`: simulate the crash of a node, and measure for how long partitions were without a
+//!   lease
 //!
-//! The package `leasehold-format` has the formats alone, and the example `decode`, which compares the size of a batch in
-//! all of them. The other packages whose names begin with `leasehold-` are internal.
+//! The package `leasehold-format` has the formats alone, and the example `decode`, which compares
+//! the size of a batch in all of them. The other packages whose names begin with `leasehold-` are
+//! internal.
 
 #![forbid(unsafe_code)]
 // docs.rs shows the feature that an item needs.
@@ -118,12 +123,14 @@ pub use leasehold_format::model::time::{ClusterTime, SignedDuration};
 
 /// Measures a format of your own beside leasehold's formats, with the code of `leasehold compare`.
 ///
-/// Make a [`Codec`](compare::Codec) from two functions, choose the leases with a [`Subject`](compare::Subject), and call
-/// [`measure`](compare::measure). It checks that the leases come back equal, and then runs all encoders and decoders in
-/// turn, for many rounds. Build with `--release`, because the times of a debug build mean little.
+/// Make a [`Codec`](compare::Codec) from two functions, choose the leases with a
+/// [`Subject`](compare::Subject), and call [`measure`](compare::measure). It checks that the leases
+/// come back equal, and then runs all encoders and decoders in turn, for many rounds. Build with
+/// `--release`, because the times of a debug build mean little.
 ///
-/// Each codec encodes from a [`LeaseBatch`] and decodes to one. If yours works on a list of leases, its times include the
-/// conversion. `leasehold compare --all` shows what that conversion adds to leasehold's formats.
+/// Each codec encodes from a [`LeaseBatch`] and decodes to one. If yours works on a list of leases,
+/// its times include the conversion. `leasehold compare --all` shows what that conversion adds to
+/// leasehold's formats.
 ///
 /// # Examples
 ///
@@ -195,8 +202,9 @@ pub use leasehold_sim::{
 // Dumps of Apache Ignite 3.
 /// Imports the leases of an Apache Ignite 3 cluster into a new store.
 ///
-/// An [`Importer`](import::Importer) reads a dump of the cluster's metastorage, or single batches. It stores each batch with
-/// its revision and its time, finds the outages in them, and describes the cluster, so that simulations can continue from it.
+/// An [`Importer`](import::Importer) reads a dump of the cluster's metastorage, or single batches.
+/// It stores each batch with its revision and its time, finds the outages in them, and describes
+/// the cluster, so that simulations can continue from it.
 ///
 /// # Examples
 ///
@@ -208,8 +216,10 @@ pub use leasehold_sim::{
 /// # use leasehold::{HybridTimestamp, Incarnation, Lease, NodeId};
 /// # let holder = Incarnation { name: "node1".into(), id: NodeId::from_halves(1, 2) };
 /// # let start = HybridTimestamp::new(1_700_000_000_000, 0)?;
-/// # let lease = Lease::new("table/1/0".parse()?, &holder, start, start.plus(Duration::from_secs(5)));
-/// # let bytes = leasehold::encode(leasehold::Format::Compact, &leasehold::LeaseBatch::from_leases([&lease])?)?;
+/// # let expiration = start.plus(Duration::from_secs(5));
+/// # let lease = Lease::new("table/1/0".parse()?, &holder, start, expiration);
+/// # let batch = leasehold::LeaseBatch::from_leases([&lease])?;
+/// # let bytes = leasehold::encode(leasehold::Format::Compact, &batch)?;
 /// let store = SledStore::create_temporary()?;
 /// let warn = |warning: &str| eprintln!("{warning}");
 /// let mut importer = Importer::new(&store, &warn)?;

@@ -2,7 +2,8 @@
 
 macro_rules! built_in {
     ($($name:literal)*) => {
-        /// Names and TOML texts of the built-in scenarios: the files in `sims/`, which belong to this package.
+        /// Names and TOML texts of the built-in scenarios: the files in `sims/`, which belong to
+        /// this package.
         const SCENARIOS: &[(&str, &str)] = &[
             $(($name, include_str!(concat!("../sims/", $name, ".toml"))),)*
         ];

@@ -1,5 +1,6 @@
-//! The rules of the structure that Cargo and clippy can't enforce: the order of the modules within a crate, the absence of
-//! I/O in the protocol, and the independence of the safety rules from policy. `.clippy.toml` forbids clocks and hash maps.
+//! The rules of the structure that Cargo and clippy can't enforce: the order of the modules within
+//! a crate, the absence of I/O in the protocol, and the independence of the safety rules from
+//! policy. `.clippy.toml` forbids clocks and hash maps.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may panic")]
 
@@ -8,8 +9,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// The layers within a crate: a module must not import from a higher layer of its crate. Where one path contains another,
-/// the longer one counts.
+/// The layers within a crate: a module must not import from a higher layer of its crate. Where one
+/// path contains another, the longer one counts.
 const LAYERS: &[(&str, u8)] = &[
     ("format::model", 0),
     ("format::codec", 1),
@@ -25,7 +26,8 @@ const LAYERS: &[(&str, u8)] = &[
     ("daemon::server", 1),
 ];
 
-/// The protocol and its simulated surroundings. Their code must give the same trace for the same seed.
+/// The protocol and its simulated surroundings. Their code must give the same trace for the same
+/// seed.
 const DETERMINISTIC: &[&str] = &[
     "exchange",
     "metastorage::store",
@@ -44,7 +46,8 @@ const DENY_TYPES: &str = "#![deny(clippy::disallowed_types)]";
 /// The other code without I/O. It may use hash maps, because no trace depends on their order.
 const FORMATS: &[&str] = &["format", "sketch", "stores::backup", "text"];
 
-/// What code without I/O must not name, and why. Clippy can forbid single items, but no whole modules.
+/// What code without I/O must not name, and why. Clippy can forbid single items, but no whole
+/// modules.
 const IMPURE: &[(&str, &str)] = &[
     ("tokio", "async runtimes belong to the daemon"),
     ("async fn", "async runtimes belong to the daemon"),
@@ -86,8 +89,9 @@ const LEASE_CHANGES: &[&str] = &[
     ".set_common_expiration(",
 ];
 
-/// A source file: its module path, such as `format::codec::naive`, and its code without comments and tests. In the
-/// code, each path of the workspace begins with `crate::` and the name of its crate.
+/// A source file: its module path, such as `format::codec::naive`, and its code without comments
+/// and tests. In the code, each path of the workspace begins with `crate::` and the name of its
+/// crate.
 struct Source {
     module: String,
     code: String,
@@ -108,7 +112,8 @@ impl Source {
         }
     }
 
-    /// What it re-exports by `pub use`, and what else it names, as paths from the root of the workspace.
+    /// What it re-exports by `pub use`, and what else it names, as paths from the root of the
+    /// workspace.
     fn paths(&self) -> (Vec<String>, Vec<String>) {
         let is_re_export = |statement: &&str| {
             let mut lines = statement.trim().lines();
@@ -121,7 +126,8 @@ impl Source {
     }
 }
 
-/// The lines of a file without its test modules. With rustfmt, a module ends at the first brace that is not indented.
+/// The lines of a file without its test modules. With rustfmt, a module ends at the first brace
+/// that is not indented.
 fn lines_outside_tests(text: &str) -> Vec<&str> {
     let mut kept = Vec::new();
     let mut is_in_tests = false;
@@ -224,7 +230,8 @@ fn first(path: &str) -> &str {
     path.split("::").next().unwrap()
 }
 
-/// For each module the modules that define what it names. A re-export leads to the module behind it.
+/// For each module the modules that define what it names. A re-export leads to the module behind
+/// it.
 fn dependencies(sources: &[Source]) -> BTreeMap<&str, BTreeSet<&str>> {
     let mut re_exports = BTreeMap::new();
     for source in sources {
@@ -503,7 +510,8 @@ fn shipped_binary_has_no_package_with_less_optimisation() {
     }
 }
 
-/// `.ci/run` builds only integration tests with the feature `etcd`, so a unit test there would never run.
+/// `.ci/run` builds only integration tests with the feature `etcd`, so a unit test there would
+/// never run.
 #[test]
 fn store_in_etcd_has_no_unit_tests() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/stores/src/etcd");

@@ -1,4 +1,5 @@
-//! The generated blocks of docs/BENCHMARKS.md. Each lies between the lines `<!-- NAME -->` and `<!-- end -->`.
+//! The generated blocks of docs/BENCHMARKS.md. Each lies between the lines `<!-- NAME -->` and
+//! `<!-- end -->`.
 
 use std::collections::BTreeMap;
 
@@ -120,7 +121,8 @@ fn etcd_designs(outputs: &Outputs) -> Table {
         .with_columns(&columns)
 }
 
-/// A cell of the first table that `sizes` prints for the month. Empty cells don't count as a column.
+/// A cell of the first table that `sizes` prints for the month. Empty cells don't count as a
+/// column.
 fn month_cell<'a>(outputs: &'a Outputs, row: &str, column: usize) -> &'a str {
     let lines = outputs["month"].lines.iter();
     let line = lines
@@ -130,7 +132,8 @@ fn month_cell<'a>(outputs: &'a Outputs, row: &str, column: usize) -> &'a str {
     cells.nth(column).unwrap().trim()
 }
 
-/// The main results: a table of the formats, and a table that compares leasehold with etcd's own leases.
+/// The main results: a table of the formats, and a table that compares leasehold with etcd's own
+/// leases.
 fn summary(outputs: &Outputs) -> String {
     format!(
         "{}\n{}",

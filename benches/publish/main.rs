@@ -1,14 +1,20 @@
-//! Measures all tables and charts of docs/BENCHMARKS.md, stores the results in docs/benchmarks.json, and writes them into
-//! the document. Also takes the README's picture of the dashboard. Only for Linux.
+//! Measures all tables and charts of docs/BENCHMARKS.md, stores the results in
+//! docs/benchmarks.json, and writes them into the document. Also takes the README's picture of the
+//! dashboard. Only for Linux.
 //!
 //! ```sh
-//! cargo bench --features etcd --bench publish                     # up to an hour on a quiet machine
-//! cargo bench --features etcd --bench publish -- formats sweep    # only these; the others stay as they are stored
-//! cargo bench --features etcd --bench publish -- --stored         # measures nothing, and writes the document
-//! cargo test --features etcd --bench publish                      # checks that the document has the stored results
+//! # Measure everything, which takes up to an hour on a quiet machine.
+//! cargo bench --features etcd --bench publish
+//! # Measure only these tables, and keep the others.
+//! cargo bench --features etcd --bench publish -- formats sweep
+//! # Write the document from the stored results.
+//! cargo bench --features etcd --bench publish -- --stored
+//! # Check that the document has the stored results.
+//! cargo test --features etcd --bench publish
 //! ```
 //!
-//! It needs etcd, curl, jq, GNU time, chromium and chromedriver, and for Ignite's times a JDK and Maven.
+//! It needs etcd, curl, jq, GNU time, chromium and chromedriver, and for Ignite's times a JDK and
+//! Maven.
 
 #![allow(
     missing_docs,
@@ -65,7 +71,8 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(!failed.is_empty()))
 }
 
-/// Runs the measurements with these names, or all, and stores their outputs and charts. Returns those that have failed.
+/// Runs the measurements with these names, or all, and stores their outputs and charts. Returns
+/// those that have failed.
 fn measure(names: &[String], outputs: &mut Outputs) -> Vec<&'static str> {
     let mut selected = ALL.to_vec();
     selected.retain(|(name, _)| names.is_empty() || names.iter().any(|given| given == name));
@@ -90,7 +97,8 @@ fn measure(names: &[String], outputs: &mut Outputs) -> Vec<&'static str> {
             charts.push(Path::new(ROOT).join("target/dashboard-light.png"));
         }
     }
-    // Only now, because a changed file would change the commit that the later benchmarks are built with.
+    // Only now, because a changed file would change the commit that the later benchmarks are built
+    // with.
     fs::write(
         RESULTS,
         serde_json::to_string_pretty(outputs).unwrap() + "\n",

@@ -1,4 +1,5 @@
-//! [`Measurement`]: a command whose output is published, and [`Output`], what it has printed on some machine.
+//! [`Measurement`]: a command whose output is published, and [`Output`], what it has printed on
+//! some machine.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
@@ -117,7 +118,8 @@ impl Measurement {
         }
     }
 
-    /// Runs the command. Returns `None` if it fails. Its progress and its errors go to standard error.
+    /// Runs the command. Returns `None` if it fails. Its progress and its errors go to standard
+    /// error.
     pub fn run(self, origin: &Origin) -> Option<Output> {
         let line = match self {
             Self::Program(arguments) => format!("\"$LEASEHOLD\" {arguments}"),
@@ -126,7 +128,8 @@ impl Measurement {
         let mut shell = Command::new("sh");
         shell.args(["-c", &line]).current_dir(ROOT);
         shell.env("LEASEHOLD", PROGRAM).stderr(Stdio::inherit());
-        // Cargo has set these for this program. If another cargo inherited them, it would run build scripts again.
+        // Cargo has set these for this program. If another cargo inherited them, it would run build
+        // scripts again.
         for (name, _) in std::env::vars_os() {
             let is_of_package = |prefix| name.to_string_lossy().starts_with(prefix);
             if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"]

@@ -45,7 +45,8 @@ pub struct Series {
 }
 
 impl Panel<'_> {
-    /// The style of each series. A format has the colour that it has on the dashboard, and a hollow dot if it is compressed.
+    /// The style of each series. A format has the colour that it has on the dashboard, and a hollow
+    /// dot if it is compressed.
     fn styles(&self) -> impl Iterator<Item = ShapeStyle> {
         self.series.iter().zip(COLORS).map(|(series, other)| {
             let format = series.label.trim_end_matches("+zstd");
@@ -60,7 +61,8 @@ impl Panel<'_> {
     }
 }
 
-/// Draws panels side by side, with the same y axis, into a file in Cargo's target directory. Returns its path.
+/// Draws panels side by side, with the same y axis, into a file in Cargo's target directory.
+/// Returns its path.
 pub fn write(file_name: &str, panels: &[Panel]) -> PathBuf {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(file_name);
     let size = (PANEL_SIZE.0 * panels.len() as u32, PANEL_SIZE.1);
@@ -113,7 +115,8 @@ fn draw(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel, all: &[Panel]) {
     }
 }
 
-/// The labels stand below the chart, because they would overlap beside points that are close together.
+/// The labels stand below the chart, because they would overlap beside points that are close
+/// together.
 fn draw_legend(area: &DrawingArea<SVGBackend, Shift>, panel: &Panel) {
     let style = TextStyle::from((FONT, 17)).pos(Pos::new(HPos::Left, VPos::Center));
     for (index, (series, dot)) in (0..).zip(panel.series.iter().zip(panel.styles())) {

@@ -6,7 +6,8 @@ use serde_json::Value;
 pub struct Options {
     /// Print JSON instead of a table.
     pub json: bool,
-    /// Check the results of a single, short round. This is the default under `cargo test`, as in criterion.
+    /// Check the results of a single, short round. This is the default under `cargo test`, as in
+    /// criterion.
     pub test: bool,
 }
 

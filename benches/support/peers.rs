@@ -1,7 +1,7 @@
 //! General formats that compete with `columnar`.
 //!
-//! They get prepared numbers and return them, without a dictionary of nodes, a checksum or validation.
-//! leasehold's formats do more in their time.
+//! They get prepared numbers and return them, without a dictionary of nodes, a checksum or
+//! validation. leasehold's formats do more in their time.
 
 use leasehold::LeaseBatch;
 use pco::ChunkConfig;
@@ -62,8 +62,8 @@ pub fn read_bitcode(bytes: &[u8]) -> Vec<PlainRow> {
     bitcode::decode(&zstd::bulk::decompress(bytes, size as usize).unwrap()).unwrap()
 }
 
-/// The columns for `pco`, without those that have only zeros. Groups become the lengths of runs, as in `columnar`.
-/// If `joint`, holder and start are one number.
+/// The columns for `pco`, without those that have only zeros. Groups become the lengths of runs, as
+/// in `columnar`. If `joint`, holder and start are one number.
 fn columns(rows: &[PlainRow], joint: bool) -> Vec<Vec<u64>> {
     let column = |field: &dyn Fn(&PlainRow) -> u64| rows.iter().map(field).collect::<Vec<_>>();
     let runs = rows.chunk_by(|_, next| (next.object_step, next.skipped) == (0, 0));

@@ -47,7 +47,8 @@ pub fn measure(command: &mut Command) -> Cost {
     }
 }
 
-/// CPU time of all child processes that have ended: `cutime` and `cstime` of proc(5), in ticks of 10 ms.
+/// CPU time of all child processes that have ended: `cutime` and `cstime` of proc(5), in ticks of
+/// 10 ms.
 fn children_seconds() -> f64 {
     let stat = fs::read_to_string("/proc/self/stat").expect("this benchmark needs Linux");
     let fields = stat.rsplit(')').next().unwrap().split_whitespace();

@@ -1,4 +1,5 @@
-//! The batches of the sweep. The generated ones have about 25,000 leases, and differ from the first in a few features.
+//! The batches of the sweep. The generated ones have about 25,000 leases, and differ from the first
+//! in a few features.
 
 use leasehold_format::LeaseBatch;
 use leasehold_format::codec::samples::Sample;

@@ -1,4 +1,5 @@
-//! Measures `compact` and `columnar` against `naive` for batches of many shapes, and formats the results.
+//! Measures `compact` and `columnar` against `naive` for batches of many shapes, and formats the
+//! results.
 
 use std::time::Duration;
 

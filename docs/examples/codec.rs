@@ -1,7 +1,7 @@
 //! Measures a format of your own beside leasehold's formats. Here that format is JSON.
 //!
-//! Run it with `cargo run --release --example codec`. To measure other leases, add the name of a workload such as `month`,
-//! or of a file. In your own project, it needs these dependencies:
+//! Run it with `cargo run --release --example codec`. To measure other leases, add the name of a
+//! workload such as `month`, or of a file. In your own project, it needs these dependencies:
 //!
 //! ```toml
 //! leasehold = { version = "0.1", default-features = false, features = ["compare"] }

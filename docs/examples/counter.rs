@@ -1,7 +1,7 @@
 //! A sharded counter that protects its writes with fencing tokens.
 //!
-//! Each partition of table 1 is one counter, stored in a directory that all processes share. No acknowledged
-//! increment is lost, even if a process is killed or paused at any moment.
+//! Each partition of table 1 is one counter, stored in a directory that all processes share. No
+//! acknowledged increment is lost, even if a process is killed or paused at any moment.
 //!
 //! These commands start two processes and increment counter 3:
 //!
@@ -29,8 +29,8 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 /// A counter in a file, to which each leaseholder appends lines of the form `TOKEN VALUE`.
 ///
-/// A line is ignored if an earlier line has a greater fencing token, so a former holder can't change the value.
-/// A real service would use a conditional write in its database instead.
+/// A line is ignored if an earlier line has a greater fencing token, so a former holder can't
+/// change the value. A real service would use a conditional write in its database instead.
 pub(crate) struct Counter {
     writer: File,
     reader: File,
@@ -40,7 +40,8 @@ pub(crate) struct Counter {
 }
 
 impl Counter {
-    /// Writes the token first, so that earlier holders can no longer change the value, and then reads the value.
+    /// Writes the token first, so that earlier holders can no longer change the value, and then
+    /// reads the value.
     pub(crate) fn open(path: &Path, token: u64) -> io::Result<Self> {
         let mut counter = Self {
             writer: File::options().create(true).append(true).open(path)?,
@@ -83,7 +84,8 @@ struct Service {
 }
 
 impl Service {
-    /// Reads one partition number per line. Increments that partition's counter, or tells the client which node to ask.
+    /// Reads one partition number per line. Increments that partition's counter, or tells the
+    /// client which node to ask.
     async fn serve(self: Arc<Self>, stream: TcpStream) -> Result<()> {
         let (reader, mut writer) = stream.into_split();
         let mut lines = BufReader::new(reader).lines();
@@ -115,8 +117,8 @@ impl Service {
     }
 }
 
-/// Runs the service. The node uses its address as its name, so that a client can connect to the holder that a
-/// redirect names.
+/// Runs the service. The node uses its address as its name, so that a client can connect to the
+/// holder that a redirect names.
 pub(crate) async fn run(address: &str, directory: &str, drivers: &[String]) -> Result<()> {
     fs::create_dir_all(directory)?;
     let listener = TcpListener::bind(address).await?;

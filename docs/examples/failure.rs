@@ -1,7 +1,7 @@
 //! Simulates the crash of a node, and prints for how long partitions were not served.
 //!
-//! Simulating 90 seconds of the cluster takes less than a second. All random choices follow from the scenario's seed,
-//! so the result is the same on every machine.
+//! Simulating 90 seconds of the cluster takes less than a second. All random choices follow from
+//! the scenario's seed, so the result is the same on every machine.
 //!
 //! Run it with `cargo run --example failure`.
 
@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use leasehold::{MemoryStore, MetricsCollector, Scenario, Simulation};
 
-/// One of five nodes crashes after a minute. docs/SIMULATION.md describes all settings and operations.
+/// One of five nodes crashes after a minute. docs/SIMULATION.md describes all settings and
+/// operations.
 const SCENARIO: &str = r#"
 [cluster]
 nodes = 5

@@ -108,7 +108,8 @@ fn running_cluster_is_backed_up_and_restored() {
     instance.stderr(Stdio::null()).stdout(Stdio::null());
     let mut instance = RunningProcess(instance.spawn().unwrap());
     let url = wait_for_instance(&path.join("data"), &mut instance.0).url;
-    // After half an hour of cluster time, some size records are packed and others still have their keys.
+    // After half an hour of cluster time, some size records are packed and others still have their
+    // keys.
     wait_until("batches", || {
         let (output, _) = output(path, &["sizes", "--json", "--data", "data"]);
         let rows = serde_json::from_slice::<Value>(&output.stdout);

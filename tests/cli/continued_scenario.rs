@@ -28,8 +28,8 @@ use crate::support::{program, wait_for_instance};
 
 const RUN: &str = "run --speed max --listen 127.0.0.1:0";
 
-/// The built-in scenarios of a few minutes whose outages don't depend on when their faults hit a renewal, or on which node
-/// has got leases.
+/// The built-in scenarios of a few minutes whose outages don't depend on when their faults hit a
+/// renewal, or on which node has got leases.
 const SHORT_SCENARIOS: [&str; 13] = [
     "clock-step",
     "failover",
@@ -95,7 +95,8 @@ fn outage_causes(folder: &Path, data: &str) -> Vec<OutageCause> {
     list.outages.iter().map(|outage| outage.cause).collect()
 }
 
-/// Asserts that the directories `whole` and `split` have the same cluster, after the same operations.
+/// Asserts that the directories `whole` and `split` have the same cluster, after the same
+/// operations.
 fn assert_same_result(folder: &Path) {
     let [whole, split] = ["whole", "split"].map(|data| {
         let record = record(folder, data);
@@ -142,7 +143,8 @@ fn operation_after_the_stop_runs_in_the_next_run() {
     assert_has(&run(path, "my.toml --end-operations"), "There was 1 outage");
 }
 
-/// The scenario `month` in 30 minutes: a day becomes a minute, and the frequent operations come every few seconds.
+/// The scenario `month` in 30 minutes: a day becomes a minute, and the frequent operations come
+/// every few seconds.
 fn shortened_month() -> String {
     let mut month = Scenario::parse(include_str!("../../sims/month.toml")).unwrap();
     let shorten = |time: Duration| time / if time.as_secs() < 86_400 { 60 } else { 1_440 };

@@ -21,7 +21,8 @@ const COMMANDS: [&str; 5] = [
     "compare --json",
 ];
 
-/// Each flag of a command with the default that its help states, except for the flags that the command line has.
+/// Each flag of a command with the default that its help states, except for the flags that the
+/// command line has.
 fn stated_defaults(command: &str) -> Vec<String> {
     let words: Vec<_> = command.split(' ').collect();
     let help = stdout_of(Path::new("."), 0, &format!("{} --help", words[0]));
@@ -50,7 +51,8 @@ fn stated_defaults(command: &str) -> Vec<String> {
     defaults
 }
 
-/// Removes what depends on the machine or on the date, and the list of the settings that were not typed.
+/// Removes what depends on the machine or on the date, and the list of the settings that were not
+/// typed.
 fn remove_variable_fields(value: &mut Value, is_measured: &dyn Fn(&str) -> bool) {
     match value {
         Value::Object(fields) => {
@@ -173,7 +175,8 @@ fn format_has_the_same_layout_in_each_built_in_scenario() {
         let name = scenario["name"].as_str().unwrap();
         let folder = folder();
         for (format, layout) in [("compact", "full"), ("columnar", "delta")] {
-            // The saved scenario has the settings after any random ones are drawn. It is written before the run.
+            // The saved scenario has the settings after any random ones are drawn. It is written
+            // before the run.
             let command = format!("check {name} --format {format} --replay 1 --save {format}.toml");
             let file = folder.path().join(format!("{format}.toml"));
             let mut process = program();

@@ -4,7 +4,8 @@ use std::fs;
 
 use crate::tls::leasehold;
 
-/// The outputs of a command, in a directory with a settings file. `variables` are without their prefix.
+/// The outputs of a command, in a directory with a settings file. `variables` are without their
+/// prefix.
 fn output(variables: &str, arguments: &str) -> String {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("config"), "token-file = 'of-config'").unwrap();

@@ -98,7 +98,8 @@ fn cluster_in_etcd_is_continued_and_queried() {
         assert!(why.contains(wanted), "{why}");
     }
 
-    // The limit is exceeded later, because a node with a long name joins. The cluster then continues in another format.
+    // The limit is exceeded later, because a node with a long name joins. The cluster then
+    // continues in another format.
     let driver = Instance::start(&[&["--store", &address], &full[..]].concat());
     driver.create_tables(1_600);
     let node = Node::start(&driver, &"n".repeat(60), &[]);

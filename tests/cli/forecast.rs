@@ -1,6 +1,8 @@
-//! The forecasts of `leasehold plan`, compared with the event loop of `leasehold run` in real time on sled with a slow store.
+//! The forecasts of `leasehold plan`, compared with the event loop of `leasehold run` in real time
+//! on sled with a slow store.
 //!
-//! `cargo test --test cli forecast -- --ignored --nocapture` prints both. `LEASEHOLD_FORECAST_TABLES` sets the size of the cluster.
+//! `cargo test --test cli forecast -- --ignored --nocapture` prints both.
+//! `LEASEHOLD_FORECAST_TABLES` sets the size of the cluster.
 
 use std::path::Path;
 use std::thread;
@@ -20,11 +22,12 @@ const TICK_MS: i64 = 500;
 const MAX_SKEW_MS: i64 = 500;
 const RENEWAL_MS: i64 = 2_500;
 
-/// The best and the worst moment of a failure are next to each other. Real faults keep this distance from the edge, which
-/// moves by up to a heartbeat interval of the node.
+/// The best and the worst moment of a failure are next to each other. Real faults keep this
+/// distance from the edge, which moves by up to a heartbeat interval of the node.
 const EDGE_DISTANCE_MS: i64 = 250;
 
-/// A busy machine adds delays that are not in the forecast. A wrong forecast is wrong in each attempt.
+/// A busy machine adds delays that are not in the forecast. A wrong forecast is wrong in each
+/// attempt.
 const ATTEMPTS: usize = 4;
 
 fn tables() -> String {
@@ -82,7 +85,8 @@ impl RealRun {
         self.until(|status| status.renewals >= before + count)
     }
 
-    /// The outage after a fault that happens this long after the driver has begun a renewal, milliseconds.
+    /// The outage after a fault that happens this long after the driver has begun a renewal,
+    /// milliseconds.
     fn outage(drivers: u32, fault: Value, after_renewal_ms: i64) -> i64 {
         let run = Self::with_latency(LATENCY_MS, drivers);
         run.after_renewals(1);

@@ -409,7 +409,8 @@ fn compare_has_the_sizes_that_reference_was_fitted_to() {
     ] {
         let entry = entry(&compared, format);
         assert_eq!(entry["bytes"], bytes);
-        // Bookkeeping adds about 100 bytes to a batch. Within a day, the age of a compact lease takes up to 2 more bytes.
+        // Bookkeeping adds about 100 bytes to a batch. Within a day, the age of a compact lease
+        // takes up to 2 more bytes.
         let added = entry["bytes_per_day"].as_u64().unwrap() / 34_560 - bytes;
         let for_ages = if format == "naive" { 0 } else { 50_000 };
         assert!(

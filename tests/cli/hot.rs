@@ -137,7 +137,8 @@ fn command_waits_for_the_present_window_if_no_requests_are_reported() {
     );
 }
 
-/// The costs that `--watch` prints, if a server answers with these windows and costs, and then stops.
+/// The costs that `--watch` prints, if a server answers with these windows and costs, and then
+/// stops.
 fn watched_costs(answers: &[(u64, u64)]) -> Vec<Value> {
     let answers = answers.iter().map(|(begin, cost)| answer(*begin, *cost));
     let url = serve_answers(answers.collect());

@@ -93,8 +93,8 @@ pub fn serve_answers(answers: Value) -> String {
     serve(move |name, _, stream| send(stream, &answers[name]))
 }
 
-/// Imports into a new directory. Checks the exit code and a part of the output, that no password is printed, and that
-/// an error leaves nothing.
+/// Imports into a new directory. Checks the exit code and a part of the output, that no password is
+/// printed, and that an error leaves nothing.
 #[track_caller]
 fn import(url: &str, more: &str, code: i32, part: &str) -> TempDir {
     let folder = tempdir().unwrap();

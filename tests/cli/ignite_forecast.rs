@@ -1,4 +1,5 @@
-//! Forecasts from the recorded answers of whole Ignite clusters, compared with what a client saw in them.
+//! Forecasts from the recorded answers of whole Ignite clusters, compared with what a client saw in
+//! them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -12,7 +13,8 @@ use tempfile::tempdir;
 use crate::check::{json, stdout_of};
 use crate::ignite::{answers, dump_of_three, import_recorded, recorded_file, serve_answers};
 
-/// A measured time agrees if it is this close to the forecast range, seconds. The client wrote every 0.2 to 0.3 s.
+/// A measured time agrees if it is this close to the forecast range, seconds. The client wrote
+/// every 0.2 to 0.3 s.
 const TOLERANCE: f64 = 0.5;
 
 /// The recorded clusters. The last one was measured after the model was made.
@@ -75,7 +77,8 @@ impl Row {
     }
 }
 
-/// The rows of a cluster's own partitions by fault, and that of the other partitions if the driver's node failed.
+/// The rows of a cluster's own partitions by fault, and that of the other partitions if the
+/// driver's node failed.
 fn compare(cluster: &str) -> (BTreeMap<String, Row>, Row) {
     let (folder, mut plans) = (import_recorded(cluster), BTreeMap::new());
     let trials = recorded_trials(cluster);

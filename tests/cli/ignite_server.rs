@@ -61,7 +61,8 @@ fn java(folder: &Path, class_path: &str) -> Command {
 
 /// Starts a server that writes the file `log`. Returns the URL of its API.
 fn start(folder: &Path, class_path: &str) -> (RunningProcess, String) {
-    // The server binds them seconds later, so they are below the ports that the system gives to other tests.
+    // The server binds them seconds later, so they are below the ports that the system gives to
+    // other tests.
     let first = 12_000 + 3 * (std::process::id() % 2_000) as u16;
     let mut free = (first..20_000).filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
     let [network, client, rest] = [(); 3].map(|()| free.next().unwrap());

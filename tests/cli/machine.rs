@@ -1,4 +1,5 @@
-//! Commands on a machine with a full disk, a wrong clock, ignored signals, or files of another user.
+//! Commands on a machine with a full disk, a wrong clock, ignored signals, or files of another
+//! user.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -187,7 +188,8 @@ fn store_keeps_its_owner_and_is_defragmented_only_by_a_start_that_is_accepted() 
 #[ignore = "needs unshare, and permission to mount in a user namespace"]
 fn shorter_retention_is_accepted_on_a_disk_that_is_full_of_history() {
     let folder = tempfile::tempdir().unwrap();
-    // Half of the history stays, which is too much for a defragmentation. So the later runs must reuse the space of the other half.
+    // Half of the history stays, which is too much for a defragmentation. So the later runs must
+    // reuse the space of the other half.
     let script = format!(
         r#"{RUN}
         mount -t tmpfs -o size=300m none "$1"; cd "$1"

@@ -18,7 +18,8 @@ fn leases(status: &Status, name: &str) -> u64 {
     node.map_or(0, |node| node.leases)
 }
 
-/// Waits until this many nodes are connected, and all leases are held. The first nodes alone can hold them all.
+/// Waits until this many nodes are connected, and all leases are held. The first nodes alone can
+/// hold them all.
 fn until_held_with_nodes(instance: &Instance, count: usize) -> Status {
     instance.until("all nodes are connected", |status| {
         let connected = status.nodes.iter().filter(|node| node.id.is_some());

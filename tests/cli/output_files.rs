@@ -135,7 +135,8 @@ fn backup_to_a_stream_can_be_restored_or_fails() {
         .status();
     assert_eq!(mixed.unwrap().code(), Some(2));
 
-    // Closing the reader of a pipe would not be enough, because a child of another test can briefly have a copy of it.
+    // Closing the reader of a pipe would not be enough, because a child of another test can briefly
+    // have a copy of it.
     let (closed, _reader) = UnixStream::pair().unwrap();
     closed.shutdown(Shutdown::Write).unwrap();
     let cut = backup("-").stdout(OwnedFd::from(closed)).output();

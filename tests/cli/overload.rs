@@ -1,5 +1,5 @@
-//! Many clients that never read responses, or never complete a request. Meanwhile health checks succeed, nodes
-//! connect, leases are renewed in time, and memory is bounded.
+//! Many clients that never read responses, or never complete a request. Meanwhile health checks
+//! succeed, nodes connect, leases are renewed in time, and memory is bounded.
 
 use std::time::{Duration, Instant};
 
@@ -14,8 +14,9 @@ use crate::support::stall::repeat_if_stalled;
 /// How long the clients stay connected. Longer than a lease.
 const OVERLOAD_TIME: Duration = Duration::from_secs(6);
 
-/// Time after which a health check counts as blocked. The server closes the first slow clients after 10 s, so a check that
-/// has to wait for them fails. A busy test machine alone can delay a check by more than a second.
+/// Time after which a health check counts as blocked. The server closes the first slow clients
+/// after 10 s, so a check that has to wait for them fails. A busy test machine alone can delay a
+/// check by more than a second.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Limit for the growth of a process's memory.

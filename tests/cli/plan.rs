@@ -1,4 +1,5 @@
-//! `leasehold plan`. Its figures are compared with those of `check` and `compare`, which get them in other ways.
+//! `leasehold plan`. Its figures are compared with those of `check` and `compare`, which get them
+//! in other ways.
 
 use std::fs;
 use std::path::Path;
@@ -10,8 +11,8 @@ use serde_json::Value;
 use crate::check::{folder, json, leasehold, stdout_of, text};
 use crate::support::browser::Browser;
 
-/// For tests that read neither tolerances nor outages. With such a slow store leases lapse at once, so `plan` finds the
-/// tolerances quickly and simulates no failure.
+/// For tests that read neither tolerances nor outages. With such a slow store leases lapse at once,
+/// so `plan` finds the tolerances quickly and simulates no failure.
 pub const SLOW_STORE: &str = "--store-latency=3s";
 
 fn plan(flags: &str) -> Value {
@@ -186,7 +187,8 @@ fn batch_has_the_size_of_the_limit_at_the_forecast_number_of_tables() {
         );
         assert_size(forecast, tables, &format!("{}s", tables * 864));
     }
-    // Without a rate, `plan` creates the tables at random times of a year, which matters to `columnar`.
+    // Without a rate, `plan` creates the tables at random times of a year, which matters to
+    // `columnar`.
     let columnar = &plan(&cluster)["storage"]["formats"][3];
     let config = WorkloadConfig {
         tables: number(&columnar["request_limit"]["tables"]) as u32,

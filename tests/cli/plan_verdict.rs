@@ -1,10 +1,12 @@
-//! The verdict with which `leasehold plan` begins. A forecast takes seconds, so each test covers several statements.
+//! The verdict with which `leasehold plan` begins. A forecast takes seconds, so each test covers
+//! several statements.
 
 use std::fs;
 
 use crate::check::{folder, stdout_of};
 
-/// Checks that the answer fits on one screen and has these parts in this order. Returns it in one line.
+/// Checks that the answer fits on one screen and has these parts in this order. Returns it in one
+/// line.
 fn assert_verdict(flags: &str, parts: &[&str]) -> String {
     let folder = folder();
     fs::write(folder.path().join("drift.toml"), "clock-drift = 5000").unwrap();

@@ -370,7 +370,8 @@ fn copy_folder(from: &Path, to: &Path) {
     }
 }
 
-/// `tests/data/stored` has a data directory with the present versions of the store and the formats, and the leases that it printed.
+/// `tests/data/stored` has a data directory with the present versions of the store and the formats,
+/// and the leases that it printed.
 #[test]
 fn leases_in_a_stored_directory_are_read() {
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/stored");

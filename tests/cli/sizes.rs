@@ -14,8 +14,8 @@ use crate::queries::{failure, json, run, run_on, stored_cluster, text};
 use crate::support::cluster;
 use crate::support::server::{TestServer, serve_simulation};
 
-/// 45 minutes from 2026-03-20 09:46:40. The rows before 10:20 are merged. The layout is full, because
-/// deltas refer to revisions, which the copy in the directory does not keep.
+/// 45 minutes from 2026-03-20 09:46:40. The rows before 10:20 are merged. The layout is full,
+/// because deltas refer to revisions, which the copy in the directory does not keep.
 fn merged_history() -> (tempfile::TempDir, TestServer) {
     let scenario = "[cluster]\ntables = 2\n[store]\nformat = 'columnar'\nlayout = 'full'\nretain = '1m'\nretain-sizes = '10m'";
     let store = Arc::new(MemoryStore::new());

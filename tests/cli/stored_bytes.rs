@@ -1,4 +1,5 @@
-//! Each forecast and each estimate of stored bytes, compared with what `leasehold run` stores. Seeds draw the clusters.
+//! Each forecast and each estimate of stored bytes, compared with what `leasehold run` stores.
+//! Seeds draw the clusters.
 
 use std::fs;
 
@@ -90,7 +91,8 @@ impl Cluster {
         stdout_of(self.folder.path(), 0, &command);
     }
 
-    /// The bytes per day that a run with whole batches announces when it starts. `place` are the flags of its store.
+    /// The bytes per day that a run with whole batches announces when it starts. `place` are the
+    /// flags of its store.
     fn announced_bytes_per_day(&self, place: &str, format: &str) -> f64 {
         let arguments = format!(
             "{RUN} {place} {} --lease-interval {}s --format {format} --layout full",
@@ -170,7 +172,8 @@ impl Cluster {
         self.assert_agrees(name, figure, self.stored_per_day("other"));
     }
 
-    /// Compares the size that `sizes` estimates in the run `chosen` with the exact one in the run `other`.
+    /// Compares the size that `sizes` estimates in the run `chosen` with the exact one in the run
+    /// `other`.
     fn assert_estimate_agrees(&self, since: &str) {
         let [estimated, exact] = ["chosen", "other"]
             .map(|data| self.sizes(data, since)["formats"][self.other_format].take());
@@ -197,8 +200,8 @@ fn chosen(plan: &Value) -> &Value {
     formats.find(|cost| cost["is_chosen"] == true).unwrap()
 }
 
-/// Makes the forecasts while the leases are young. The end of a longer run stands for the whole day, because a lease keeps
-/// its size from an age of 35 minutes to one of 3 days.
+/// Makes the forecasts while the leases are young. The end of a longer run stands for the whole
+/// day, because a lease keeps its size from an age of 35 minutes to one of 3 days.
 fn check_cluster_without_growth(seed: u64) -> Cluster {
     let cluster = Cluster::draw(seed, &[5, 8, 13, 30], &[]);
     cluster.run("young", "2m");
@@ -228,7 +231,8 @@ fn check_cluster_without_growth(seed: u64) -> Cluster {
     cluster
 }
 
-/// Checks all figures of a single `plan` for a cluster that has run. Its tolerances take longer than all other steps.
+/// Checks all figures of a single `plan` for a cluster that has run. Its tolerances take longer
+/// than all other steps.
 fn check_details(cluster: &Cluster) {
     let plan = cluster.json("plan --data young");
     let real = cluster.sizes("chosen", "20m");
@@ -275,7 +279,8 @@ fn estimate_of_a_growing_cluster_agrees_with_its_run() {
     check_estimate_with_growth(0);
 }
 
-/// Leases that were granted at different times take more space in `columnar` than those of a new cluster.
+/// Leases that were granted at different times take more space in `columnar` than those of a new
+/// cluster.
 #[test]
 fn continued_run_announces_the_size_of_its_stored_leases() {
     let mut cluster = Cluster::draw(2, &[5], &[2]);

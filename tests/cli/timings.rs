@@ -8,7 +8,8 @@ use crate::check::{folder, json, leasehold, stdout_of, text};
 
 const RUN: &str = "run --speed max --for 1s --listen 127.0.0.1:0 --tables 1";
 
-/// Runs a command that must be refused, and then again with each proposal of the error. `file` is the one line of `--config`.
+/// Runs a command that must be refused, and then again with each proposal of the error. `file` is
+/// the one line of `--config`.
 fn follow_advice(folder: &Path, command: &str, flags: &str, file: &str) {
     fs::write(folder.join("my.toml"), file).unwrap();
     let output = leasehold(folder, format!("{command} --config my.toml {flags}").trim());

@@ -1,5 +1,5 @@
-//! The transcripts in `sims/transcripts/`. Each begins with the command that prints it, and must match the
-//! current output exactly, on every machine.
+//! The transcripts in `sims/transcripts/`. Each begins with the command that prints it, and must
+//! match the current output exactly, on every machine.
 
 use std::path::{Path, PathBuf};
 

@@ -137,7 +137,8 @@ fn imported_names_work_in_faults_transcripts_and_saved_schedules() {
 fn leases_in_every_state_can_be_continued() {
     let mut all = leases(ignite().path());
     all.truncate(64);
-    // Each combination of these occurs twice. The other half stays as it is, and determines the time.
+    // Each combination of these occurs twice. The other half stays as it is, and determines the
+    // time.
     for (bits, lease) in all.iter_mut().take(32).enumerate() {
         lease.accepted = bits & 1 == 0;
         lease.prolongable = bits & 2 == 0;

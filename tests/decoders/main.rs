@@ -1,8 +1,9 @@
-//! Malformed input for all decoders: none of them panics, allocates much more memory than its input takes, or accepts a
-//! value that it cannot encode again. A decoder whose work is not bounded by the size of its input would take hours.
+//! Malformed input for all decoders: none of them panics, allocates much more memory than its input
+//! takes, or accepts a value that it cannot encode again. A decoder whose work is not bounded by
+//! the size of its input would take hours.
 //!
-//! A new decoder needs an entry in [`table::decoders`]. What is specific to one format, such as the text of an error,
-//! is tested with that format.
+//! A new decoder needs an entry in [`table::decoders`]. What is specific to one format, such as the
+//! text of an error, is tested with that format.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may panic")]
 
@@ -26,7 +27,8 @@ static ONLY_TEST: Mutex<()> = Mutex::new(());
 /// Maximum memory for an input of a few kilobytes, bytes.
 const MAX_MEMORY: usize = 16 << 20;
 
-/// Bytes with a meaning in many formats: numbers near 0, the limits of one-byte integers, all bits set.
+/// Bytes with a meaning in many formats: numbers near 0, the limits of one-byte integers, all bits
+/// set.
 const SPECIAL_BYTES: [u8; 8] = [0x00, 0x01, 0x02, 0x20, 0x7F, 0x80, 0x81, 0xFF];
 
 const RANDOM_CHANGES: usize = 10_000;
@@ -55,8 +57,8 @@ fn every_decoder_withstands_changes_at_every_byte() {
 }
 
 impl Decoder {
-    /// Decodes an input within the memory limit. If it is accepted, it must be encoded to bytes that are decoded and
-    /// encoded to themselves. Returns whether it is accepted.
+    /// Decodes an input within the memory limit. If it is accepted, it must be encoded to bytes
+    /// that are decoded and encoded to themselves. Returns whether it is accepted.
     fn accepts(&self, bytes: &[u8]) -> bool {
         let before = MEMORY.current_usage();
         MEMORY.reset_peak_usage();
@@ -71,8 +73,8 @@ impl Decoder {
         encoded.is_some()
     }
 
-    /// Like [`accepts`](Self::accepts), for the input as it is, which a checksum must refuse, and with a correct
-    /// checksum.
+    /// Like [`accepts`](Self::accepts), for the input as it is, which a checksum must refuse, and
+    /// with a correct checksum.
     fn accepts_changed(&self, mut bytes: Vec<u8>) -> bool {
         let Some(correct_checksum) = self.correct_checksum else {
             return self.accepts(&bytes);
@@ -120,7 +122,8 @@ fn changed_bytes_are_refused_or_valid(decoder: &Decoder) {
     }
 }
 
-/// One to four changes: other bytes, insertions, deletions, and parts of samples that are repeated elsewhere.
+/// One to four changes: other bytes, insertions, deletions, and parts of samples that are repeated
+/// elsewhere.
 fn random_changes_are_refused_or_valid(decoder: &Decoder) {
     let mut random = SplitMix64::new(20_261_130);
     let mut accepted = 0;

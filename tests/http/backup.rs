@@ -50,7 +50,8 @@ fn backup_contains_one_revision_during_writes() {
     let revision = store.revision().unwrap();
     let entries = store.range(&Range::default()).unwrap();
     let reader = start_backup(&server.url);
-    // The server now waits for the client, but only until its time-out. So this write must be quick.
+    // The server now waits for the client, but only until its time-out. So this write must be
+    // quick.
     put(&**store, b"changed".to_vec());
     assert!(server.view.history_pins().is_pinned());
     assert_eq!(reader.revision(), revision);

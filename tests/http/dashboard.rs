@@ -51,7 +51,8 @@ fn is_visible(id: &str) -> String {
     format!("document.getElementById('{id}').checkVisibility()")
 }
 
-/// Makes the window as narrow as a phone, and checks that the page and the labels of the charts fit.
+/// Makes the window as narrow as a phone, and checks that the page and the labels of the charts
+/// fit.
 fn assert_fits_on_a_phone(browser: &Browser) {
     browser.emulate_phone(360);
     browser.wait("innerWidth === 360");
@@ -260,8 +261,9 @@ fn page_follows_the_cluster_and_injects_faults() {
     browser.wait(&format!("{}.startsWith('No connection')", text("health")));
 }
 
-/// Collects the stack traces of the page's uncaught errors in `uncaught`, and lets a test disturb the page's requests. With
-/// `isOffline` they fail. Those that begin with `sessionStorage.path` get the response `sessionStorage.body`.
+/// Collects the stack traces of the page's uncaught errors in `uncaught`, and lets a test disturb
+/// the page's requests. With `isOffline` they fail. Those that begin with `sessionStorage.path` get
+/// the response `sessionStorage.body`.
 const DISTURB_REQUESTS: &str = "{
     Object.assign(window, { uncaught: [], failures: 0, isOffline: false });
     addEventListener('error', (event) => uncaught.push(event.error.stack));

@@ -33,7 +33,8 @@ impl Description {
         validator
             .validate(value)
             .map_err(|error| format!("{}: {error}", error.instance_path()))?;
-        // JSON Schema counts `1.0` as an integer, but a client with typed fields can't read it as one.
+        // JSON Schema counts `1.0` as an integer, but a client with typed fields can't read it as
+        // one.
         validator
             .validate(&with_fractions(value))
             .map_err(|error| format!("{}: an integer has a decimal point", error.instance_path()))
@@ -53,7 +54,8 @@ fn with_fractions(value: &Value) -> Value {
     }
 }
 
-/// Refuses unknown keywords and formats. JSON Schema ignores them, so a misspelled one would check nothing.
+/// Refuses unknown keywords and formats. JSON Schema ignores them, so a misspelled one would check
+/// nothing.
 fn check_vocabulary(schema: &Value) -> Result<(), String> {
     if schema.is_boolean() {
         return Ok(());

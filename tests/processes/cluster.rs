@@ -47,16 +47,18 @@ pub enum Kind {
     Etcd,
 }
 
-/// With an index from 0 to 2. Nodes have a fourth place, so that a process can start before another has ended.
+/// With an index from 0 to 2. Nodes have a fourth place, so that a process can start before another
+/// has ended.
 pub type ProcessId = (Kind, usize);
 
 pub struct Cluster {
-    /// The process id of each process, and a shell that kills it when the shell's standard input is closed. So the
-    /// processes end with the test, even if that is killed.
+    /// The process id of each process, and a shell that kills it when the shell's standard input
+    /// is closed. So the processes end with the test, even if that is killed.
     running: BTreeMap<ProcessId, (String, Child)>,
     /// Four for each kind, then the peer ports of etcd.
     ports: Vec<u16>,
-    /// By client and server. The link from an etcd member to itself is the one on which its peers reach it.
+    /// By client and server. The link from an etcd member to itself is the one on which its peers
+    /// reach it.
     links: BTreeMap<(ProcessId, ProcessId), Proxy>,
     directory: TempDir,
     /// The name of the node in each place.
@@ -163,7 +165,8 @@ impl Cluster {
         )
     }
 
-    /// Replaces the authority and all certificates. No process restarts, and all nodes have to connect again.
+    /// Replaces the authority and all certificates. No process restarts, and all nodes have to
+    /// connect again.
     pub fn rotate_certificates(&mut self) {
         self.new_authority();
         self.issue("client", "client", "admin");

@@ -6,7 +6,8 @@ use std::process::Command;
 
 use crate::stall::repeat_if_stalled;
 
-/// The ports of the document, which another process may use. `711` and `712` are followed by a digit.
+/// The ports of the document, which another process may use. `711` and `712` are followed by a
+/// digit.
 const PORTS: [(&str, &str); 4] = [
     (":2379", "00"),
     (":2380", "01"),
@@ -24,7 +25,8 @@ fn shell_blocks(document: &str) -> String {
 #[test]
 #[ignore = "needs etcd and curl"]
 fn documented_cluster_serves_all_partitions_after_the_death_of_a_driver() {
-    // The takeover must be complete before the leases expire. A wait until all partitions are served would hide an outage.
+    // The takeover must be complete before the leases expire. A wait until all partitions are
+    // served would hide an outage.
     repeat_if_stalled(assert_documented_commands_work);
 }
 

@@ -1,14 +1,17 @@
-//! Three drivers, three nodes and three etcd members as real processes, under a seeded schedule of faults.
+//! Three drivers, three nodes and three etcd members as real processes, under a seeded schedule of
+//! faults.
 //!
-//! Only the answers of the nodes count: no partition has two servers, no fencing token goes back, and all partitions
-//! are served again after each fault. The default is one round with each kind of fault, which takes about two minutes.
+//! Only the answers of the nodes count: no partition has two servers, no fencing token goes back,
+//! and all partitions are served again after each fault. The default is one round with each kind of
+//! fault, which takes about two minutes.
 //!
 //! ```sh
 //! LEASEHOLD_PROCESSES_FOR=30m LEASEHOLD_PROCESSES_SEED=7 \
 //!     cargo test --features etcd --test processes -- --include-ignored --nocapture
 //! ```
 //!
-//! `LEASEHOLD_PROCESSES_BINARY` names another build of `leasehold`. A seed repeats the faults, but not their timing.
+//! `LEASEHOLD_PROCESSES_BINARY` names another build of `leasehold`. A seed repeats the faults, but
+//! not their timing.
 #![cfg(all(unix, feature = "etcd"))]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test")]
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
@@ -54,11 +57,13 @@ enum Fault {
     Drain {
         kills_driver: bool,
     },
-    /// The active driver restarts on the prefix of no cluster or of another one, and later on its own.
+    /// The active driver restarts on the prefix of no cluster or of another one, and later on its
+    /// own.
     WrongPrefix(&'static str),
     /// A node with a new name starts, and another is killed or terminated for good.
     NewName,
-    /// A node hangs, and a new process takes its name. The old one continues after a driver has restarted.
+    /// A node hangs, and a new process takes its name. The old one continues after a driver has
+    /// restarted.
     Zombie,
     RotateCertificates,
     Lose(Loss),
@@ -285,7 +290,8 @@ fn lose(loss: Loss, cluster: &mut Cluster) {
     }
 }
 
-/// Waits until all processes answer, and all partitions are served under leases that were renewed since the call.
+/// Waits until all processes answer, and all partitions are served under leases that were renewed
+/// since the call.
 fn wait_for_recovery(cluster: &Cluster, observer: &Observer) {
     let expiration = observer.latest_expiration();
     wait_until("all processes answer", || cluster.do_all_answer());

@@ -1,8 +1,8 @@
 //! Asks the nodes under which leases they serve, and checks the answers.
 //!
-//! An answer is compared only with those that had arrived before its request was sent, so a slow test reports no false
-//! violation. If A serves, then B, and then A again under the same lease, one of these answers has a token that is too
-//! low, or the token of another holder.
+//! An answer is compared only with those that had arrived before its request was sent, so a slow
+//! test reports no false violation. If A serves, then B, and then A again under the same lease, one
+//! of these answers has a token that is too low, or the token of another holder.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -19,7 +19,8 @@ use crate::cluster::{Cluster, Kind, PARTITIONS, get};
 /// Pause between two requests to a node. Unserved times include it.
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
 
-/// One thread for each node, so that a stopped node hides no answers of the others. They end when this is dropped.
+/// One thread for each node, so that a stopped node hides no answers of the others. They end when
+/// this is dropped.
 pub struct Observer(Arc<Mutex<State>>);
 
 #[derive(Default)]

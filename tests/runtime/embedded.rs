@@ -200,7 +200,8 @@ impl Drop for CounterProcess {
     }
 }
 
-/// Sends one increment. Without an answer in time the connection stays with the process, which may still execute it.
+/// Sends one increment. Without an answer in time the connection stays with the process, which may
+/// still execute it.
 fn increment(address: &str, partition: usize) -> Option<String> {
     let mut stream = TcpStream::connect(address).ok()?;
     stream
@@ -228,7 +229,8 @@ fn no_acknowledged_increment_is_lost() {
         .iter()
         .map(|process| process.address.clone())
         .collect();
-    // For each partition the acknowledged values in their order, each with the process that gave it.
+    // For each partition the acknowledged values in their order, each with the process that gave
+    // it.
     let acknowledged = Mutex::new(BTreeMap::<usize, Vec<(u64, String)>>::new());
     let has_ended = AtomicBool::new(false);
     let client = |partition: usize| {

@@ -10,8 +10,8 @@ fn get(url: &str) -> Option<Value> {
     ureq::get(url).call().ok()?.body_mut().read_json().ok()
 }
 
-/// Reports 100 requests to the holder of their partition, and one for a group that does not exist. Returns the holder's name.
-/// Fails if the node does not serve the partition yet.
+/// Reports 100 requests to the holder of their partition, and one for a group that does not exist.
+/// Returns the holder's name. Fails if the node does not serve the partition yet.
 fn report_requests(instance: &Instance) -> Result<String, String> {
     let lease = get(&format!("{}/v1/leases/table/1/0", instance.url)).ok_or("no lease")?;
     let holder = lease["lease"]["holder_name"].as_str().ok_or("no holder")?;

@@ -1,5 +1,5 @@
-//! Work that grows with the history is done in slices, between which renewals are stored. The sled store counts the rows
-//! that it handles at a time.
+//! Work that grows with the history is done in slices, between which renewals are stored. The sled
+//! store counts the rows that it handles at a time.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,8 +22,9 @@ const SCENARIO: &str = "[cluster]\ntables = 2\npartitions = 5\n[store]\nretain =
 /// Each of the keys that a renewal writes gets 11,520 versions.
 const HISTORY_SECONDS: u64 = 8 * 3_600;
 
-/// A slice ends after 2,048 rows, with the revision that it is at. Of those here, the deletion of a merge is the largest, with
-/// 4,000 rows. The deletions of an earlier slice can move to sled with it.
+/// A slice ends after 2,048 rows, with the revision that it is at. Of those here, the deletion of a
+/// merge is the largest, with 4,000 rows. The deletions of an earlier slice can move to sled with
+/// it.
 const MAX_ROWS: usize = 2_048 + 4_000 + 2_048;
 
 fn options() -> SledOptions {

@@ -1,4 +1,5 @@
-//! A store with a quota: history is compacted before its age, and new tables are refused before renewals would be.
+//! A store with a quota: history is compacted before its age, and new tables are refused before
+//! renewals would be.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -15,7 +16,8 @@ use crate::event_loop::{open_store, run};
 
 const QUOTA_BYTES: u64 = 1_000_000;
 
-/// A store that refuses writes above [`QUOTA_BYTES`]. Each transaction takes its size until it is compacted.
+/// A store that refuses writes above [`QUOTA_BYTES`]. Each transaction takes its size until it is
+/// compacted.
 #[derive(Default)]
 struct StoreWithQuota {
     store: MemoryStore,

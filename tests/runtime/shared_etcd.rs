@@ -1,5 +1,5 @@
-//! An etcd with other clients. Their writes leave gaps between the store's revisions, and compactions apply
-//! to all clients.
+//! An etcd with other clients. Their writes leave gaps between the store's revisions, and
+//! compactions apply to all clients.
 
 use std::sync::mpsc::TryRecvError;
 use std::sync::{Arc, mpsc};

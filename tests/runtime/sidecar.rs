@@ -42,9 +42,9 @@ impl Cluster {
                 &["--advertise", &url, "--service-health", &url],
             )
         });
-        // A request for `/00` stops the service at the worst moment: it has the token, and has not written yet.
-        // The service announces the stop with a `!` before its response. It does not stop with a new token,
-        // because it would then read the current value before its write.
+        // A request for `/00` stops the service at the worst moment: it has the token, and has not
+        // written yet. The service announces the stop with a `!` before its response. It does not
+        // stop with a new token, because it would then read the current value before its write.
         let write = "if value := increment(";
         let stop = format!(
             "if self.path == '/00' and counters[0].token == int(lease['token']): \
@@ -92,7 +92,8 @@ impl Cluster {
         eventually(status, || body(self.send(index, "/0"), status))
     }
 
-    /// Repeats a request until it stops the service. The service does not stop if its request for the token times out.
+    /// Repeats a request until it stops the service. The service does not stop if its request for
+    /// the token times out.
     fn send_late_write(&self, index: usize) -> TcpStream {
         eventually("the service stops before its write", || {
             let mut stream = self.send(index, "/00");

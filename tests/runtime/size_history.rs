@@ -1,4 +1,5 @@
-//! The history of sizes against the store itself: its sum is what a watch sees, and its estimates are near the real sizes.
+//! The history of sizes against the store itself: its sum is what a watch sees, and its estimates
+//! are near the real sizes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use leasehold_test_util::eventually;
 
 use crate::event_loop::{event_loop, open_store, run};
 
-/// Three drivers store heartbeats between the batches. The operations add an outage, a takeover, a handover and a new record.
+/// Three drivers store heartbeats between the batches. The operations add an outage, a takeover, a
+/// handover and a new record.
 const BUSY: &str = "
     operation = [
         { at = '10s', do = 'restart-node' },
@@ -64,7 +66,8 @@ fn report(store: &dyn Metastorage, by: Duration) -> SizeReport {
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Each run is shorter than the retention, so that the watch is read before its history is compacted.
+/// Each run is shorter than the retention, so that the watch is read before its history is
+/// compacted.
 fn assert_stored_is_what_a_watch_sees(store: Arc<dyn Metastorage>) {
     let mut watched = WatchedBytes::new(&*store);
     for _ in 0..9 {
@@ -102,7 +105,8 @@ fn stored_bytes_catch_up_with_the_watch_in_real_time() {
     assert_stored_catches_up_in_real_time(Arc::new(MemoryStore::new()));
 }
 
-/// In real time the watch has its own thread. A row can then miss a write just before its batch, which a later row includes.
+/// In real time the watch has its own thread. A row can then miss a write just before its batch,
+/// which a later row includes.
 fn assert_stored_catches_up_in_real_time(store: Arc<dyn Metastorage>) {
     let mut watched = WatchedBytes::new(&*store);
     let (mut event_loop, _) = event_loop(&open_store(store.clone()), BUSY, Speed::Times(1.0), None);
@@ -223,7 +227,8 @@ fn estimates_are_near_the_sizes_of_the_encoded_batches() {
         assert!(error.abs() <= allowed, "{format}: {error}");
     }
 
-    // All partitions are served soon after the first leases. The next renewal, 2.5 s later, must not count as that time.
+    // All partitions are served soon after the first leases. The next renewal, 2.5 s later, must
+    // not count as that time.
     let time_of = |cause| rows.iter().find(|row| row.cause == cause).unwrap().time;
     let granted_for = time_of("publish") - time_of("grant");
     let served_after = Duration::from_millis(status.first_all_served.unwrap().elapsed_ms);

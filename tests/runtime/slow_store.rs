@@ -1,5 +1,5 @@
-//! A slow store, with the default timings and in real time. Leases are renewed as long as a write takes no
-//! longer than 1.5 s.
+//! A slow store, with the default timings and in real time. Leases are renewed as long as a write
+//! takes no longer than 1.5 s.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -53,7 +53,8 @@ fn slow_disk_costs_no_lease() {
     });
 }
 
-/// Each call puts the simulation 4 s behind the clock. For the simulated nodes it takes only 200 ms.
+/// Each call puts the simulation 4 s behind the clock. For the simulated nodes it takes only
+/// 200 ms.
 #[test]
 fn simulation_that_is_behind_its_speed_counts_no_lease_as_expired() {
     let store = open(&StoreKind::Memory, Speed::Times(20.0)).unwrap();
@@ -79,7 +80,8 @@ fn run_at_full_speed_makes_the_same_writes_on_a_slower_machine() {
     assert_eq!(fast, slow);
 }
 
-/// After 30 minutes, the active driver is cut off and replaced. The store then refuses the outage that it has recorded.
+/// After 30 minutes, the active driver is cut off and replaced. The store then refuses the outage
+/// that it has recorded.
 #[test]
 fn run_at_full_speed_does_not_wait_for_the_write_of_a_replaced_driver() {
     let store = open(&StoreKind::Memory, Speed::Max).unwrap();

@@ -130,7 +130,8 @@ impl Drop for Browser {
 
 /// Starts `chromedriver`, and returns its port.
 ///
-/// It chooses a free IPv6 port, and exits if the IPv4 port with that number is in use. The error has its output.
+/// It chooses a free IPv6 port, and exits if the IPv4 port with that number is in use. The error
+/// has its output.
 fn start_driver(folder: &Path) -> Result<(RunningProcess, String), String> {
     let mut child = Command::new("chromedriver")
         .env("TMPDIR", folder)

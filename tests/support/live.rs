@@ -27,8 +27,8 @@ pub struct Live {
 }
 
 impl Live {
-    /// Runs a cluster 20 times as fast as real time, with a store in memory. Returns when all groups
-    /// have leases.
+    /// Runs a cluster 20 times as fast as real time, with a store in memory. Returns when all
+    /// groups have leases.
     pub fn start(scenario: &str) -> Self {
         let store = OpenStore {
             store: Arc::new(MemoryStore::new()),
@@ -40,7 +40,8 @@ impl Live {
         live
     }
 
-    /// Runs a cluster in real time. `impair` wraps the store after the cluster has been recovered from it.
+    /// Runs a cluster in real time. `impair` wraps the store after the cluster has been recovered
+    /// from it.
     pub fn impaired(
         store: OpenStore,
         scenario: &str,

@@ -70,7 +70,8 @@ pub fn show(view: &View) {
     });
 }
 
-/// Lets `node1` report the window this many windows after that of [`show`], with requests of these costs to `table/7/0`.
+/// Lets `node1` report the window this many windows after that of [`show`], with requests of these
+/// costs to `table/7/0`.
 pub fn report_later(view: &View, windows: u64, costs: &[u64]) {
     let node = Incarnation {
         name: "node1".into(),

@@ -1,4 +1,5 @@
-//! Helpers for the tests of the whole program. The crate in `tests/test-util` has those that all crates use.
+//! Helpers for the tests of the whole program. The crate in `tests/test-util` has those that all
+//! crates use.
 
 #![allow(dead_code, reason = "each binary uses a part")]
 
@@ -31,8 +32,9 @@ pub fn program() -> Command {
     Command::new(PROGRAM)
 }
 
-/// Under `nohup` or in the background of a script, the tests ignore SIGHUP or SIGINT, and the program would inherit that. A
-/// handler that does nothing has the same effect on the tests, but is not inherited.
+/// Under `nohup` or in the background of a script, the tests ignore SIGHUP or SIGINT, and the
+/// program would inherit that. A handler that does nothing has the same effect on the tests, but is
+/// not inherited.
 #[cfg(unix)]
 fn catch_ignored_signals() {
     use tokio::signal::unix::{SignalKind, signal};

@@ -30,7 +30,8 @@ pub fn are_leases_held(status: &Status) -> bool {
     status.groups > 0 && held == status.groups && status.accepted == status.groups
 }
 
-/// Starts a process with a server. Also returns its URL, and a thread that reads its log to the end.
+/// Starts a process with a server. Also returns its URL, and a thread that reads its log to the
+/// end.
 pub fn start_run(command: &mut Command) -> (RunningProcess, String, JoinHandle<Vec<String>>) {
     command.stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
@@ -42,7 +43,8 @@ pub fn start_run(command: &mut Command) -> (RunningProcess, String, JoinHandle<V
     (RunningProcess(child), url.unwrap(), log)
 }
 
-/// Creates the cluster for a driver with these flags, unless it exists. Removes the flags for its size.
+/// Creates the cluster for a driver with these flags, unless it exists. Removes the flags for its
+/// size.
 fn initialize(config: &std::path::Path, flags: &mut Vec<&str>) {
     let mut init = program();
     init.env_remove("ETCDCTL_USER")
@@ -86,7 +88,8 @@ impl Instance {
         Self::start_at("http://127.0.0.1:0", more)
     }
 
-    /// Starts a driver that loses no lease and no node if the machine stalls for 2 s. `more` may set a longer `--detection`.
+    /// Starts a driver that loses no lease and no node if the machine stalls for 2 s. `more` may
+    /// set a longer `--detection`.
     pub fn start_stall_tolerant(more: &[&str]) -> Self {
         let mut flags = vec!["--lease-interval", "7s"];
         if !more.contains(&"--detection") {

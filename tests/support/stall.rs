@@ -11,8 +11,8 @@ const MIN_STALL: Duration = Duration::from_millis(500);
 
 const MAX_ATTEMPTS: u32 = 10;
 
-/// Runs a check, and repeats it if it fails and the machine has stalled during that attempt. A failure without a stall
-/// fails the test at once, and so does a failure of the last attempt.
+/// Runs a check, and repeats it if it fails and the machine has stalled during that attempt. A
+/// failure without a stall fails the test at once, and so does a failure of the last attempt.
 ///
 /// Use this only if a deadline is what the test proves. Otherwise, wait for an event.
 pub fn repeat_if_stalled(mut check: impl FnMut()) {
@@ -32,7 +32,8 @@ pub fn repeat_if_stalled(mut check: impl FnMut()) {
     }
 }
 
-/// Returns the longest time in which this thread did not run, from `start` until the sender of `stop` is dropped.
+/// Returns the longest time in which this thread did not run, from `start` until the sender of
+/// `stop` is dropped.
 fn measure_longest_pause(start: Instant, stop: &Receiver<()>) -> Duration {
     let mut longest = Duration::ZERO;
     let mut previous = start;

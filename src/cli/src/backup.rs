@@ -45,11 +45,11 @@ const NO_TERMINAL: &str = "can't write a backup to a terminal: name a file, or u
 
 /// Copy the stored data at one revision into a file
 ///
-/// If an instance of leasehold is running on the data directory, the command copies the data from that instance,
-/// which keeps working. Otherwise it reads the directory itself.
+/// If an instance of leasehold is running on the data directory, the command copies the data from
+/// that instance, which keeps working. Otherwise it reads the directory itself.
 ///
-/// The backup contains the current value of each key with its revisions, but no earlier history. Use `leasehold
-/// restore` to create a data directory from it.
+/// The backup contains the current value of each key with its revisions, but no earlier history.
+/// Use `leasehold restore` to create a data directory from it.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold backup leasehold.backup        copies ./leasehold-data
@@ -107,7 +107,8 @@ impl Backup {
         Ok(())
     }
 
-    /// Why the target would not contain exactly the bytes of the backup. `restore` accepts no others before or after them.
+    /// Why the target would not contain exactly the bytes of the backup. `restore` accepts no
+    /// others before or after them.
     fn why_unrestorable(&self, to_stdout: bool) -> Option<&'static str> {
         let path = if to_stdout {
             Path::new("/dev/stdout")
@@ -269,14 +270,15 @@ impl Write for BackupOutput {
 
 /// Restore a backup into a new data directory or etcd prefix
 ///
-/// The history from before the backup is not restored. In a data directory, all keys keep their revisions. In etcd
-/// they get new revisions, and the sizes of single batches are merged into sums of 10 minutes.
+/// The history from before the backup is not restored. In a data directory, all keys keep their
+/// revisions. In etcd they get new revisions, and the sizes of single batches are merged into sums
+/// of 10 minutes.
 ///
-/// Before you restore a cluster of real processes, stop all its drivers. The cluster keeps its id, but begins a new
-/// generation, so that its nodes can't go back to a driver on the old store.
+/// Before you restore a cluster of real processes, stop all its drivers. The cluster keeps its id,
+/// but begins a new generation, so that its nodes can't go back to a driver on the old store.
 ///
-/// The nodes may keep running, because the new drivers wait until all old leases have expired. This wait takes 2.5
-/// minutes, unless you shorten it with --longest-lease.
+/// The nodes may keep running, because the new drivers wait until all old leases have expired. This
+/// wait takes 2.5 minutes, unless you shorten it with --longest-lease.
 ///
 /// To try out a backup while the original cluster is running, use --new-cluster-id.
 #[derive(Debug, Args)]
@@ -306,8 +308,8 @@ pub(crate) struct Restore {
     yes: bool,
     #[command(flatten)]
     generation: GenerationArgs,
-    /// Make a copy with a new cluster id, for example to practise a restore. The original cluster may keep running,
-    /// because a node follows only the drivers of its own cluster
+    /// Make a copy with a new cluster id, for example to practise a restore. The original cluster
+    /// may keep running, because a node follows only the drivers of its own cluster
     #[arg(long, conflicts_with_all = ["longest_lease", "dry_run"])]
     new_cluster_id: bool,
     /// Verify the backup without creating a data directory
@@ -333,7 +335,8 @@ impl Restore {
                 output::print(&text)
             };
         }
-        // For etcd the backup is first restored into a temporary directory, so that a damaged one writes nothing.
+        // For etcd the backup is first restored into a temporary directory, so that a damaged one
+        // writes nothing.
         let etcd = self.etcd.open()?;
         if let Some((etcd, address)) = etcd.as_ref().zip(self.etcd.address()) {
             check_not_nested(&**etcd).context(address)?;
@@ -494,8 +497,8 @@ impl NewDataDirectory {
     }
 }
 
-/// Renames the directory of a store that was just closed. sled's threads can keep its file open a little longer, and
-/// until then Windows refuses to rename the directory.
+/// Renames the directory of a store that was just closed. sled's threads can keep its file open a
+/// little longer, and until then Windows refuses to rename the directory.
 #[allow(clippy::disallowed_methods, reason = "sled has no event to wait for")]
 fn rename_closed_store(from: &Path, to: &Path) -> io::Result<()> {
     const MAX_RETRIES: u32 = 250;
@@ -577,7 +580,8 @@ struct Contents {
 }
 
 impl Contents {
-    /// Fails if another release has written the leases. A driver replaces damaged leases, but not those.
+    /// Fails if another release has written the leases. A driver replaces damaged leases, but not
+    /// those.
     fn check_is_supported(&self) -> Result<(), CommandError> {
         match &self.leases {
             Err(error) if !error.is_loss() => Err(CommandError::Failed(format!(

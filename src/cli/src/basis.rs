@@ -45,7 +45,8 @@ pub(crate) const SIMULATED: &[&str] = &[
     "clock-skew",
 ];
 
-/// The settings that follow from stored leases. Those of a file describe a new cluster, and don't override them.
+/// The settings that follow from stored leases. Those of a file describe a new cluster, and don't
+/// override them.
 const SIZE: [&str; 8] = [
     "tables",
     "partitions",
@@ -68,8 +69,8 @@ pub(crate) fn object_noun(kind: GroupKind) -> &'static str {
 /// Selects the existing cluster that `check` or `plan` begins with.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ClusterArgs {
-    /// Simulate the cluster in this data directory. Its nodes, tables, settings and leases are read, but not changed.
-    /// An instance may be running on it
+    /// Simulate the cluster in this data directory. Its nodes, tables, settings and leases are
+    /// read, but not changed. An instance may be running on it
     #[arg(long, value_name = "DIR", conflicts_with_all = ["tables", "partitions", "nodes"])]
     data: Option<PathBuf>,
     /// Simulate the cluster of the running driver at this URL, as if all its nodes were up
@@ -92,7 +93,8 @@ impl ClusterArgs {
         self.url.clone().map(|url| ("url", url)).or(data)
     }
 
-    /// The selected cluster, which is not changed, or the defaults. Afterwards the caller must handle signals.
+    /// The selected cluster, which is not changed, or the defaults. Afterwards the caller must
+    /// handle signals.
     pub(crate) fn load(&self) -> Result<Basis, CommandError> {
         if let Some(url) = &self.url {
             let client = Client::new(url, self.token_file.as_deref(), &self.tls.load()?)?;
@@ -131,7 +133,8 @@ impl Basis {
         Self::of_stored(scenario_of_entries(&entries)?, name)
     }
 
-    /// The cluster of the data directory with this name. Closes the store. Afterwards the caller must handle signals.
+    /// The cluster of the data directory with this name. Closes the store. Afterwards the caller
+    /// must handle signals.
     pub(crate) fn of_store(store: Arc<dyn Metastorage>, name: &str) -> Result<Self, CommandError> {
         let stored = load_scenario(&*store)?;
         drop(store);
@@ -244,7 +247,8 @@ impl Basis {
         })
     }
 
-    /// The names of the tables and zones for each number of replicas. Empty if all have the same number.
+    /// The names of the tables and zones for each number of replicas. Empty if all have the same
+    /// number.
     fn different_replicas(&self) -> Vec<(usize, Vec<String>)> {
         let Some(state) = &self.scenario.initial_state else {
             return Vec::new();

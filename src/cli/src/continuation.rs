@@ -65,7 +65,8 @@ impl Position {
     }
 }
 
-/// What the user can do if the stored scenario has ended. `None` if the run has something left to do.
+/// What the user can do if the stored scenario has ended. `None` if the run has something left to
+/// do.
 pub(crate) fn describe_end(plan: &SimulationStart) -> Option<String> {
     let source = continued_source(plan).filter(|_| plan.progress.has_ended(&plan.scenario))?;
     let sentence = wrapped_text(&format!(
@@ -81,7 +82,8 @@ pub(crate) fn describe_end(plan: &SimulationStart) -> Option<String> {
     ))
 }
 
-/// The warning that the file of the continued scenario now has other contents. `flags` are the other keys that it may have.
+/// The warning that the file of the continued scenario now has other contents. `flags` are the
+/// other keys that it may have.
 pub(crate) fn describe_changed_file(plan: &SimulationStart, flags: &[&str]) -> Option<String> {
     let source = continued_source(plan)?;
     let checksum = source.checksum?;

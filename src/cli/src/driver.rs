@@ -28,15 +28,16 @@ const REAL_TIME: Speed = Speed::Times(1.0);
 
 /// Run one placement driver of a cluster of real processes
 ///
-/// The driver grants and renews the leases of the nodes that connect to it (see `leasehold node`), and serves the
-/// dashboard. The clocks of all machines must agree within --max-skew.
+/// The driver grants and renews the leases of the nodes that connect to it (see `leasehold node`),
+/// and serves the dashboard. The clocks of all machines must agree within --max-skew.
 ///
-/// With sled as the store, there is only one driver. With etcd, you can run any number of drivers, of which one is
-/// active. A standby takes over if the active driver fails or reaches fewer nodes than the standby.
+/// With sled as the store, there is only one driver. With etcd, you can run any number of drivers,
+/// of which one is active. A standby takes over if the active driver fails or reaches fewer nodes
+/// than the standby.
 ///
-/// The tables, nodes and settings are kept in the store. If you give a setting here, it replaces the stored value
-/// for all drivers. If the store has no cluster yet, the driver waits until you run `leasehold init`. With --store
-/// memory, the driver creates the cluster itself.
+/// The tables, nodes and settings are kept in the store. If you give a setting here, it replaces
+/// the stored value for all drivers. If the store has no cluster yet, the driver waits until you
+/// run `leasehold init`. With --store memory, the driver creates the cluster itself.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold driver                           the only driver, on sled
@@ -51,8 +52,8 @@ pub(crate) struct DriverArgs {
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
     run_for: Option<Duration>,
 
-    /// Fail if the store has a cluster with another id. You can't use this flag with --store memory, which always
-    /// creates a new cluster
+    /// Fail if the store has a cluster with another id. You can't use this flag with --store
+    /// memory, which always creates a new cluster
     #[arg(long, hide_short_help = true, value_name = "ID")]
     cluster_id: Option<ClusterId>,
     #[command(flatten)]
@@ -173,7 +174,8 @@ impl DriverArgs {
     }
 }
 
-/// Refuses flags for the size of the cluster. Ignores such keys of a file, which `init` may read too.
+/// Refuses flags for the size of the cluster. Ignores such keys of a file, which `init` may read
+/// too.
 fn remove_size(given: &mut Given) -> Result<(), CommandError> {
     let size = ClusterConfig::keys().filter(|key| key.scope == Scope::Shape || key.name == "seed");
     for key in size {

@@ -13,9 +13,10 @@ use crate::output::{CommandError, Context};
 /// What the operator knows of the previous generation.
 #[derive(Debug, Args)]
 pub(crate) struct GenerationArgs {
-    /// The longest --lease-interval that the lost cluster has had. If you restore a backup, only the time since the
-    /// backup counts. The drivers grant no new leases until leases of this length have expired. If the value is too
-    /// low, two nodes can serve the same partition [default: 2m, the longest possible]
+    /// The longest --lease-interval that the lost cluster has had. If you restore a backup, only
+    /// the time since the backup counts. The drivers grant no new leases until leases of this
+    /// length have expired. If the value is too low, two nodes can serve the same partition
+    /// [default: 2m, the longest possible]
     #[arg(long, value_name = "DURATION", value_parser = parse_lease_interval)]
     pub longest_lease: Option<Duration>,
 }
@@ -54,7 +55,8 @@ fn parse_lease_interval(text: &str) -> Result<Duration, String> {
     Err(format!("expected a lease interval from {min} to {max}"))
 }
 
-/// Asks on the terminal whether the drivers of a cluster are stopped. With `offers_copy`, a copy is another answer.
+/// Asks on the terminal whether the drivers of a cluster are stopped. With `offers_copy`, a copy is
+/// another answer.
 ///
 /// # Errors
 /// If the answer is no, or if there is no terminal.

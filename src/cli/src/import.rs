@@ -28,16 +28,17 @@ const MAX_ROWS: usize = 12;
 
 /// Create a data directory from a cluster of Apache Ignite 3
 ///
-/// With --ignite, the command reads the nodes, distribution zones, replicas and settings of a running cluster. It
-/// sends only GET requests, and all nodes must be up. Ignite's REST API does not show the leaseholders, so the
-/// import assumes that the leases are spread evenly.
+/// With --ignite, the command reads the nodes, distribution zones, replicas and settings of a
+/// running cluster. It sends only GET requests, and all nodes must be up. Ignite's REST API does
+/// not show the leaseholders, so the import assumes that the leases are spread evenly.
 ///
-/// To get the real leases with their history and outages, import a dump of a node's metastorage, either alone or
-/// together with --ignite. You can make the dump with RocksDB's `ldb --hex scan`, or with docs/examples/Dump.java
-/// from leasehold's repository. A dump contains the passwords of the cluster in clear text, but they are not
-/// imported.
+/// To get the real leases with their history and outages, import a dump of a node's metastorage,
+/// either alone or together with --ignite. You can make the dump with RocksDB's `ldb --hex scan`,
+/// or with docs/examples/Dump.java from leasehold's repository. A dump contains the passwords of
+/// the cluster in clear text, but they are not imported.
 ///
-/// You can also import files that contain one batch each, in any format. Give the oldest file first.
+/// You can also import files that contain one batch each, in any format. Give the oldest file
+/// first.
 ///
 /// If the import fails or you press Ctrl-C, it removes what it has written.
 #[derive(Debug, Args)]

@@ -25,16 +25,18 @@ use crate::stored_text::describe_storage;
 
 /// Create a cluster for `leasehold driver` and `leasehold node`
 ///
-/// The command stores the tables and settings, and gives the cluster an id. Run it once, either on a data
-/// directory, on an etcd prefix, or with the --url of a driver that is waiting on an empty store.
+/// The command stores the tables and settings, and gives the cluster an id. Run it once, either on
+/// a data directory, on an etcd prefix, or with the --url of a driver that is waiting on an empty
+/// store.
 ///
 /// Unlike a simulated cluster, a real one stores its batches as columnar with deltas by default.
 ///
-/// If you have lost the store and have no backup, use --cluster-id to create the cluster again, with the size that
-/// it had before. This begins a new generation, so that the nodes can't go back to a driver on the old store.
+/// If you have lost the store and have no backup, use --cluster-id to create the cluster again,
+/// with the size that it had before. This begins a new generation, so that the nodes can't go back
+/// to a driver on the old store.
 ///
-/// In that case the nodes may keep running, because the new drivers wait until all old leases have expired. This
-/// wait takes 2.5 minutes, unless you shorten it with --longest-lease.
+/// In that case the nodes may keep running, because the new drivers wait until all old leases have
+/// expired. This wait takes 2.5 minutes, unless you shorten it with --longest-lease.
 #[derive(Debug, Args)]
 #[command(
     mut_arg("url", |flag| flag.help("URL of a driver that waits for its cluster")),
@@ -58,7 +60,8 @@ pub(crate) struct Init {
     yes: bool,
     #[command(flatten)]
     generation: GenerationArgs,
-    /// Change the stored cluster to the given size and settings. Prints what is created and dropped
+    /// Change the stored cluster to the given size and settings. Prints what is created and
+    /// dropped
     #[arg(long)]
     change_cluster: bool,
     #[command(flatten)]
@@ -80,7 +83,8 @@ impl Init {
             change_cluster: self.change_cluster,
         };
         if !self.change_cluster {
-            // In a request all settings have the same origin, so those of a file don't follow the flags.
+            // In a request all settings have the same origin, so those of a file don't follow the
+            // flags.
             given.check_timings(&request.validate()?, Surroundings::REAL)?;
             check_new_cluster(given, Surroundings::REAL)?;
         }
@@ -141,7 +145,8 @@ fn initialize_store(kind: &StoreKind, request: &InitRequest) -> Result<Initializ
             let _ = fs::remove_dir_all(store_path(data));
         }
     };
-    // Another process may have created the store at the same time. It then has the lock, or has written to it.
+    // Another process may have created the store at the same time. It then has the lock, or has
+    // written to it.
     let open = recovery::open(kind, Speed::Times(1.0)).inspect_err(|error| {
         if !matches!(error, DaemonError::InUse(_)) {
             remove_new_store();

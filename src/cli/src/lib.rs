@@ -1,6 +1,8 @@
-//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
+//! instead.
 //!
-//! The commands of the `leasehold` program: their flags, their output, and one module for each command or group of commands.
+//! The commands of the `leasehold` program: their flags, their output, and one module for each
+//! command or group of commands.
 //!
 //! Begin at `program.rs`, which lists the commands. The work itself is done by the other crates.
 //!

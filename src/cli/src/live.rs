@@ -38,8 +38,8 @@ pub(crate) fn progress_bar(template: &str) -> ProgressBar {
 
 /// Redraws a status line until the future is dropped. Does nothing if `live` is false.
 ///
-/// `update` runs on a thread of its own. It blocks while the terminal is stopped, so it must hold no lock
-/// when it changes the line.
+/// `update` runs on a thread of its own. It blocks while the terminal is stopped, so it must hold
+/// no lock when it changes the line.
 pub(crate) async fn show(
     live: bool,
     template: &str,
@@ -60,8 +60,8 @@ pub(crate) async fn show(
     std::future::pending::<()>().await;
 }
 
-/// Prints a final summary to standard output, or logs it if the log is JSON. Gives up if the output is not
-/// read.
+/// Prints a final summary to standard output, or logs it if the log is JSON. Gives up if the output
+/// is not read.
 pub(crate) fn print_summary_text(summary: &str) -> Result<(), CommandError> {
     output_queue::flush();
     if is_json() {
@@ -71,7 +71,8 @@ pub(crate) fn print_summary_text(summary: &str) -> Result<(), CommandError> {
     print_unless_blocked(format!("{summary}\n"))
 }
 
-/// Prints a final summary to standard output as JSON, whatever the format of the log. Gives up if the output is not read.
+/// Prints a final summary to standard output as JSON, whatever the format of the log. Gives up if
+/// the output is not read.
 pub(crate) fn print_summary_json(summary: &Value) -> Result<(), CommandError> {
     output_queue::flush();
     print_unless_blocked(format!("{summary:#}\n"))
@@ -103,8 +104,8 @@ impl LogArgs {
         self.start_with(None)
     }
 
-    /// Like [`start`](Self::start), but `repeated` counts the repetitions of warnings, and these are not logged. A user who has
-    /// chosen a filter or a format gets all of them.
+    /// Like [`start`](Self::start), but `repeated` counts the repetitions of warnings, and these
+    /// are not logged. A user who has chosen a filter or a format gets all of them.
     pub(crate) fn start_with(
         &self,
         repeated: Option<RepeatedWarnings>,
@@ -134,7 +135,8 @@ impl LogArgs {
         };
         output_queue::start(BlockingWriter);
         let ansi = is_terminal && std::env::var_os("NO_COLOR").is_none();
-        // Messages above this level are dropped at once. sled has several for each row that it touches.
+        // Messages above this level are dropped at once. sled has several for each row that it
+        // touches.
         let levels = filter.iter().map(|(_, level)| level);
         let max_level = levels.chain(filter.default_level()).max();
         let lines = tracing_subscriber::fmt()
@@ -161,7 +163,8 @@ impl LogArgs {
     }
 }
 
-/// Escapes control characters in the fields of a log line. Escaping the whole line would break its colours.
+/// Escapes control characters in the fields of a log line. Escaping the whole line would break its
+/// colours.
 struct EscapedFields;
 
 impl<'a> FormatFields<'a> for EscapedFields {
@@ -212,7 +215,8 @@ static TEMPORARY: Mutex<Vec<Temporary>> = Mutex::new(Vec::new());
 /// Attempts to remove a directory while another thread may still create files in it.
 const MAX_REMOVE_ATTEMPTS: u32 = 10;
 
-/// From now on, a signal removes this file or directory before it ends the process, and then `parent` if that is empty.
+/// From now on, a signal removes this file or directory before it ends the process, and then
+/// `parent` if that is empty.
 pub(crate) fn remove_on_signal(path: &Path, parent: Option<&Path>) -> Result<(), CommandError> {
     let mut temporary = TEMPORARY.lock().unwrap_or_else(PoisonError::into_inner);
     temporary.push((path.to_owned(), parent.map(Path::to_owned)));
@@ -235,12 +239,14 @@ pub(crate) fn remove_on_signal(path: &Path, parent: Option<&Path>) -> Result<(),
     })
 }
 
-/// Does not return if a signal is removing files. That can make a command fail, but the signal decides the exit code.
+/// Does not return if a signal is removing files. That can make a command fail, but the signal
+/// decides the exit code.
 pub(crate) fn wait_for_removal() {
     drop(TEMPORARY.lock());
 }
 
-/// Undoes [`remove_on_signal`] after the files are gone. Another handler must end the process from now on.
+/// Undoes [`remove_on_signal`] after the files are gone. Another handler must end the process from
+/// now on.
 pub(crate) fn forget_temporary_files() {
     TEMPORARY
         .lock()

@@ -18,14 +18,15 @@ use crate::output::{CommandError, count, counted, print_message};
 
 /// Run one node of a cluster of real processes
 ///
-/// The node connects to all drivers (see `leasehold driver`) and accepts the leases that the active driver offers.
-/// It serves each partition until its lease expires. If a connection is lost, the node reconnects.
+/// The node connects to all drivers (see `leasehold driver`) and accepts the leases that the active
+/// driver offers. It serves each partition until its lease expires. If a connection is lost, the
+/// node reconnects.
 ///
-/// Your own service, written in any language, can get fencing tokens and lease events from the node over HTTP. See
-/// docs/HTTP.md, or /openapi.json on the node.
+/// Your own service, written in any language, can get fencing tokens and lease events from the node
+/// over HTTP. See docs/HTTP.md, or /openapi.json on the node.
 ///
-/// After SIGTERM or Ctrl-C, the node serves until its leases expire, and hands them over to other nodes. A second
-/// signal ends the node immediately.
+/// After SIGTERM or Ctrl-C, the node serves until its leases expire, and hands them over to other
+/// nodes. A second signal ends the node immediately.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold node --name a --driver http://127.0.0.1:7117
@@ -39,24 +40,26 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "URL", required = true, value_delimiter = ',')]
     driver: Vec<String>,
 
-    /// Name of this node. A node with a new name joins the cluster. If a second process uses the same name, it
-    /// replaces the first
+    /// Name of this node. A node with a new name joins the cluster. If a second process uses the
+    /// same name, it replaces the first
     #[arg(long, value_name = "NAME", value_parser = args::parse_name)]
     name: String,
-    /// Availability zone of this machine. The replicas of a partition are spread over as many availability zones as
-    /// possible
+    /// Availability zone of this machine. The replicas of a partition are spread over as many
+    /// availability zones as possible
     #[arg(long, value_name = "NAME", value_parser = args::parse_name)]
     availability_zone: Option<String>,
-    /// Address at which clients reach the service next to this node, in any form. `/v1/route` returns it
+    /// Address at which clients reach the service next to this node, in any form. `/v1/route`
+    /// returns it
     #[arg(long, value_name = "ADDRESS")]
     advertise: Option<String>,
-    /// URL of the health check of the service next to this node. The node sends it a GET request every second. The
-    /// service counts as down until it first answers with 2xx, and after two failures in a row. While it is down,
-    /// the node holds only the leases that no other node can take
+    /// URL of the health check of the service next to this node. The node sends it a GET request
+    /// every second. The service counts as down until it first answers with 2xx, and after two
+    /// failures in a row. While it is down, the node holds only the leases that no other node can
+    /// take
     #[arg(long, value_name = "URL")]
     service_health: Option<HealthCheck>,
-    /// Follow only drivers of the cluster with this id, as `leasehold init` has printed it [default: the cluster that the node finds at
-    /// its start]
+    /// Follow only drivers of the cluster with this id, as `leasehold init` has printed it
+    /// [default: the cluster that the node finds at its start]
     #[arg(long, value_name = "ID")]
     cluster_id: Option<ClusterId>,
     /// Address to serve HTTP on. Port 0 selects a free port. The drivers must be able to reach it:

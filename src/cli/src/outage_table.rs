@@ -20,7 +20,8 @@ pub(crate) fn duration(time: Duration) -> String {
     }
 }
 
-/// The duration of an outage until `now`, with `>` if it has not ended, and `≥` if it may have been longer.
+/// The duration of an outage until `now`, with `>` if it has not ended, and `≥` if it may have been
+/// longer.
 pub(crate) fn marked_duration(outage: &Outage, now: ClusterTime) -> String {
     let mark = match (outage.to, outage.at_least) {
         (None, _) => ">",
@@ -30,8 +31,8 @@ pub(crate) fn marked_duration(outage: &Outage, now: ClusterTime) -> String {
     format!("{mark}{}", duration(outage.duration(now)))
 }
 
-/// One line for each outage, and the meaning of its marks. `begin` is the title of the column of the begin, and how to
-/// write a time. An outage that has not ended counts until `now`.
+/// One line for each outage, and the meaning of its marks. `begin` is the title of the column of
+/// the begin, and how to write a time. An outage that has not ended counts until `now`.
 pub(crate) fn outage_table(
     outages: &[Outage],
     begin: (&str, &dyn Fn(ClusterTime) -> String),

@@ -130,7 +130,8 @@ pub(crate) fn clear_status_line() {
     }
 }
 
-/// Standard error, through the [`output_queue`] if that has started. Each write must have whole lines.
+/// Standard error, through the [`output_queue`] if that has started. Each write must have whole
+/// lines.
 pub(crate) struct MessageWriter;
 
 impl Write for MessageWriter {
@@ -213,7 +214,8 @@ impl<W: Write> Write for EscapingWriter<W> {
     }
 }
 
-/// Buffered standard output. Control characters are escaped on a terminal, but a file or a pipe gets the exact bytes.
+/// Buffered standard output. Control characters are escaped on a terminal, but a file or a pipe
+/// gets the exact bytes.
 pub(crate) fn stdout() -> BufWriter<Box<dyn Write>> {
     let out = io::stdout().lock();
     if out.is_terminal() {
@@ -348,7 +350,8 @@ pub(crate) fn first_names(names: &[String]) -> String {
     }
 }
 
-/// The paragraph that warns of batches from which Ignite would read wrong holders. `batches` says which ones.
+/// The paragraph that warns of batches from which Ignite would read wrong holders. `batches` says
+/// which ones.
 pub(crate) fn misread_warning(batches: &str) -> String {
     wrapped_text(&format!(
         "MISREAD BY IGNITE: {batches}. {MISREAD_EXPLANATION}"

@@ -1,5 +1,5 @@
-//! The files that commands write. Even with `--force`, an output never replaces a part of a store, or another file that
-//! the command uses.
+//! The files that commands write. Even with `--force`, an output never replaces a part of a store,
+//! or another file that the command uses.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,8 @@ use leasehold_stores::sled::{is_database_file, is_store};
 
 use crate::output::{CommandError, Context};
 
-/// Checks that an output can be written, before the work that fills it. `others` are the other files of the command.
+/// Checks that an output can be written, before the work that fills it. `others` are the other
+/// files of the command.
 pub(crate) fn check(file: &Path, force: bool, others: &[&Path]) -> Result<(), CommandError> {
     let name = file.display();
     if is_stdout(file) {
@@ -46,13 +47,15 @@ pub(crate) fn check(file: &Path, force: bool, others: &[&Path]) -> Result<(), Co
     Ok(())
 }
 
-/// Writes a file atomically. Replaces an existing one only with `force`. A command with other files calls [`check`] first.
+/// Writes a file atomically. Replaces an existing one only with `force`. A command with other files
+/// calls [`check`] first.
 pub(crate) fn write(file: &Path, bytes: &[u8], force: bool) -> Result<(), CommandError> {
     check(file, force, &[])?;
     write_atomically(file, bytes).context(file.display())
 }
 
-/// Refuses a file or a directory that is in a store or would be created there, and the instance file of a data directory.
+/// Refuses a file or a directory that is in a store or would be created there, and the instance
+/// file of a data directory.
 pub(crate) fn check_outside_store(path: &Path) -> Result<(), CommandError> {
     // Each link counts, because a store's `db` can be a link to another disk.
     if is_database_file(path) || link_chain(path).any(|path| belongs_to_store(&path)) {
@@ -80,7 +83,8 @@ pub(crate) fn is_stdout(file: &Path) -> bool {
     file == Path::new("-") || shares_stream(file, "/dev/stdout")
 }
 
-/// Whether the bytes of a file would be mixed with those of a standard stream, which is given by its device.
+/// Whether the bytes of a file would be mixed with those of a standard stream, which is given by
+/// its device.
 pub(crate) fn shares_stream(file: &Path, device: &str) -> bool {
     is_same_file(file, Path::new(device)) && !discards_data(file)
 }

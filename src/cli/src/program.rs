@@ -114,7 +114,8 @@ impl Command {
     }
 }
 
-/// Checks that timestamps can represent the machine's time. With a time before 1970, sled would also panic.
+/// Checks that timestamps can represent the machine's time. With a time before 1970, sled would
+/// also panic.
 fn check_wall_clock() -> Result<(), CommandError> {
     /// Timestamps end in the year 6429.
     const END_OF_YEAR_6000: WallTime = WallTime::from_millis(127_206_115_200_000);
@@ -129,8 +130,8 @@ fn check_wall_clock() -> Result<(), CommandError> {
     )))
 }
 
-/// Runs the command that the arguments of this process name. Reports give `commit` as the source of this build.
-/// `scenarios` has the name and the TOML text of each built-in scenario.
+/// Runs the command that the arguments of this process name. Reports give `commit` as the source of
+/// this build. `scenarios` has the name and the TOML text of each built-in scenario.
 pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCode {
     build_info::set(commit, scenarios);
     hide_caught_panics_of_sled();
@@ -151,8 +152,9 @@ pub fn main(commit: &'static str, scenarios: &'static [(&str, &str)]) -> ExitCod
     exit_code
 }
 
-/// Sets a panic hook that is silent for the panics of sled that a store returns as errors. Otherwise a stack trace would
-/// precede the error about damaged files. All other panics are printed as usual, with their location.
+/// Sets a panic hook that is silent for the panics of sled that a store returns as errors.
+/// Otherwise a stack trace would precede the error about damaged files. All other panics are
+/// printed as usual, with their location.
 #[allow(clippy::disallowed_methods, reason = "this is the program")]
 fn hide_caught_panics_of_sled() {
     let print_panic = panic::take_hook();

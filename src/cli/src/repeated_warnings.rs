@@ -13,8 +13,8 @@ use crate::output::{count, wrapped_text};
 /// Maximum number of different warnings that are counted. Further ones are logged each time.
 const MAX_KINDS: usize = 1_000;
 
-/// A layer of the log that passes only the first warning of each kind, and counts the others. Warnings are of one kind if their
-/// messages differ only in numbers. Clones share the counts.
+/// A layer of the log that passes only the first warning of each kind, and counts the others.
+/// Warnings are of one kind if their messages differ only in numbers. Clones share the counts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RepeatedWarnings(Arc<Mutex<BTreeMap<String, u64>>>);
 

@@ -32,13 +32,13 @@ use crate::signals::Signals;
 
 /// Send the requests in a CSV file to their leaseholders
 ///
-/// Each row has the form `table,key,cost`, for example `7,user42,3`. The file may have a header. The hash of the
-/// key selects the partition, and the node process that holds the partition's lease counts the request. Use
-/// `leasehold hot` to see the result.
+/// Each row has the form `table,key,cost`, for example `7,user42,3`. The file may have a header.
+/// The hash of the key selects the partition, and the node process that holds the partition's lease
+/// counts the request. Use `leasehold hot` to see the result.
 ///
-/// If a lease moves, its rows are sent to the new holder. Rows that get no reply are not sent again, so that no row
-/// is counted twice. If a row is invalid, the command sends the rows before it and then stops. The exit code is 0
-/// only if all rows were counted.
+/// If a lease moves, its rows are sent to the new holder. Rows that get no reply are not sent
+/// again, so that no row is counted twice. If a row is invalid, the command sends the rows before
+/// it and then stops. The exit code is 0 only if all rows were counted.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold replay requests.csv --url http://127.0.0.1:7117
@@ -58,12 +58,13 @@ pub(crate) struct Replay {
     #[arg(long, value_name = "LEVEL", default_value = "fast",
         value_parser = name_parser(CompressionLevel::ALL, CompressionLevel::name))]
     compression: CompressionLevel,
-    /// Number of rows to collect for a node before sending them. The rows are sent earlier if they have waited for
-    /// 1 s or have reached 1 MiB
+    /// Number of rows to collect for a node before sending them. The rows are sent earlier if they
+    /// have waited for 1 s or have reached 1 MiB
     #[arg(long, value_name = "N", default_value_t = DEFAULT_PACKET_ROWS,
         value_parser = clap::value_parser!(u64).range(1..=MAX_ROWS_PER_PACKET as u64))]
     min_rows: u64,
-    /// How long to wait for a partition that no node serves. After this time, its rows count as refused
+    /// How long to wait for a partition that no node serves. After this time, its rows count as
+    /// refused
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = humantime::parse_duration)]
     wait: Duration,
     #[command(flatten)]
@@ -184,8 +185,8 @@ fn to_holder_page(page: Tables) -> HolderPage {
     }
 }
 
-/// Runs the transfer, and shows its progress. The first signal stops it, and the second one ends the process. Returns why the
-/// file was not read to its end, if it was not.
+/// Runs the transfer, and shows its progress. The first signal stops it, and the second one ends
+/// the process. Returns why the file was not read to its end, if it was not.
 async fn send_rows(
     transfer: &mut Transfer,
     file: Box<dyn Read + Send>,

@@ -35,26 +35,28 @@ use crate::repeated_warnings::RepeatedWarnings;
 use crate::scenarios;
 use crate::service::{ServiceArgs, check_new_cluster};
 
-/// A run at full speed that stores more bytes than this says so first. sled writes about three times as much to the disk.
+/// A run at full speed that stores more bytes than this says so first. sled writes about three
+/// times as much to the disk.
 const LARGE_RUN_BYTES: f64 = 1e9;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// Run a simulated cluster that grants and renews leases
 ///
-/// By default, the leases of all partitions are renewed every 2.5 s of cluster time. Each renewal stores them as
-/// one batch in sled, an embedded key-value store. The status line, the final summary and the dashboard show how
-/// much smaller the stored data is than in the naive format.
+/// By default, the leases of all partitions are renewed every 2.5 s of cluster time. Each renewal
+/// stores them as one batch in sled, an embedded key-value store. The status line, the final
+/// summary and the dashboard show how much smaller the stored data is than in the naive format.
 ///
-/// A new cluster stores each batch whole in the compact format, as Apache Ignite does. With --format columnar, it
-/// mostly stores only the changes (deltas), which are far smaller.
+/// A new cluster stores each batch whole in the compact format, as Apache Ignite does. With
+/// --format columnar, it mostly stores only the changes (deltas), which are far smaller.
 ///
-/// The cluster runs until you stop it. If you start it again with the same data directory, it continues with its
-/// stored state and settings. Any settings that you give replace the stored ones, but a different size or seed also
-/// needs --change-cluster.
+/// The cluster runs until you stop it. If you start it again with the same data directory, it
+/// continues with its stored state and settings. Any settings that you give replace the stored
+/// ones, but a different size or seed also needs --change-cluster.
 ///
-/// A scenario continues at its position, with or without its name, even after a crash. Each of its operations happens
-/// once. A fault that was going on when the run stopped ends early, but a node stays down after crash-node.
+/// A scenario continues at its position, with or without its name, even after a crash. Each of its
+/// operations happens once. A fault that was going on when the run stopped ends early, but a node
+/// stays down after crash-node.
 ///
 /// To run real processes instead, see `leasehold driver`.
 #[derive(Debug, Args)]
@@ -85,16 +87,19 @@ printed only once, unless a log filter is given.")]
 pub(crate) struct Run {
     /// Scenario: a built-in name (see `leasehold scenarios`) or a file
     scenario: Option<String>,
-    /// End the stored scenario instead of continuing it. If you also name a scenario, that one starts from its beginning
+    /// End the stored scenario instead of continuing it. If you also name a scenario, that one
+    /// starts from its beginning
     #[arg(long, hide_short_help = true)]
     end_operations: bool,
 
-    /// Speed of cluster time: a multiple of real time, or max. With max, a crash of this process can lose the
-    /// writes of the last second of real time. It never loses anything that was already shown as stored
+    /// Speed of cluster time: a multiple of real time, or max. With max, a crash of this process
+    /// can lose the writes of the last second of real time. It never loses anything that was
+    /// already shown as stored
     #[arg(long, value_name = "N|max", default_value = "1")]
     speed: Speed,
 
-    /// End after this cluster time, for example 90s or 1h. Without this flag, a run ends with its scenario, or never
+    /// End after this cluster time, for example 90s or 1h. Without this flag, a run ends with its
+    /// scenario, or never
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
     run_for: Option<Duration>,
 
@@ -231,8 +236,8 @@ impl Run {
     }
 }
 
-/// The command with which `check` simulates the same cluster and scenario. It has a flag for each chosen setting that differs
-/// from the scenario's own, also if an earlier run has chosen it.
+/// The command with which `check` simulates the same cluster and scenario. It has a flag for each
+/// chosen setting that differs from the scenario's own, also if an earlier run has chosen it.
 fn check_command(plan: &SimulationStart, given: &Given, flags: &[&str]) -> String {
     let source = plan.definition.source.as_ref();
     let name = source.map_or("steady", |source| &source.name);
@@ -270,8 +275,8 @@ fn describe_renewals(scenario: &Scenario) -> String {
     }
 }
 
-/// How much a run will store in whole batches, if that is a lot: always for `naive`, and otherwise for a long run at full speed.
-/// The estimate is that of `plan`.
+/// How much a run will store in whole batches, if that is a lot: always for `naive`, and otherwise
+/// for a long run at full speed. The estimate is that of `plan`.
 fn describe_large_writes(
     recovered: &Recovered<SimulatedCluster>,
     speed: Speed,

@@ -94,7 +94,8 @@ fn is_built_in(name: &str) -> bool {
     find(name).is_some()
 }
 
-/// The source of a loaded scenario. `None` for a file without operations and without an end, which only has settings.
+/// The source of a loaded scenario. `None` for a file without operations and without an end, which
+/// only has settings.
 pub(crate) fn source(name: &str, file: &SettingsFile) -> Option<Source> {
     let is_scenario = ["operation", "duration", "heal"]
         .iter()
@@ -106,7 +107,8 @@ pub(crate) fn source(name: &str, file: &SettingsFile) -> Option<Source> {
     })
 }
 
-/// The path under which a later run finds a file again. `None` for a pipe, and for a path that is not valid UTF-8.
+/// The path under which a later run finds a file again. `None` for a pipe, and for a path that is
+/// not valid UTF-8.
 pub(crate) fn absolute_path(path: &Path) -> Option<PathBuf> {
     let path = path.canonicalize().ok()?;
     (path.is_file() && path.to_str().is_some()).then_some(path)

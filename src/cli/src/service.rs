@@ -55,8 +55,9 @@ pub(crate) struct ServiceArgs {
     #[command(flatten)]
     pub store: StoreArgs,
 
-    /// Inject store faults. You can add a constant latency, and a random delay of up to TIME. You can also set the
-    /// percentages of failed writes (fail), lost acknowledgements (lose) and corrupted reads (corrupt)
+    /// Inject store faults. You can add a constant latency, and a random delay of up to TIME. You
+    /// can also set the percentages of failed writes (fail), lost acknowledgements (lose) and
+    /// corrupted reads (corrupt)
     #[arg(
         long,
         hide_short_help = true,
@@ -74,8 +75,8 @@ impl ServiceArgs {
         self.store.directory(&self.data)
     }
 
-    /// Catches signals, starts to listen and opens the store. Before it creates a new store, it calls `check_new` to validate
-    /// the settings.
+    /// Catches signals, starts to listen and opens the store. Before it creates a new store, it
+    /// calls `check_new` to validate the settings.
     pub(crate) fn prepare(
         &self,
         speed: Speed,
@@ -85,7 +86,8 @@ impl ServiceArgs {
         let mut access = self.access.access()?;
         let kind = self.store.kind(&self.data)?;
         access.store_tls = kind.certificates().unwrap_or_default();
-        // The settings of a stored cluster are known when the store is open. A new one gets no directory if they are invalid.
+        // The settings of a stored cluster are known when the store is open. A new one gets no
+        // directory if they are invalid.
         if kind == StoreKind::Memory
             || matches!(&kind, StoreKind::Sled(data) if !store_path(data).exists())
         {
@@ -158,8 +160,8 @@ impl ServiceArgs {
         ))
     }
 
-    /// Writes the instance file, by which other commands find this process, into the data directory. Call it before the
-    /// server starts.
+    /// Writes the instance file, by which other commands find this process, into the data
+    /// directory. Call it before the server starts.
     pub(crate) fn write_instance_file(
         &self,
         context: &mut ServiceContext,
@@ -232,8 +234,9 @@ pub(crate) struct ServiceContext {
 }
 
 impl ServiceContext {
-    /// Deletes expired history if the disk is nearly full, and defragments a file that is mostly free. On a full disk this must
-    /// come before the first write. It first calls `plan`, so that a start which is refused changes nothing.
+    /// Deletes expired history if the disk is nearly full, and defragments a file that is mostly
+    /// free. On a full disk this must come before the first write. It first calls `plan`, so that a
+    /// start which is refused changes nothing.
     pub(crate) fn reclaim_space(
         mut self,
         speed: Speed,
@@ -259,7 +262,8 @@ impl ServiceContext {
         Ok(self)
     }
 
-    /// Serves `/v1/init` until the store has a cluster. Returns false if a signal or the time limit ends the process before that.
+    /// Serves `/v1/init` until the store has a cluster. Returns false if a signal or the time limit
+    /// ends the process before that.
     #[allow(clippy::disallowed_methods, reason = "it waits for an operator")]
     pub(crate) fn wait_for_cluster(
         &mut self,
@@ -286,7 +290,8 @@ impl ServiceContext {
     }
 
     /// Runs the event loop on its own thread, and the server on the runtime, until a signal or the
-    /// end of the event loop. Then prints the counts of the `repeated` warnings, and a summary as text or as JSON.
+    /// end of the event loop. Then prints the counts of the `repeated` warnings, and a summary as
+    /// text or as JSON.
     pub(crate) fn run(
         self,
         mut event_loop: EventLoop,

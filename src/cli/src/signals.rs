@@ -25,8 +25,8 @@ pub(crate) enum EndSignal {
 }
 
 impl EndSignal {
-    /// Exit code of a command that the signal has ended before it was finished: as in a shell, 128 +
-    /// the number of the signal.
+    /// Exit code of a command that the signal has ended before it was finished: as in a shell,
+    /// 128 + the number of the signal.
     pub(crate) const fn exit_code(self) -> u8 {
         match self {
             Self::Interrupt => 130,
@@ -51,7 +51,8 @@ impl Display for EndSignal {
     }
 }
 
-/// SIGINT, SIGTERM and SIGHUP, caught from the moment this is created. On Windows only Ctrl-C is caught.
+/// SIGINT, SIGTERM and SIGHUP, caught from the moment this is created. On Windows only Ctrl-C is
+/// caught.
 ///
 /// A signal that was ignored when the process started stays ignored. `nohup` relies on that.
 #[derive(Debug)]
@@ -122,7 +123,8 @@ async fn receive(signal: Option<&mut Signal>) {
     }
 }
 
-/// Whether this process ignores a signal; `None` without Linux's `/proc`. Asking `sigaction` would need unsafe code.
+/// Whether this process ignores a signal; `None` without Linux's `/proc`. Asking `sigaction` would
+/// need unsafe code.
 #[cfg(unix)]
 fn is_ignored_in_proc(number: i32) -> Option<bool> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
@@ -133,7 +135,8 @@ fn is_ignored_in_proc(number: i32) -> Option<bool> {
     Some(mask & (1 << (number - 1)) != 0)
 }
 
-/// Whether a shell survives sending itself a signal. A child inherits the signals that its parent ignores.
+/// Whether a shell survives sending itself a signal. A child inherits the signals that its parent
+/// ignores.
 #[cfg(unix)]
 fn is_ignored_by_child(number: i32) -> bool {
     let mut shell = std::process::Command::new("/bin/sh");

@@ -19,7 +19,8 @@ use crate::stored_text::describe_stored;
 /// Width of the progress bar, characters.
 const BAR_WIDTH: usize = 20;
 
-/// Time, batches and served partitions, within 80 columns. An error replaces the time and the batches.
+/// Time, batches and served partitions, within 80 columns. An error replaces the time and the
+/// batches.
 pub(crate) fn lease_line(status: &Status) -> String {
     let outage = status.outage.filter(|outage| outage.to.is_none());
     let outage = outage.map(|outage| {
@@ -49,8 +50,9 @@ pub(crate) fn lease_line(status: &Status) -> String {
     }
 }
 
-/// The lines below the [`lease_line`], each of at most 80 columns: why new leases wait, what is stored, the times of a batch,
-/// and the progress of a run that ends after `run_for` of cluster time.
+/// The lines below the [`lease_line`], each of at most 80 columns: why new leases wait, what is
+/// stored, the times of a batch, and the progress of a run that ends after `run_for` of cluster
+/// time.
 pub(crate) fn detail_lines(
     status: &Status,
     run_for: Option<Duration>,
@@ -183,7 +185,8 @@ pub(crate) struct Caveats {
 }
 
 impl Caveats {
-    /// Says on a new line where the stored outages differ from those of the summary. Empty if they don't.
+    /// Says on a new line where the stored outages differ from those of the summary. Empty if they
+    /// don't.
     fn describe_unstored_outages(&self, status: &Status) -> String {
         if self.unstored_outages > 0 {
             format!(
@@ -242,7 +245,8 @@ pub(crate) fn summary(
     )
 }
 
-/// The figures of the [`summary`], for `--json`. `stored` has the fields of `summary` in `sizes --json`.
+/// The figures of the [`summary`], for `--json`. `stored` has the fields of `summary` in
+/// `sizes --json`.
 pub(crate) fn summary_json(
     status: &Status,
     stored: &SizeSummary,

@@ -38,13 +38,13 @@ const MAX_DELETES_PER_TRANSACTION: usize = 64;
 
 /// Measure the cost of lease renewals on your disk or etcd
 ///
-/// The command renews leases as `leasehold run` does, with whole batches in each of the three formats, and then
-/// with deltas. Afterwards it reads the leases back and verifies them. For comparison, a cluster with the default
-/// timings needs a renewal every 2.5 s.
+/// The command renews leases as `leasehold run` does, with whole batches in each of the three
+/// formats, and then with deltas. Afterwards it reads the leases back and verifies them. For
+/// comparison, a cluster with the default timings needs a renewal every 2.5 s.
 ///
-/// With sled, the command writes into temporary directories below --dir. With etcd, it writes keys with the given
-/// prefix, which must be unused. It removes the directories and keys at the end, and also after Ctrl-C. etcd keeps
-/// the old values until its next history compaction.
+/// With sled, the command writes into temporary directories below --dir. With etcd, it writes keys
+/// with the given prefix, which must be unused. It removes the directories and keys at the end, and
+/// also after Ctrl-C. etcd keeps the old values until its next history compaction.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold store-bench --store sled --dir /var/lib/leasehold --json > disk.json
@@ -74,8 +74,8 @@ pub(crate) struct StoreBench {
         value_parser = clap::value_parser!(u32).range(1..=100_000)
     )]
     renewals: u32,
-    /// Minimum time to measure each row of the report. A measurement can end earlier once it has written 8 MiB
-    /// [default: 250ms with sled, 1s with etcd]
+    /// Minimum time to measure each row of the report. A measurement can end earlier once it has
+    /// written 8 MiB [default: 250ms with sled, 1s with etcd]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     time: Option<Duration>,
     /// Also show the number of renewals

@@ -1,4 +1,5 @@
-//! [`Codec`]: an encoder and a decoder of batches. leasehold's formats and a user's own are checked and measured alike.
+//! [`Codec`]: an encoder and a decoder of batches. leasehold's formats and a user's own are checked
+//! and measured alike.
 
 use std::cell::OnceCell;
 use std::error::Error;
@@ -16,7 +17,8 @@ use thiserror::Error;
 use crate::rounds::Rounds;
 use crate::timing::{Measurement, OnProgress, Timing, measure_in_order, task};
 
-/// The time for all rounds of a comparison. With 25,000 leases that gives about the 100 rounds that a 99th percentile needs.
+/// The time for all rounds of a comparison. With 25,000 leases that gives about the 100 rounds that
+/// a 99th percentile needs.
 const MEASURING_TIME: Duration = Duration::from_secs(3);
 
 type Encoder<'a> = Box<dyn FnMut(&LeaseBatch) -> Result<Vec<u8>, Box<dyn Error>> + 'a>;
@@ -32,8 +34,9 @@ pub struct Codec<'a> {
 impl<'a> Codec<'a> {
     /// Creates a codec. A name of up to 12 characters fits the table.
     ///
-    /// `decode` gets the bytes of the first call of `encode`, and must return the same leases, in any order. Both functions
-    /// are called many times, and all that they do is measured. They may keep buffers between the calls.
+    /// `decode` gets the bytes of the first call of `encode`, and must return the same leases, in
+    /// any order. Both functions are called many times, and all that they do is measured. They may
+    /// keep buffers between the calls.
     pub fn new(
         name: impl Into<String>,
         encode: impl FnMut(&LeaseBatch) -> Result<Vec<u8>, Box<dyn Error>> + 'a,
@@ -75,7 +78,8 @@ pub struct CodecError {
     pub kind: CodecErrorKind,
 }
 
-/// What went wrong with a codec. The message continues a sentence that begins with the codec's name.
+/// What went wrong with a codec. The message continues a sentence that begins with the codec's
+/// name.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum CodecErrorKind {
@@ -193,7 +197,8 @@ pub struct CodecTimes {
 struct CheckedCodec<'a> {
     codec: Codec<'a>,
     bytes: Result<Vec<u8>, CodecErrorKind>,
-    /// The first error during the rounds. A function that fails early must not count as a fast one.
+    /// The first error during the rounds. A function that fails early must not count as a fast
+    /// one.
     late_error: OnceCell<CodecErrorKind>,
 }
 
@@ -261,8 +266,8 @@ impl CodecTimes {
         Some(&found.result)
     }
 
-    /// A sentence on why this codec has no figures. `None` if it has figures, or if it only adds zstd or a list of leases to
-    /// a format that has the same error.
+    /// A sentence on why this codec has no figures. `None` if it has figures, or if it only adds
+    /// zstd or a list of leases to a format that has the same error.
     pub fn describe_failure(&self, name: &str) -> Option<String> {
         let error = self.result_of(name)?.as_ref().err()?;
         if let Some((format, _)) = name.split_once(['+', ' '])

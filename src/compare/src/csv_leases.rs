@@ -33,9 +33,9 @@ pub struct CsvError(String);
 
 /// Reads accepted, prolongable leases from the columns `table,partition,holder,start,expiration`.
 ///
-/// A header can have these columns in any order, and others. Each holder gets an id. Unless all tables are
-/// numbers, they are numbered in the order of their first lines. A lease without an expiration gets the common one.
-/// Commas, semicolons, tabs or `|` can separate the fields.
+/// A header can have these columns in any order, and others. Each holder gets an id. Unless all
+/// tables are numbers, they are numbered in the order of their first lines. A lease without an
+/// expiration gets the common one. Commas, semicolons, tabs or `|` can separate the fields.
 pub fn parse(bytes: &[u8]) -> Result<LeaseBatch, CsvError> {
     let bytes = strip_bom(bytes);
     let delimiter = detect_delimiter(bytes);
@@ -113,7 +113,8 @@ fn records(bytes: &[u8], delimiter: u8) -> impl Iterator<Item = csv::Result<Reco
     all.filter(move |record| !record.as_ref().is_ok_and(is_skipped))
 }
 
-/// Finds the damage that the reader of CSV accepts. `text` is one record, which should have this number of fields.
+/// Finds the damage that the reader of CSV accepts. `text` is one record, which should have this
+/// number of fields.
 fn check_text(text: &[u8], delimiter: u8, fields: usize) -> Result<(), String> {
     let text = text.trim_ascii();
     if text.contains(&0) {
@@ -125,7 +126,8 @@ fn check_text(text: &[u8], delimiter: u8, fields: usize) -> Result<(), String> {
     if !text.iter().any(is_line_break) {
         return Ok(());
     }
-    // A field in quotes can have several lines. After a stray quote, those lines are further records.
+    // A field in quotes can have several lines. After a stray quote, those lines are further
+    // records.
     let count = |text: &[u8], wanted: u8| text.iter().filter(|byte| **byte == wanted).count();
     let lines = text.split(is_line_break);
     let whole_records = lines.filter(|line| count(line, delimiter) + 1 >= fields);
@@ -261,8 +263,9 @@ impl Parser {
         Ok(group)
     }
 
-    /// Gives the leases without an expiration the most frequent one of the others. If there is none, or if it is before
-    /// one of their starts, they expire a default lease interval after their latest start.
+    /// Gives the leases without an expiration the most frequent one of the others. If there is
+    /// none, or if it is before one of their starts, they expire a default lease interval after
+    /// their latest start.
     fn add_leases_without_expiration(&mut self) {
         let starts = self.without_expiration.iter().map(|lease| lease.start);
         let Some(latest_start) = starts.max() else {
@@ -336,7 +339,8 @@ fn parse_timestamp(text: &str) -> Option<HybridTimestamp> {
     HybridTimestamp::new(time.millis(), 0).ok()
 }
 
-/// Whether a field can be YYYYMMDDhh or YYMMDDhhmm. As Unix seconds, such numbers are plausible times after 2033.
+/// Whether a field can be YYYYMMDDhh or YYMMDDhhmm. As Unix seconds, such numbers are plausible
+/// times after 2033.
 fn may_be_date(field: &[u8]) -> bool {
     let Ok(text) = str::from_utf8(field) else {
         return false;

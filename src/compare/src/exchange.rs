@@ -178,7 +178,8 @@ pub fn compare_requests(on_progress: OnProgress<'_>) -> Result<ExchangeTimes, Ex
     compare(REQUESTS, &write, &read, on_progress)
 }
 
-/// Measures each encoding. `read` gets the index and the bytes of a message, and returns its number of rows.
+/// Measures each encoding. `read` gets the index and the bytes of a message, and returns its number
+/// of rows.
 fn compare(
     rows: usize,
     write: &dyn Fn(PacketEncoding) -> Result<Vec<Encoded>, ExchangeError>,

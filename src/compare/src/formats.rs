@@ -136,8 +136,8 @@ impl LeaseList {
         format!("{format} ({})", self.name())
     }
 
-    /// A codec for each format. Its encoder first builds a batch from a list of the leases, and its decoder also builds and
-    /// frees such a list.
+    /// A codec for each format. Its encoder first builds a batch from a list of the leases, and its
+    /// decoder also builds and frees such a list.
     pub fn codecs<'a>(self, formats: &[Format], batch: &'a LeaseBatch) -> Vec<Codec<'a>> {
         // The codecs share one list, because it can take hundreds of megabytes.
         let build_batch: Rc<dyn Fn() -> _> = match self {

@@ -1,7 +1,8 @@
 //! [`Gaps`]: what the partitions without a lease add to a batch.
 //!
-//! The compact formats number the partitions of a table by position. Ids that count through a whole cluster, such as
-//! range ids, leave many gaps, and would make these formats look much larger than they are.
+//! The compact formats number the partitions of a table by position. Ids that count through a whole
+//! cluster, such as range ids, leave many gaps, and would make these formats look much larger than
+//! they are.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,8 @@ pub struct Gaps {
     pub partitions: usize,
     /// By the name of the format. `naive` does not depend on the numbers of the partitions.
     pub formats: BTreeMap<&'static str, Sizes>,
-    /// Whether the gaps were removed, so that all other measurements are of consecutive partitions.
+    /// Whether the gaps were removed, so that all other measurements are of consecutive
+    /// partitions.
     pub is_renumbered: bool,
 }
 
@@ -82,7 +84,8 @@ impl Gaps {
         })
     }
 
-    /// Numbers the partitions of each table and zone from 0. Returns the gaps that the batch had, if any.
+    /// Numbers the partitions of each table and zone from 0. Returns the gaps that the batch had,
+    /// if any.
     pub fn remove_from(batch: &mut LeaseBatch) -> Option<Self> {
         let gaps = Self::of(batch)?;
         *batch = with_consecutive_partitions(batch);

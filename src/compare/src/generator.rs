@@ -12,7 +12,8 @@ use leasehold_format::model::workload::{Workload, WorkloadConfig};
 /// The parameters of a generated batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Generator {
-    /// The workload that decides everything for which there is no parameter. `None` is the workload `ignite`.
+    /// The workload that decides everything for which there is no parameter. `None` is the
+    /// workload `ignite`.
     workload: Option<Workload>,
     /// The tables.
     pub tables: Objects,
@@ -58,7 +59,8 @@ impl Objects {
         }
     }
 
-    /// This number of objects, with as many partitions as the leases need. Their sizes differ by at most 1.
+    /// This number of objects, with as many partitions as the leases need. Their sizes differ by at
+    /// most 1.
     pub fn with_more_partitions(self, leases: u32) -> Self {
         let count = self.count.max(1);
         let partitions = leases.div_ceil(count);

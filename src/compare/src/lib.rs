@@ -1,17 +1,21 @@
-//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
+//! instead.
 //!
 //! The measurements of the command `leasehold compare` and of the module `leasehold::compare`.
 //!
-//! Begin at [`timing`], the method behind all times, which the benchmarks use too. [`rounds`] decides whether the machine
-//! was too busy for a measurement. [`codec`] checks and measures pairs of an encoder and a decoder, and [`formats`] has
-//! leasehold's own pairs. [`renewals`], [`exchange`] and [`sketches`] measure other things than whole batches. [`steps`] and
-//! [`gaps`] give only sizes.
+//! Begin at [`timing`], the method behind all times, which the benchmarks use too. [`rounds`]
+//! decides whether the machine was too busy for a measurement. [`codec`] checks and measures pairs
+//! of an encoder and a decoder, and [`formats`] has leasehold's own pairs. [`renewals`],
+//! [`exchange`] and [`sketches`] measure other things than whole batches. [`steps`] and [`gaps`]
+//! give only sizes.
 //!
-//! A [`subject`] is the batch to measure, which can come from [`csv_leases`] or a [`generator`]. The results are
-//! printed as a [`table`] within an [`overview`]. [`report`] is the entry point of the library.
+//! A [`subject`] is the batch to measure, which can come from [`csv_leases`] or a [`generator`].
+//! The results are printed as a [`table`] within an [`overview`]. [`report`] is the entry point of
+//! the library.
 //!
-//! The commands are compiled without optimisation, and generic code is compiled in the crate that calls it. So the functions
-//! that a command calls are not generic, and no task is built outside of this crate.
+//! The commands are compiled without optimisation, and generic code is compiled in the crate that
+//! calls it. So the functions that a command calls are not generic, and no task is built outside of
+//! this crate.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

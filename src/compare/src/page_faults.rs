@@ -1,6 +1,7 @@
 //! Finds out whether measured times include page faults.
 //!
-//! Linux counts the page faults of a thread. On other systems, we test whether the allocator reuses a large buffer.
+//! Linux counts the page faults of a thread. On other systems, we test whether the allocator reuses
+//! a large buffer.
 
 use std::fs;
 use std::hint::black_box;
@@ -15,14 +16,15 @@ const MIN_TESTED_BYTES: usize = 256 << 10;
 /// The best of these attempts counts, so that an interruption does not decide.
 const ATTEMPTS: usize = 5;
 
-/// The limit for the first write to each page of a buffer, relative to the second one. A page fault takes at least 20 times as
-/// long as a write.
+/// The limit for the first write to each page of a buffer, relative to the second one. A page fault
+/// takes at least 20 times as long as a write.
 const MAX_FIRST_WRITE_SLOWDOWN: u32 = 8;
 
 /// The number of page faults of this thread so far. `None` if the system does not count them.
 pub(crate) fn count_of_thread() -> Option<u64> {
     let stat = fs::read_to_string("/proc/thread-self/stat").ok()?;
-    // The field is `minflt` in proc_pid_stat(5). The name of the thread comes before it, and can contain spaces.
+    // The field is `minflt` in proc_pid_stat(5). The name of the thread comes before it, and can
+    // contain spaces.
     let (_, fields) = stat.rsplit_once(')')?;
     let count = fields.split_whitespace().nth(7)?.parse().ok()?;
     // Some sandboxes always report 0.

@@ -47,7 +47,8 @@ pub struct DeltaSeries {
 }
 
 impl DeltaSeries {
-    /// Generates this number of `deltas`, each of which grants `changed` leases, and measures the times of the last one.
+    /// Generates this number of `deltas`, each of which grants `changed` leases, and measures the
+    /// times of the last one.
     pub fn measure(
         batch: &LeaseBatch,
         changed: usize,

@@ -13,12 +13,13 @@ const DEBUG_WARNING: &str = "this is a debug build, so the times mean little. Th
 
 /// Measures your codecs and leasehold's formats in the same rounds.
 ///
-/// This takes about three seconds, or longer if five rounds need more time. Call it on the main thread, where glibc reuses
-/// large buffers, so that page faults don't distort the times. If they do, the report has a warning.
+/// This takes about three seconds, or longer if five rounds need more time. Call it on the main
+/// thread, where glibc reuses large buffers, so that page faults don't distort the times. If they
+/// do, the report has a warning.
 ///
 /// # Errors
-/// If one of your codecs fails, does not return the same leases, or has a name that is taken. If one of leasehold's formats
-/// can't store the batch, the report says so instead.
+/// If one of your codecs fails, does not return the same leases, or has a name that is taken. If
+/// one of leasehold's formats can't store the batch, the report says so instead.
 pub fn measure(subject: &Subject, codecs: Vec<Codec<'_>>) -> Result<Report, CodecError> {
     let mut all = compared_codecs(subject.batch());
     let built_in = all.len();
@@ -53,7 +54,8 @@ pub fn measure(subject: &Subject, codecs: Vec<Codec<'_>>) -> Result<Report, Code
     })
 }
 
-/// The results of [`measure`]. Print it with `{}` to get the table of `leasehold compare`, followed by any warnings.
+/// The results of [`measure`]. Print it with `{}` to get the table of `leasehold compare`, followed
+/// by any warnings.
 #[derive(Clone, Debug)]
 pub struct Report {
     overview: Overview,
@@ -62,8 +64,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// The figures of one of your codecs, or of a format such as `compact+zstd`. `None` if the name is unknown, or if that
-    /// format can't store the batch.
+    /// The figures of one of your codecs, or of a format such as `compact+zstd`. `None` if the name
+    /// is unknown, or if that format can't store the batch.
     pub fn get(&self, name: &str) -> Option<&Measurement> {
         self.overview.times.get(name)
     }

@@ -1,4 +1,5 @@
-//! [`Rounds`]: how a measurement went, and whether other load or page faults have distorted its times.
+//! [`Rounds`]: how a measurement went, and whether other load or page faults have distorted its
+//! times.
 
 use std::time::Duration;
 
@@ -6,16 +7,19 @@ use leasehold_text::numbers::factor;
 
 use crate::page_faults;
 
-/// A shorter measurement is not judged, because a few interruptions, which a quiet machine has too, would decide.
+/// A shorter measurement is not judged, because a few interruptions, which a quiet machine has too,
+/// would decide.
 const MIN_JUDGED_TIME: Duration = Duration::from_millis(500);
 
 /// The tasks never block, so on a quiet machine their thread runs nearly all the time.
 const MIN_CPU_SHARE: f64 = 0.95;
 
-/// The limit for the median round, relative to the fastest one. A quiet machine has up to about 1.2.
+/// The limit for the median round, relative to the fastest one. A quiet machine has up to about
+/// 1.2.
 const MAX_SLOWDOWN: f64 = 1.5;
 
-/// A page fault takes about a microsecond, so fewer faults than one in this time hardly change the time of a round.
+/// A page fault takes about a microsecond, so fewer faults than one in this time hardly change the
+/// time of a round.
 const MAX_TIME_PER_PAGE_FAULT: Duration = Duration::from_millis(1);
 
 const PAGE_FAULT_WARNING: &str = "\
@@ -39,12 +43,14 @@ pub struct Rounds {
 /// A sign that other load on the machine has distorted the times.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Interference {
-    /// The thread had to wait for a core. This also shows steady load, which slows all rounds alike.
+    /// The thread had to wait for a core. This also shows steady load, which slows all rounds
+    /// alike.
     Preempted {
         /// The share of the time in which the thread was running, 0 to 1.
         cpu_share: f64,
     },
-    /// Most rounds were much slower than the fastest, for example because another program used the same caches.
+    /// Most rounds were much slower than the fastest, for example because another program used the
+    /// same caches.
     Uneven {
         /// The time of the median round, relative to the fastest one.
         slowdown: f64,
@@ -91,7 +97,8 @@ impl Rounds {
         self.has_page_faults.then_some(PAGE_FAULT_WARNING)
     }
 
-    /// `largest_buffer_bytes` is the size of the largest result of a task. It is needed only if the page faults were not counted.
+    /// `largest_buffer_bytes` is the size of the largest result of a task. It is needed only if the
+    /// page faults were not counted.
     pub(crate) fn of(rounds: &[RoundTime], largest_buffer_bytes: usize) -> Self {
         let total: Duration = rounds.iter().map(|round| round.elapsed).sum();
         let is_judged = total >= MIN_JUDGED_TIME;
@@ -105,8 +112,8 @@ impl Rounds {
     }
 }
 
-/// Whether page faults affect the medians. A few rounds can always have some, while the heap grows. `None` if they were not
-/// counted.
+/// Whether page faults affect the medians. A few rounds can always have some, while the heap grows.
+/// `None` if they were not counted.
 fn most_have_page_faults(rounds: &[RoundTime]) -> Option<bool> {
     let mut affected = 0;
     for round in rounds {

@@ -36,8 +36,8 @@ pub const MAX_LEASES: u64 = 4_000_000;
 /// Enough for [`MAX_LEASES`] in the largest format.
 const MAX_FILE_BYTES: u64 = 1 << 30;
 
-/// Generated leases count as young below this age. From about then on, `compact` needs the same five bytes for the age of a
-/// lease as after a month.
+/// Generated leases count as young below this age. From about then on, `compact` needs the same
+/// five bytes for the age of a lease as after a month.
 const MAX_YOUNG_AGE: Duration = Duration::from_secs(3 * 86_400);
 const MONTH: Duration = Duration::from_secs(30 * 86_400);
 
@@ -51,7 +51,8 @@ pub struct AgedSizes {
 }
 
 impl AgedSizes {
-    /// Generates and encodes the aged batch. `None` if the leases are not young, or if there are none.
+    /// Generates and encodes the aged batch. `None` if the leases are not young, or if there are
+    /// none.
     fn of(mut generator: Generator) -> Option<Self> {
         if generator.age >= MAX_YOUNG_AGE {
             return None;
@@ -88,7 +89,8 @@ pub struct Subject {
     problem: Option<String>,
 }
 
-/// Why leases can't be measured. The message names the file or the workload, and the position of an error in a file.
+/// Why leases can't be measured. The message names the file or the workload, and the position of an
+/// error in a file.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("{0}")]
 pub struct SubjectError(String);
@@ -97,7 +99,8 @@ impl Subject {
     /// A batch of your own. The report begins with its name.
     ///
     /// # Errors
-    /// If the batch has more than 4,000,000 leases, or if their names would take more than 256 MB in `naive`.
+    /// If the batch has more than 4,000,000 leases, or if their names would take more than 256 MB
+    /// in `naive`.
     pub fn new(name: &str, batch: LeaseBatch) -> Result<Self, SubjectError> {
         Self::checked(name, batch).map_err(|error| SubjectError(format!("{name}: {error}")))
     }
@@ -142,11 +145,13 @@ impl Subject {
 
     /// Reads a file as `leasehold compare FILE` does.
     ///
-    /// The file can be a stored batch in any format, the JSON lines of `leasehold decode`, or a CSV with the columns
-    /// `table,partition,holder,start,expiration`. In a CSV, the partitions of each table are renumbered from 0.
+    /// The file can be a stored batch in any format, the JSON lines of `leasehold decode`, or a CSV
+    /// with the columns `table,partition,holder,start,expiration`. In a CSV, the partitions of each
+    /// table are renumbered from 0.
     ///
     /// # Errors
-    /// If the file can't be read, is invalid, or is larger than 1 GiB. The limits of [`new`](Self::new) apply too.
+    /// If the file can't be read, is invalid, or is larger than 1 GiB. The limits of
+    /// [`new`](Self::new) apply too.
     pub fn read(path: impl AsRef<Path>) -> Result<Self, SubjectError> {
         let name = path.as_ref().display().to_string();
         let bytes =
@@ -184,8 +189,8 @@ impl Subject {
                 ..Self::checked(name, batch)?
             });
         }
-        // A CSV comes from another system, whose numbers often count through the whole cluster. Their gaps would hide
-        // what the formats save.
+        // A CSV comes from another system, whose numbers often count through the whole cluster.
+        // Their gaps would hide what the formats save.
         let mut batch = csv_leases::parse(text)?;
         let gaps = Gaps::remove_from(&mut batch);
         Ok(Self {

@@ -72,9 +72,11 @@ impl TableRow {
     }
 }
 
-/// Formats the rows, with `heading` above their names. Leaves out the p99 if the table would not fit 80 columns.
+/// Formats the rows, with `heading` above their names. Leaves out the p99 if the table would not
+/// fit 80 columns.
 pub fn format_table(heading: &str, rows: &[TableRow]) -> String {
-    // The name and the bytes share a column, so that the large size of `naive` can use the room beside its short name.
+    // The name and the bytes share a column, so that the large size of `naive` can use the room
+    // beside its short name.
     let mut width = NAME_AND_BYTES_WIDTH;
     for row in rows {
         width = width.max(row.name.chars().count() + 2 + row.bytes.len());

@@ -121,8 +121,9 @@ fn measure_rounds(
 /// Gets the finished share of a measurement, 0 to 1, after each round.
 pub type OnProgress<'a> = &'a mut dyn FnMut(f64);
 
-/// Measures the tasks. Each call of the returned function gives the time of the next task, so it must be called at most
-/// once for each task. `largest_buffer_bytes` is about the size of the largest result of a task.
+/// Measures the tasks. Each call of the returned function gives the time of the next task, so it
+/// must be called at most once for each task. `largest_buffer_bytes` is about the size of the
+/// largest result of a task.
 #[expect(
     clippy::expect_used,
     reason = "callers take one time for each of their tasks"
@@ -150,7 +151,8 @@ fn warm_up(task: &mut Task<'_>) -> u32 {
 fn run(task: &mut Task<'_>, repeats: u32) -> Duration {
     let begin = now();
     (0..repeats).for_each(|_| task());
-    // glibc merges small freed blocks at the next large allocation. That must not count for the next task.
+    // glibc merges small freed blocks at the next large allocation. That must not count for the
+    // next task.
     drop(black_box(Vec::<u8>::with_capacity(4096)));
     begin.elapsed()
 }

@@ -45,14 +45,14 @@ impl FromStr for Speed {
 #[error("`{0}` is not a speed: expected a factor from 0.01 to 100000, or max")]
 pub struct SpeedError(String);
 
-/// The monotonic clock of a real driver: the [`uptime`] plus a year. The driver takes the origin of its clock for "long ago",
-/// which the start of the machine need not be.
+/// The monotonic clock of a real driver: the [`uptime`] plus a year. The driver takes the origin of
+/// its clock for "long ago", which the start of the machine need not be.
 pub(crate) fn driver_time() -> LocalTime {
     uptime() + Duration::from_secs(365 * 86_400)
 }
 
-/// Maps real time to the time of the event loop. It follows this machine's [`uptime`]: a step of the wall clock does not
-/// change it, but the time in which the machine was suspended counts.
+/// Maps real time to the time of the event loop. It follows this machine's [`uptime`]: a step of
+/// the wall clock does not change it, but the time in which the machine was suspended counts.
 #[derive(Debug)]
 pub(crate) struct ScaledClock {
     /// The uptime at the start. It has another origin than the times of this clock.
@@ -125,8 +125,8 @@ impl ClockStepDetector {
         Self { offset }
     }
 
-    /// The step of the wall clock since the last call, if it is longer than `max_drift`. It is negative
-    /// if the clock was set back.
+    /// The step of the wall clock since the last call, if it is longer than `max_drift`. It is
+    /// negative if the clock was set back.
     pub(crate) fn detect_step(&mut self, max_drift: Duration) -> Option<SignedDuration> {
         let before = std::mem::replace(self, Self::start());
         let step = self.offset - before.offset;

@@ -52,7 +52,8 @@ pub struct OperationRequest {
     pub action: String,
     /// Whether the action is a fault.
     pub is_fault: bool,
-    /// The command to a driver that has the same effect. Real processes can execute only such operations.
+    /// The command to a driver that has the same effect. Real processes can execute only such
+    /// operations.
     pub command: Option<AdminCommand>,
     /// The fields of the operation, for a state machine that executes it itself.
     pub fields: Map<String, Value>,
@@ -87,7 +88,8 @@ pub enum Command {
 /// An input of a driver's process that a simulated cluster does not have.
 #[derive(Debug)]
 pub enum DriverCommand {
-    /// A node has connected from an address. If its credentials limit its name, that must be one of these.
+    /// A node has connected from an address. If its credentials limit its name, that must be one of
+    /// these.
     Connected(ConnectionId, Socket, IpAddr, Option<Vec<String>>),
     /// An event of the socket of a node.
     Socket(ConnectionId, SocketEvent),
@@ -130,8 +132,8 @@ impl CommandQueue {
         1 + self.last_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Waits until the view has the present traffic of the exchange. If the event loop is busy or has ended, the view keeps
-    /// the earlier traffic, so that `/metrics` still answers.
+    /// Waits until the view has the present traffic of the exchange. If the event loop is busy or
+    /// has ended, the view keeps the earlier traffic, so that `/metrics` still answers.
     pub(crate) async fn refresh_exchange(&self) {
         let (sender, shown) = oneshot::channel();
         self.send(Command::ShowExchange(sender));

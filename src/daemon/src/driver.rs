@@ -58,7 +58,8 @@ pub struct DriverRuntime {
     next_tick_at: LocalTime,
     /// Whether the driver waits for [`DriverInput::NextSlice`].
     is_slice_due: bool,
-    /// The machine's clock minus the event loop's. It changes only while the nodes find the clock wrong.
+    /// The machine's clock minus the event loop's. It changes only while the nodes find the clock
+    /// wrong.
     clock_offset: SignedDuration,
     /// Whether the log has said that the cluster has a later generation.
     is_outdated: bool,
@@ -100,7 +101,8 @@ impl DriverRuntime {
         process
     }
 
-    /// Starts the driver of a stored cluster on the machine `host`. See [`Driver::set_new_cluster`] for `is_new_cluster`.
+    /// Starts the driver of a stored cluster on the machine `host`. See [`Driver::set_new_cluster`]
+    /// for `is_new_cluster`.
     pub fn recover(
         started: Started,
         host: String,
@@ -188,7 +190,8 @@ impl DriverRuntime {
         }
     }
 
-    /// Sends the pending packets of a connection, as far as its queue takes them, and sets its timer.
+    /// Sends the pending packets of a connection, as far as its queue takes them, and sets its
+    /// timer.
     fn transmit(&mut self, id: ConnectionId) {
         let clocks = self.clocks();
         let Some(connection) = self.connections.get_mut(&id) else {
@@ -279,7 +282,8 @@ impl DriverRuntime {
             .filter_map(|(id, connection)| Some((&endpoint.peer(*id)?.node.name, connection.peer)));
         let addresses: BTreeMap<_, _> = connected.collect();
         for peer in &mut peers {
-            // Requests to a node's server contain the token. They go only to the machine from which the node has sent it.
+            // Requests to a node's server contain the token. They go only to the machine from which
+            // the node has sent it.
             let ip = |address: &str| Some(address.parse::<SocketAddr>().ok()?.ip().to_canonical());
             peer.address.take_if(|address| {
                 addresses
@@ -549,8 +553,8 @@ struct ServedGroups {
 }
 
 impl ServedGroups {
-    /// Writes the present period into the status, or one that has just ended. `reported_at` is the time of the oldest
-    /// report in `status.served`.
+    /// Writes the present period into the status, or one that has just ended. `reported_at` is the
+    /// time of the oldest report in `status.served`.
     fn update(
         &mut self,
         now: LocalTime,

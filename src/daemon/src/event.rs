@@ -30,7 +30,8 @@ pub enum DaemonOutput {
 
 /// An event for the view, the metrics and the log.
 ///
-/// `driver` is the index of a driver among those of this process, from 0. `leasehold driver` has only one.
+/// `driver` is the index of a driver among those of this process, from 0. `leasehold driver` has
+/// only one.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "fields have the same meaning in all variants")]
 pub enum DaemonEvent {
@@ -73,10 +74,12 @@ pub enum LocalClusterEvent {
     OperationRefused(String),
     /// All faults have ended.
     Healed,
-    /// Nodes serve groups that had no server. For each that was served before, this has the time without a server.
+    /// Nodes serve groups that had no server. For each that was served before, this has the time
+    /// without a server.
     ServingStarted(Vec<Duration>),
     /// All groups are served again that had been served before.
     AllServed(UnservedPeriod),
-    /// The watch of the process with this name could not resume after a compaction, so it has read the leases again.
+    /// The watch of the process with this name could not resume after a compaction, so it has read
+    /// the leases again.
     WatchResynced(String),
 }

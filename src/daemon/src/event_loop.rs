@@ -1,4 +1,5 @@
-//! `EventLoop`: runs a simulated cluster or a driver at the speed of the real clock, against a real store.
+//! `EventLoop`: runs a simulated cluster or a driver at the speed of the real clock, against a real
+//! store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,12 +46,12 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 /// How long to wait for queued messages of other processes after a stall.
 const STALL_DRAIN_TIME: Duration = Duration::from_millis(50);
 
-/// Runs a [`StateMachine`] in real time, or faster: waits until its next event is due, processes it, and carries out the
-/// outputs.
+/// Runs a [`StateMachine`] in real time, or faster: waits until its next event is due, processes
+/// it, and carries out the outputs.
 ///
-/// In real time, store calls run on threads and cluster time advances
-/// meanwhile (see `StoreClient`). At higher speeds, and if a slow store is simulated, they run in this thread,
-/// and cluster time waits for them: a cluster that can't keep up with its speed gets slower.
+/// In real time, store calls run on threads and cluster time advances meanwhile (see
+/// `StoreClient`). At higher speeds, and if a slow store is simulated, they run in this thread, and
+/// cluster time waits for them: a cluster that can't keep up with its speed gets slower.
 pub struct EventLoop {
     machine: Box<dyn StateMachine>,
     store: StoreClient,
@@ -71,7 +72,8 @@ pub struct EventLoop {
     refused_call: Option<StoreCall>,
     /// The clients that wait for answers.
     replies: BTreeMap<CommandId, AdminReply>,
-    /// The time from which the latest revision is visible. No later revision may be visible before it.
+    /// The time from which the latest revision is visible. No later revision may be visible before
+    /// it.
     last_visible_at: LocalTime,
     tasks_run_at: Option<Instant>,
     /// With `--speed max`: the time of the next search for an outage that no driver reports.
@@ -134,7 +136,8 @@ impl EventLoop {
         self.machine.broken_assumptions()
     }
 
-    /// The number of shown outages that the store does not have. Call it after [`run`](Self::run). May block.
+    /// The number of shown outages that the store does not have. Call it after [`run`](Self::run).
+    /// May block.
     pub fn unstored_outages(&self) -> u64 {
         // The next driver on a shared store records the outages that are still going on.
         if self.progress_store.is_shared() {
@@ -143,8 +146,8 @@ impl EventLoop {
         self.view.outages.count_unstored()
     }
 
-    /// Moves store calls to threads, unless cluster time waits for the store. Results arrive through `commands`,
-    /// whose receiver must be passed to [`run`](Self::run).
+    /// Moves store calls to threads, unless cluster time waits for the store. Results arrive
+    /// through `commands`, whose receiver must be passed to [`run`](Self::run).
     pub fn start_store_threads(&mut self, commands: &CommandQueue) -> Result<(), DaemonError> {
         let commands = commands.clone();
         match self.speed {
@@ -225,8 +228,8 @@ impl EventLoop {
         !self.machine.is_simulated()
     }
 
-    /// Measures how late the event is that was due at `due`. Returns true after a stall in which messages of other
-    /// processes may have queued up.
+    /// Measures how late the event is that was due at `due`. Returns true after a stall in which
+    /// messages of other processes may have queued up.
     fn catch_up_with_clock(&mut self, due: LocalTime) -> bool {
         let is_time_shared = self.is_time_shared();
         let due = due.max(self.machine.now());
@@ -253,8 +256,8 @@ impl EventLoop {
 
     /// Handles the commands that have arrived. Returns false if the event loop must end.
     ///
-    /// After a stall it also waits for messages that are on their way. Otherwise nodes would count as failed because
-    /// their messages were not read during the stall.
+    /// After a stall it also waits for messages that are on their way. Otherwise nodes would count
+    /// as failed because their messages were not read during the stall.
     fn handle_queued_commands(
         &mut self,
         commands: &Receiver<Command>,
@@ -438,7 +441,8 @@ impl EventLoop {
         Ok(())
     }
 
-    /// Handles a revision from the watch, which the processes of the cluster see from `visible_at` on.
+    /// Handles a revision from the watch, which the processes of the cluster see from `visible_at`
+    /// on.
     fn on_watched(
         &mut self,
         visible_at: LocalTime,
@@ -477,8 +481,8 @@ impl EventLoop {
         }
     }
 
-    /// Stores the open outages if that is due in cluster time. These writes affect the simulation, so at full speed they must
-    /// not depend on real time.
+    /// Stores the open outages if that is due in cluster time. These writes affect the simulation,
+    /// so at full speed they must not depend on real time.
     fn store_outages_at_full_speed(&mut self) {
         let now = self.machine.now();
         if now >= self.next_outage_search
@@ -493,15 +497,17 @@ impl EventLoop {
         }
     }
 
-    /// Stores the open outages of a simulated cluster, including one that no driver reports. The status must be up to date.
+    /// Stores the open outages of a simulated cluster, including one that no driver reports. The
+    /// status must be up to date.
     fn store_open_outages(&mut self, is_ending: bool) {
         let outages = &mut self.view.outages;
         outages.check_expired_leases(&self.machine.cluster_settings());
         self.store.write_outages(outages.take_unstored(is_ending));
     }
 
-    /// The time at which a batch counts as stored, if the cluster sees it from `visible_at` on. Above real time the
-    /// simulation can be behind the clock, which costs the simulated nodes no lease.
+    /// The time at which a batch counts as stored, if the cluster sees it from `visible_at` on.
+    /// Above real time the simulation can be behind the clock, which costs the simulated nodes no
+    /// lease.
     fn stored_time(&self, visible_at: LocalTime) -> ClusterTime {
         if self.store.has_threads() {
             self.machine.cluster_time(self.loop_time().max(visible_at))
@@ -516,7 +522,8 @@ impl EventLoop {
     }
 }
 
-/// Waits for a command. Without a time-out it reads no clock, which would slow a simulation at full speed.
+/// Waits for a command. Without a time-out it reads no clock, which would slow a simulation at full
+/// speed.
 fn receive(commands: &Receiver<Command>, timeout: Duration) -> Result<Command, RecvTimeoutError> {
     if !timeout.is_zero() {
         return commands.recv_timeout(timeout);

@@ -1,7 +1,8 @@
 //! [`FormatSampler`]: encodes and decodes the present leases in three formats, from time to time.
 //!
-//! The sampler has its own thread, and reads only the [`View`]. So it can't delay a driver or change a trace.
-//! `SampleRecorder` puts the times of some samples into the size records, where they outlast the process.
+//! The sampler has its own thread, and reads only the [`View`]. So it can't delay a driver or
+//! change a trace. `SampleRecorder` puts the times of some samples into the size records, where
+//! they outlast the process.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -20,19 +21,23 @@ use crate::view::{FormatMeasurement, FormatSample, View};
 /// Shortest real time between two samples.
 const MIN_PAUSE: Duration = Duration::from_millis(2_500);
 
-/// Longest real time between two samples. A sample can take any time if the process is suspended during it.
+/// Longest real time between two samples. A sample can take any time if the process is suspended
+/// during it.
 const MAX_PAUSE: Duration = Duration::from_secs(120);
 
-/// Shortest real time between two samples at full speed, where the event loop takes the samples for the history.
+/// Shortest real time between two samples at full speed, where the event loop takes the samples for
+/// the history.
 const MIN_PAUSE_AT_FULL_SPEED: Duration = Duration::from_secs(30);
 
-/// Within these limits, a pause is this many times as long as the sample before it. So samples take 1 % of a core.
+/// Within these limits, a pause is this many times as long as the sample before it. So samples take
+/// 1 % of a core.
 const PAUSE_FACTOR: u32 = 100;
 
 /// Real time between two looks for a new batch.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A time is the minimum of this many rounds. The first ones are slowed by cold caches and page faults.
+/// A time is the minimum of this many rounds. The first ones are slowed by cold caches and page
+/// faults.
 const MAX_ROUNDS: u32 = 5;
 
 /// No further round of a format starts after this time.
@@ -44,7 +49,8 @@ const MAX_FINAL_SAMPLE_TIME: Duration = Duration::from_millis(500);
 /// A larger `naive` batch is not encoded, because that would multiply the memory of the process.
 const MAX_NAIVE_BYTES: usize = 64 << 20;
 
-/// The thread that puts a new [`FormatSample`] into a view from time to time. It ends when the sampler is dropped.
+/// The thread that puts a new [`FormatSample`] into a view from time to time. It ends when the
+/// sampler is dropped.
 pub struct FormatSampler {
     finish: Sender<()>,
     thread: JoinHandle<()>,
@@ -117,7 +123,8 @@ fn sample(update: &LeaseUpdate) -> FormatSample {
     }
 }
 
-/// Encodes and decodes a batch in a format, up to `max_rounds` times. A round takes some milliseconds for 25,000 leases.
+/// Encodes and decodes a batch in a format, up to `max_rounds` times. A round takes some
+/// milliseconds for 25,000 leases.
 pub(crate) fn measure(format: Format, batch: &LeaseBatch, max_rounds: u32) -> FormatMeasurement {
     let mut measurement = FormatMeasurement {
         format: format.name().to_owned(),
@@ -161,7 +168,8 @@ struct Round {
     decode: Duration,
 }
 
-/// Returns the shortest times of some rounds and the number of these rounds, or why the format can't store the batch.
+/// Returns the shortest times of some rounds and the number of these rounds, or why the format
+/// can't store the batch.
 fn run_rounds(format: Format, batch: &LeaseBatch, max_rounds: u32) -> Result<(Round, u32), String> {
     let start = now();
     let mut fastest = run_round(format, batch)?;

@@ -1,14 +1,17 @@
-//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
+//! instead.
 //!
-//! The daemon: runs a driver in real time on a real store, and serves its HTTP API, its metrics and its dashboard. It runs
-//! any [`StateMachine`](state_machine::StateMachine) in this way, so `leasehold run` can give it a simulated cluster. This
-//! crate does not depend on the simulator.
+//! The daemon: runs a driver in real time on a real store, and serves its HTTP API, its metrics and
+//! its dashboard. It runs any [`StateMachine`](state_machine::StateMachine) in this way, so
+//! `leasehold run` can give it a simulated cluster. This crate does not depend on the simulator.
 //!
 //! Begin at [`event_loop`], then read [`driver`], the state machine of `leasehold driver`.
 //!
 //! * [`recovery`] opens the store;
-//! * [`store_client`] executes the store calls of the event loop, and [`event`] lists what a state machine reports;
-//! * `view_updater.rs` and `outage_log.rs` write these reports into the [`view`], the `metrics` and the log;
+//! * [`store_client`] executes the store calls of the event loop, and [`event`] lists what a state
+//!   machine reports;
+//! * `view_updater.rs` and `outage_log.rs` write these reports into the [`view`], the `metrics` and
+//!   the log;
 //! * [`server`] reads the view, and changes the cluster through [`commands`];
 //! * [`format_sampler`] measures the present leases in three formats;
 //! * [`node_client`] calls the HTTP API of nodes.

@@ -30,8 +30,8 @@ const LATENESS_BUCKETS: [f64; 11] = [
 /// Buckets of `lag`, seconds.
 const LAG_BUCKETS: [f64; 9] = [0.0001, 0.0005, 0.001, 0.005, 0.01, 0.05, 0.25, 1.0, 5.0];
 
-/// Counters and histograms. Clones share them. Histograms are in seconds of real time, unless they say cluster
-/// time.
+/// Counters and histograms. Clones share them. Histograms are in seconds of real time, unless they
+/// say cluster time.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     /// Leases granted.
@@ -123,7 +123,8 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Registers all metrics. Every label value is present from the start, so that rates begin at zero.
+    /// Registers all metrics. Every label value is present from the start, so that rates begin at
+    /// zero.
     pub(crate) fn register(&self, registry: &mut Registry) {
         let mut counter = |name, help, counter: &Counter| {
             registry.register(name, help, counter.clone());

@@ -1,4 +1,5 @@
-//! `OutageLog`: shows the outages that the drivers of this process report, and logs the begin and the end of each once.
+//! `OutageLog`: shows the outages that the drivers of this process report, and logs the begin and
+//! the end of each once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use tracing::{info, warn};
 
 use crate::view::{DriverState, LiveEvent, View};
 
-/// An open outage of a simulated cluster is stored again when it has lasted longer by this fraction of its duration.
+/// An open outage of a simulated cluster is stored again when it has lasted longer by this fraction
+/// of its duration.
 const STORE_AGAIN_DIVISOR: u32 = 64;
 
 /// The shortest cluster time after which an open outage of a simulated cluster is stored again.
@@ -24,13 +26,15 @@ const MIN_STORE_AGAIN: Duration = Duration::from_secs(1);
 /// The outages in the view and in the log.
 pub(crate) struct OutageLog {
     view: Arc<View>,
-    /// Whether the drivers are simulated. The process then outlives them, and cluster time ends with the process.
+    /// Whether the drivers are simulated. The process then outlives them, and cluster time ends
+    /// with the process.
     is_simulated: bool,
     /// The outages that have not ended, by number.
     open: BTreeMap<u64, Arc<OutageRecord>>,
     /// Whether one has begun or changed since [`take_unstored`](Self::take_unstored).
     has_changed: bool,
-    /// The highest number and the latest end that were shown, or stored at the start; the time of the last write.
+    /// The highest number and the latest end that were shown, or stored at the start; the time of
+    /// the last write.
     progress: OutageProgress,
     /// The driver that has become active last. A replaced one can't store what it finds.
     active_driver: usize,
@@ -83,7 +87,8 @@ impl OutageLog {
         self.view.set_open_outages(Vec::new());
     }
 
-    /// Shows an outage of a simulated cluster if no node serves, the stored leases have expired, and no driver reports that.
+    /// Shows an outage of a simulated cluster if no node serves, the stored leases have expired,
+    /// and no driver reports that.
     pub(crate) fn check_expired_leases(&mut self, settings: &ClusterSettings) {
         let status = self.view.status();
         let is_unreported =
@@ -118,9 +123,10 @@ impl OutageLog {
         })
     }
 
-    /// The open outages of a simulated cluster, if one has changed or become longer, or if the process ends. The process
-    /// stores them itself, with the cluster time, because its drivers may be unable to. The next run would otherwise
-    /// continue at an earlier time, and make an outage shorter than it was shown.
+    /// The open outages of a simulated cluster, if one has changed or become longer, or if the
+    /// process ends. The process stores them itself, with the cluster time, because its drivers may
+    /// be unable to. The next run would otherwise continue at an earlier time, and make an outage
+    /// shorter than it was shown.
     pub(crate) fn take_unstored(
         &mut self,
         is_ending: bool,
@@ -141,8 +147,8 @@ impl OutageLog {
             .collect()
     }
 
-    /// Shows the outages whose writes are stored, but not acknowledged yet. Call it when a simulation
-    /// stops, so that its summary agrees with the store. May block.
+    /// Shows the outages whose writes are stored, but not acknowledged yet. Call it when a
+    /// simulation stops, so that its summary agrees with the store. May block.
     pub(crate) fn show_unacknowledged(&mut self) {
         if !self.is_simulated {
             return;
@@ -178,7 +184,8 @@ impl OutageLog {
         let cause = outage.cause.name();
         let partitions = outage.partitions;
         let is_new = number > self.progress.number;
-        // The end is shown only when it is durable. If the store has failed, the next write ends the process.
+        // The end is shown only when it is durable. If the store has failed, the next write ends
+        // the process.
         if outage.to.is_some() && self.view.sync_store().is_err() {
             return;
         }

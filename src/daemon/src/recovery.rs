@@ -73,8 +73,9 @@ const MIN_CLEANUP_INTERVAL: Duration = Duration::from_millis(100);
 /// How long sled's threads may keep the lock of a store that this process has closed.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Opens a store, and creates it if it does not exist. sled cleans up at intervals of real time, which are shorter
-/// if cluster time passes faster. At full speed it [defers syncs](SledOptions::defer_sync).
+/// Opens a store, and creates it if it does not exist. sled cleans up at intervals of real time,
+/// which are shorter if cluster time passes faster. At full speed it [defers
+/// syncs](SledOptions::defer_sync).
 ///
 /// # Errors
 /// If the store can't be opened, is in use, or holds leases that this build can't read.
@@ -109,8 +110,9 @@ pub fn create_directory(data: &Path) -> Result<NewDirectories, DaemonError> {
     })
 }
 
-/// Closes the store of a data directory, replaces its file with a smaller one, and opens it again. [`open`] does not do that,
-/// because its command may still be refused. `store` must have no clones.
+/// Closes the store of a data directory, replaces its file with a smaller one, and opens it again.
+/// [`open`] does not do that, because its command may still be refused. `store` must have no
+/// clones.
 ///
 /// # Errors
 /// If the store can't be opened again, for example because another process has opened it meanwhile.
@@ -188,14 +190,15 @@ pub fn store_path(data: &Path) -> PathBuf {
     data.join("store")
 }
 
-/// The process that runs on a data directory. Commands find it by the instance file, which remains if the process is
-/// killed.
+/// The process that runs on a data directory. Commands find it by the instance file, which remains
+/// if the process is killed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Instance {
-    /// A random number that the process has drawn at its start. Commands send it with each request, so that another process
-    /// at the same URL refuses them.
+    /// A random number that the process has drawn at its start. Commands send it with each
+    /// request, so that another process at the same URL refuses them.
     pub id: String,
-    /// The [`file_id`] of the data directory. It reveals an instance file that was copied from another directory.
+    /// The [`file_id`] of the data directory. It reveals an instance file that was copied from
+    /// another directory.
     pub directory: String,
     /// Process id.
     pub pid: u32,
@@ -210,7 +213,8 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// Reads the instance file, if there is a valid one that was written for this directory. Its process may have ended.
+    /// Reads the instance file, if there is a valid one that was written for this directory. Its
+    /// process may have ended.
     pub fn read(data: &Path) -> Option<Self> {
         let file = open_regular(&data.join(INSTANCE_FILE), File::options().read(true)).ok()?;
         let source = file.metadata().ok()?;

@@ -1,6 +1,8 @@
-//! `SampleRecorder`: adds the times of three formats to some of the size records that this process stores.
+//! `SampleRecorder`: adds the times of three formats to some of the size records that this process
+//! stores.
 //!
-//! The times are part of a size record, and not a write of their own. So they create no revision, and no driver notices them.
+//! The times are part of a size record, and not a write of their own. So they create no revision,
+//! and no driver notices them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,13 +26,14 @@ const ROUNDS_IN_EVENT_LOOP: u32 = 2;
 /// The pause after the first sample of a cluster with a new size. It then doubles with each sample.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 
-/// Times take space in a size record. With this many renewals between two samples, they add less than 4 % to what a cluster
-/// with deltas stores.
+/// Times take space in a size record. With this many renewals between two samples, they add less
+/// than 4 % to what a cluster with deltas stores.
 const MIN_RENEWALS_PER_SAMPLE: u32 = 24;
 
 /// Where the samples are taken.
 enum SampleSource {
-    /// On the thread of the `FormatSampler`, which puts the latest one into this view. It delays no renewal.
+    /// On the thread of the `FormatSampler`, which puts the latest one into this view. It delays no
+    /// renewal.
     Thread(Arc<View>),
     /// In the event loop, while the cluster time of a fast simulation waits.
     EventLoop,
@@ -116,7 +119,8 @@ impl SampleRecorder {
     }
 }
 
-/// Whether the times of a batch with `sampled` leases can stand for a batch with `leases`. They may differ by a tenth.
+/// Whether the times of a batch with `sampled` leases can stand for a batch with `leases`. They may
+/// differ by a tenth.
 const fn is_similar(sampled: u64, leases: u64) -> bool {
     sampled.abs_diff(leases) <= leases / 10
 }

@@ -16,7 +16,8 @@ pub struct ProcessSettings {
     pub default_partitions: u32,
     /// Simulated nodes sample the key of one in this many requests.
     pub sample_every: u64,
-    /// All settings of the process, also those that the daemon does not use, as `GET /v1/scenario` returns them.
+    /// All settings of the process, also those that the daemon does not use, as `GET /v1/scenario`
+    /// returns them.
     pub document: Value,
 }
 
@@ -32,7 +33,8 @@ impl ProcessSettings {
         }
     }
 
-    /// These settings with those of a cluster record, and with its nodes and replicas in the document.
+    /// These settings with those of a cluster record, and with its nodes and replicas in the
+    /// document.
     pub(crate) fn with_catalog(&self, catalog: &Catalog) -> Self {
         let mut settings = self.clone();
         settings.cluster = *catalog.settings();

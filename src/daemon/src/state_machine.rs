@@ -43,8 +43,8 @@ pub trait StateMachine: Send {
     /// The settings for the server. Returns the same `Arc` until one of them changes.
     fn process_settings(&mut self) -> Arc<ProcessSettings>;
 
-    /// The [margin](leasehold_metadata::catalog::timings::Timings::margin) of a renewal that is stored this long before
-    /// the expiration.
+    /// The [margin](leasehold_metadata::catalog::timings::Timings::margin) of a renewal that is
+    /// stored this long before the expiration.
     fn margin(&self, until_expiration: SignedDuration) -> SignedDuration {
         self.cluster_settings()
             .timings
@@ -72,8 +72,8 @@ pub trait StateMachine: Send {
     /// Processes the next event, and maybe others that are due by a time.
     fn step_until(&mut self, time: LocalTime) -> Vec<DaemonOutput>;
 
-    /// Takes the reply to a store call that has completed `duration` after the last event. Returns when watchers may see
-    /// its change.
+    /// Takes the reply to a store call that has completed `duration` after the last event. Returns
+    /// when watchers may see its change.
     fn complete_store_call(
         &mut self,
         duration: Duration,
@@ -87,12 +87,14 @@ pub trait StateMachine: Send {
     /// Takes an input from outside the process.
     fn on_command(&mut self, at: LocalTime, command: DriverCommand);
 
-    /// Starts a request. Returns the outputs that result at once. Its answer is among these or the later ones.
+    /// Starts a request. Returns the outputs that result at once. Its answer is among these or the
+    /// later ones.
     fn execute(&mut self, at: LocalTime, id: CommandId, request: AdminRequest)
     -> Vec<DaemonOutput>;
 
-    /// Stores how far a simulation has come in its scenario, if that has changed or the run `has_stopped`. The event loop calls
-    /// this before it carries out outputs, so the progress is stored before the effects of an operation. May block.
+    /// Stores how far a simulation has come in its scenario, if that has changed or the run
+    /// `has_stopped`. The event loop calls this before it carries out outputs, so the progress is
+    /// stored before the effects of an operation. May block.
     ///
     /// # Errors
     /// If the store fails. The next call then tries again.
@@ -109,7 +111,8 @@ pub trait StateMachine: Send {
         Duration::ZERO
     }
 
-    /// Whether the simulated store is slower than usual. Its latency must then apply in real time too.
+    /// Whether the simulated store is slower than usual. Its latency must then apply in real time
+    /// too.
     fn has_slow_store(&self) -> bool {
         false
     }
@@ -127,15 +130,16 @@ pub trait StateMachine: Send {
     /// Whether an accepted lease ends as planned.
     fn is_planned_end(&self, lease: &Lease) -> bool;
 
-    /// Writes the nodes, the drivers, and what is served into the status. `held` has the stored leases that are valid.
-    /// Returns since when a group has been without a server, if one is.
+    /// Writes the nodes, the drivers, and what is served into the status. `held` has the stored
+    /// leases that are valid. Returns since when a group has been without a server, if one is.
     fn write_status(&mut self, status: &mut Status, held: &LeasesByHolder) -> Option<LocalTime>;
 
-    /// Shows the addresses and states of node processes, which the server needs to reach them. A simulation has none.
+    /// Shows the addresses and states of node processes, which the server needs to reach them. A
+    /// simulation has none.
     fn write_peers(&self, _view: &View) {}
 
-    /// Shows the connections between drivers and nodes with their traffic. That is slow with many nodes, so it is done only for
-    /// a request.
+    /// Shows the connections between drivers and nodes with their traffic. That is slow with many
+    /// nodes, so it is done only for a request.
     fn write_exchange(&self, view: &View);
 }
 
@@ -154,8 +158,8 @@ pub const fn driver_state(role: Option<Role>) -> DriverState {
 pub struct Recovered<M> {
     /// The cluster or the driver.
     pub machine: M,
-    /// The revision of the store before its data was read. The watch starts after it, so that no write of another
-    /// process is missed.
+    /// The revision of the store before its data was read. The watch starts after it, so that no
+    /// write of another process is missed.
     pub revision: Revision,
     /// The stored leases.
     pub state: Option<StoredState>,

@@ -1,4 +1,5 @@
-//! `StoreClient`: the store calls of the event loop, the watch, and the batches that were written and watched.
+//! `StoreClient`: the store calls of the event loop, the watch, and the batches that were written
+//! and watched.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -62,11 +63,12 @@ impl OpenStore {
     }
 }
 
-/// Maximum number of pending calls with which another heartbeat is sent. A driver sends a heartbeat every 500 ms,
-/// even if the store hangs.
+/// Maximum number of pending calls with which another heartbeat is sent. A driver sends a heartbeat
+/// every 500 ms, even if the store hangs.
 const MAX_PENDING_CALLS: usize = 32;
 
-/// Maximum number of pending optional calls with which another deletion is sent. A driver sends new ones every minute, even if the store is slower.
+/// Maximum number of pending optional calls with which another deletion is sent. A driver sends new
+/// ones every minute, even if the store is slower.
 const MAX_PENDING_DELETIONS: usize = 3;
 
 /// How long the watch waits before it checks whether the process ends.
@@ -75,8 +77,8 @@ const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time without a revision after which the watch checks whether the store was restored.
 const MAX_WATCH_SILENCE: Duration = Duration::from_secs(3);
 
-/// Maximum number of revisions from before the start whose bytes are counted. The watch delivers no leases until it has
-/// passed them.
+/// Maximum number of revisions from before the start whose bytes are counted. The watch delivers no
+/// leases until it has passed them.
 const MAX_EARLIER_REVISIONS: u64 = 10_000;
 
 /// Delays between attempts to read the leases again after the watch has missed revisions.
@@ -88,9 +90,10 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Carries out all store calls of the event loop, and watches the leases.
 ///
-/// In real time every call runs on a thread, and so does the watch: a slow store delays no tick, renewal or
-/// message, and a heartbeat does not wait for a batch. Results arrive at the event loop as [`StoreEvent`]s.
-/// Otherwise cluster time waits for the store: calls run in place, and the methods return their results.
+/// In real time every call runs on a thread, and so does the watch: a slow store delays no tick,
+/// renewal or message, and a heartbeat does not wait for a batch. Results arrive at the event loop
+/// as [`StoreEvent`]s. Otherwise cluster time waits for the store: calls run in place, and the
+/// methods return their results.
 pub(crate) struct StoreClient {
     store: OpenStore,
     /// The watch, if it is read in place.
@@ -138,8 +141,8 @@ pub struct CompletedCall {
     pub reply: StoreReply,
     /// The batch, if the request was to write one.
     pub write: Option<WriteStats>,
-    /// Whether renewals continue without the request. Its result says nothing about whether the store accepts writes. For
-    /// example, the outages of a replaced driver are refused for good.
+    /// Whether renewals continue without the request. Its result says nothing about whether the
+    /// store accepts writes. For example, the outages of a replaced driver are refused for good.
     pub is_optional: bool,
     /// How long the store took.
     pub store_time: Duration,
@@ -213,8 +216,8 @@ struct PendingCall {
 }
 
 impl StoreClient {
-    /// A client that runs all calls in place, and watches the store after `revision`, at which it had these `leases`.
-    /// Compaction is refused while there are `history_pins`.
+    /// A client that runs all calls in place, and watches the store after `revision`, at which it
+    /// had these `leases`. Compaction is refused while there are `history_pins`.
     pub(crate) fn new(
         store: OpenStore,
         revision: Revision,
@@ -277,7 +280,8 @@ impl StoreClient {
         self.pending_calls.iter().any(|call| call.is_batch_write)
     }
 
-    /// Carries out a driver's request. A repeated request is ignored while the first one is pending.
+    /// Carries out a driver's request. A repeated request is ignored while the first one is
+    /// pending.
     pub(crate) fn request(&mut self, call: StoreCall) -> Option<Box<CompletedCall>> {
         let id = call.call_id();
         let is_optional = is_optional(&call.request);
@@ -344,14 +348,16 @@ impl StoreClient {
         failure.map_or(Ok(()), |error| Err(DaemonError::StoreFailed(error)))
     }
 
-    /// Whether the watch is read in place, and the leases could not be read again after it has missed revisions.
+    /// Whether the watch is read in place, and the leases could not be read again after it has
+    /// missed revisions.
     pub(crate) fn is_watch_behind(&self) -> bool {
         self.watcher
             .as_ref()
             .is_some_and(|watcher| watcher.is_behind)
     }
 
-    /// The next revision from the watch and how long it took to decode, if the watch is read in place.
+    /// The next revision from the watch and how long it took to decode, if the watch is read in
+    /// place.
     pub(crate) fn next_watched(
         &mut self,
     ) -> Result<Option<(WatchedRevision, Duration)>, DaemonError> {
@@ -363,7 +369,8 @@ impl StoreClient {
 
     /// Handles the reply to a batch write at `time`.
     ///
-    /// A batch is returned once, when both its reply and its event of the watch have arrived, in either order.
+    /// A batch is returned once, when both its reply and its event of the watch have arrived, in
+    /// either order.
     pub(crate) fn on_written_batch(
         &mut self,
         mut write: WriteStats,
@@ -467,7 +474,8 @@ impl StoreClient {
         }
     }
 
-    /// Runs a call in place and returns its result, or runs it on a thread, which posts the result as an event.
+    /// Runs a call in place and returns its result, or runs it on a thread, which posts the result
+    /// as an event.
     fn run<T>(
         &self,
         to_event: impl FnOnce(T) -> StoreEvent + Send + 'static,
@@ -505,7 +513,8 @@ struct RowAdditions {
 }
 
 impl RowAdditions {
-    /// Completes the size record of a write. After many changes, this encodes the whole batch in two formats.
+    /// Completes the size record of a write. After many changes, this encodes the whole batch in
+    /// two formats.
     fn add_to(&self, row: &mut SizeRecord, write: &BatchWrite) {
         let mut estimator = lock(&self.size_estimator);
         // Another driver may have stored the batches before the first one of an epoch.
@@ -571,7 +580,8 @@ fn execute_call(
 
 type EventHandler = dyn Fn(StoreEvent) + Send + Sync;
 
-/// Threads for store calls and the watch. They have a runtime of their own, so that no other work delays a call.
+/// Threads for store calls and the watch. They have a runtime of their own, so that no other work
+/// delays a call.
 struct Threads {
     runtime: Option<Runtime>,
     post: Arc<EventHandler>,
@@ -626,7 +636,8 @@ impl Drop for Threads {
     }
 }
 
-/// Watches all keys, counts their bytes and decodes the leases. Reads the leases again after the watch has missed revisions.
+/// Watches all keys, counts their bytes and decodes the leases. Reads the leases again after the
+/// watch has missed revisions.
 struct LeaseWatcher {
     watch: Box<dyn Watch>,
     decoder: WatchDecoder,
@@ -634,14 +645,16 @@ struct LeaseWatcher {
     is_behind: bool,
     /// The last revision that was delivered.
     revision: Revision,
-    /// The store's revision at the start. Events up to it are counted, but not delivered. `None` once the watch has passed it.
+    /// The store's revision at the start. Events up to it are counted, but not delivered. `None`
+    /// once the watch has passed it.
     start_revision: Option<Revision>,
     unrecorded: Arc<Mutex<UnrecordedBytes>>,
 }
 
 impl LeaseWatcher {
-    /// Delivers the revisions after `revision`, at which the store had this `state`. The watch begins earlier, after the last
-    /// batch or at the creation of the cluster, because no size record has the bytes of the writes since then. May block.
+    /// Delivers the revisions after `revision`, at which the store had this `state`. The watch
+    /// begins earlier, after the last batch or at the creation of the cluster, because no size
+    /// record has the bytes of the writes since then. May block.
     fn new(
         store: &dyn Metastorage,
         revision: Revision,
@@ -709,8 +722,8 @@ impl LeaseWatcher {
 
     /// The next revision within `timeout`, and how long it took to decode.
     ///
-    /// Another process may compact history before this one has seen it. Then the leases are read again, now or, if
-    /// the store is unavailable, in a later call.
+    /// Another process may compact history before this one has seen it. Then the leases are read
+    /// again, now or, if the store is unavailable, in a later call.
     fn next(
         &mut self,
         store: &dyn Metastorage,
@@ -768,7 +781,8 @@ impl LeaseWatcher {
     }
 
     fn catch_up(&mut self, store: &dyn Metastorage) -> Result<WatchedRevision, ReadError> {
-        // The watch starts before the read: a revision between the two is delivered twice instead of never.
+        // The watch starts before the read: a revision between the two is delivered twice instead
+        // of never.
         let revision = store.revision()?;
         self.watch = store.watch(b"", revision + 1)?;
         self.start_revision = None;

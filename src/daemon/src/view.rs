@@ -39,7 +39,8 @@ pub(crate) fn stall_error(due_at: LocalTime) -> Option<String> {
     (late > MAX_STALL).then(|| format!("the event loop has stood still for {} s", late.as_secs()))
 }
 
-/// Maximum number of events that are queued for a subscriber. A slower subscriber loses the oldest ones.
+/// Maximum number of events that are queued for a subscriber. A slower subscriber loses the oldest
+/// ones.
 const MAX_QUEUED_EVENTS: usize = 65_536;
 
 /// Maximum number of renewals that are kept: one hour, at one renewal every 2.5 s.
@@ -54,11 +55,12 @@ const MAX_TIMELINE_EVENTS: usize = 1_000;
 /// Minimum time between two [`HolderCounts`], in cluster time.
 const HOLDER_COUNTS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum number of values in all [`HolderCounts`]. It limits their number only for more than 138 nodes.
+/// Maximum number of values in all [`HolderCounts`]. It limits their number only for more than 138
+/// nodes.
 const MAX_HOLDER_VALUES: usize = 500_000;
 
-/// The state of the daemon for readers. They hold its locks only to copy a value, so the event loop never waits for
-/// them.
+/// The state of the daemon for readers. They hold its locks only to copy a value, so the event loop
+/// never waits for them.
 pub struct View {
     status: RwLock<Status>,
     /// The [`uptime`] by which the event loop must have taken its next turn, microseconds.
@@ -86,7 +88,8 @@ pub struct View {
 /// The revisions at which leases changed last, other than by a prolongation.
 #[derive(Debug, Default)]
 struct ChangeRevisions {
-    /// The first revision that this process has seen. Leases without an entry have not changed since.
+    /// The first revision that this process has seen. Leases without an entry have not changed
+    /// since.
     first_revision: Revision,
     by_group: GroupMap<Revision>,
 }
@@ -174,7 +177,8 @@ impl View {
         stall_error(LocalTime::from_micros(due_at))
     }
 
-    /// Sets the time within which the event loop takes its next turn. If it does not, the status has an error.
+    /// Sets the time within which the event loop takes its next turn. If it does not, the status
+    /// has an error.
     pub(crate) fn expect_turn_within(&self, time: Duration) {
         let due_at = uptime() + time;
         self.turn_due_at.store(due_at.micros(), Ordering::Relaxed);
@@ -198,8 +202,9 @@ impl View {
         self.advance_safe_time(time);
     }
 
-    /// The revisions at which the leases of these groups changed last, other than by a prolongation. For leases
-    /// that have not changed since this process started, it is the first revision that the process has seen.
+    /// The revisions at which the leases of these groups changed last, other than by a
+    /// prolongation. For leases that have not changed since this process started, it is the first
+    /// revision that the process has seen.
     pub(crate) fn change_revisions(&self, groups: impl Iterator<Item = GroupId>) -> Vec<Revision> {
         let revisions = self.change_revisions.read();
         let revision = |group| revisions.by_group.get(&group).copied();
@@ -290,13 +295,15 @@ impl View {
         self.timeline.read().clone()
     }
 
-    /// Adds the present leases by holder to the timeline if they have changed, and removes what is too old.
+    /// Adds the present leases by holder to the timeline if they have changed, and removes what is
+    /// too old.
     pub fn update_timeline(&self) {
         let status = self.status.read();
         self.timeline.write().update(&status);
     }
 
-    /// The outages that have not ended, as this process knows them. The store may not have them yet.
+    /// The outages that have not ended, as this process knows them. The store may not have them
+    /// yet.
     pub(crate) fn open_outages(&self) -> Vec<Arc<OutageRecord>> {
         self.open_outages.read().clone()
     }
@@ -307,7 +314,8 @@ impl View {
         *self.open_outages.write() = outages;
     }
 
-    /// The exchange with nodes. Its traffic, and the peers of a simulation, are those of the last request for them.
+    /// The exchange with nodes. Its traffic, and the peers of a simulation, are those of the last
+    /// request for them.
     pub(crate) fn exchange(&self) -> Arc<Exchange> {
         self.exchange.read().clone()
     }
@@ -332,7 +340,8 @@ impl View {
         Arc::clone(&self.loads.read().latest)
     }
 
-    /// The loads as they were in the latest window that had requests. If none had any, the [latest ones](Self::loads).
+    /// The loads as they were in the latest window that had requests. If none had any, the [latest
+    /// ones](Self::loads).
     pub(crate) fn loads_with_requests(&self) -> Arc<NodeLoads> {
         let loads = self.loads.read();
         Arc::clone(loads.before_idle.as_ref().unwrap_or(&loads.latest))
@@ -361,7 +370,8 @@ impl View {
         self.events.receiver_count() > 0
     }
 
-    /// Sends an event to all subscribers, and adds it to the timeline unless it is about a lease or a batch.
+    /// Sends an event to all subscribers, and adds it to the timeline unless it is about a lease or
+    /// a batch.
     pub fn publish(&self, event: LiveEvent) {
         let event = Arc::new(event);
         if event.is_in_timeline() {
@@ -376,9 +386,10 @@ impl View {
         }
     }
 
-    /// Makes everything durable that the view has shown so far, and sends the events that have waited for that. Call
-    /// it after reading the view or the store, and before the result leaves the process. May block if the store
-    /// [defers syncs](Metastorage::defers_sync), and does nothing otherwise.
+    /// Makes everything durable that the view has shown so far, and sends the events that have
+    /// waited for that. Call it after reading the view or the store, and before the result leaves
+    /// the process. May block if the store [defers syncs](Metastorage::defers_sync), and does
+    /// nothing otherwise.
     ///
     /// # Errors
     /// If the store has failed. The event loop then ends at its next write.
@@ -420,7 +431,8 @@ pub struct Status {
     pub error: Option<String>,
     /// Why this process can't use the store now.
     pub store_error: Option<String>,
-    /// Why the active driver grants no new leases now, and for how long, if it waits for leases that the store may have lost.
+    /// Why the active driver grants no new leases now, and for how long, if it waits for leases
+    /// that the store may have lost.
     pub lease_wait: Option<String>,
     /// Kind of the store: `sled`, `memory` or `etcd`.
     pub store: String,
@@ -431,7 +443,8 @@ pub struct Status {
     /// Layout of the store: `full` or `delta`.
     #[schemars(extend("enum" = ["full", "delta"]))]
     pub layout: String,
-    /// A batch is stored in full if it would be the delta with this number. Successive renewals count as one delta.
+    /// A batch is stored in full if it would be the delta with this number. Successive renewals
+    /// count as one delta.
     pub snapshot_every: u64,
     /// Speed of cluster time: a factor, or `max`.
     pub speed: String,
@@ -449,15 +462,15 @@ pub struct Status {
     pub groups: u64,
     /// Leases in the stored batch.
     pub leases: u64,
-    /// Partitions that a node serves now. A driver adds up what its nodes report, and counts a node only while the
-    /// last renewal that the node has confirmed is valid.
+    /// Partitions that a node serves now. A driver adds up what its nodes report, and counts a
+    /// node only while the last renewal that the node has confirmed is valid.
     pub served: u64,
-    /// Partitions that may or may not be served. They have a valid lease, but its holder does not report to this
-    /// driver.
+    /// Partitions that may or may not be served. They have a valid lease, but its holder does not
+    /// report to this driver.
     #[serde(default)]
     pub unknown: u64,
-    /// The current or the latest time during which partitions were not served. It follows what the nodes serve, so
-    /// it begins some seconds before the outage is recorded.
+    /// The current or the latest time during which partitions were not served. It follows what the
+    /// nodes serve, so it begins some seconds before the outage is recorded.
     pub outage: Option<UnservedPeriod>,
     /// Number of outages whose end this process has recorded.
     pub outages: u64,
@@ -472,7 +485,8 @@ pub struct Status {
     pub without_candidate: u64,
     /// Granted leases, including those that their holder never accepted.
     pub granted: u64,
-    /// Accepted leases that expired, except those that ended as planned, for example after `stop-node`.
+    /// Accepted leases that expired, except those that ended as planned, for example after
+    /// `stop-node`.
     pub expired: u64,
     /// Stored renewals.
     pub renewals: u64,
@@ -500,18 +514,21 @@ pub struct Status {
     pub naive_bytes: u64,
     /// The latest sample of the leases in the formats `naive`, `compact` and `columnar`.
     pub format_sample: Option<FormatSample>,
-    /// Stored batches from which Ignite 3.1.0 would read wrong holders. Counted only with the model `ignite-3`.
+    /// Stored batches from which Ignite 3.1.0 would read wrong holders. Counted only with the
+    /// model `ignite-3`.
     pub misread_batches: u64,
     /// Time to encode the latest batch and its checksum, microseconds.
     pub encode_us: u64,
-    /// Time to check and decode the latest batch and to compare it with the previous one, microseconds.
+    /// Time to check and decode the latest batch and to compare it with the previous one,
+    /// microseconds.
     pub decode_us: u64,
     /// Time that the store took to write the latest batch, microseconds.
     pub store_us: u64,
     /// The real times of the batches that this process has committed. Null before the first one.
     pub commit_times: Option<CommitTimes>,
-    /// Margin of the latest renewal, milliseconds. This is the time that was left on the leases when the renewal
-    /// was stored, minus the maximum clock skew. The model `ignite-3` also subtracts `clock-skew`.
+    /// Margin of the latest renewal, milliseconds. This is the time that was left on the leases
+    /// when the renewal was stored, minus the maximum clock skew. The model `ignite-3` also
+    /// subtracts `clock-skew`.
     pub margin_ms: Option<i64>,
     /// `run` for a simulated cluster, `driver` for the driver of node processes.
     #[serde(default)]
@@ -524,7 +541,8 @@ pub struct Status {
     pub faults_allowed: bool,
     /// The nodes.
     pub nodes: Vec<NodeStatus>,
-    /// The state of each driver: `active`, `standby`, `starting`, `down` or `halted`. `leasehold driver` lists only itself.
+    /// The state of each driver: `active`, `standby`, `starting`, `down` or `halted`.
+    /// `leasehold driver` lists only itself.
     #[schemars(with = "Vec<String>")]
     pub drivers: Vec<DriverState>,
 }
@@ -579,7 +597,8 @@ pub struct FormatSample {
     pub formats: [FormatMeasurement; 3],
 }
 
-/// Size and times of a batch in one format. The times are those of the codec alone, without a store.
+/// Size and times of a batch in one format. The times are those of the codec alone, without a
+/// store.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FormatMeasurement {
     /// Name of the format.
@@ -605,8 +624,8 @@ pub struct FirstAllServed {
     pub real_us: u64,
 }
 
-/// A time during which no node served some partitions that had been served before. Times are cluster time in
-/// milliseconds since the Unix epoch.
+/// A time during which no node served some partitions that had been served before. Times are
+/// cluster time in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct UnservedPeriod {
@@ -618,8 +637,8 @@ pub struct UnservedPeriod {
     pub groups: u64,
     /// The longest time for which a single partition was not served, milliseconds.
     pub longest_ms: u64,
-    /// Whether the duration and `longest_ms` are upper bounds. A driver knows only what its nodes reported in the
-    /// heartbeats before and after the outage.
+    /// Whether the duration and `longest_ms` are upper bounds. A driver knows only what its nodes
+    /// reported in the heartbeats before and after the outage.
     #[serde(default)]
     pub is_upper_bound: bool,
 }
@@ -679,9 +698,9 @@ pub struct NodeStatus {
     pub name: NodeName,
     /// Id of the present incarnation. Null if the node is down.
     pub id: Option<NodeId>,
-    /// `wrong-clock`: up, but its clock differs by more than the maximum skew, so that it gets no new leases.
-    /// `service-down`: up, but its `--service-health` fails, so that its leases go to other replicas.
-    /// `unknown`: it does not report to this driver, but may still serve.
+    /// `wrong-clock`: up, but its clock differs by more than the maximum skew, so that it gets no
+    /// new leases. `service-down`: up, but its `--service-health` fails, so that its leases go to
+    /// other replicas. `unknown`: it does not report to this driver, but may still serve.
     #[schemars(with = "String")]
     #[schemars(extend("enum" = ["up", "wrong-clock", "paused", "service-down", "unknown", "down"]))]
     pub state: NodeState,
@@ -691,17 +710,20 @@ pub struct NodeStatus {
     /// Its availability zone, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub availability_zone: Option<AvailabilityZone>,
-    /// If it is draining: the leases that no other node can take. A standby driver does not know them.
+    /// If it is draining: the leases that no other node can take. A standby driver does not know
+    /// them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept: Option<KeptLeases>,
-    /// If it has failed or stopped recently: time until leases move to it for even shares, milliseconds.
+    /// If it has failed or stopped recently: time until leases move to it for even shares,
+    /// milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trusted_in_ms: Option<u64>,
     /// Accepted leases that it holds. For a node process, those under which it reports to serve.
     pub leases: u64,
     /// Number of its starts since this process started.
     pub starts: u64,
-    /// Difference between its clock and cluster time, milliseconds; negative if the clock is behind.
+    /// Difference between its clock and cluster time, milliseconds; negative if the clock is
+    /// behind.
     pub clock_ahead_ms: f64,
 }
 
@@ -970,8 +992,8 @@ pub struct Renewal {
     pub revision: u64,
     /// Cluster time at which it was stored, milliseconds since the Unix epoch.
     pub time: u64,
-    /// Time left on the leases then, minus the maximum clock skew, milliseconds. If it is negative, a holder may have
-    /// stopped serving.
+    /// Time left on the leases then, minus the maximum clock skew, milliseconds. If it is
+    /// negative, a holder may have stopped serving.
     pub margin_ms: i64,
     /// Cluster time from when it was due until it was stored, milliseconds.
     pub late_ms: u64,

@@ -39,17 +39,19 @@ use crate::view::{
     Status, View,
 };
 
-/// Cluster time between two log lines about the status. There is at most one in a second of real time.
+/// Cluster time between two log lines about the status. There is at most one in a second of real
+/// time.
 const STATUS_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Real time between two log lines about progress while leases are missing.
 const GRANT_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Real time between two syncs of a store that defers them, if nothing is shown in between. Each sync writes history that is
-/// compacted soon after.
+/// Real time between two syncs of a store that defers them, if nothing is shown in between. Each
+/// sync writes history that is compacted soon after.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Requests for the traffic of the exchange share one result for this time, so that many of them don't slow the event loop.
+/// Requests for the traffic of the exchange share one result for this time, so that many of them
+/// don't slow the event loop.
 const MAX_EXCHANGE_AGE: Duration = Duration::from_millis(50);
 
 /// Cluster time by which events must be late to count as lag.
@@ -61,7 +63,8 @@ const LAG_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Lease intervals after which a cluster that has not served any group yet counts as degraded.
 const MAX_START_INTERVALS: u32 = 3;
 
-/// Keeps the view, the metrics and the log up to date. An update costs what has changed, not what is stored.
+/// Keeps the view, the metrics and the log up to date. An update costs what has changed, not what
+/// is stored.
 pub(crate) struct ViewUpdater {
     view: Arc<View>,
     speed: Speed,
@@ -102,7 +105,8 @@ struct GrantProgress {
 impl ViewUpdater {
     /// Shows the recovered state in the view. Recovered leases do not count as granted.
     ///
-    /// The status is complete when this returns, because the server may answer before the event loop's first turn.
+    /// The status is complete when this returns, because the server may answer before the event
+    /// loop's first turn.
     pub(crate) fn new(
         view: Arc<View>,
         cluster: &mut dyn StateMachine,
@@ -183,7 +187,8 @@ impl ViewUpdater {
         observe(&self.view.metrics().lag, lag);
     }
 
-    /// Records a request to the store. Only those count that a driver repeats until it has an answer.
+    /// Records a request to the store. Only those count that a driver repeats until it has an
+    /// answer.
     pub(crate) fn on_call(&mut self, request: &StoreRequest) {
         if matches!(
             request,
@@ -193,7 +198,8 @@ impl ViewUpdater {
         }
     }
 
-    /// The error of a driver that gets no answers. A store that hangs refuses nothing, and a standby may not write.
+    /// The error of a driver that gets no answers. A store that hangs refuses nothing, and a
+    /// standby may not write.
     fn silence_error(&self, cluster: &dyn StateMachine) -> Option<String> {
         let silence = self
             .unanswered_since
@@ -252,7 +258,8 @@ impl ViewUpdater {
         self.store_error = error.map(str::to_owned);
         self.view.update_status(|status| {
             status.store_error.clone_from(&self.store_error);
-            // Only the next refresh may clear `error`, because the cluster can have other errors too.
+            // Only the next refresh may clear `error`, because the cluster can have other errors
+            // too.
             if self.store_error.is_some() {
                 status.error.clone_from(&self.store_error);
             }
@@ -322,7 +329,8 @@ impl ViewUpdater {
                 for interruption in interruptions {
                     observe(&self.view.metrics().outages, *interruption);
                 }
-                // In a fast simulation, the next refresh of the status can be minutes of cluster time away.
+                // In a fast simulation, the next refresh of the status can be minutes of cluster
+                // time away.
                 if !self.has_served_all && cluster.first_all_served_at().is_some() {
                     self.update_status(cluster);
                     self.view.update_timeline();
@@ -589,8 +597,8 @@ impl ViewUpdater {
         Some(renewal)
     }
 
-    /// Shows the present status, and logs it now and then. `late` is the cluster time by which the latest event was
-    /// late.
+    /// Shows the present status, and logs it now and then. `late` is the cluster time by which the
+    /// latest event was late.
     pub(crate) fn refresh(&mut self, cluster: &mut dyn StateMachine, late: Duration) {
         self.update_status(cluster);
         self.view.update_timeline();
@@ -619,14 +627,16 @@ impl ViewUpdater {
         }
     }
 
-    /// Returns whether all that the view shows is durable. If not, the next write ends the event loop.
+    /// Returns whether all that the view shows is durable. If not, the next write ends the event
+    /// loop.
     pub(crate) fn sync_store(&mut self) -> bool {
         let is_synced = self.view.sync_store().is_ok();
         self.synced_at = now();
         is_synced
     }
 
-    /// Syncs the store and shows the final status when the event loop ends with `result`. Returns the first error.
+    /// Syncs the store and shows the final status when the event loop ends with `result`. Returns
+    /// the first error.
     pub(crate) fn on_end(
         &mut self,
         cluster: &mut dyn StateMachine,

@@ -1,12 +1,14 @@
 //! Whether a driver's own clock is right, as its nodes measure it.
 //!
-//! A node compares each driver's clock with the one on which its leases expire. Without valid leases it compares it with
-//! its own machine's clock. A driver's clock is **wrong** if more than half of its nodes find a difference above the
-//! maximum skew. Such a driver does not become active, so it stores no wrong time.
+//! A node compares each driver's clock with the one on which its leases expire. Without valid
+//! leases it compares it with its own machine's clock. A driver's clock is **wrong** if more than
+//! half of its nodes find a difference above the maximum skew. Such a driver does not become
+//! active, so it stores no wrong time.
 //!
-//! Cluster time never goes back, because fencing tokens must grow. It can therefore be ahead of all machines, for example
-//! after `leasehold run --speed max`. It is behind them if their clocks were set forwards under an active driver. In both
-//! cases a driver whose machine agrees with those of the nodes adds the difference.
+//! Cluster time never goes back, because fencing tokens must grow. It can therefore be ahead of all
+//! machines, for example after `leasehold run --speed max`. It is behind them if their clocks were
+//! set forwards under an active driver. In both cases a driver whose machine agrees with those of
+//! the nodes adds the difference.
 
 use std::time::Duration;
 
@@ -64,8 +66,9 @@ impl DriverClock {
         has_jumped.then_some(jump)
     }
 
-    /// Judges the clock, which shows `time`. Changes `added` if `may_change` and the machine's clock is right.
-    /// `max_round_trip` is the longest round trip with which a node measures the clock.
+    /// Judges the clock, which shows `time`. Changes `added` if `may_change` and the machine's
+    /// clock is right. `max_round_trip` is the longest round trip with which a node measures the
+    /// clock.
     pub(crate) fn update<'a>(
         &mut self,
         statuses: impl Iterator<Item = &'a HeartbeatStatus> + Clone,
@@ -115,7 +118,8 @@ fn machine_offset(
     }
 }
 
-/// Wrong if more than half of the offsets are above the maximum skew. Then it has the smallest of these.
+/// Wrong if more than half of the offsets are above the maximum skew. Then it has the smallest of
+/// these.
 fn judge(mut offsets: Vec<SignedDuration>, max_skew: Duration) -> ClockState {
     offsets.sort_by_key(|offset| offset.unsigned_abs());
     match offsets.get(offsets.len().saturating_sub(1) / 2) {

@@ -1,11 +1,12 @@
 //! [`Driver`]: a whole driver process, without I/O.
 //!
-//! It adds to the [`PlacementDriver`] what a process needs: the cluster record, connections to nodes, their
-//! [membership](crate::membership), and a check of its own [clock](crate::clock). `leasehold driver` connects it by sockets, the simulator by its network.
+//! It adds to the [`PlacementDriver`] what a process needs: the cluster record, connections to
+//! nodes, their [membership](crate::membership), and a check of its own [clock](crate::clock).
+//! `leasehold driver` connects it by sockets, the simulator by its network.
 //!
-//! The owner passes each input to [`step`](Driver::step) and carries out the outputs. It sends the bytes of
-//! [`poll_transmit`](Driver::poll_transmit) after [`DriverOutput::Transmit`], and at the time that
-//! [`Endpoint::next_at`] names.
+//! The owner passes each input to [`step`](Driver::step) and carries out the outputs. It sends the
+//! bytes of [`poll_transmit`](Driver::poll_transmit) after [`DriverOutput::Transmit`], and at the
+//! time that [`Endpoint::next_at`] names.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -45,7 +46,8 @@ use crate::replica_scan::ReplicaScan;
 /// Interval at which a driver reads the cluster record if other drivers may change it.
 const SHARED_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Interval at which a single driver reads the cluster record. It only has to find a loss of the record.
+/// Interval at which a single driver reads the cluster record. It only has to find a loss of the
+/// record.
 const SINGLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The options of one driver process. All other settings are in the cluster record.
@@ -122,7 +124,8 @@ pub struct DriverClocks {
 }
 
 impl DriverClocks {
-    /// The monotonic clock in whole milliseconds, which is the resolution of the settings and of all stored times.
+    /// The monotonic clock in whole milliseconds, which is the resolution of the settings and of
+    /// all stored times.
     fn coarse_now(self) -> LocalTime {
         self.monotonic.floor_millis()
     }
@@ -153,10 +156,11 @@ pub enum DriverOutput {
     Placement(Output),
     /// A connection has bytes to send, or must be closed.
     Transmit(ConnectionId),
-    /// The next tick is due now: ticks have another length, or a takeover has used most of the time that the stored leases had left.
+    /// The next tick is due now: ticks have another length, or a takeover has used most of the time
+    /// that the stored leases had left.
     TickDue,
-    /// The driver has more replicas to compute. The owner must pass [`DriverInput::NextSlice`] as soon as it has passed the
-    /// inputs that are waiting.
+    /// The driver has more replicas to compute. The owner must pass [`DriverInput::NextSlice`] as
+    /// soon as it has passed the inputs that are waiting.
     SliceDue,
     /// The nodes that are up have changed.
     Topology(Topology),
@@ -212,7 +216,8 @@ pub struct Driver {
 struct ClockStep {
     /// From this time on, all nodes report on the new clock.
     measured_from: LocalTime,
-    /// Whether the connections were closed at the step. Each later status is then about the new clock.
+    /// Whether the connections were closed at the step. Each later status is then about the new
+    /// clock.
     has_closed_connections: bool,
 }
 
@@ -245,14 +250,16 @@ impl Driver {
         }
     }
 
-    /// Sets whether the cluster has never had an active driver. No node can then hold a lease that the store has lost, so this
-    /// driver does not wait for such leases when it first becomes active. A store can't show that: it may have been restored.
+    /// Sets whether the cluster has never had an active driver. No node can then hold a lease that
+    /// the store has lost, so this driver does not wait for such leases when it first becomes
+    /// active. A store can't show that: it may have been restored.
     pub fn set_new_cluster(&mut self, is_new: bool) {
         self.placement.set_new_cluster(is_new);
     }
 
     /// Lets this driver take over as soon as it has read the store, without waiting for heartbeats.
-    /// The caller must know that no other driver is active, as a simulation does when it is continued.
+    /// The caller must know that no other driver is active, as a simulation does when it is
+    /// continued.
     pub fn take_over_at_once(&mut self) {
         self.placement.take_over_at_once();
     }
@@ -313,8 +320,9 @@ impl Driver {
         self.clock.state
     }
 
-    /// Whether the owner must read the machine's clock again, because an operator may have corrected it. Otherwise
-    /// [`DriverClocks::wall_clock`] follows the monotonic clock from the start of the process on.
+    /// Whether the owner must read the machine's clock again, because an operator may have
+    /// corrected it. Otherwise [`DriverClocks::wall_clock`] follows the monotonic clock from the
+    /// start of the process on.
     pub fn must_read_wall_clock(&self) -> bool {
         matches!(self.clock.state, ClockState::Wrong(_)) && !self.placement.role().is_active()
     }
@@ -625,7 +633,8 @@ impl Driver {
         }
     }
 
-    /// Passes on the settings and the number of nodes in the record. They take effect without an interruption.
+    /// Passes on the settings and the number of nodes in the record. They take effect without an
+    /// interruption.
     fn reconfigure(&mut self) {
         self.placement
             .reconfigure(self.config.placement(&self.catalog));
@@ -708,8 +717,9 @@ impl Driver {
         }
     }
 
-    /// Lets the nodes measure the clock again. A status does not say from when its measurement is, and waiting until it must be a
-    /// new one takes as long as the leases may have left. So a driver that sends no leases yet closes its connections.
+    /// Lets the nodes measure the clock again. A status does not say from when its measurement is,
+    /// and waiting until it must be a new one takes as long as the leases may have left. So a
+    /// driver that sends no leases yet closes its connections.
     fn on_clock_set(&mut self, clocks: DriverClocks) {
         // Nodes ignore replies that take longer than half the lease interval.
         let delay = self.placement.timings().due_within() + self.settings().connection_heartbeat();
@@ -782,7 +792,8 @@ impl Driver {
         if self.endpoint.check_generation().is_err() {
             self.ready.extend(self.endpoint.connections());
         }
-        // Messages count also if the same bytes end the connection. A node that leaves sends its Done last.
+        // Messages count also if the same bytes end the connection. A node that leaves sends its
+        // Done last.
         let Some(node) = known.or_else(|| node_of(&self.endpoint)) else {
             return;
         };
@@ -868,7 +879,8 @@ impl Driver {
         }
     }
 
-    /// Drops what the driver knows of removed and forgotten nodes. The active driver ends the process of a removed one.
+    /// Drops what the driver knows of removed and forgotten nodes. The active driver ends the
+    /// process of a removed one.
     fn drop_former_members(&mut self, now: LocalTime) {
         // Another driver may have added a node again before it has connected.
         let read_at = if self.config.has_other_drivers {

@@ -11,7 +11,8 @@
 //!
 //! A driver without standbys sends a heartbeat only if no renewal has carried one in time.
 //!
-//! A driver that has tried for two lease intervals to read or store the leases sends no more heartbeats.
+//! A driver that has tried for two lease intervals to read or store the leases sends no more
+//! heartbeats.
 
 use std::time::Duration;
 
@@ -70,7 +71,8 @@ enum State {
 pub(crate) struct Election {
     state: State,
     pub takeover: Takeover,
-    /// The latest expiration of the leases that this driver knew when it last stepped down. Imported leases can outlast a wait.
+    /// The latest expiration of the leases that this driver knew when it last stepped down.
+    /// Imported leases can outlast a wait.
     last_known_expiration: Option<HybridTimestamp>,
 }
 
@@ -249,7 +251,8 @@ impl Election {
         }
     }
 
-    /// Takes a committed epoch, if the driver is still a standby and has seen no later one. Returns whether to read the leases now.
+    /// Takes a committed epoch, if the driver is still a standby and has seen no later one. Returns
+    /// whether to read the leases now.
     fn acquire(&mut self, revision: Revision, id: TakeoverId, now: LocalTime) -> bool {
         if self.role() != Role::Standby || self.takeover.epoch > revision {
             return false;
@@ -361,7 +364,8 @@ impl Election {
         }
         step.store.clear();
 
-        // A driver that only reads the leases again keeps its outages, because their writes may still be on their way.
+        // A driver that only reads the leases again keeps its outages, because their writes may
+        // still be on their way.
         if self.role() != Role::Reading {
             step.recorder.deactivate();
         }

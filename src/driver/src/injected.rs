@@ -1,4 +1,5 @@
-//! The injected bugs that mishandle a reply of the store. Only `inject!` statements call these functions.
+//! The injected bugs that mishandle a reply of the store. Only `inject!` statements call these
+//! functions.
 
 use leasehold_format::codec::delta::DeltaLog;
 use leasehold_metadata::records;

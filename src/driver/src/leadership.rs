@@ -43,7 +43,8 @@ pub(crate) struct Tick {
 }
 
 impl Tenure {
-    /// Sends a heartbeat if one is due. It does not wait for earlier replies, so that a slow store causes no takeover.
+    /// Sends a heartbeat if one is due. It does not wait for earlier replies, so that a slow store
+    /// causes no takeover.
     pub(crate) fn send_heartbeat(
         &mut self,
         epoch: Epoch,
@@ -66,8 +67,8 @@ impl Tenure {
     }
 }
 
-/// The state of the active driver. If the ledger begins the [next term](crate::ledger::lost) in the same epoch, that
-/// term continues with this state.
+/// The state of the active driver. If the ledger begins the [next term](crate::ledger::lost) in the
+/// same epoch, that term continues with this state.
 #[derive(Debug)]
 pub(crate) struct Leadership {
     pub tenure: Tenure,
@@ -80,9 +81,11 @@ pub(crate) struct Leadership {
     /// See [`RenewalPlan::delayed_until`].
     delayed_until: Option<LocalTime>,
     wait_monitor: WaitMonitor,
-    /// The last tick at which the driver sent no heartbeat because it was [stuck](BatchWriter::is_stuck).
+    /// The last tick at which the driver sent no heartbeat because it was
+    /// [stuck](BatchWriter::is_stuck).
     withheld_heartbeat_at: Option<LocalTime>,
-    /// Whether no batch has been planned since the last tick. With a slow store, a write can be pending at every tick.
+    /// Whether no batch has been planned since the last tick. With a slow store, a write can be
+    /// pending at every tick.
     are_grants_due: bool,
     /// See [`Renewals::since`].
     renewed_since: HybridTimestamp,
@@ -148,7 +151,8 @@ impl Leadership {
     fn reload(&mut self, stored: &StoreContents, roster: &Roster, step: &mut Step<'_>) {
         step.in_force.on_read(stored.waits, step.now);
         step.update_timings(true);
-        // The epoch is unchanged, so only the known holders can have leases that the store has lost.
+        // The epoch is unchanged, so only the known holders can have leases that the store has
+        // lost.
         let time = self.leases.ledger.load(
             stored,
             WaitReason::UnexpectedLeases,
@@ -158,7 +162,8 @@ impl Leadership {
         self.on_loaded(stored, time, roster, step);
     }
 
-    /// Continues from the stored leases that the ledger has taken at `time`, and offers those that are not accepted yet.
+    /// Continues from the stored leases that the ledger has taken at `time`, and offers those that
+    /// are not accepted yet.
     fn on_loaded(
         &mut self,
         stored: &StoreContents,
@@ -293,8 +298,9 @@ impl Leadership {
         }
     }
 
-    /// The number of nodes that the driver reaches, if these are too few: some group has no replica on a node that
-    /// serves, and the cluster has more nodes. With a slow store, renewals reach no node in time.
+    /// The number of nodes that the driver reaches, if these are too few: some group has no replica
+    /// on a node that serves, and the cluster has more nodes. With a slow store, renewals reach no
+    /// node in time.
     fn reach_to_report(&mut self, roster: &Roster, step: &Step<'_>) -> Option<u32> {
         if !step.has_other_drivers() {
             return None;
@@ -405,7 +411,8 @@ impl Leadership {
         true
     }
 
-    /// Writes at once, not only at the next tick. After a pause of the driver, the overdue tick is handled first.
+    /// Writes at once, not only at the next tick. After a pause of the driver, the overdue tick is
+    /// handled first.
     pub(crate) fn renew_between_ticks(&mut self, roster: &Roster, step: &mut Step<'_>) {
         if self
             .tenure
@@ -416,7 +423,8 @@ impl Leadership {
         }
     }
 
-    /// Writes a batch without waiting for the next tick: at once, or after the pending write if there is one.
+    /// Writes a batch without waiting for the next tick: at once, or after the pending write if
+    /// there is one.
     pub(crate) fn renew_soon(&mut self, roster: &Roster, step: &mut Step<'_>) {
         self.writer.is_next_due = self.writer.is_pending();
         self.renew_between_ticks(roster, step);
@@ -429,7 +437,8 @@ impl Leadership {
         }
     }
 
-    /// Publishes the accepted leases if the wait is over, unless answers are missing: the last one does that.
+    /// Publishes the accepted leases if the wait is over, unless answers are missing: the last one
+    /// does that.
     fn publish_after_wait(&mut self, roster: &Roster, step: &mut Step<'_>) {
         if !self.is_waiting() && self.offers.are_all_answered() {
             self.renew_between_ticks(roster, step);
@@ -446,7 +455,8 @@ impl Leadership {
         step: &mut Step<'_>,
     ) {
         self.moves.record_store_call(confirmation.sent_at, step);
-        // A gap in which the driver has withheld its heartbeats does not show that replies are lost.
+        // A gap in which the driver has withheld its heartbeats does not show that replies are
+        // lost.
         let previous = self.leases.ledger.lost().confirmation.sent_at;
         let was_silent = self.withheld_heartbeat_at >= Some(previous);
         let has_gap = self.with_ledger(step, |ledger, env| ledger.confirm_epoch(confirmation, env));
@@ -462,16 +472,16 @@ impl Leadership {
         }
     }
 
-    /// Notices a restore by the revision of a heartbeat. Otherwise a driver without leases to renew would notice it only at
-    /// its next grant, and would begin the wait for lost leases that late.
+    /// Notices a restore by the revision of a heartbeat. Otherwise a driver without leases to renew
+    /// would notice it only at its next grant, and would begin the wait for lost leases that late.
     pub(crate) fn on_heartbeat_stored(&mut self, revision: Revision, sent_at: LocalTime) {
         if sent_at > self.writer.stored_at && revision <= self.leases.ledger.revision() {
             self.writer.is_loss_suspected = true;
         }
     }
 
-    /// Handles the final reply to a batch write. Returns the store's contents if the driver must step down: they have another
-    /// epoch, or lack committed batches.
+    /// Handles the final reply to a batch write. Returns the store's contents if the driver must
+    /// step down: they have another epoch, or lack committed batches.
     pub(crate) fn on_write_reply(
         &mut self,
         write: &BatchWrite,
@@ -484,8 +494,8 @@ impl Leadership {
         let is_committed = self.with_ledger(step, |ledger, env| {
             ledger.on_write_reply(write, &reply, env)
         });
-        // A request to stop prolongation outlasts a refused write, because its node may repeat it only after the next batch.
-        // Ignite's driver makes a single attempt.
+        // A request to stop prolongation outlasts a refused write, because its node may repeat it
+        // only after the next batch. Ignite's driver makes a single attempt.
         let is_refused = matches!(
             reply,
             StoreReply::Unavailable(_) | StoreReply::Unencodable(_)
@@ -539,7 +549,8 @@ impl Leadership {
     ) {
         if let Some(waits) = write.waits {
             step.in_force.on_committed(waits, step.now);
-            // The next batch can follow within this step, and counts as one with the new lease interval.
+            // The next batch can follow within this step, and counts as one with the new lease
+            // interval.
             step.update_timings(true);
             // New timings take several writes, and the settings can change during one.
             self.writer.is_next_due |= step.in_force.is_write_due();
@@ -612,7 +623,8 @@ impl Leadership {
         }
     }
 
-    /// The renewals of the steady leases. `None` if there are none, or if they have expired on some clock.
+    /// The renewals of the steady leases. `None` if there are none, or if they have expired on some
+    /// clock.
     pub(crate) fn renewals(&self, time: HybridTimestamp, timings: &Timings) -> Option<Renewals> {
         let expiration = self.leases.batch().common_expiration();
         let since = self.renewed_since;

@@ -5,10 +5,10 @@
 //! candidate. All others are **dirty**: the driver decides about each of them at every tick. So the
 //! cost of a tick depends on the number of dirty leases only.
 //!
-//! A lease is **misplaced** if its holder is up, but no longer has a replica of the group. When a node joins, that happens to a
-//! large part of all leases. As an exception, they count as steady until [their wave](LeaseTable::end_misplaced) begins.
-//! While all replicas of the group are down or stalled, the holder still counts as a candidate,
-//! because no node could take its lease.
+//! A lease is **misplaced** if its holder is up, but no longer has a replica of the group. When a
+//! node joins, that happens to a large part of all leases. As an exception, they count as steady
+//! until [their wave](LeaseTable::end_misplaced) begins. While all replicas of the group are down
+//! or stalled, the holder still counts as a candidate, because no node could take its lease.
 
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::group_set::GroupSet;
@@ -34,11 +34,14 @@ pub(crate) struct LeaseTable {
     pub misplaced: GroupSet,
     /// Assigned groups without a lease that have a candidate.
     pub ungranted: GroupSet,
-    /// Assigned groups without a lease and without a candidate. They need no decision until that changes.
+    /// Assigned groups without a lease and without a candidate. They need no decision until that
+    /// changes.
     pub without_candidate: GroupSet,
-    /// Assigned groups whose lease this driver has removed. Their next lease is not that of a new table.
+    /// Assigned groups whose lease this driver has removed. Their next lease is not that of a new
+    /// table.
     pub removed: GroupSet,
-    /// Number of times that groups were checked again, because leases, assignments or the topology had changed.
+    /// Number of times that groups were checked again, because leases, assignments or the topology
+    /// had changed.
     pub rechecks: u64,
     /// Whether a holder that has lost its replica keeps its lease until a replica can take it.
     waits_for_successors: bool,
@@ -63,7 +66,8 @@ impl LeaseTable {
         self.ledger.stored().batch()
     }
 
-    /// Checks the groups that a committed write has changed, or all if its encoding has chosen another common expiration.
+    /// Checks the groups that a committed write has changed, or all if its encoding has chosen
+    /// another common expiration.
     pub(crate) fn recheck_written(&mut self, write: &BatchWrite, roster: &Roster) {
         let changed = &write.changed;
         let common = write.batch.common_expiration();
@@ -164,8 +168,9 @@ impl LeaseTable {
         }
     }
 
-    /// Whether a group without a lease may have had one. The store does not say which leases an earlier driver has removed. But
-    /// first leases are granted in ascending order, so a table is not new if it or a later table has a lease.
+    /// Whether a group without a lease may have had one. The store does not say which leases an
+    /// earlier driver has removed. But first leases are granted in ascending order, so a table is
+    /// not new if it or a later table has a lease.
     pub(crate) fn may_have_had_lease(&self, group: GroupId) -> bool {
         let first = ObjectId::from(group).first_group();
         let next = self.batch().rows().iter_from_group(first).next();
@@ -221,8 +226,8 @@ impl LeaseTable {
         !row.is_prolongable() || !self.is_holder_candidate(row, roster)
     }
 
-    /// Whether all leases in `ending` are still ending. Debug builds assert it, to find a change of the roster after which
-    /// the leases were not checked again.
+    /// Whether all leases in `ending` are still ending. Debug builds assert it, to find a change of
+    /// the roster after which the leases were not checked again.
     pub(crate) fn is_ending_current(&self, roster: &Roster) -> bool {
         self.ending.iter().all(|group| {
             self.batch()
@@ -236,9 +241,9 @@ impl LeaseTable {
         self.batch().holder_id(row)
     }
 
-    /// Whether the holder is up, has not restarted since, and is still a candidate. A stalled node is one only if no
-    /// other candidate could serve. A node without a replica is one only if all candidates are
-    /// down or stalled.
+    /// Whether the holder is up, has not restarted since, and is still a candidate. A stalled node
+    /// is one only if no other candidate could serve. A node without a replica is one only if all
+    /// candidates are down or stalled.
     pub(crate) fn is_holder_candidate(&self, row: &Row, roster: &Roster) -> bool {
         self.is_candidate_in_state(row, self.holder_state(row.holder(), roster), roster)
     }

@@ -9,9 +9,10 @@
 //! | is replaced, is down for `replace-after`, and no lease names it | it is *forgotten* |
 //! | is being removed, and no lease names it | it is removed |
 //!
-//! Drivers can reach different nodes. So a standby only adds new ones, and only the active driver counts for how long a node is
-//! down. It stores that time now and then, and the next active driver continues from there.
-//! It stores the progress of its wait for the leases of an earlier generation in the same way.
+//! Drivers can reach different nodes. So a standby only adds new ones, and only the active driver
+//! counts for how long a node is down. It stores that time now and then, and the next active driver
+//! continues from there. It stores the progress of its wait for the leases of an earlier generation
+//! in the same way.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -39,10 +40,12 @@ const RECONNECT_DURATION: Duration = Duration::from_secs(10);
 /// Shortest time that a node is down before that is stored, or stored again.
 const MIN_STORED: Duration = Duration::from_secs(10);
 
-/// The first step instead of [`MIN_STORED`] for a node that a driver has never seen up. That driver may end again soon.
+/// The first step instead of [`MIN_STORED`] for a node that a driver has never seen up. That driver
+/// may end again soon.
 const FIRST_STORED: Duration = Duration::from_secs(2);
 
-/// The progress of the wait for an earlier generation is stored whenever its leases count as shorter by this time.
+/// The progress of the wait for an earlier generation is stored whenever its leases count as
+/// shorter by this time.
 const GENERATION_STEP: Duration = Duration::from_millis(1_500);
 
 /// The active driver's wait for the leases of an earlier generation.
@@ -66,7 +69,8 @@ struct Downtime {
     inherited: Duration,
     /// The part that this driver has counted.
     counted: Duration,
-    /// Further time in which no node at all was up. It is dropped when a member returns: then the driver was cut off.
+    /// Further time in which no node at all was up. It is dropped when a member returns: then the
+    /// driver was cut off.
     isolated: Duration,
 }
 
@@ -76,7 +80,8 @@ impl Downtime {
         self.inherited.saturating_add(self.counted)
     }
 
-    /// Whether the record must get this time instead of `stored`. The steps grow, so a long `replace-after` takes few writes.
+    /// Whether the record must get this time instead of `stored`. The steps grow, so a long
+    /// `replace-after` takes few writes.
     fn must_replace(self, stored: Duration, replace_after: Duration) -> bool {
         let shortest = if self.was_up {
             MIN_STORED
@@ -181,7 +186,8 @@ impl MemberChanges {
         }
     }
 
-    /// Records since when the active driver waits for the leases of an earlier generation. Call it at each tick.
+    /// Records since when the active driver waits for the leases of an earlier generation. Call it
+    /// at each tick.
     pub(crate) fn track_generation_wait(
         &mut self,
         now: LocalTime,
@@ -331,7 +337,8 @@ impl MemberChanges {
         })
     }
 
-    /// The stopping nodes, if a group of theirs has no replica that is up. If it would then get only nodes that are down, these too.
+    /// The stopping nodes, if a group of theirs has no replica that is up. If it would then get
+    /// only nodes that are down, these too.
     fn to_replace_for_stops(&self, catalog: &Catalog, topology: &Topology) -> Vec<NodeName> {
         let is_down =
             |name: &NodeName| topology.id_of(name).is_none() || self.handing_over.contains(name);

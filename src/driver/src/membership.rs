@@ -1,7 +1,8 @@
 //! Which nodes are up, as one driver sees them on its own connections.
 //!
-//! A node is up from its first heartbeat that shows that it has the driver's time. It is down when there was no such
-//! heartbeat for the detection time, when it announces its end, or when another process connects under its name.
+//! A node is up from its first heartbeat that shows that it has the driver's time. It is down when
+//! there was no such heartbeat for the detection time, when it announces its end, or when another
+//! process connects under its name.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,9 +32,11 @@ pub struct Member {
 }
 
 impl Member {
-    /// Number of groups that it serves by its last report; 0 if the renewal in that report has expired.
+    /// Number of groups that it serves by its last report; 0 if the renewal in that report has
+    /// expired.
     ///
-    /// The reported expiration can be that of offers, which is minutes ahead. So a batch counts for at most `lease_interval`.
+    /// The reported expiration can be that of offers, which is minutes ahead. So a batch counts for
+    /// at most `lease_interval`.
     pub fn served_count(&self, time: ClusterTime, lease_interval: Duration) -> u64 {
         inject!(
             LeavingNodeNotCounted,
@@ -84,7 +87,8 @@ impl Membership {
 
     /// Records a heartbeat. Returns whether the node has announced its end.
     ///
-    /// If the round trip is too long, the heartbeat has no time. Such a node can't serve, so it does not count as heard.
+    /// If the round trip is too long, the heartbeat has no time. Such a node can't serve, so it
+    /// does not count as heard.
     pub(crate) fn record_heartbeat(
         &mut self,
         now: LocalTime,
@@ -108,7 +112,8 @@ impl Membership {
         });
     }
 
-    /// Changes a member, which is added if it is new. Returns whether the node has announced its end.
+    /// Changes a member, which is added if it is new. Returns whether the node has announced its
+    /// end.
     fn update(
         &mut self,
         now: LocalTime,
@@ -152,7 +157,8 @@ impl Membership {
         member.has_left(node.id)
     }
 
-    /// Forgets a node that is no longer in the cluster. One that is up first counts as leaving, because it has not failed.
+    /// Forgets a node that is no longer in the cluster. One that is up first counts as leaving,
+    /// because it has not failed.
     pub(crate) fn remove(&mut self, now: LocalTime, name: &NodeName) {
         match self.members.get(name).filter(|member| member.is_up) {
             Some(&Member { id, .. }) => {
@@ -165,8 +171,9 @@ impl Membership {
         }
     }
 
-    /// Marks the nodes as down that have not been heard for `timeout`. A shorter time-out applies only after the previous
-    /// one has passed, because nodes must first learn to send heartbeats more often.
+    /// Marks the nodes as down that have not been heard for `timeout`. A shorter time-out applies
+    /// only after the previous one has passed, because nodes must first learn to send heartbeats
+    /// more often.
     pub(crate) fn expire(&mut self, now: LocalTime, timeout: Duration) {
         if timeout >= self.timeout || now >= self.timeout_given_at + self.timeout {
             self.timeout = timeout;

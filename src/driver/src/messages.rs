@@ -50,14 +50,16 @@ pub enum Input {
         epoch: Option<Revision>,
         /// Revision of the active driver's new heartbeat.
         heartbeat: Option<Revision>,
-        /// Number of nodes that the active driver reaches, if its heartbeat says that these are too few.
+        /// Number of nodes that the active driver reaches, if its heartbeat says that these are
+        /// too few.
         reached_nodes: Option<u32>,
         /// The stored waits, if the watch has seen them.
         waits: Option<Waits>,
     },
     /// The store's watch has delivered the deletion or the damage of keys of the leases.
     KeysDeleted,
-    /// The nodes that are draining have changed. They keep only the leases that no other node can take.
+    /// The nodes that are draining have changed. They keep only the leases that no other node can
+    /// take.
     Draining(BTreeSet<NodeName>),
     /// A node's answers to offered leases.
     Answers(Vec<LeaseGrantedResponse>),
@@ -131,7 +133,8 @@ pub enum DriverEvent {
     WriteUnknown(String),
     /// The store has refused a batch, or one copy of it. Contains the reason.
     WriteFailed(String),
-    /// A batch was not stored, because it is too large for the store or its format. The driver tries a smaller form.
+    /// A batch was not stored, because it is too large for the store or its format. The driver
+    /// tries a smaller form.
     BatchTooLarge(String),
     /// This number of leases begins to move, for balance or because their holders are draining.
     Rebalancing(usize),
@@ -148,8 +151,8 @@ pub enum DriverEvent {
     },
     /// A node's clock is correct again.
     ClockCorrected(NodeName),
-    /// A node is up, but renewals do not reach it in time, or its reports do not arrive. Its leases go to other
-    /// replicas.
+    /// A node is up, but renewals do not reach it in time, or its reports do not arrive. Its leases
+    /// go to other replicas.
     Stalled(NodeName),
     /// A stalled node gets its renewals in time again.
     Resumed(NodeName),
@@ -161,13 +164,15 @@ pub enum DriverEvent {
     Damaged(String),
     /// The store had lost tables, members or settings, and this driver has stored them again.
     RecordRestored,
-    /// The store has lost commands, and has accepted others since. The lost ones are no longer in effect.
+    /// The store has lost commands, and has accepted others since. The lost ones are no longer in
+    /// effect.
     CommandsLost,
     /// The stored cluster record can't be decoded. Contains the reason.
     RecordUnreadable(String),
     /// New leases wait, because nodes may hold leases that the store has lost.
     WaitingForLostLeases(LeaseWait),
-    /// The store answers the active driver too late to renew leases in time (true), or in time again.
+    /// The store answers the active driver too late to renew leases in time (true), or in time
+    /// again.
     StoreSlow(bool),
     /// A store call has taken half of the takeover time or more.
     LatencyNearTakeover {

@@ -1,7 +1,7 @@
 //! The placement driver: a state machine that turns inputs into store requests and offers.
 //!
-//! Its state is split by lifetime. A `Step` lasts for one input, and a `Leadership` while the driver is active. The other parts
-//! last as long as the process.
+//! Its state is split by lifetime. A `Step` lasts for one input, and a `Leadership` while the
+//! driver is active. The other parts last as long as the process.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -36,13 +36,14 @@ use crate::step::{ClusterProcesses, Step, UnknownLeases};
 use crate::store_link::StoreLink;
 use crate::takeover::ReachReport;
 
-/// The settings of a placement driver, and what it must know about its cluster. There is no default, because the safety
-/// rules depend on these values.
+/// The settings of a placement driver, and what it must know about its cluster. There is no
+/// default, because the safety rules depend on these values.
 #[derive(Clone, Copy, Debug)]
 pub struct PlacementConfig {
     /// The timings of the lease protocol. They must be valid.
     pub timings: Timings,
-    /// The rules of the cluster's model. They decide whether the driver waits for leases that the store may have lost.
+    /// The rules of the cluster's model. They decide whether the driver waits for leases that the
+    /// store may have lost.
     pub rules: Rules,
     /// Which leases move for balance.
     pub balance: BalanceConfig,
@@ -64,8 +65,8 @@ pub struct PlacementConfig {
 
 /// A placement driver. Any node can run one; the store accepts writes of at most one at a time.
 ///
-/// The owner passes each input to [`step`](Self::step) and carries out the outputs. tests/driver/harness.rs
-/// shows how.
+/// The owner passes each input to [`step`](Self::step) and carries out the outputs.
+/// tests/driver/harness.rs shows how.
 #[derive(Debug)]
 pub struct PlacementDriver {
     in_force: TimingsInForce,
@@ -83,7 +84,8 @@ pub struct PlacementDriver {
 }
 
 impl PlacementDriver {
-    /// Creates a driver. It can become active only after [`set_may_take_over`](Self::set_may_take_over).
+    /// Creates a driver. It can become active only after
+    /// [`set_may_take_over`](Self::set_may_take_over).
     pub fn new(config: PlacementConfig, format: StorageFormat) -> Self {
         let mut driver = Self {
             in_force: TimingsInForce::new(config.timings),
@@ -111,12 +113,14 @@ impl PlacementDriver {
         &self.roster.assignments
     }
 
-    /// Sets whether more changes of replicas will follow. Meanwhile no move begins for a drain or for even shares.
+    /// Sets whether more changes of replicas will follow. Meanwhile no move begins for a drain or
+    /// for even shares.
     pub(crate) fn set_replica_scan_running(&mut self, is_running: bool) {
         self.roster.has_outdated_replicas = is_running;
     }
 
-    /// Changes the settings, in any role. An active driver takes the timings when it has stored a batch for them.
+    /// Changes the settings, in any role. An active driver takes the timings when it has stored a
+    /// batch for them.
     pub fn reconfigure(&mut self, config: PlacementConfig) {
         let is_balance_changed = config.balance != self.config.balance;
         self.config = config;
@@ -134,7 +138,8 @@ impl PlacementDriver {
         self.recorder.retention.config = self.config.retention;
     }
 
-    /// The timings in force. After a change they differ from the settings for some time. Ticks must follow these.
+    /// The timings in force. After a change they differ from the settings for some time. Ticks must
+    /// follow these.
     pub fn timings(&self) -> Timings {
         self.in_force.timings(self.role().is_active())
     }
@@ -174,12 +179,14 @@ impl PlacementDriver {
         self.election.takeover.nonce = self.config.has_other_drivers.then_some(nonce);
     }
 
-    /// Sets whether the driver may become active, which it must not with a wrong clock. An active driver stays so.
+    /// Sets whether the driver may become active, which it must not with a wrong clock. An active
+    /// driver stays so.
     pub fn set_may_take_over(&mut self, may_take_over: bool) {
         self.election.takeover.is_allowed = may_take_over;
     }
 
-    /// While the driver is active: its term, and the stored leases with their revision and their time.
+    /// While the driver is active: its term, and the stored leases with their revision and their
+    /// time.
     pub fn stored_leases(&self) -> Option<(u64, Revision, HybridTimestamp, &LeaseBatch)> {
         let ledger = &self.election.leadership()?.leases.ledger;
         let term = ledger.lost().term;
@@ -198,7 +205,8 @@ impl PlacementDriver {
             .record_progress(node, Some(true), self.clocks.monotonic);
     }
 
-    /// Records the leases of a node whose round trip is too long to know the time. Only expired ones count.
+    /// Records the leases of a node whose round trip is too long to know the time. Only expired
+    /// ones count.
     pub(crate) fn record_leases_without_time(&mut self, node: NodeId, leases: &AppliedLeases) {
         let time = self.clock.peek(self.clocks.physical);
         let renewals = self
@@ -229,14 +237,16 @@ impl PlacementDriver {
             .map_or(0, |leadership| leadership.without_candidate)
     }
 
-    /// The groups whose lease a draining node keeps, because no other node can take it. Only the active driver knows them.
+    /// The groups whose lease a draining node keeps, because no other node can take it. Only the
+    /// active driver knows them.
     pub fn kept_by(&self, node: &str) -> &[GroupId] {
         self.election
             .leadership()
             .map_or(&[], |leadership| leadership.moves.by_share.kept_by(node))
     }
 
-    /// Time until leases move for even shares to a node that has returned. Only the active driver knows it.
+    /// Time until leases move for even shares to a node that has returned. Only the active driver
+    /// knows it.
     pub fn trusted_in(&self, node: &str) -> Option<Duration> {
         let is_known = self.role().is_active() && self.roster.up.id_of(node).is_some();
         let trusted_at = self.roster.health.trusted_at(node, &self.timings());
@@ -559,7 +569,8 @@ impl Dispatcher<'_> {
         }
     }
 
-    /// Records what the driver has done since the last tick, and finds the outages that have begun or ended.
+    /// Records what the driver has done since the last tick, and finds the outages that have begun
+    /// or ended.
     fn detect_outages(&mut self) {
         let step = &mut self.step;
         let leadership = self.election.leadership();

@@ -6,8 +6,8 @@
 //! 2. nodes that have joined or left, and the other changes of `member_changes.rs`;
 //! 3. each command that arrived before the round, validated against the version that it replaces.
 //!
-//! The driver looks for the id of a command in each version that it reads. So the command is applied
-//! once, whichever replies are lost.
+//! The driver looks for the id of a command in each version that it reads. So the command is
+//! applied once, whichever replies are lost.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -172,7 +172,8 @@ impl RecordSync {
         }
     }
 
-    /// Takes a value that the store has or has had. Returns whether the store lacks something of the result.
+    /// Takes a value that the store has or has had. Returns whether the store lacks something of
+    /// the result.
     pub(crate) fn observe(&mut self, stored: Option<&Bytes>) -> Result<bool, InvalidRecord> {
         let Some(stored) = stored.filter(|value| *value != self.catalog.encoded()) else {
             return Ok(stored.is_none());
@@ -199,7 +200,8 @@ impl RecordSync {
         Ok(is_lost)
     }
 
-    /// Handles a reply, and continues the round. `due_changes` returns the next record, if it changes without a command.
+    /// Handles a reply, and continues the round. `due_changes` returns the next record, if it
+    /// changes without a command.
     pub(crate) fn on_reply(
         &mut self,
         now: LocalTime,

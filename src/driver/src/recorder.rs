@@ -1,4 +1,5 @@
-//! [`Recorder`]: a driver's record of outages, and the expiry of its history. No lease depends on either.
+//! [`Recorder`]: a driver's record of outages, and the expiry of its history. No lease depends on
+//! either.
 
 use std::time::Duration;
 
@@ -41,8 +42,9 @@ impl Recorder {
         }
     }
 
-    /// Records the driver's state at a tick, and since when it lasts. Returns false after a pause of the driver: the messages
-    /// of that time are not handled yet, and may show that another driver has taken over.
+    /// Records the driver's state at a tick, and since when it lasts. Returns false after a pause
+    /// of the driver: the messages of that time are not handled yet, and may show that another
+    /// driver has taken over.
     pub(crate) fn tick(
         &mut self,
         now: LocalTime,
@@ -80,8 +82,8 @@ impl Recorder {
         Some(StoreRequest::WriteOutage { epoch, write })
     }
 
-    /// Asks the store once in each lease interval whether it still has the written outages. A restore that loses no batch
-    /// shows in no other reply.
+    /// Asks the store once in each lease interval whether it still has the written outages. A
+    /// restore that loses no batch shows in no other reply.
     pub(crate) fn check_store(
         &mut self,
         now: LocalTime,
@@ -104,7 +106,8 @@ impl Recorder {
         self.check == Some(id) || store.get(id).is_some_and(is_write)
     }
 
-    /// Handles the reply to a write or a check of outages. A write that has failed stays pending, and is repeated.
+    /// Handles the reply to a write or a check of outages. A write that has failed stays pending,
+    /// and is repeated.
     pub(crate) fn on_reply(
         &mut self,
         id: RequestId,
@@ -129,8 +132,8 @@ impl Recorder {
                 if outage.to.is_some() {
                     self.ended_since_pruning += 1;
                 }
-                // The numbers continue across drivers, but outages don't end in their order. A long outage can even end when it
-                // is already among those to delete.
+                // The numbers continue across drivers, but outages don't end in their order. A long
+                // outage can even end when it is already among those to delete.
                 let is_pruning_due = outage.number.is_multiple_of(interval)
                     || self.ended_since_pruning >= interval
                     || write.progress.number.saturating_sub(outage.number) >= kept as u64;

@@ -2,8 +2,8 @@
 //!
 //! [`RenewalPlanner::plan`] returns the changes of the next batch. **Whether leases are renewed is
 //! decided in [`RenewalPlanner::is_renewal_due`]**: a lease is due when half of the lease interval
-//! is left, and all prolongable leases are renewed together. This is policy: each change is a request to
-//! the [`Draft`], which can refuse it.
+//! is left, and all prolongable leases are renewed together. This is policy: each change is a
+//! request to the [`Draft`], which can refuse it.
 
 use std::borrow::Cow;
 
@@ -35,20 +35,24 @@ pub(crate) struct RenewalPlanner<'a> {
     pub draft: Draft<'a>,
     /// Whether new leases go to the nodes that have less than their share.
     pub has_even_shares: bool,
-    /// Whether to grant no lease now. A lease that starts before the end of the wait for lost leases must be granted again.
+    /// Whether to grant no lease now. A lease that starts before the end of the wait for lost
+    /// leases must be granted again.
     pub are_grants_deferred: bool,
-    /// Whether the wait for lost leases still needs a batch that is newer than all lost ones. The nodes confirm that batch, and report
-    /// the leases that it lacks. And a driver that can't store it is replaced during its wait, not after it.
+    /// Whether the wait for lost leases still needs a batch that is newer than all lost ones. The
+    /// nodes confirm that batch, and report the leases that it lacks. And a driver that can't
+    /// store it is replaced during its wait, not after it.
     pub is_term_batch_due: bool,
     pub timings: &'a Timings,
     pub rules: Rules,
     /// Whether a batch is written even if no lease changes.
     pub is_write_forced: bool,
-    /// Whether groups without a lease get one. That happens once for each tick, to limit the number of batches.
+    /// Whether groups without a lease get one. That happens once for each tick, to limit the
+    /// number of batches.
     pub are_grants_due: bool,
     /// Whether the groups of a table that has never had a lease may get one.
     pub may_add_groups: bool,
-    /// The number of changes after which the others wait for a later batch, because a larger one did not fit into the store.
+    /// The number of changes after which the others wait for a later batch, because a larger one
+    /// did not fit into the store.
     pub max_changes: Option<u32>,
     pub time: HybridTimestamp,
     /// Time of the last tick; equal to `time` during a tick. Prolonged leases last from this time,
@@ -95,7 +99,8 @@ impl<'a> RenewalPlanner<'a> {
         debug_assert!(self.leases.is_ending_current(self.roster));
         let has_replaceable = self.draft.has_replaceable_leases();
         for group in self.leases.dirty.iter() {
-            // All leases of a failed node are ending for several ticks, and need no decision until they expire.
+            // All leases of a failed node are ending for several ticks, and need no decision until
+            // they expire.
             let is_ending = self.leases.ending.contains(&group);
             inject!(ProlongDenied, let is_ending = false);
             if is_ending && !has_replaceable {
@@ -146,7 +151,8 @@ impl<'a> RenewalPlanner<'a> {
         plan
     }
 
-    /// Whether a lease is denied already, in favour of this candidate. A repeated request then needs no write.
+    /// Whether a lease is denied already, in favour of this candidate. A repeated request then
+    /// needs no write.
     fn is_fulfilled(&self, row: &Row, candidate: Option<&NodeName>) -> bool {
         let dictionary = self.leases.batch().dictionary();
         !row.is_prolongable() && row.candidate().map(|name| dictionary.name(name)) == candidate
@@ -157,10 +163,13 @@ impl<'a> RenewalPlanner<'a> {
             .is_none_or(|max| plan.cause.changed() < max)
     }
 
-    /// The dirty groups that a renewal leaves out. Some are prolonged once more, if their holder is up and the draft allows it:
+    /// The dirty groups that a renewal leaves out. Some are prolonged once more, if their holder is
+    /// up and the draft allows it:
     ///
-    /// * Those beyond `max_changes`. A lease that is left out must be written with an expiration of its own, which takes room.
-    /// * During the wait for lost leases, those whose holder has only lost its replica. They could not be handed over.
+    /// * Those beyond `max_changes`. A lease that is left out must be written with an expiration of
+    ///   its own, which takes room.
+    /// * During the wait for lost leases, those whose holder has only lost its replica. They could
+    ///   not be handed over.
     fn exceptions(&self) -> Cow<'a, GroupSet> {
         let is_waiting = self.leases.ledger.lost().wait.is_some();
         if self.max_changes.is_none() && (!is_waiting || self.leases.ending.is_empty()) {
@@ -284,7 +293,8 @@ impl<'a> RenewalPlanner<'a> {
         // The group's previous accepted lease had expired when this one was granted.
         let expiration =
             match negotiation.map(|negotiation| negotiation.offer.predecessor_expiration) {
-                // Most first offers are redirected then. That must not add a wait for a lease that never existed.
+                // Most first offers are redirected then. That must not add a wait for a lease that
+                // never existed.
                 Some(None) if !self.rules.spreads_offers => None,
                 Some(None) if self.leases.ledger.lost().is_too_early(lease.start) => None,
                 known => known.flatten().or(Some(lease.start)),
@@ -309,7 +319,8 @@ impl<'a> RenewalPlanner<'a> {
         self.are_grants_deferred
     }
 
-    /// Whether the group of an accepted lease has a candidate, but the batch has no room for another grant.
+    /// Whether the group of an accepted lease has a candidate, but the batch has no room for
+    /// another grant.
     fn must_wait_for_grant(&self, plan: &RenewalPlan, row: &Row) -> bool {
         let (group, roster) = (row.group(), self.roster);
         let is_holder_eligible = || {

@@ -1,9 +1,10 @@
 //! [`ReplicaScan`]: finds the groups whose replicas have changed, in slices.
 //!
-//! When a node joins, leaves or is replaced, any group can get other replicas. In a large cluster, comparing all groups in one
-//! step would delay renewals, so the driver compares one slice in each step, and handles other inputs in between. Until a
-//! group's turn it uses the earlier replicas, just as if it had not read the new record yet. Safety does not depend on the
-//! replicas, but a failover can, so the next slice never waits for a tick.
+//! When a node joins, leaves or is replaced, any group can get other replicas. In a large cluster,
+//! comparing all groups in one step would delay renewals, so the driver compares one slice in each
+//! step, and handles other inputs in between. Until a group's turn it uses the earlier replicas,
+//! just as if it had not read the new record yet. Safety does not depend on the replicas, but a
+//! failover can, so the next slice never waits for a tick.
 
 use leasehold_format::model::ids::GroupId;
 use leasehold_format::model::topology::{Assignment, Assignments};
@@ -23,8 +24,8 @@ impl ReplicaScan {
         self.left > 0
     }
 
-    /// Starts a pass over the `known` groups. A running scan keeps its position, so that frequent changes can't keep it from
-    /// reaching the last groups.
+    /// Starts a pass over the `known` groups. A running scan keeps its position, so that frequent
+    /// changes can't keep it from reaching the last groups.
     pub(crate) fn start(&mut self, known: &Assignments) {
         if !self.is_running() {
             self.next = None;
@@ -32,15 +33,17 @@ impl ReplicaScan {
         self.left = known.len();
     }
 
-    /// Lengthens a running pass after a change of the tables, because it may have to pass up to `changed` new groups.
+    /// Lengthens a running pass after a change of the tables, because it may have to pass up to
+    /// `changed` new groups.
     pub(crate) fn on_tables_changed(&mut self, changed: usize) {
         if self.is_running() {
             self.left += changed;
         }
     }
 
-    /// Compares the next slice of the `known` replicas with the catalog, which must have the same groups. A slice has as many
-    /// groups as a wave has moves. Returns the changes for [`Input::Assignments`](crate::messages::Input::Assignments).
+    /// Compares the next slice of the `known` replicas with the catalog, which must have the same
+    /// groups. A slice has as many groups as a wave has moves. Returns the changes for
+    /// [`Input::Assignments`](crate::messages::Input::Assignments).
     pub(crate) fn next_slice(
         &mut self,
         known: &Assignments,

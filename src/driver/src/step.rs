@@ -26,12 +26,14 @@ pub(crate) struct ClusterProcesses {
     pub has_other_drivers: bool,
 }
 
-/// The leases that processes may hold although a driver that becomes active does not find them in the store.
+/// The leases that processes may hold although a driver that becomes active does not find them in
+/// the store.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UnknownLeases {
     /// Whether there can be none, because the cluster has not run before.
     pub is_new_cluster: bool,
-    /// See [`ClusterRecord::earlier_lease`](leasehold_metadata::catalog::record::ClusterRecord::earlier_lease).
+    /// See
+    /// [`ClusterRecord::earlier_lease`](leasehold_metadata::catalog::record::ClusterRecord::earlier_lease).
     pub earlier_lease: Option<Duration>,
 }
 
@@ -85,7 +87,8 @@ impl Step<'_> {
         }
     }
 
-    /// The time after which all leases have expired that a driver does not find when it reads the store now.
+    /// The time after which all leases have expired that a driver does not find when it reads the
+    /// store now.
     pub(crate) fn unknown_leases_expire_in(&self) -> Duration {
         let waits = self.in_force.waits();
         match self.unknown_leases.earlier_lease {
@@ -102,8 +105,9 @@ impl Step<'_> {
         self.timings = self.in_force.timings(is_active);
     }
 
-    /// Whether the store is assumed never to lose a write, as in the model `ignite-3`. The driver then does not wait for
-    /// lost leases, stores no waits, and reports no slow store to its standbys.
+    /// Whether the store is assumed never to lose a write, as in the model `ignite-3`. The driver
+    /// then does not wait for lost leases, stores no waits, and reports no slow store to its
+    /// standbys.
     pub(crate) fn trusts_store(&self) -> bool {
         !self.rules.waits_for_lost_leases
     }

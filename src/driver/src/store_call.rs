@@ -6,7 +6,8 @@ use leasehold_metastorage::store::Revision;
 
 use crate::messages::RequestId;
 
-/// A request to the store, and the driver that has sent it. A simulated cluster has several drivers in one process.
+/// A request to the store, and the driver that has sent it. A simulated cluster has several drivers
+/// in one process.
 #[derive(Clone, Debug)]
 pub struct StoreCall {
     /// Index of the driver.
@@ -19,8 +20,8 @@ pub struct StoreCall {
     pub sent_at: ClusterTime,
     /// The request.
     pub request: StoreRequest,
-    /// An injected fault: if set, a read returns corrupted data, drawn with this seed. For a write, the event that watchers
-    /// receive is corrupted.
+    /// An injected fault: if set, a read returns corrupted data, drawn with this seed. For a
+    /// write, the event that watchers receive is corrupted.
     pub corruption_seed: Option<u64>,
     /// An injected fault: whether the driver gets an unknown outcome instead of the reply.
     pub is_ack_dropped: bool,

@@ -6,10 +6,11 @@
 //! unless the store loses that write.
 //!
 //! A reply only says what has happened to one copy. If an earlier copy was stored, the next one
-//! conflicts, and the driver [finds its write](StoreRequest::find_in) in the returned contents. So a
-//! request that was sent twice is repeated until the store commits it or reports a conflict.
+//! conflicts, and the driver [finds its write](StoreRequest::find_in) in the returned contents. So
+//! a request that was sent twice is repeated until the store commits it or reports a conflict.
 //!
-//! The back-off is for a store that may still be working on the request. It does not apply to one that has failed.
+//! The back-off is for a store that may still be working on the request. It does not apply to one
+//! that has failed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -200,7 +201,8 @@ impl StoreLink {
         Some(finished)
     }
 
-    /// Repeats a pending request that has failed: at once, or at the next tick if that was done less than a tick ago.
+    /// Repeats a pending request that has failed: at once, or at the next tick if that was done
+    /// less than a tick ago.
     pub(crate) fn retry(
         &mut self,
         id: RequestId,
@@ -229,7 +231,8 @@ impl StoreLink {
             .is_some_and(|sent_at| now < sent_at + max_age)
     }
 
-    /// Whether a recent probe has no reply, although a later request has succeeded or `max_age` has passed.
+    /// Whether a recent probe has no reply, although a later request has succeeded or `max_age` has
+    /// passed.
     pub(crate) fn has_overdue_probe(&self, now: LocalTime, max_age: Duration) -> bool {
         let oldest = self.oldest_sent_at(|request| matches!(request, StoreRequest::Probe));
         oldest.is_some_and(|sent_at| oldest < self.last_success_sent_at || now >= sent_at + max_age)

@@ -5,13 +5,15 @@
 //! watch lags. The store therefore checks again: it commits a takeover only if no heartbeat was
 //! stored since the last one that the standby has seen.
 //!
-//! A takeover begins with a wait for lost leases, so it should not follow an outage of the store. A standby therefore sends probes
-//! when heartbeats are late, and takes over only after one has succeeded.
+//! A takeover begins with a wait for lost leases, so it should not follow an outage of the store. A
+//! standby therefore sends probes when heartbeats are late, and takes over only after one has
+//! succeeded.
 //!
-//! A driver that reaches no replica of some group stores with its heartbeats how many nodes it reaches. It stores 0 if
-//! the store answers it too late to renew leases in time. A standby replaces it if for twice the takeover time it has
-//! reached more nodes, and the store has answered its probes quickly. Each such takeover raises the number, so drivers
-//! with equal faults do not replace each other.
+//! A driver that reaches no replica of some group stores with its heartbeats how many nodes it
+//! reaches. It stores 0 if the store answers it too late to renew leases in time. A standby
+//! replaces it if for twice the takeover time it has reached more nodes, and the store has answered
+//! its probes quickly. Each such takeover raises the number, so drivers with equal faults do not
+//! replace each other.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -45,8 +47,9 @@ pub(crate) struct Takeover {
     /// When another driver's heartbeat was last seen.
     pub heartbeat_seen_at: LocalTime,
     pub reached_by_active: Option<ReachReport>,
-    /// Time from the reply to a takeover until the driver reads the leases. A driver that sends heartbeats may be replaced at any
-    /// moment, and must find its epoch doubtful if a restore undoes that.
+    /// Time from the reply to a takeover until the driver reads the leases. A driver that sends
+    /// heartbeats may be replaced at any moment, and must find its epoch doubtful if a restore
+    /// undoes that.
     pub activation_delay: Duration,
     /// Since when this standby reaches more nodes.
     reaches_more_since: Option<LocalTime>,
@@ -78,8 +81,8 @@ impl Takeover {
         (now < seen_at + timings.takeover).then_some(nodes)
     }
 
-    /// Warns if a store call that has just succeeded took half of the takeover time. With longer calls, drivers can replace each
-    /// other without any fault.
+    /// Warns if a store call that has just succeeded took half of the takeover time. With longer
+    /// calls, drivers can replace each other without any fault.
     pub(crate) fn check_latency(&mut self, sent_at: LocalTime, step: &mut Step<'_>) {
         let latency = step.now - sent_at;
         let takeover = step.timings.takeover;
@@ -96,7 +99,8 @@ impl Takeover {
         self.epoch == 0 || now >= self.heartbeat_seen_at + timings.takeover
     }
 
-    /// Whether to send a probe at this tick, because the active driver is impaired, or may count as silent at the next tick.
+    /// Whether to send a probe at this tick, because the active driver is impaired, or may count as
+    /// silent at the next tick.
     pub(crate) fn is_probe_due(&self, step: &Step<'_>) -> bool {
         let timings = &step.timings;
         let is_late = step.now + 3 * timings.tick / 2 >= self.heartbeat_seen_at + timings.takeover;
@@ -153,7 +157,8 @@ impl Takeover {
         }
     }
 
-    /// Whether this standby has reached more nodes than the active driver for long enough to replace it.
+    /// Whether this standby has reached more nodes than the active driver for long enough to
+    /// replace it.
     fn has_reached_more_long_enough(
         &self,
         report: ReachReport,
@@ -163,10 +168,11 @@ impl Takeover {
         let Some(since) = self.reaches_more_since else {
             return false;
         };
-        // The reports must cover the whole time: the active driver may have recovered since the last one.
+        // The reports must cover the whole time: the active driver may have recovered since the
+        // last one.
         let reported_until = now.min(report.seen_at + timings.tick);
-        // A standby that has the same fault may do no better, so it waits longer for the fault to end. The active driver still
-        // reports the fault for a lease interval after its end.
+        // A standby that has the same fault may do no better, so it waits longer for the fault to
+        // end. The active driver still reports the fault for a lease interval after its end.
         let mut wait = 2 * timings.takeover;
         let has_same_fault = self
             .probe_overdue_at
@@ -177,7 +183,8 @@ impl Takeover {
         reported_until >= since + wait
     }
 
-    /// Requests the epoch. With the revision of a `heartbeat`, the store refuses the request if it has another heartbeat.
+    /// Requests the epoch. With the revision of a `heartbeat`, the store refuses the request if it
+    /// has another heartbeat.
     fn request_epoch(&self, heartbeat: Option<Revision>, step: &mut Step<'_>) {
         let id = TakeoverId {
             time: step.next_time(),
@@ -190,17 +197,20 @@ impl Takeover {
         });
     }
 
-    /// Whether a takeover was refused only because this standby has an epoch from before a restore. The arguments are
-    /// the stored revisions. The standby knew the last heartbeat, so it need not wait again.
+    /// Whether a takeover was refused only because this standby has an epoch from before a restore.
+    /// The arguments are the stored revisions. The standby knew the last heartbeat, so it need not
+    /// wait again.
     pub(crate) fn has_only_wrong_epoch(&self, epoch: Revision, heartbeat: Revision) -> bool {
         self.epoch != epoch && heartbeat == self.heartbeat && heartbeat > epoch
     }
 }
 
-/// The number of nodes that this standby reaches. It is 0 if the store answers the standby too slowly.
+/// The number of nodes that this standby reaches. It is 0 if the store answers the standby too
+/// slowly.
 fn own_reach(roster: &Roster, step: &Step<'_>) -> u32 {
     let timings = &step.timings;
-    // A tick less than an active driver may take, so that equally slow drivers do not replace each other.
+    // A tick less than an active driver may take, so that equally slow drivers do not replace each
+    // other.
     let max_age = timings
         .due_within()
         .saturating_sub(timings.tick)
@@ -208,7 +218,8 @@ fn own_reach(roster: &Roster, step: &Step<'_>) -> u32 {
     if !step.store.has_recent_success(step.now, max_age) {
         return 0;
     }
-    // A single report must not outlast the wait for a takeover. After a pause, it can be from a node that has crashed since.
+    // A single report must not outlast the wait for a takeover. After a pause, it can be from a
+    // node that has crashed since.
     let within = (2 * timings.takeover)
         .saturating_sub(timings.tick)
         .min(timings.unreachable_after());

@@ -1,5 +1,5 @@
-//! [`WaitMonitor`]: reports the waits for [lost leases](crate::ledger::lost), and notices when gaps in the store's replies keep
-//! costing leases.
+//! [`WaitMonitor`]: reports the waits for [lost leases](crate::ledger::lost), and notices when gaps
+//! in the store's replies keep costing leases.
 
 use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::time::LocalTime;
@@ -54,8 +54,8 @@ impl WaitMonitor {
         self.gaps > MAX_GAPS && is_lasting && self.harmful_gap_ended_at.is_some_and(is_recent)
     }
 
-    /// Reports that new leases wait, unless an earlier report has announced a wait until now. If confirmations can end the
-    /// wait of a term, it is reported only after the takeover time.
+    /// Reports that new leases wait, unless an earlier report has announced a wait until now. If
+    /// confirmations can end the wait of a term, it is reported only after the takeover time.
     pub(crate) fn report(
         &mut self,
         wait: LeaseWait,

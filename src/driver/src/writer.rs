@@ -1,6 +1,7 @@
 //! [`BatchWriter`]: when a driver may write its next batch, and in which form.
 //!
-//! A batch that is too large for the store must not end the renewals. So the writer tries smaller forms, each at once:
+//! A batch that is too large for the store must not end the renewals. So the writer tries smaller
+//! forms, each at once:
 //!
 //! | too large | next attempt |
 //! |---|---|
@@ -34,7 +35,8 @@ const FALLBACK_DURATION: Duration = Duration::from_secs(30);
 pub(crate) struct BatchWriter {
     /// Whether the next batch must be a snapshot.
     pub snapshot_requested: bool,
-    /// Whether a batch has stored the waits since the leases were read. Standbys may have missed the earlier ones.
+    /// Whether a batch has stored the waits since the leases were read. Standbys may have missed
+    /// the earlier ones.
     pub has_stored_waits: bool,
     /// Whether another batch is planned as soon as the pending one is stored.
     pub is_next_due: bool,
@@ -42,7 +44,8 @@ pub(crate) struct BatchWriter {
     pub is_loss_suspected: bool,
     /// When the last batch was acknowledged or read.
     pub stored_at: LocalTime,
-    /// Format of the stored snapshot, or the one in whose place it was chosen. `None` if there is no snapshot.
+    /// Format of the stored snapshot, or the one in whose place it was chosen. `None` if there is
+    /// no snapshot.
     snapshot_format: Option<Format>,
     /// Number of leases changed by the deltas since the last snapshot.
     changed_since_snapshot: usize,
@@ -50,7 +53,8 @@ pub(crate) struct BatchWriter {
     naive_bytes: u64,
     /// The plan of the batch that is being written.
     pending: Option<RenewalPlan>,
-    /// Number of successive failed writes. Those within half a lease interval of the first count as one.
+    /// Number of successive failed writes. Those within half a lease interval of the first count
+    /// as one.
     failures: u32,
     /// No batch is written before this time.
     retry_at: LocalTime,
@@ -124,7 +128,8 @@ impl BatchWriter {
         self.first_unstored.map(|write| write.sent_at)
     }
 
-    /// Time of the oldest batch that may still be stored. A copy of a refused write can arrive later and succeed.
+    /// Time of the oldest batch that may still be stored. A copy of a refused write can arrive
+    /// later and succeed.
     pub(crate) fn unstored_batch_time(&self) -> Option<HybridTimestamp> {
         self.first_unstored.map(|write| write.batch_time)
     }
@@ -137,8 +142,8 @@ impl BatchWriter {
             .is_some_and(|since| now >= since + timings.stuck_after())
     }
 
-    /// Chooses the encoding of a plan's batch, and returns its write, which is pending from now on. The write also
-    /// stores `waits`, if they are given.
+    /// Chooses the encoding of a plan's batch, and returns its write, which is pending from now on.
+    /// The write also stores `waits`, if they are given.
     pub(crate) fn begin(
         &mut self,
         next: NextBatch,
@@ -176,8 +181,8 @@ impl BatchWriter {
         let has_format = self.snapshot_format.is_some_and(|stored| {
             stored == storage.format || (storage.format == Format::Compact && stored.is_compact())
         });
-        // Deltas are expensive to read if their number reaches `snapshot_every`, or if they have changed more leases than
-        // there are. Renewals replace each other, so they add to neither.
+        // Deltas are expensive to read if their number reaches `snapshot_every`, or if they have
+        // changed more leases than there are. Renewals replace each other, so they add to neither.
         let needs_snapshot = self.snapshot_requested
             || !has_format
             || next.stored().next_index(next.changed()) >= storage.snapshot_every.into()
@@ -239,8 +244,8 @@ impl BatchWriter {
         }
     }
 
-    /// Chooses a smaller form for the next batches. If there is one, the next attempt is due at once. Call it after
-    /// [`on_failed`](Self::on_failed).
+    /// Chooses a smaller form for the next batches. If there is one, the next attempt is due at
+    /// once. Call it after [`on_failed`](Self::on_failed).
     pub(crate) fn on_too_large(&mut self, write: &BatchWrite, now: LocalTime) {
         let fallback = self.fallback.get_or_insert(Fallback {
             until: now + FALLBACK_DURATION,
@@ -268,8 +273,8 @@ impl BatchWriter {
         self.is_next_due = true;
     }
 
-    /// Delays the next write by half a tick. When it is too late for a renewal, the delay doubles with each failure, up
-    /// to an eighth of the lease interval.
+    /// Delays the next write by half a tick. When it is too late for a renewal, the delay doubles
+    /// with each failure, up to an eighth of the lease interval.
     pub(crate) fn on_failed(&mut self, plan: &RenewalPlan, now: LocalTime, timings: &Timings) {
         self.snapshot_requested |= plan.cause.snapshot;
         let is_urgent = self

@@ -1,34 +1,39 @@
-//! An exhaustive model of leases when the store is restored from a backup. It runs no code of the product.
+//! An exhaustive model of leases when the store is restored from a backup. It runs no code of the
+//! product.
 //!
-//! The model has one partition, two drivers, two nodes, and one restore to any earlier contents. At first node 0 serves
-//! a fresh lease of driver 0. Node 1 joins with its first lease, so a backup may lack it. A driver that takes over has just
-//! started, and knows only the store. Batches to nodes can be late, reordered or lost. Run the tests with `--nocapture` to see
-//! the numbers of states and the counterexamples.
+//! The model has one partition, two drivers, two nodes, and one restore to any earlier contents. At
+//! first node 0 serves a fresh lease of driver 0. Node 1 joins with its first lease, so a backup
+//! may lack it. A driver that takes over has just started, and knows only the store. Batches to
+//! nodes can be late, reordered or lost. Run the tests with `--nocapture` to see the numbers of
+//! states and the counterexamples.
 //!
 //! # Rules
 //!
-//! * A driver begins the **wait** for lost leases after a takeover, after a conflict, and during a long gap in the store's
-//!   replies. During the wait it prolongs an unexpired lease, but grants none. The wait lasts for the longest lease that the
-//!   driver knows of. In a new generation that is the longest possible one.
-//! * After a conflict, the wait ends earlier: when the holders that the driver knows have confirmed a batch written since, and
-//!   their `held_until` has passed.
-//! * Each wait begins a **term**. In the first batch that a node applies of a term, it keeps only the lease that it is
-//!   serving. It refuses any other lease, even if later batches prolong it.
-//! * A **short gap** is shorter than a takeover and a lease. It begins no term. The driver waits only if the lease was still
-//!   valid when it sent the last acknowledged request. The holder's confirmation ends that wait too.
-//! * A short gap does begin a term if a pending write replaces such a lease.
-//!   The race that needs this rule is shorter than a tick, so a unit test of the ledger covers it.
+//! * A driver begins the **wait** for lost leases after a takeover, after a conflict, and during a
+//!   long gap in the store's replies. During the wait it prolongs an unexpired lease, but grants
+//!   none. The wait lasts for the longest lease that the driver knows of. In a new generation that
+//!   is the longest possible one.
+//! * After a conflict, the wait ends earlier: when the holders that the driver knows have confirmed
+//!   a batch written since, and their `held_until` has passed.
+//! * Each wait begins a **term**. In the first batch that a node applies of a term, it keeps only
+//!   the lease that it is serving. It refuses any other lease, even if later batches prolong it.
+//! * A **short gap** is shorter than a takeover and a lease. It begins no term. The driver waits
+//!   only if the lease was still valid when it sent the last acknowledged request. The holder's
+//!   confirmation ends that wait too.
+//! * A short gap does begin a term if a pending write replaces such a lease. The race that needs
+//!   this rule is shorter than a tick, so a unit test of the ledger covers it.
 //!
 //! # Bounds
 //!
-//! A lease lasts 3 ticks, a longer one 5, and a takeover needs 2 ticks of silence. Any number of steps fit in a tick. Each test
-//! allows 3 to 6 ticks, 3 or 4 writes and takeovers in total, and up to 2 **slow** requests. The store executes a slow request
-//! at any time, repeatedly or never, and its reply can be late or lost. Heartbeats are not limited.
+//! A lease lasts 3 ticks, a longer one 5, and a takeover needs 2 ticks of silence. Any number of
+//! steps fit in a tick. Each test allows 3 to 6 ticks, 3 or 4 writes and takeovers in total, and up
+//! to 2 **slow** requests. The store executes a slow request at any time, repeatedly or never, and
+//! its reply can be late or lost. Heartbeats are not limited.
 //!
 //! # Left out
 //!
-//! * Clock skew. Done only saves the wait for the skew, so a handover and a replacement are the same write here: at the
-//!   expiration, or later. Offers, Ready and denials are left out too.
+//! * Clock skew. Done only saves the wait for the skew, so a handover and a replacement are the
+//!   same write here: at the expiration, or later. Offers, Ready and denials are left out too.
 //! * Takeovers from a driver that still sends heartbeats, and late copies of a takeover request.
 //! * Restarts of nodes, nodes that watch the store, and a second restore.
 //! * Revisions that a restored store uses again: a write compares the whole contents.
@@ -49,7 +54,8 @@ const HEARTBEAT: usize = 1;
 const ONE_SERVER: &str = "guards of two nodes are never valid together";
 const TOKEN_ORDER: &str = "the served token never goes back";
 
-/// A hybrid timestamp. Only the order matters, so each write and each takeover takes the next number.
+/// A hybrid timestamp. Only the order matters, so each write and each takeover takes the next
+/// number.
 type Timestamp = u8;
 
 /// The rules, the assumption about the store, and the bounds.
@@ -75,7 +81,8 @@ enum Doubt {
     Never,
     /// From the last acknowledgement until now.
     AckGap,
-    /// From the last acknowledgement until now, or between the sending of two requests that are acknowledged in succession.
+    /// From the last acknowledgement until now, or between the sending of two requests that are
+    /// acknowledged in succession.
     AckOrSendGap,
 }
 
@@ -86,7 +93,8 @@ enum EarlyEnd {
     KnownNodes,
     /// The confirmations of the known holders, except after a takeover.
     HoldersAfterAnyGap,
-    /// The confirmations of the known holders, except after a takeover or a gap of [`LONG_GAP_TICKS`].
+    /// The confirmations of the known holders, except after a takeover or a gap of
+    /// [`LONG_GAP_TICKS`].
     HoldersAfterShortGap,
 }
 
@@ -162,7 +170,8 @@ struct Driver {
     /// A term gets its number with its first batch.
     term: Option<u8>,
     wait_since: Timestamp,
-    /// Remaining ticks of the wait for each node. A confirmation shortens them to the node's `held_until`.
+    /// Remaining ticks of the wait for each node. A confirmation shortens them to the node's
+    /// `held_until`.
     wait_ticks: [u8; 2],
     /// Remaining ticks of the wait that no confirmation shortens.
     unknown_ticks: u8,
@@ -195,7 +204,8 @@ struct State {
     backup: Option<Record>,
     is_restored: bool,
     is_store_down: bool,
-    /// A copy of the write whose conditions hold in the backup. It stays in flight after the reply.
+    /// A copy of the write whose conditions hold in the backup. It stays in flight after the
+    /// reply.
     stale_write: Option<Record>,
     /// `None` is a standby.
     drivers: [Option<Driver>; 2],
@@ -234,7 +244,8 @@ enum Action {
     /// The store executes a copy of a pending request.
     Execute(usize, usize),
     Reply(usize, usize),
-    /// The store refuses a copy of a pending write, and the driver gives it up. Another copy may have been executed.
+    /// The store refuses a copy of a pending write, and the driver gives it up. Another copy may
+    /// have been executed.
     Refuse(usize),
     Apply(usize, Batch),
 }
@@ -635,7 +646,8 @@ impl Model for Protocol {
                 Action::Restart(index),
                 self.has_restarts && driver.is_some(),
             );
-            // A replaced driver gets no replies. It could only step down, which equals doing nothing.
+            // A replaced driver gets no replies. It could only step down, which equals doing
+            // nothing.
             let has_epoch = driver.is_some_and(|driver| driver.known.epoch == state.store.epoch);
             for (slot, request) in driver.iter().flat_map(|driver| driver.pending).enumerate() {
                 let Some(request) = request else { continue };
@@ -852,7 +864,8 @@ fn the_rules_are_safe_with_a_slow_request_and_a_gap_after_the_expiration() {
     check(|config| config.max_ticks = LEASE_TICKS + TAKEOVER_TICKS).assert_properties();
 }
 
-/// The tick at which the driver may replace the lease of a crashed node, if the store answers only once in each takeover time.
+/// The tick at which the driver may replace the lease of a crashed node, if the store answers only
+/// once in each takeover time.
 fn failover_tick(short_gap: ShortGap) -> Option<u8> {
     let protocol = Protocol {
         short_gap,
@@ -884,7 +897,8 @@ fn repeated_gaps_block_a_failover_only_if_each_begins_a_term() {
     );
 }
 
-/// Node 1 joins and gets the lease. The store loses both, and only node 0 confirms to the next driver.
+/// Node 1 joins and gets the lease. The store loses both, and only node 0 confirms to the next
+/// driver.
 #[test]
 fn confirmations_of_the_known_nodes_do_not_suffice_after_a_restart() {
     assert_two_servers(|config| {
@@ -903,7 +917,8 @@ fn confirmations_do_not_suffice_after_a_long_gap() {
     });
 }
 
-/// The backup is from before the leases became longer. docs/ARCHITECTURE.md has the second case as an assumption.
+/// The backup is from before the leases became longer. docs/ARCHITECTURE.md has the second case as
+/// an assumption.
 #[test]
 fn longer_leases_need_a_new_generation_that_waits_for_the_longest() {
     for restore in [
@@ -919,7 +934,8 @@ fn longer_leases_need_a_new_generation_that_waits_for_the_longest() {
     }
 }
 
-/// Two slow heartbeats hide a takeover: the store executes the first one early and the second one late.
+/// Two slow heartbeats hide a takeover: the store executes the first one early and the second one
+/// late.
 #[test]
 fn the_restore_must_outlast_each_reply() {
     assert_two_servers(|config| {

@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-/// The address at which the driver reaches a server of this node that listens at `listen`. `local` and `driver` are the
-/// addresses of the connection to the driver. `None` if the driver is on another machine and `listen` is a loopback
-/// address.
+/// The address at which the driver reaches a server of this node that listens at `listen`. `local`
+/// and `driver` are the addresses of the connection to the driver. `None` if the driver is on
+/// another machine and `listen` is a loopback address.
 pub(crate) fn reachable_address(
     local: SocketAddr,
     driver: SocketAddr,

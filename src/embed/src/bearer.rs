@@ -18,7 +18,8 @@ pub struct BearerTokens(Reloaded<Arc<[BearerToken]>>);
 pub struct BearerToken {
     /// The token itself.
     pub secret: String,
-    /// The name after it. A named token with the role `node` can join only as the node with this name.
+    /// The name after it. A named token with the role `node` can join only as the node with this
+    /// name.
     pub name: Option<String>,
     /// Its line in the file, from 1.
     line: usize,
@@ -40,8 +41,8 @@ impl fmt::Debug for BearerToken {
 }
 
 impl BearerTokens {
-    /// Reads a file with lines of `TOKEN` or `TOKEN NAME`. Lines that begin with `#` are comments. Valid changes of the
-    /// file take effect within about a second.
+    /// Reads a file with lines of `TOKEN` or `TOKEN NAME`. Lines that begin with `#` are comments.
+    /// Valid changes of the file take effect within about a second.
     ///
     /// # Errors
     /// If the file can't be read, has no token, or has one of fewer than 16 characters.

@@ -11,8 +11,8 @@ pub fn wall_clock() -> WallTime {
     WallTime::ZERO + time.unwrap_or_default()
 }
 
-/// The wall clock, rounded down to a second. The times in a certificate are whole seconds, and it is still valid during the
-/// last one.
+/// The wall clock, rounded down to a second. The times in a certificate are whole seconds, and it
+/// is still valid during the last one.
 pub fn certificate_clock() -> WallTime {
     wall_clock().floor_to(Duration::from_secs(1))
 }
@@ -23,8 +23,8 @@ pub fn monotonic() -> Instant {
     Instant::now()
 }
 
-/// The time since this machine started, including the time in which it was suspended: leases expire during
-/// that time.
+/// The time since this machine started, including the time in which it was suspended: leases expire
+/// during that time.
 #[cfg(unix)]
 pub fn uptime() -> LocalTime {
     use rustix::time::{ClockId, clock_gettime};
@@ -38,8 +38,8 @@ pub fn uptime() -> LocalTime {
     LocalTime::ZERO + Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// The time since the first call, which returns 1 µs. On Windows it includes the time in which the machine was
-/// suspended, because `Instant` reads the performance counter.
+/// The time since the first call, which returns 1 µs. On Windows it includes the time in which the
+/// machine was suspended, because `Instant` reads the performance counter.
 #[cfg(not(unix))]
 pub fn uptime() -> LocalTime {
     static FIRST_CALL: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();

@@ -51,22 +51,27 @@ const MAX_ROUTE_BYTES: usize = 4096;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct NodeOptions {
-    /// Name of the node: 1 to 255 bytes. A new name joins the cluster; a second process with a name replaces the first.
+    /// Name of the node: 1 to 255 bytes. A new name joins the cluster; a second process with a
+    /// name replaces the first.
     pub name: String,
     /// The URL of each `leasehold driver` of the cluster, such as `http://10.0.0.1:7117`.
     pub drivers: Vec<String>,
-    /// The id of the cluster. Without it, the node stays with the cluster that it finds at its start.
+    /// The id of the cluster. Without it, the node stays with the cluster that it finds at its
+    /// start.
     pub cluster_id: Option<ClusterId>,
     /// A token with the role `node`, if the drivers require one.
     pub token: Option<BearerTokens>,
     /// The certificates for `https` URLs.
     pub tls: Tls,
-    /// Where clients reach this program, in any form: 1 to 255 bytes. [`EmbeddedNode::find_holder`] returns it.
+    /// Where clients reach this program, in any form: 1 to 255 bytes.
+    /// [`EmbeddedNode::find_holder`] returns it.
     pub advertise: Option<String>,
-    /// The availability zone of this machine: 1 to 255 bytes. The replicas of a partition are in as many different ones as possible.
+    /// The availability zone of this machine: 1 to 255 bytes. The replicas of a partition are in
+    /// as many different ones as possible.
     pub availability_zone: Option<String>,
-    /// Whether a new lease waits until the program has answered [`LeaseEvent::Preparing`](super::events::LeaseEvent::Preparing).
-    /// Otherwise the node is ready at once.
+    /// Whether a new lease waits until the program has answered
+    /// [`LeaseEvent::Preparing`](super::events::LeaseEvent::Preparing). Otherwise the node is
+    /// ready at once.
     pub confirms_readiness: bool,
 }
 
@@ -115,8 +120,9 @@ impl Default for SidecarOptions {
 
 /// A node of a cluster, in this process. Clones share it.
 ///
-/// It runs on a thread of its own, so a busy runtime does not cost it its leases. It reconnects by itself. If all clones are
-/// dropped it leaves in the background; [`leave`](Self::leave) waits for that.
+/// It runs on a thread of its own, so a busy runtime does not cost it its leases. It reconnects by
+/// itself. If all clones are dropped it leaves in the background; [`leave`](Self::leave) waits for
+/// that.
 ///
 /// # Examples
 ///
@@ -173,7 +179,8 @@ impl Drop for Inner {
 }
 
 impl EmbeddedNode {
-    /// Starts a node, and waits until a driver has accepted it. That has no time limit: a driver may start later.
+    /// Starts a node, and waits until a driver has accepted it. That has no time limit: a driver
+    /// may start later.
     ///
     /// # Errors
     /// If the options are not valid, or all drivers refuse the node.
@@ -300,15 +307,18 @@ impl EmbeddedNode {
         })
     }
 
-    /// Says that the program is ready for the leases of these groups, after a [`LeaseEvent::Preparing`](super::events::LeaseEvent::Preparing).
+    /// Says that the program is ready for the leases of these groups, after a
+    /// [`LeaseEvent::Preparing`](super::events::LeaseEvent::Preparing).
     ///
-    /// A move for balance waits about 5 s for that, and is tried again later. If the previous lease has ended, the group is not served
-    /// until this call, or until the driver chooses again after its `acceptance-limit`.
+    /// A move for balance waits about 5 s for that, and is tried again later. If the previous lease
+    /// has ended, the group is not served until this call, or until the driver chooses again after
+    /// its `acceptance-limit`.
     pub fn ready(&self, groups: &[GroupId]) {
         self.0.handle.call(|node, now| node.on_ready(now, groups));
     }
 
-    /// Asks a driver which node serves a group, or will serve it next. `None` if the group has no lease or does not exist.
+    /// Asks a driver which node serves a group, or will serve it next. `None` if the group has no
+    /// lease or does not exist.
     ///
     /// A client sends its request there, and asks again if that node does not serve.
     ///
@@ -332,8 +342,8 @@ impl EmbeddedNode {
         Err(NodeError::NoDriver(reason))
     }
 
-    /// Hands all leases over, and ends the node. It serves until they expire, which takes up to one lease interval, and waits
-    /// for all [`RequestGuard`]s.
+    /// Hands all leases over, and ends the node. It serves until they expire, which takes up to one
+    /// lease interval, and waits for all [`RequestGuard`]s.
     ///
     /// # Errors
     /// Those of [`ended`](Self::ended).
@@ -345,7 +355,8 @@ impl EmbeddedNode {
     /// Waits until the node has ended. It serves nothing from then on.
     ///
     /// # Errors
-    /// If it has not ended by [`leave`](Self::leave) or by `leasehold nodes remove`: for example, another process has its name.
+    /// If it has not ended by [`leave`](Self::leave) or by `leasehold nodes remove`: for example,
+    /// another process has its name.
     pub async fn ended(&self) -> Result<(), NodeError> {
         let mut result = self.0.result.clone();
         let result = result.wait_for(Option::is_some).await;
@@ -376,9 +387,10 @@ impl Route {
 
 /// A request that runs under a lease. Drop the guard when the request has ended.
 ///
-/// While a guard exists, the node does not report that it is done with the lease. So the next holder does not begin early,
-/// but it does begin after the [deadline](Self::deadline) and the maximum clock skew. A process can be stopped for longer than
-/// that at any instruction: **only the [token](Self::token) makes a write safe**.
+/// While a guard exists, the node does not report that it is done with the lease. So the next
+/// holder does not begin early, but it does begin after the [deadline](Self::deadline) and the
+/// maximum clock skew. A process can be stopped for longer than that at any instruction: **only the
+/// [token](Self::token) makes a write safe**.
 ///
 /// # Examples
 ///
@@ -423,13 +435,14 @@ impl RequestGuard {
         self.lease
     }
 
-    /// The fencing token: the lease's start. Each later lease of the group has a greater one. Storage must refuse a write whose
-    /// token is below one that it has seen for the group.
+    /// The fencing token: the lease's start. Each later lease of the group has a greater one.
+    /// Storage must refuse a write whose token is below one that it has seen for the group.
     pub fn token(&self) -> u64 {
         self.lease.start.packed()
     }
 
-    /// When the lease expires, unless it is prolonged. The request should be complete or cancelled by then.
+    /// When the lease expires, unless it is prolonged. The request should be complete or cancelled
+    /// by then.
     pub fn deadline(&self) -> Instant {
         let now = monotonic();
         let left = self.expires_at.signed_duration_since(uptime());
@@ -438,7 +451,8 @@ impl RequestGuard {
                 .signed_duration_since(wall_clock()),
         );
         let distance = left.unsigned_abs();
-        // A deadline that has passed must also be before an instant that the caller has read just before this call.
+        // A deadline that has passed must also be before an instant that the caller has read just
+        // before this call.
         if left.is_negative() {
             now.checked_sub(distance).unwrap_or(now)
         } else {

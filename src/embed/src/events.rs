@@ -10,28 +10,34 @@ use leasehold_node::Node;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_stream::Stream;
 
-/// A change of the leases of an [`EmbeddedNode`](super::embedded::EmbeddedNode). Each list ascends by group.
+/// A change of the leases of an [`EmbeddedNode`](super::embedded::EmbeddedNode). Each list ascends
+/// by group.
 ///
 /// Events are for preparing and cleaning up. When one is read it may be out of date: only
-/// [`begin_request`](super::embedded::EmbeddedNode::begin_request) says whether the node may serve now.
+/// [`begin_request`](super::embedded::EmbeddedNode::begin_request) says whether the node may serve
+/// now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LeaseEvent {
-    /// The node is to get the leases of these groups. Load their data, then call [`ready`](super::embedded::EmbeddedNode::ready).
-    /// Only with [`confirms_readiness`](super::embedded::NodeOptions::confirms_readiness). The lease may still go to another node.
+    /// The node is to get the leases of these groups. Load their data, then call
+    /// [`ready`](super::embedded::EmbeddedNode::ready). Only with
+    /// [`confirms_readiness`](super::embedded::NodeOptions::confirms_readiness). The lease may
+    /// still go to another node.
     Preparing(Vec<GroupId>),
-    /// The node may serve these groups. A lease can come again with the same start, if it was prolonged after all.
+    /// The node may serve these groups. A lease can come again with the same start, if it was
+    /// prolonged after all.
     ///
-    /// A request can begin before this event is read. The previous holder may have written until a moment ago, so the
-    /// first request under a lease must bring the group's data up to date.
+    /// A request can begin before this event is read. The previous holder may have written until a
+    /// moment ago, so the first request under a lease must bring the group's data up to date.
     Acquired(Vec<LeaseId>),
-    /// These leases are not prolonged. The node serves until they expire, within one lease interval.
+    /// These leases are not prolonged. The node serves until they expire, within one lease
+    /// interval.
     Ending(Vec<LeaseId>),
     /// These leases have expired. After a failure, no [`Ending`](Self::Ending) comes first.
     Ended(Vec<LeaseId>),
 }
 
-/// The stream of a node's [`LeaseEvent`]s. It ends with the node. Events wait in memory until they are read, so drop it if
-/// they are of no interest.
+/// The stream of a node's [`LeaseEvent`]s. It ends with the node. Events wait in memory until they
+/// are read, so drop it if they are of no interest.
 ///
 /// # Examples
 ///
@@ -100,7 +106,8 @@ impl LeaseEventSender {
         let _ = self.sender.send(event);
     }
 
-    /// Sends the events since the last call. `has_changes` is whether the node has applied more than renewals.
+    /// Sends the events since the last call. `has_changes` is whether the node has applied more
+    /// than renewals.
     pub(crate) fn update(&mut self, node: &mut Node, now: LocalTime, has_changes: bool) {
         let was_leaving = std::mem::replace(&mut self.is_leaving, node.is_leaving());
         let is_same =

@@ -12,7 +12,8 @@ use tokio::sync::{Notify, watch};
 use crate::clock::{uptime, wall_clock};
 use crate::events::{LeaseEventSender, LeaseEvents};
 
-/// Maximum number of windows whose statistics are kept, so that a client that fails can fetch the last one again.
+/// Maximum number of windows whose statistics are kept, so that a client that fails can fetch the
+/// last one again.
 const MAX_WINDOWS: usize = 3;
 
 /// Access to a running node. Clones share it.
@@ -22,8 +23,8 @@ pub struct NodeHandle(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     node: Mutex<Node>,
-    /// Held by the node's thread while it waits for `node`. A mutex is not fair, so a series of calls could otherwise delay
-    /// renewals for any time.
+    /// Held by the node's thread while it waits for `node`. A mutex is not fair, so a series of
+    /// calls could otherwise delay renewals for any time.
     priority: Mutex<()>,
     /// Wakes the node's thread.
     changed: Notify,

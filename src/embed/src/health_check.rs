@@ -1,4 +1,5 @@
-//! [`HealthCheck`]: requests to the URL of `--service-health`. The node decides what follows from their results.
+//! [`HealthCheck`]: requests to the URL of `--service-health`. The node decides what follows from
+//! their results.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -55,7 +56,8 @@ impl HealthCheck {
         let url = format!("{}{}", self.server, self.path);
         let mut was_down = None;
         loop {
-            // A new connection each time shows that the service still accepts them, and occupies none of its threads.
+            // A new connection each time shows that the service still accepts them, and occupies
+            // none of its threads.
             let check = async {
                 let response = HttpClient::new(None, &tls, INTERVAL)
                     .get(&self.server, &self.path)

@@ -1,4 +1,5 @@
-//! `HttpClient`: a client for the servers of other leasehold processes and of Ignite. It uses no proxy and follows no redirects.
+//! `HttpClient`: a client for the servers of other leasehold processes and of Ignite. It uses no
+//! proxy and follows no redirects.
 
 use std::error::Error;
 use std::fmt;
@@ -189,8 +190,8 @@ fn with_tls_hint(error: String) -> String {
     }
 }
 
-/// A client for any number of servers that accept the same token. It keeps connections for further requests. Clones
-/// share them.
+/// A client for any number of servers that accept the same token. It keeps connections for further
+/// requests. Clones share them.
 #[derive(Clone, Debug)]
 pub struct HttpClient {
     /// The connections, and the [`Tls::reloads`] whose certificates they use.
@@ -210,8 +211,8 @@ type Pool = Client<Connector, Full<Bytes>>;
 pub(crate) type UpgradedConnection = (TokioIo<Upgraded>, HttpInfo);
 
 impl HttpClient {
-    /// A client that sends `token`, if there is one. `timeout` is the time until the head of a response, with
-    /// the TLS handshake.
+    /// A client that sends `token`, if there is one. `timeout` is the time until the head of a
+    /// response, with the TLS handshake.
     pub fn new(token: Option<&BearerTokens>, tls: &Tls, timeout: Duration) -> Self {
         Self {
             pool: Arc::new(Mutex::new((Self::new_pool(tls), 0))),
@@ -385,7 +386,8 @@ pub async fn read_body(response: Response<Incoming>, max_bytes: usize) -> Result
     Ok(body.to_bytes())
 }
 
-/// An [`HttpClient`] for threads that may block. It must not be used on a thread of an async runtime.
+/// An [`HttpClient`] for threads that may block. It must not be used on a thread of an async
+/// runtime.
 #[derive(Clone, Debug)]
 pub struct BlockingHttpClient {
     runtime: Arc<Runtime>,
@@ -405,7 +407,8 @@ impl BlockingHttpClient {
         })
     }
 
-    /// Addresses all further requests to the process with this id. Any other process of leasehold refuses them.
+    /// Addresses all further requests to the process with this id. Any other process of leasehold
+    /// refuses them.
     pub fn set_instance_id(&mut self, id: &str) {
         self.client.instance_id = Some(id.to_owned());
     }

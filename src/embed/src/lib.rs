@@ -1,13 +1,16 @@
-//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
+//! instead.
 //!
-//! A node of a real cluster on tokio: it connects the state machine of `leasehold-node` to its drivers by sockets, with the
-//! clocks of this machine. `leasehold node` runs it, and so can any other program.
+//! A node of a real cluster on tokio: it connects the state machine of `leasehold-node` to its
+//! drivers by sockets, with the clocks of this machine. `leasehold node` runs it, and so can any
+//! other program.
 //!
-//! Begin at [`EmbeddedNode`], the interface for a program, and [`events`]. `runtime.rs` is the task that runs the node.
-//! [`handle`] gives other threads access to it, and [`statistics`] has the JSON of its HTTP API.
+//! Begin at [`EmbeddedNode`], the interface for a program, and [`events`]. `runtime.rs` is the task
+//! that runs the node. [`handle`] gives other threads access to it, and [`statistics`] has the JSON
+//! of its HTTP API.
 //!
-//! Drivers and commands use the transport of this crate too: [`sockets`], [`http_client`], [`tls`] and [`bearer`] tokens.
-//! [`reload`] reads certificates and tokens again when their files change.
+//! Drivers and commands use the transport of this crate too: [`sockets`], [`http_client`], [`tls`]
+//! and [`bearer`] tokens. [`reload`] reads certificates and tokens again when their files change.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
@@ -32,6 +35,6 @@ pub use crate::embedded::{EmbeddedNode, NodeOptions};
 pub use crate::events::LeaseEvent;
 pub use crate::runtime::{NodeError, random_seed};
 
-/// A future that is compiled once, in the crate that boxes it. The future of an `async fn` is compiled in each crate that
-/// awaits it, and the crate of the commands is not optimised.
+/// A future that is compiled once, in the crate that boxes it. The future of an `async fn` is
+/// compiled in each crate that awaits it, and the crate of the commands is not optimised.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

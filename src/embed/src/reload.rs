@@ -49,8 +49,8 @@ impl<T: Clone + Send + Sync + 'static> Reloaded<T> {
         Self(Arc::new(RwLock::new((value, 0))))
     }
 
-    /// Reads the files, and then polls them until all clones are dropped. That has its own thread, so a file system that
-    /// hangs delays no request. `on_poll` gets the value in use at each poll.
+    /// Reads the files, and then polls them until all clones are dropped. That has its own thread,
+    /// so a file system that hangs delays no request. `on_poll` gets the value in use at each poll.
     #[allow(clippy::disallowed_methods, reason = "files change in real time")]
     pub(crate) fn load(
         paths: Vec<PathBuf>,
@@ -122,7 +122,8 @@ fn read(paths: &[PathBuf]) -> Contents {
     paths.iter().map(read).collect()
 }
 
-/// Reports new contents when two successive reads agree. The first part of a file that is being written can be valid.
+/// Reports new contents when two successive reads agree. The first part of a file that is being
+/// written can be valid.
 struct ChangeDetector {
     last_read: Contents,
     reported: Contents,

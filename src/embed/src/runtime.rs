@@ -117,7 +117,8 @@ struct Link {
     /// The address of the driver at the last connection.
     peer: Option<SocketAddr>,
     socket: Option<Socket>,
-    /// While the driver has accepted the node: when the node last had its time, or when it was accepted.
+    /// While the driver has accepted the node: when the node last had its time, or when it was
+    /// accepted.
     had_time_at: Option<LocalTime>,
     /// Whether the driver has refused the last attempt.
     is_refused: bool,
@@ -177,8 +178,8 @@ impl NodeRuntime {
     /// Runs until the node has left the cluster. It serves nothing afterwards.
     ///
     /// # Errors
-    /// If all drivers refuse the node before one has accepted it, if another process replaces it, or if it was removed
-    /// before its start.
+    /// If all drivers refuse the node before one has accepted it, if another process replaces it,
+    /// or if it was removed before its start.
     #[allow(clippy::disallowed_methods, reason = "a node runs in real time")]
     pub(crate) async fn run(mut self) -> Result<(), NodeError> {
         let result = self.run_until_left().await;
@@ -293,7 +294,8 @@ impl NodeRuntime {
         Ok(next_at - uptime())
     }
 
-    /// Sends the pending packets for a driver, or closes its connection. Returns when there may be more.
+    /// Sends the pending packets for a driver, or closes its connection. Returns when there may be
+    /// more.
     fn transmit(&mut self, node: &mut Node, driver: usize) -> Result<Option<LocalTime>, NodeError> {
         let Some(socket) = &mut self.links[driver].socket else {
             return Ok(None);
@@ -401,7 +403,8 @@ impl NodeRuntime {
         node.on_closed(uptime(), driver);
     }
 
-    /// Logs why a connection was closed. A node that a driver has accepted before tries again, because drivers change.
+    /// Logs why a connection was closed. A node that a driver has accepted before tries again,
+    /// because drivers change.
     fn on_closed(
         &mut self,
         node: &mut Node,

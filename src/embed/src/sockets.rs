@@ -1,6 +1,7 @@
 //! The socket between a driver and a node. Both processes use this side of it.
 //!
-//! A task reads and writes the network. The event loop only fills a queue, and never waits for the network.
+//! A task reads and writes the network. The event loop only fills a queue, and never waits for the
+//! network.
 
 use std::io;
 use std::pin::pin;
@@ -39,7 +40,8 @@ pub enum SocketEvent {
     Closed,
 }
 
-/// The event loop's side of a socket. Dropping it closes the connection after all queued bytes are written.
+/// The event loop's side of a socket. Dropping it closes the connection after all queued bytes are
+/// written.
 #[derive(Debug)]
 pub struct Socket {
     queue: UnboundedSender<Vec<u8>>,
@@ -74,7 +76,8 @@ impl Socket {
         self.queued_bytes
     }
 
-    /// Queues packets while there are some and fewer than `max_bytes` are queued. Returns whether there is room left.
+    /// Queues packets while there are some and fewer than `max_bytes` are queued. Returns whether
+    /// there is room left.
     pub fn fill(
         &mut self,
         max_bytes: u64,

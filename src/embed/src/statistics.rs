@@ -8,7 +8,8 @@ use leasehold_format::model::lease::Lease;
 use leasehold_sketch::statistics::KeySnapshot;
 use serde::{Deserialize, Serialize};
 
-/// Path of the list of windows with key statistics. The statistics of a window are at `{KEY_STATISTICS}/{window}`.
+/// Path of the list of windows with key statistics. The statistics of a window are at
+/// `{KEY_STATISTICS}/{window}`.
 pub const KEY_STATISTICS: &str = "/v1/key-statistics";
 
 /// Path for client requests.
@@ -105,7 +106,8 @@ impl From<&KeySnapshot> for WindowSummary {
 pub struct ServedLeases {
     /// The node.
     pub node: Incarnation,
-    /// Cluster time on the node's clock, milliseconds since the Unix epoch. Null if it has got no leases yet.
+    /// Cluster time on the node's clock, milliseconds since the Unix epoch. Null if it has got no
+    /// leases yet.
     pub time: Option<u64>,
     /// The leases, ascending by group id. The start of a lease is its fencing token.
     pub leases: Vec<Lease>,

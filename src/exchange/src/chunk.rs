@@ -1,7 +1,8 @@
 //! Chunks: client requests for one node, as the body of one HTTP request.
 //!
-//! In protocol version 0 a chunk is JSON. From version 1 on it is a packet with columns, after the exchange of TiFlash: the
-//! compression method, the names and types of the columns, then the rows in parts. docs/FORMATS.md specifies the bytes.
+//! In protocol version 0 a chunk is JSON. From version 1 on it is a packet with columns, after the
+//! exchange of TiFlash: the compression method, the names and types of the columns, then the rows
+//! in parts. docs/FORMATS.md specifies the bytes.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -23,7 +24,8 @@ use crate::stats::PacketStats;
 /// Maximum size of a chunk in bytes, both as sent and after decompression.
 pub const MAX_CHUNK_BYTES: usize = 1 << 20;
 
-/// Rows that the writer puts into a part. Each part chooses its integer encodings, so one large value widens only that part.
+/// Rows that the writer puts into a part. Each part chooses its integer encodings, so one large
+/// value widens only that part.
 const ROWS_PER_PART: usize = 1024;
 
 /// Type of a column.
@@ -175,7 +177,8 @@ impl Chunk {
         })
     }
 
-    /// The rows of this chunk, ordered by group. They then take fewer bytes, and the node finds their leases faster.
+    /// The rows of this chunk, ordered by group. They then take fewer bytes, and the node finds
+    /// their leases faster.
     pub(crate) fn sorted(&self) -> Self {
         let mut order: Vec<_> = self.groups.iter().copied().zip(0..).collect();
         order.sort_by_key(|(group, _)| group.packed());
@@ -264,7 +267,8 @@ impl Chunk {
         out
     }
 
-    /// Decodes JSON, or a packet of one of `versions`. Also returns the sizes before and after compression.
+    /// Decodes JSON, or a packet of one of `versions`. Also returns the sizes before and after
+    /// compression.
     ///
     /// # Errors
     /// If the bytes are not exactly one valid chunk.

@@ -1,7 +1,7 @@
 //! Compression of packet bodies, from protocol version 1 on.
 //!
-//! A body begins with one byte, its [`Compression`]. If it is compressed, the uncompressed size follows
-//! (32 bits, little-endian), then the compressed bytes.
+//! A body begins with one byte, its [`Compression`]. If it is compressed, the uncompressed size
+//! follows (32 bits, little-endian), then the compressed bytes.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -173,8 +173,8 @@ pub(crate) struct DecompressedBody<'a> {
 /// Decompresses a body written by [`compress_body`]. Allocates at most `limit` bytes.
 ///
 /// # Errors
-/// If the method is unknown or not part of this build, the uncompressed size exceeds `limit`, or the bytes
-/// are damaged.
+/// If the method is unknown or not part of this build, the uncompressed size exceeds `limit`, or
+/// the bytes are damaged.
 pub(crate) fn decompress_body(
     body: &[u8],
     limit: usize,

@@ -57,10 +57,11 @@ pub struct BatchingConfig {
     pub min_bytes: i64,
     /// Age at which a batch is sent; at most 500 ms.
     pub flush: Duration,
-    /// Maximum number of bytes in flight to a receiver; at least [`MIN_QUEUE_BYTES`]. The owner of the
-    /// connections applies it.
+    /// Maximum number of bytes in flight to a receiver; at least [`MIN_QUEUE_BYTES`]. The owner of
+    /// the connections applies it.
     pub queue_bytes: u64,
-    /// Maximum number of rows in a packet, from 1 to [`MAX_ROWS_PER_PACKET`]. Only simulations lower it.
+    /// Maximum number of rows in a packet, from 1 to [`MAX_ROWS_PER_PACKET`]. Only simulations
+    /// lower it.
     pub max_rows: usize,
 }
 

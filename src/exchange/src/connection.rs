@@ -37,7 +37,8 @@ pub(crate) struct Connection {
     packet_reader: PacketReader,
     /// The received start of a packet whose end has not arrived yet.
     incomplete_packet: Vec<u8>,
-    /// An empty buffer for the body of the next packet, so that a heartbeat needs no allocation for it.
+    /// An empty buffer for the body of the next packet, so that a heartbeat needs no allocation
+    /// for it.
     spare_body: Vec<u8>,
     /// Packets to send. Usually few: packets are produced only when the socket accepts more bytes.
     packets: VecDeque<Vec<u8>>,
@@ -105,8 +106,8 @@ impl Connection {
         self.next_heartbeat_at = self.next_heartbeat_at.min(now);
     }
 
-    /// Queues a packet whose uncompressed body is what `write` appends. Does nothing if the connection is closed
-    /// or draining. Closes it if the body is too large.
+    /// Queues a packet whose uncompressed body is what `write` appends. Does nothing if the
+    /// connection is closed or draining. Closes it if the body is too large.
     pub(crate) fn send(&mut self, kind: PacketKind, write: impl FnOnce(&mut Vec<u8>)) {
         if !self.is_open() {
             return;
@@ -176,8 +177,8 @@ impl Connection {
         self.close_with(message, None, reason);
     }
 
-    /// Closes the connection once all queued packets are sent. The peer gets `message`, and the reason why it must not
-    /// connect again.
+    /// Closes the connection once all queued packets are sent. The peer gets `message`, and the
+    /// reason why it must not connect again.
     pub(crate) fn close_with(
         &mut self,
         message: &str,
@@ -198,8 +199,8 @@ impl Connection {
         }
     }
 
-    /// Processes received bytes: calls `handle` for each packet. Any error closes the connection, because
-    /// the rest of the stream cannot be trusted.
+    /// Processes received bytes: calls `handle` for each packet. Any error closes the connection,
+    /// because the rest of the stream cannot be trusted.
     pub(crate) fn receive(
         &mut self,
         now: LocalTime,
@@ -219,7 +220,8 @@ impl Connection {
         }
     }
 
-    /// Handles the complete packets at the start of some bytes. Returns the rest, or nothing if the connection is closed.
+    /// Handles the complete packets at the start of some bytes. Returns the rest, or nothing if the
+    /// connection is closed.
     fn handle_packets<'a>(
         &mut self,
         mut bytes: &'a [u8],

@@ -1,8 +1,8 @@
 //! The driver's side of a connection to one node.
 //!
-//! Leases are encoded only when the connection can take them, as the changes from the state that was sent last
-//! to the latest stored state. So a slow node never has more than one update in its queue, and later gets a
-//! single update with everything that it has missed.
+//! Leases are encoded only when the connection can take them, as the changes from the state that
+//! was sent last to the latest stored state. So a slow node never has more than one update in its
+//! queue, and later gets a single update with everything that it has missed.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -58,7 +58,8 @@ struct UnsentUpdate {
     message: LeasesMessage,
     /// The leases that the update sends.
     batch: LeaseBatch,
-    /// The changed groups that are still to be sent. Their leases are read for one packet at a time.
+    /// The changed groups that are still to be sent. Their leases are read for one packet at a
+    /// time.
     groups: vec::IntoIter<GroupId>,
 }
 
@@ -182,7 +183,8 @@ impl DriverConnection {
         self.prepare = Some(prepare).filter(|_| self.inner.version >= Some(HANDOVER_VERSION));
     }
 
-    /// If the send queue is empty, fills it with everything that is due. `latest` has the leases to publish.
+    /// If the send queue is empty, fills it with everything that is due. `latest` has the leases to
+    /// publish.
     pub(crate) fn fill_queue(
         &mut self,
         now: LocalTime,
@@ -293,7 +295,8 @@ fn accept(
     }
     send_welcome(connection, version, config);
     connection.set_version(version);
-    // After the `Welcome`, so that the node learns the driver's cluster. The endpoint handles a later generation.
+    // After the `Welcome`, so that the node learns the driver's cluster. The endpoint handles a
+    // later generation.
     hello
         .cluster
         .filter(|cluster| cluster.id != config.cluster.id)
@@ -324,7 +327,8 @@ impl StoredLeases {
         other.is_none_or(|other| (self.time, self.revision) > (other.time, other.revision))
     }
 
-    /// An update whose `changes` are still empty. They start from `previous`; without it they are all leases.
+    /// An update whose `changes` are still empty. They start from `previous`; without it they are
+    /// all leases.
     fn to_message(&self, previous: Option<&Self>) -> LeasesMessage {
         LeasesMessage {
             term: self.term,
@@ -338,13 +342,14 @@ impl StoredLeases {
     }
 }
 
-/// The latest stored leases, and their changes since the previous ones. Most nodes have received the previous
-/// leases, so the changes are computed once for all nodes.
+/// The latest stored leases, and their changes since the previous ones. Most nodes have received
+/// the previous leases, so the changes are computed once for all nodes.
 #[derive(Debug)]
 pub(crate) struct PublishedLeases {
     pub stored: StoredLeases,
     previous: Option<LeaseBatch>,
-    /// The groups of each node that have changed since `previous`, ascending. Computed when the first node needs them.
+    /// The groups of each node that have changed since `previous`, ascending. Computed when the
+    /// first node needs them.
     changes: OnceLock<BTreeMap<NodeId, Vec<GroupId>>>,
 }
 
@@ -385,8 +390,9 @@ impl PublishedLeases {
     }
 }
 
-/// Returns the groups whose lease differs between two batches, ascending, each with its holder. A group that has moved is
-/// listed for both nodes. A lease that has the common expiration in both batches has not changed.
+/// Returns the groups whose lease differs between two batches, ascending, each with its holder. A
+/// group that has moved is listed for both nodes. A lease that has the common expiration in both
+/// batches has not changed.
 fn changed_groups<'a>(
     old: &'a LeaseBatch,
     new: &'a LeaseBatch,

@@ -33,8 +33,8 @@ pub type ConnectionId = u64;
 
 /// All connections of a driver's process.
 ///
-/// The owner calls [`poll_transmit`](Self::poll_transmit) for a connection whenever that can take more bytes:
-/// after each other call, and at [`next_at`](Self::next_at).
+/// The owner calls [`poll_transmit`](Self::poll_transmit) for a connection whenever that can take
+/// more bytes: after each other call, and at [`next_at`](Self::next_at).
 #[derive(Debug)]
 pub struct Endpoint {
     config: ConnectionConfig,
@@ -67,8 +67,9 @@ struct LaterGeneration {
 #[derive(Clone, Copy, Debug)]
 struct ConnectedProcess {
     id: NodeId,
-    /// The opening of its first connection, minus the age in its `Hello`. A `Hello` that arrives late does not make it younger.
-    /// It counts from the origin of the driver's local clock, and is negative if the process is older than that.
+    /// The opening of its first connection, minus the age in its `Hello`. A `Hello` that arrives
+    /// late does not make it younger. It counts from the origin of the driver's local clock, and
+    /// is negative if the process is older than that.
     started_at: SignedDuration,
     /// When its last connection was lost, plus the time in which it connects again if it runs.
     reconnects_by: LocalTime,
@@ -95,7 +96,8 @@ impl Endpoint {
         &self.config
     }
 
-    /// Changes the settings, and sends changed times to the connected nodes. Returns whether there are any such times.
+    /// Changes the settings, and sends changed times to the connected nodes. Returns whether there
+    /// are any such times.
     pub fn reconfigure(&mut self, now: LocalTime, config: ConnectionConfig) -> bool {
         let times = |settings: &ConnectionConfig| {
             [
@@ -128,7 +130,8 @@ impl Endpoint {
         was_withheld && !is_withheld
     }
 
-    /// Sets the leases to send. They must be stored already. Returns false for leases that are not newer, and ignores them.
+    /// Sets the leases to send. They must be stored already. Returns false for leases that are not
+    /// newer, and ignores them.
     pub fn publish(&mut self, leases: StoredLeases) -> bool {
         let previous = self.latest.as_ref().map(|latest| &latest.stored);
         let is_newer = leases.is_newer_than(previous);
@@ -177,8 +180,8 @@ impl Endpoint {
         }
     }
 
-    /// Closes the connections of all nodes, because the driver's clock was set. A node estimates that clock anew for each
-    /// connection.
+    /// Closes the connections of all nodes, because the driver's clock was set. A node estimates
+    /// that clock anew for each connection.
     pub fn on_clock_set(&mut self) {
         for connection in self.connections.values_mut() {
             if connection.peer.is_some() {
@@ -187,8 +190,8 @@ impl Endpoint {
         }
     }
 
-    /// Ends the process of a removed node, if it has connected by a time. `member` is the process that was in the cluster. Returns its
-    /// connection.
+    /// Ends the process of a removed node, if it has connected by a time. `member` is the process
+    /// that was in the cluster. Returns its connection.
     pub fn dismiss_removed(
         &mut self,
         name: &NodeName,
@@ -230,8 +233,8 @@ impl Endpoint {
         !self.peers.contains_key(name)
     }
 
-    /// Checks that no node has a later generation of the cluster. Otherwise all nodes are refused: those that don't know of that
-    /// generation must not get renewals.
+    /// Checks that no node has a later generation of the cluster. Otherwise all nodes are refused:
+    /// those that don't know of that generation must not get renewals.
     ///
     /// # Errors
     /// With the message for the operator.
@@ -255,8 +258,8 @@ impl Endpoint {
             })
     }
 
-    /// Processes received bytes, and appends the node's messages to `messages`. When a node completes the
-    /// handshake, its earlier connections are closed.
+    /// Processes received bytes, and appends the node's messages to `messages`. When a node
+    /// completes the handshake, its earlier connections are closed.
     pub fn receive(
         &mut self,
         now: LocalTime,
@@ -295,8 +298,8 @@ impl Endpoint {
         }
     }
 
-    /// Of the processes with one name, keeps the one that has started last. Only the active driver ends the others, because drivers can
-    /// disagree about two that have started at the same time.
+    /// Of the processes with one name, keeps the one that has started last. Only the active driver
+    /// ends the others, because drivers can disagree about two that have started at the same time.
     fn register(
         &mut self,
         now: LocalTime,
@@ -356,7 +359,8 @@ impl Endpoint {
         self.peers.insert(peer.name.clone(), peer);
     }
 
-    /// Offers leases to a node. Returns the connection to use, or `None` if the node is not connected.
+    /// Offers leases to a node. Returns the connection to use, or `None` if the node is not
+    /// connected.
     pub fn offer(
         &mut self,
         now: LocalTime,
@@ -370,7 +374,8 @@ impl Endpoint {
         Some(id)
     }
 
-    /// Prepares a node for leases. Returns the connection to use, or `None` if the node is not connected.
+    /// Prepares a node for leases. Returns the connection to use, or `None` if the node is not
+    /// connected.
     pub fn prepare(&mut self, node: NodeId, prepare: Prepare) -> Option<ConnectionId> {
         let (id, connection) = self.connection_to(node)?;
         connection.prepare(prepare);
@@ -444,8 +449,8 @@ impl Endpoint {
         self.connections.keys().copied()
     }
 
-    /// All nodes that have ever connected. `in_flight` returns the number of bytes that were taken from a
-    /// connection's queue but have not arrived.
+    /// All nodes that have ever connected. `in_flight` returns the number of bytes that were taken
+    /// from a connection's queue but have not arrived.
     pub fn peers(&self, in_flight: impl Fn(ConnectionId) -> usize) -> Vec<Peer> {
         let mut peers = self.peers.clone();
         for (id, connection) in self.connections.iter() {
@@ -485,7 +490,8 @@ fn add_traffic(connection: &DriverConnection, counts: &mut TrafficCounts) {
     }
 }
 
-/// A node follows a later generation of the cluster than this driver has. The driver then refuses all nodes.
+/// A node follows a later generation of the cluster than this driver has. The driver then refuses
+/// all nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("all nodes are refused because of `{node}`: {mismatch}")]
 pub struct OutdatedDriver {

@@ -1,10 +1,11 @@
-//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
+//! instead.
 //!
 //! Exchange: versioned, compressed packets between the placement driver and the nodes.
 //!
-//! The driver sends each node the stored leases that the node holds, and offers it new ones. The node replies
-//! to the offers. This crate does no I/O: its types take received bytes and the current time, and return the
-//! bytes to send.
+//! The driver sends each node the stored leases that the node holds, and offers it new ones. The
+//! node replies to the offers. This crate does no I/O: its types take received bytes and the
+//! current time, and return the bytes to send.
 //!
 //! ```text
 //! driver                                                        node
@@ -13,14 +14,16 @@
 //! ```
 //!
 //! * [`endpoint`]: all connections of a driver's process
-//! * [`driver_connection`], [`node_connection`]: the two sides of a connection; [`connection`]: what they share
+//! * [`driver_connection`], [`node_connection`]: the two sides of a connection; [`connection`]:
+//!   what they share
 //! * [`message`]: messages and their layouts
 //! * [`packet`]: packet header, checksums and protocol versions; [`compression`]: packet bodies
-//! * [`partition_writer`], [`chunk`]: client requests on their way to the leaseholders. They do not use these connections
+//! * [`partition_writer`], [`chunk`]: client requests on their way to the leaseholders. They do not
+//!   use these connections
 //! * [`config`]: settings; [`stats`]: peers and traffic
 //!
-//! Begin at [`packet`] for the versions and the compression, and at [`partition_writer`] for the chunks. docs/FORMATS.md
-//! specifies all bytes.
+//! Begin at [`packet`] for the versions and the compression, and at [`partition_writer`] for the
+//! chunks. docs/FORMATS.md specifies all bytes.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_types)]

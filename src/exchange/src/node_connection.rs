@@ -39,8 +39,8 @@ pub enum NodeEvent {
 
 /// The node's side of a connection.
 ///
-/// Call [`poll_transmit`](Self::poll_transmit) until it returns `None` after each other call, and at
-/// [`next_at`](Self::next_at).
+/// Call [`poll_transmit`](Self::poll_transmit) until it returns `None` after each other call, and
+/// at [`next_at`](Self::next_at).
 #[derive(Debug)]
 pub struct NodeConnection {
     inner: Connection,
@@ -55,8 +55,8 @@ pub struct NodeConnection {
 }
 
 impl NodeConnection {
-    /// The state of a connection that has just been opened. Until the driver sends its own setting, the connection times out
-    /// like one with a heartbeat interval of `heartbeat`.
+    /// The state of a connection that has just been opened. Until the driver sends its own setting,
+    /// the connection times out like one with a heartbeat interval of `heartbeat`.
     pub fn new(
         now: LocalTime,
         hello: Hello,
@@ -162,8 +162,8 @@ impl NodeConnection {
         self.stops.push(now, stop);
     }
 
-    /// Announces that the node is shutting down: it gets no more leases, and those that it holds are not
-    /// prolonged.
+    /// Announces that the node is shutting down: it gets no more leases, and those that it holds
+    /// are not prolonged.
     pub fn leave(&mut self) {
         self.inner.send(PacketKind::Leaving, |_| {});
     }
@@ -178,7 +178,8 @@ impl NodeConnection {
         self.inner.cancel(CloseReason::Refused(reason));
     }
 
-    /// Closes the connection if nothing was received for too long. Needed only while no bytes can be sent.
+    /// Closes the connection if nothing was received for too long. Needed only while no bytes can
+    /// be sent.
     #[inline]
     pub fn check_timeouts(&mut self, now: LocalTime) {
         self.inner.check_idle_timeout(now);
@@ -230,8 +231,8 @@ impl NodeConnection {
     }
 }
 
-/// The node's copy of its leases, kept up to date by the driver's messages. Each connection has its own copy,
-/// because changes apply to what was sent on the same connection.
+/// The node's copy of its leases, kept up to date by the driver's messages. Each connection has its
+/// own copy, because changes apply to what was sent on the same connection.
 #[derive(Debug, Default)]
 struct LeaseReplica {
     time: Option<HybridTimestamp>,
@@ -242,8 +243,8 @@ struct LeaseReplica {
 }
 
 impl LeaseReplica {
-    /// Applies a message. Returns the new leases when the last message of a revision has arrived. Ignores
-    /// revisions that are not newer than the current one.
+    /// Applies a message. Returns the new leases when the last message of a revision has arrived.
+    /// Ignores revisions that are not newer than the current one.
     ///
     /// # Errors
     /// If the changes apply to another revision than the current one.

@@ -12,8 +12,8 @@
 //! | 12 | 4 | CRC-32 of bytes 0 to 11 |
 //! | 16 | | body |
 //!
-//! The header has its own checksum, so that a corrupted length cannot make the reader wait for bytes
-//! that never arrive.
+//! The header has its own checksum, so that a corrupted length cannot make the reader wait for
+//! bytes that never arrive.
 
 use std::fmt;
 
@@ -98,8 +98,8 @@ impl PacketKind {
         }
     }
 
-    /// Whether packets of this kind always use the layout of version 0, because they may be sent before
-    /// a version is negotiated.
+    /// Whether packets of this kind always use the layout of version 0, because they may be sent
+    /// before a version is negotiated.
     pub(crate) const fn has_fixed_layout(self) -> bool {
         matches!(self, Self::Hello | Self::Welcome | Self::Close)
     }
@@ -124,9 +124,9 @@ pub struct Packet<B = Bytes> {
 
 /// Why a packet cannot be read. The connection must be closed after any of these errors.
 ///
-/// The text is sent to the peer in a `Close` packet. In simulations the bytes of packets are part of the
-/// trace hash, so changing the text of `Magic` or `Checksum` changes the hashes of runs with damaged
-/// packets.
+/// The text is sent to the peer in a `Close` packet. In simulations the bytes of packets are part
+/// of the trace hash, so changing the text of `Magic` or `Checksum` changes the hashes of runs with
+/// damaged packets.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum PacketError {
     /// The bytes do not begin with the magic number.
@@ -301,7 +301,8 @@ impl PacketReader {
         }))
     }
 
-    /// Checks the packet at the start of some bytes, and returns it without a copy. `None` if it is not complete.
+    /// Checks the packet at the start of some bytes, and returns it without a copy. `None` if it is
+    /// not complete.
     pub(crate) fn first_packet_of<'a>(
         &self,
         bytes: &'a [u8],
@@ -403,7 +404,8 @@ impl fmt::Display for VersionRange {
 
 /// A node and its peer have no protocol version in common.
 ///
-/// The text is sent to the node in a `Close` packet and is part of trace hashes, see [`PacketError`].
+/// The text is sent to the node in a `Close` packet and is part of trace hashes, see
+/// [`PacketError`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error(
     "the {role} speaks exchange versions {peer}, the node {node}: upgrade the {}",
@@ -428,7 +430,8 @@ impl IncompatibleVersions {
     }
 }
 
-/// Returns the newest version that both a node and its peer support. `role` names the peer in the error.
+/// Returns the newest version that both a node and its peer support. `role` names the peer in the
+/// error.
 ///
 /// # Errors
 /// If there is none.

@@ -1,7 +1,8 @@
-//! [`PartitionWriter`]: assigns client requests to partitions by the hash of their keys, and sends them in chunks to the
-//! leaseholders.
+//! [`PartitionWriter`]: assigns client requests to partitions by the hash of their keys, and sends
+//! them in chunks to the leaseholders.
 //!
-//! A row is sent again only if it is certain that no node has counted it. So each row is counted at most once.
+//! A row is sent again only if it is certain that no node has counted it. So each row is counted at
+//! most once.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
@@ -26,7 +27,8 @@ const MAX_QUEUED_BYTES: usize = 16 << 20;
 /// Time after which a chunk is sent although it is not complete.
 const FLUSH_DELAY: Duration = Duration::from_secs(1);
 
-/// Limits of the time until deferred rows are sent again by the same routes. It doubles with each attempt.
+/// Limits of the time until deferred rows are sent again by the same routes. It doubles with each
+/// attempt.
 const MIN_BACKOFF: Duration = Duration::from_millis(300);
 const MAX_BACKOFF: Duration = Duration::from_secs(4);
 
@@ -159,8 +161,8 @@ impl ChunkQueue {
 }
 
 impl PartitionWriter {
-    /// A writer without routes. A chunk is complete with `min_rows` rows, or with 1 MiB. Once a partition has not been served
-    /// for `max_wait`, its rows no longer wait.
+    /// A writer without routes. A chunk is complete with `min_rows` rows, or with 1 MiB. Once a
+    /// partition has not been served for `max_wait`, its rows no longer wait.
     pub fn new(min_rows: usize, max_wait: Duration) -> Self {
         Self {
             min_rows,
@@ -187,7 +189,8 @@ impl PartitionWriter {
             }
         }
         let mut tables = BTreeMap::from_iter(tables);
-        // A table that is missing now was dropped, or the driver is restarting. Its rows are not errors of the input.
+        // A table that is missing now was dropped, or the driver is restarting. Its rows are not
+        // errors of the input.
         for (table, old) in &self.tables {
             tables
                 .entry(*table)
@@ -287,8 +290,8 @@ impl PartitionWriter {
         self.retry_at = Some(LocalTime::ZERO);
     }
 
-    /// Returns the chunks to send now. `is_input_done` also sends those that are not complete. Each chunk
-    /// needs a call of [`on_delivery`](Self::on_delivery).
+    /// Returns the chunks to send now. `is_input_done` also sends those that are not complete. Each
+    /// chunk needs a call of [`on_delivery`](Self::on_delivery).
     pub fn poll_chunks(&mut self, now: LocalTime, is_input_done: bool) -> Vec<Outgoing> {
         if self.retry_at.is_some_and(|at| at <= now) {
             self.retry(now);
@@ -324,7 +327,8 @@ impl PartitionWriter {
         chunks
     }
 
-    /// Records what has happened to the chunk in flight to a node. Returns the number of rows that the node has counted.
+    /// Records what has happened to the chunk in flight to a node. Returns the number of rows that
+    /// the node has counted.
     pub fn on_delivery(&mut self, now: LocalTime, node: usize, delivery: Delivery) -> u64 {
         let Some(NodeQueue {
             queued, in_flight, ..

@@ -89,8 +89,8 @@ pub struct PacketStats {
     pub packets: u64,
     /// Size of the uncompressed bodies, bytes.
     pub raw_bytes: u64,
-    /// The part of `raw_bytes` that was given to a compressor, even if its output was discarded. Only the
-    /// sender counts it.
+    /// The part of `raw_bytes` that was given to a compressor, even if its output was discarded.
+    /// Only the sender counts it.
     pub compressor_input_bytes: u64,
     /// Size of the packets as sent, with headers, bytes.
     pub wire_bytes: u64,
@@ -115,8 +115,8 @@ impl PacketStats {
         self.wire_bytes += other.wire_bytes;
     }
 
-    /// What became of the compressor's input, for packets with the same compression: the wire size of
-    /// compressed packets, or the input itself if the compressor's output was discarded.
+    /// What became of the compressor's input, for packets with the same compression: the wire size
+    /// of compressed packets, or the input itself if the compressor's output was discarded.
     pub const fn compressor_output_bytes(&self, compression: Compression) -> u64 {
         match compression {
             Compression::None => self.compressor_input_bytes,

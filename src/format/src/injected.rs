@@ -1,4 +1,5 @@
-//! `inject!` marks a deliberate bug for the tests of leasehold's simulator. In all other builds it expands to nothing.
+//! `inject!` marks a deliberate bug for the tests of leasehold's simulator. In all other builds it
+//! expands to nothing.
 
 #[cfg(feature = "__injected-bugs")]
 pub(crate) use leasehold_injected_bugs::inject;

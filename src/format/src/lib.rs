@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
-// To read the code, begin at `codec/compact.rs`. docs/FORMATS.md has the byte tables of all formats.
+// To read the code, begin at `codec/compact.rs`. docs/FORMATS.md has the byte tables of all
+// formats.
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 

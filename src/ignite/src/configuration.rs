@@ -1,4 +1,5 @@
-//! [`LeaseSettings`]: the timings of leases in Ignite's configuration, from a dump or from the REST API.
+//! [`LeaseSettings`]: the timings of leases in Ignite's configuration, from a dump or from the REST
+//! API.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -67,7 +68,8 @@ impl LeaseSettings {
         Ok(())
     }
 
-    /// These timings, with defaults for unknown ones. `estimate` is the lease interval that renewals show.
+    /// These timings, with defaults for unknown ones. `estimate` is the lease interval that
+    /// renewals show.
     pub(crate) fn timings(&self, estimate: Option<Duration>) -> Timings {
         let default = Timings::default();
         Timings {

@@ -217,7 +217,8 @@ fn find_cause(
             (_, Some(_)) => cause.granted += 1,
             (_, None) => cause.removed += 1,
         }
-        // A dump has no tables: a group that appears or disappears counts as that of a new or dropped one.
+        // A dump has no tables: a group that appears or disappears counts as that of a new or
+        // dropped one.
         let is_for_tables = match pair {
             (None, Some(after)) if !after.is_accepted() => new_groups.insert(after.group()),
             (Some(before), None) => {

@@ -34,7 +34,8 @@ use crate::rest::RestApi;
 use crate::running::RunningCluster;
 use crate::summary::{DumpCounts, Summary};
 
-/// Maximum size of a batch, bytes. It is below the store's limit for a value: about 8,000,000 leases in a compact format.
+/// Maximum size of a batch, bytes. It is below the store's limit for a value: about 8,000,000
+/// leases in a compact format.
 pub const MAX_BATCH_BYTES: u64 = 60 << 20;
 
 /// A byte takes two digits.
@@ -131,8 +132,8 @@ impl<'a> Importer<'a> {
         })
     }
 
-    /// Reads the running cluster. Only a dump may follow. Without one, the leases are assumed. Blocks until the cluster has
-    /// answered.
+    /// Reads the running cluster. Only a dump may follow. Without one, the leases are assumed.
+    /// Blocks until the cluster has answered.
     ///
     /// # Errors
     /// If the API can't be reached, gives an invalid answer, or shows a node that is down.
@@ -168,10 +169,12 @@ impl<'a> Importer<'a> {
         Ok(self.add_batch(time, &payload, decoded)?)
     }
 
-    /// Imports a single batch as the next revision. `name` is used in messages, `decoded` is the result of decoding `payload`.
+    /// Imports a single batch as the next revision. `name` is used in messages, `decoded` is the
+    /// result of decoding `payload`.
     ///
     /// # Errors
-    /// If the store can't be written, or the node names of all leases together take more than 256 MB.
+    /// If the store can't be written, or the node names of all leases together take more than
+    /// 256 MB.
     pub fn add_single_batch(
         &mut self,
         name: String,
@@ -188,7 +191,8 @@ impl<'a> Importer<'a> {
     /// Imports a whole dump, as `ldb --hex scan` prints it. It must be the only input.
     ///
     /// # Errors
-    /// If the input can't be read, the store can't be written, or a line is damaged and `skip_damaged` is false.
+    /// If the input can't be read, the store can't be written, or a line is damaged and
+    /// `skip_damaged` is false.
     pub fn read_dump(
         &mut self,
         name: String,
@@ -401,7 +405,8 @@ impl<'a> Importer<'a> {
     /// Completes the history and stores the outages and the description of the cluster.
     ///
     /// # Errors
-    /// If there was no batch, the dump is not of the running cluster, or the store can't be written.
+    /// If there was no batch, the dump is not of the running cluster, or the store can't be
+    /// written.
     pub fn finish(mut self) -> Result<Summary, ImportError> {
         if self.warnings > MAX_REPORTED_WARNINGS {
             let more = count(self.warnings - MAX_REPORTED_WARNINGS);

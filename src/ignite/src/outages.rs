@@ -1,8 +1,9 @@
 //! [`DumpOutages`]: finds the outages in the batches of a dump.
 //!
-//! The time of a batch in a dump is taken before its replication, so it does not show when the batch was stored. But at
-//! each tick during a pending write, Ignite's driver sends another one, which fails. So a batch was stored no earlier than
-//! the last of the failed invokes that follow it at each tick.
+//! The time of a batch in a dump is taken before its replication, so it does not show when the
+//! batch was stored. But at each tick during a pending write, Ignite's driver sends another one,
+//! which fails. So a batch was stored no earlier than the last of the failed invokes that follow it
+//! at each tick.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -127,7 +128,8 @@ impl DumpOutages {
         self.detector
             .evidence
             .record_state(DriverState::Working, last.stored_at);
-        // Ignite removes a lease only when its group is dropped. It keeps an expired one while no replica is up.
+        // Ignite removes a lease only when its group is dropped. It keeps an expired one while no
+        // replica is up.
         let state = &|group| match batch.get(group) {
             Some(row) if !self.dropped.contains(&group) => {
                 let expiration = row.expiration(batch.common_expiration()).time();

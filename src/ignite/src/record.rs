@@ -1,4 +1,5 @@
-//! The record of an imported cluster, derived from its last batch, its assignments and its configuration.
+//! The record of an imported cluster, derived from its last batch, its assignments and its
+//! configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -312,7 +312,8 @@ fn timers(shared: &Value, node: &Value) -> Result<IgniteTimers, String> {
     })
 }
 
-/// Sets the assignments and the zone names. Fails unless all partitions of a zone have the same number of replicas.
+/// Sets the assignments and the zone names. Fails unless all partitions of a zone have the same
+/// number of replicas.
 fn add_replicas<'a>(
     cluster: &mut RunningCluster,
     kind: GroupKind,

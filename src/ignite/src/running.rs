@@ -17,7 +17,8 @@ use crate::configuration::LeaseSettings;
 pub(crate) struct RunningCluster {
     pub id: Uuid,
     pub nodes: BTreeMap<NodeName, NodeId>,
-    /// Replicas are sorted by name. The API shows no ids of zones: they are numbered in the order of their names.
+    /// Replicas are sorted by name. The API shows no ids of zones: they are numbered in the order
+    /// of their names.
     pub assignments: Assignments,
     pub ignite: IgniteCluster,
     pub settings: LeaseSettings,
@@ -31,7 +32,8 @@ impl RunningCluster {
         self.ignite.timers.detection(self.nodes.len() as u32)
     }
 
-    /// Leases that start at `time`. Each goes to the replica with the fewest leases of its zone or table.
+    /// Leases that start at `time`. Each goes to the replica with the fewest leases of its zone or
+    /// table.
     pub(crate) fn assume_leases(&self, time: HybridTimestamp) -> Vec<Lease> {
         let expiration = time.plus(self.settings.timings(None).lease_interval);
         let mut of_object = BTreeMap::<_, u64>::new();
@@ -55,7 +57,8 @@ impl RunningCluster {
         leases.collect()
     }
 
-    /// Names the zones of a dump. Returns a warning if the cluster has changed since, and fails for another cluster.
+    /// Names the zones of a dump. Returns a warning if the cluster has changed since, and fails for
+    /// another cluster.
     pub(crate) fn match_dump(
         &mut self,
         id: Option<Uuid>,
@@ -84,8 +87,9 @@ impl RunningCluster {
         ))
     }
 
-    /// Gives the zone names the ids of a dump. A zone keeps its name only if exactly one zone of the cluster and one of
-    /// the dump have its replicas. Returns the first difference between both.
+    /// Gives the zone names the ids of a dump. A zone keeps its name only if exactly one zone of
+    /// the cluster and one of the dump have its replicas. Returns the first difference between
+    /// both.
     fn match_zones(&mut self, dump: &Assignments) -> Option<String> {
         let mut names = std::mem::take(&mut self.ignite.zone_names);
         let mut dumped = by_replicas(dump);

@@ -40,13 +40,15 @@ pub struct Summary {
     pub nodes: Vec<NodeName>,
     /// The voters of the metastorage. Empty without the REST API.
     pub voters: Vec<NodeName>,
-    /// Whether the only batch and the ids of zones are a guess, because the REST API shows neither.
+    /// Whether the only batch and the ids of zones are a guess, because the REST API shows
+    /// neither.
     pub has_assumed_holders: bool,
     /// The number of replicas. `None` if the tables and zones differ in it.
     pub replicas: Option<u32>,
     /// Number of leased groups whose replicas are known.
     pub assignments: u64,
-    /// The configured lease interval, or else an estimate from the renewals. `None` for single batches.
+    /// The configured lease interval, or else an estimate from the renewals. `None` for single
+    /// batches.
     #[serde(rename = "lease_interval_ms", with = "as_millis")]
     pub lease_interval: Option<Duration>,
     /// What the configuration of the cluster shows.

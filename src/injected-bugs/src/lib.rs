@@ -1,12 +1,14 @@
-//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
+//! instead.
 //!
 //! Protocol bugs that tests can enable, to show that the simulator's checker finds them.
 //!
-//! Each [`Bug`] is an [`inject!`] statement in the protocol: search for its name. `src/sim/tests/injected_bugs.rs` enables
-//! one bug after the other, and expects a violation for each.
+//! Each [`Bug`] is an [`inject!`] statement in the protocol: search for its name.
+//! `src/sim/tests/injected_bugs.rs` enables one bug after the other, and expects a violation for
+//! each.
 //!
-//! Enabling a bug needs the feature `enable` and debug assertions. In all other builds, and so in every release build,
-//! the compiler removes these statements.
+//! Enabling a bug needs the feature `enable` and debug assertions. In all other builds, and so in
+//! every release build, the compiler removes these statements.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
@@ -120,7 +122,8 @@ bugs! {
     DenialTrusted "a driver assumes that no other driver can renew a lease that it has denied",
 }
 
-/// `inject!(Name, statement);` runs the statement only if the [`Bug`] with that name is enabled on this thread.
+/// `inject!(Name, statement);` runs the statement only if the [`Bug`] with that name is enabled on
+/// this thread.
 ///
 /// A reader can skip these statements, because deleting all of them leaves the correct program.
 ///
@@ -129,8 +132,9 @@ bugs! {
 /// inject!(DoneWhileServing, let is_in_use = false);
 /// ```
 ///
-/// A `let` shadows an existing variable, which therefore need not be mutable. The name `AnyBug` matches every bug. It
-/// skips the assertions of the safety rules, so that it is the checker that finds the bug.
+/// A `let` shadows an existing variable, which therefore need not be mutable. The name `AnyBug`
+/// matches every bug. It skips the assertions of the safety rules, so that it is the checker that
+/// finds the bug.
 #[macro_export]
 macro_rules! inject {
     (AnyBug, $statement:expr) => {

@@ -1,7 +1,9 @@
-//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
+//! instead.
 //!
-//! The metadata of a cluster, as the metastorage keeps it. Drivers, commands and the simulator all read and write it
-//! through this crate. It calls the store that it is given, but uses no clock, thread, file or socket.
+//! The metadata of a cluster, as the metastorage keeps it. Drivers, commands and the simulator all
+//! read and write it through this crate. It calls the store that it is given, but uses no clock,
+//! thread, file or socket.
 //!
 //! * [`catalog`]: the tables, members and settings of a cluster;
 //! * [`config`]: how flags, files and the stored settings combine;

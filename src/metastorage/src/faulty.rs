@@ -30,8 +30,8 @@ pub struct StoreFaults {
     pub write_failure_percent: u32,
     /// Percentage of writes with an unknown outcome. Half of them are applied.
     pub unknown_outcome_percent: u32,
-    /// Percentage of reads that return a corrupted value, among those that return a value which may
-    /// be corrupted.
+    /// Percentage of reads that return a corrupted value, among those that return a value which
+    /// may be corrupted.
     pub corrupt_read_percent: u32,
 }
 

@@ -183,8 +183,8 @@ pub fn load_entry<H: History>(
 pub struct Decision {
     /// The result.
     pub outcome: Outcome,
-    /// The new states of the changed keys at the outcome's revision; `None` for deleted ones. Empty
-    /// if the transaction changes nothing.
+    /// The new states of the changed keys at the outcome's revision; `None` for deleted ones.
+    /// Empty if the transaction changes nothing.
     pub writes: BTreeMap<Bytes, Option<Entry>>,
 }
 
@@ -455,8 +455,8 @@ impl Cursor {
         self.next <= position.revision
     }
 
-    /// Advances over a readable revision whose changes the store still has in memory, if that is the next one. Returns its
-    /// changes of watched keys, if there are any.
+    /// Advances over a readable revision whose changes the store still has in memory, if that is
+    /// the next one. Returns its changes of watched keys, if there are any.
     pub fn next_from(&mut self, event: &WatchEvent, position: Position) -> Option<WatchEvent> {
         if event.revision != self.next
             || !self.is_behind(position)

@@ -59,8 +59,8 @@ pub enum Condition {
     Absent(Bytes),
     /// The key was last put at this revision; 0 means that it does not exist.
     ModRevision(Bytes, Revision),
-    /// The key exists and has this value. Unlike a revision, a value can't be reused by another writer after the store
-    /// was restored from a backup.
+    /// The key exists and has this value. Unlike a revision, a value can't be reused by another
+    /// writer after the store was restored from a backup.
     Value(Bytes, Bytes),
 }
 
@@ -211,7 +211,8 @@ pub trait Metastorage: Send + Sync {
         false
     }
 
-    /// Shortens the times after which a client of several servers tries another one, if the leases are short.
+    /// Shortens the times after which a client of several servers tries another one, if the leases
+    /// are short.
     fn set_lease_interval(&self, _lease_interval: Duration) {}
 
     /// The highest revision that any user of the store has compacted, or 0.
@@ -237,12 +238,13 @@ pub trait Metastorage: Send + Sync {
     /// nothing if the revision is already compacted. The space may be freed later.
     ///
     /// # Errors
-    /// [`StoreError::FutureRevision`] if the revision does not exist yet. After [`StoreError::UnknownOutcome`] the
-    /// compaction may still be running.
+    /// [`StoreError::FutureRevision`] if the revision does not exist yet. After
+    /// [`StoreError::UnknownOutcome`] the compaction may still be running.
     fn compact(&self, revision: Revision) -> Result<(), StoreError>;
 
-    /// Announces to the other clusters in a shared store that this one needs the history from a revision on. That holds for
-    /// `valid_for`, or until the next call. Returns the oldest revision that any cluster needs.
+    /// Announces to the other clusters in a shared store that this one needs the history from a
+    /// revision on. That holds for `valid_for`, or until the next call. Returns the oldest revision
+    /// that any cluster needs.
     ///
     /// # Errors
     /// If the store can't be read or written.
@@ -250,7 +252,8 @@ pub trait Metastorage: Send + Sync {
         Ok(from)
     }
 
-    /// The size up to which the store takes a transaction, even if nearly all of it is one value, bytes.
+    /// The size up to which the store takes a transaction, even if nearly all of it is one value,
+    /// bytes.
     fn max_write_bytes(&self) -> u64 {
         MAX_VALUE_BYTES as u64
     }
@@ -260,8 +263,9 @@ pub trait Metastorage: Send + Sync {
         None
     }
 
-    /// If the keys of this store have a prefix in a shared one: another prefix that has one of these keys, and that lies inside or
-    /// around the own. Prefixes that this client may not read are skipped.
+    /// If the keys of this store have a prefix in a shared one: another prefix that has one of
+    /// these keys, and that lies inside or around the own. Prefixes that this client may not read
+    /// are skipped.
     ///
     /// # Errors
     /// If the store can't be read.
@@ -269,8 +273,8 @@ pub trait Metastorage: Send + Sync {
         Ok(None)
     }
 
-    /// Whether writes are durable only after [`sync`](Self::sync). After a crash such a store has the state of an
-    /// earlier moment, not before the last sync.
+    /// Whether writes are durable only after [`sync`](Self::sync). After a crash such a store has
+    /// the state of an earlier moment, not before the last sync.
     fn defers_sync(&self) -> bool {
         false
     }
@@ -287,7 +291,8 @@ pub trait Metastorage: Send + Sync {
 /// The space that all users of a store take, and the limit at which the store refuses all writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct QuotaUsage {
-    /// Size of the current values and the history, bytes. After a compaction it may take some seconds to fall.
+    /// Size of the current values and the history, bytes. After a compaction it may take some
+    /// seconds to fall.
     pub used_bytes: u64,
     /// The limit, bytes.
     pub quota_bytes: u64,

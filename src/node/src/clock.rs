@@ -1,4 +1,5 @@
-//! `ClusterClock`: a driver's clock, as a node estimates it from its own clock and the driver's heartbeats.
+//! `ClusterClock`: a driver's clock, as a node estimates it from its own clock and the driver's
+//! heartbeats.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,11 +10,12 @@ use leasehold_format::model::time::{
 };
 use leasehold_injected_bugs::inject;
 
-/// Two clocks drift apart by at most one unit in this many. The 1 is subtracted because the units are counted on the local
-/// clock, which may be the slower one.
+/// Two clocks drift apart by at most one unit in this many. The 1 is subtracted because the units
+/// are counted on the local clock, which may be the slower one.
 const DRIFT_PERIOD: u64 = 1_000_000 / MAX_DRIFT_PPM - 1;
 
-/// Smaller forward steps of the wall clock add up until they reach this. The two clocks are not read at one instant.
+/// Smaller forward steps of the wall clock add up until they reach this. The two clocks are not
+/// read at one instant.
 const MIN_STEP: Duration = Duration::from_millis(1);
 
 /// Number of steps of the wall clock that are kept apart.
@@ -21,18 +23,19 @@ const MAX_STEPS: usize = 1_024;
 
 /// Estimates cluster time by Cristian's algorithm ("Probabilistic clock synchronization", 1989).
 ///
-/// The driver has read its clock between the request and the arrival of the reply. So each reply gives a lower and an
-/// upper bound of the offset between the clocks. The clock keeps the intersection of all bounds, which it widens with
-/// time because clocks drift.
+/// The driver has read its clock between the request and the arrival of the reply. So each reply
+/// gives a lower and an upper bound of the offset between the clocks. The clock keeps the
+/// intersection of all bounds, which it widens with time because clocks drift.
 ///
-/// The local clock must be monotonic, and must advance while the process is stopped or
-/// the machine is suspended. If it may have stood still, call [`add_unmeasured`](Self::add_unmeasured).
+/// The local clock must be monotonic, and must advance while the process is stopped or the machine
+/// is suspended. If it may have stood still, call [`add_unmeasured`](Self::add_unmeasured).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClusterClock {
     /// Replies that took longer are ignored, because their bounds are too wide.
     pub(crate) max_round_trip: Duration,
     offset: Option<OffsetBounds>,
-    /// Time that the local clock may have missed since the last sample was requested. It is a sum of [`WallClockSteps`].
+    /// Time that the local clock may have missed since the last sample was requested. It is a sum
+    /// of [`WallClockSteps`].
     unmeasured: Duration,
 }
 
@@ -52,7 +55,8 @@ pub(crate) enum SampleResult {
     Accepted,
     /// The sample is invalid, or its round trip was too long.
     Ignored,
-    /// The driver's clock was set, forwards or backwards, by at least this. The estimate follows the sample.
+    /// The driver's clock was set, forwards or backwards, by at least this. The estimate follows
+    /// the sample.
     Stepped(Duration),
 }
 
@@ -66,8 +70,8 @@ impl ClusterClock {
         }
     }
 
-    /// Adds a sample: cluster time was `time` at some moment between the local times `requested_at` and `received_at`.
-    /// The local clock may have missed `unmeasured` in between.
+    /// Adds a sample: cluster time was `time` at some moment between the local times `requested_at`
+    /// and `received_at`. The local clock may have missed `unmeasured` in between.
     pub(crate) fn add_sample(
         &mut self,
         requested_at: LocalTime,
@@ -81,8 +85,9 @@ impl ClusterClock {
         if round_trip > self.max_round_trip || time > ClusterTime::from_millis(MAX_PHYSICAL) {
             return SampleResult::Ignored;
         }
-        // The bounds are those at the request, and the clocks drift until the driver replies. The lower bound only serves
-        // to compare clocks, so it does no harm that it can be too high by less than a microsecond.
+        // The bounds are those at the request, and the clocks drift until the driver replies. The
+        // lower bound only serves to compare clocks, so it does no harm that it can be too high by
+        // less than a microsecond.
         let min = time.offset_from(received_at + drift_rounded_down(requested_at, received_at));
         let max = time.offset_from(requested_at);
         let measured_at = requested_at;
@@ -91,7 +96,8 @@ impl ClusterClock {
             max,
             measured_at,
         };
-        // The old bounds are needed as of the request, so without the time that was missed after it.
+        // The old bounds are needed as of the request, so without the time that was missed after
+        // it.
         self.unmeasured = self.unmeasured.saturating_sub(unmeasured);
         let old = self.bounds_at(measured_at);
         self.offset = Some(new);
@@ -135,7 +141,8 @@ impl ClusterClock {
         self.unmeasured = self.unmeasured.max(rest);
     }
 
-    /// By how much [`cluster_time`](Self::cluster_time) is too early if the local clock has stood still.
+    /// By how much [`cluster_time`](Self::cluster_time) is too early if the local clock has stood
+    /// still.
     pub(crate) fn unmeasured(&self) -> Duration {
         self.unmeasured
     }
@@ -151,8 +158,9 @@ impl ClusterClock {
         })
     }
 
-    /// The latest that cluster time can be at a local time; `None` before the first sample. So an error makes the node
-    /// stop serving too early, not too late. To decide what it serves, the node also adds [`unmeasured`](Self::unmeasured).
+    /// The latest that cluster time can be at a local time; `None` before the first sample. So an
+    /// error makes the node stop serving too early, not too late. To decide what it serves, the
+    /// node also adds [`unmeasured`](Self::unmeasured).
     #[inline]
     pub(crate) fn cluster_time(&self, local: LocalTime) -> Option<ClusterTime> {
         let offset = self.offset?;
@@ -162,7 +170,8 @@ impl ClusterClock {
         Some(ClusterTime::from_offset(local, bound + drift))
     }
 
-    /// The local time from which [`cluster_time`](Self::cluster_time) is at least `time`, but none before the last sample.
+    /// The local time from which [`cluster_time`](Self::cluster_time) is at least `time`, but none
+    /// before the last sample.
     pub(crate) fn local_time(&self, time: ClusterTime) -> Option<LocalTime> {
         let measured_at = self.offset?.measured_at;
         let left = time - self.cluster_time(measured_at)?;
@@ -182,7 +191,8 @@ impl ClusterClock {
         Some(self.bounds_at(local)?.ahead_of(other.bounds_at(local)?))
     }
 
-    /// How far this clock is certainly ahead of a wall clock that shows `time` at a local time; negative if it is certainly behind.
+    /// How far this clock is certainly ahead of a wall clock that shows `time` at a local time;
+    /// negative if it is certainly behind.
     pub(crate) fn ahead_of_wall_clock(
         &self,
         time: WallTime,
@@ -198,7 +208,8 @@ impl ClusterClock {
 }
 
 impl OffsetBounds {
-    /// The difference from other bounds that is certain: of all possible differences, the one nearest to 0.
+    /// The difference from other bounds that is certain: of all possible differences, the one
+    /// nearest to 0.
     fn ahead_of(self, other: Self) -> SignedDuration {
         SignedDuration::ZERO.clamp(self.min - other.max, self.max - other.min)
     }
@@ -206,8 +217,9 @@ impl OffsetBounds {
 
 /// The forward steps of the wall clock against the local clock.
 ///
-/// After a virtual machine was frozen, its wall clock is right, but its monotonic clocks have stood still. A node can't tell
-/// that from a wall clock that was set, until it gets a driver's time again.
+/// After a virtual machine was frozen, its wall clock is right, but its monotonic clocks have stood
+/// still. A node can't tell that from a wall clock that was set, until it gets a driver's time
+/// again.
 #[derive(Debug, Default)]
 pub(crate) struct WallClockSteps {
     /// The wall clock minus the local clock.
@@ -258,8 +270,9 @@ impl WallClockSteps {
     }
 }
 
-/// The most by which the offset can change between two local times, rounded up to a microsecond. Bounds that are carried over
-/// to the next sample need this rounding, because their errors add up from sample to sample.
+/// The most by which the offset can change between two local times, rounded up to a microsecond.
+/// Bounds that are carried over to the next sample need this rounding, because their errors add up
+/// from sample to sample.
 fn drift_rounded_up(from: LocalTime, to: LocalTime) -> SignedDuration {
     let elapsed = to
         .signed_duration_since(from)
@@ -269,16 +282,18 @@ fn drift_rounded_up(from: LocalTime, to: LocalTime) -> SignedDuration {
     SignedDuration::from_micros(elapsed.div_ceil(DRIFT_PERIOD).cast_signed())
 }
 
-/// The most by which the offset can change between two local times, rounded down to a microsecond. That suffices for a single
-/// reading, because its error is less than the resolution of the clocks, and does not add up.
+/// The most by which the offset can change between two local times, rounded down to a microsecond.
+/// That suffices for a single reading, because its error is less than the resolution of the clocks,
+/// and does not add up.
 #[inline]
 fn drift_rounded_down(from: LocalTime, to: LocalTime) -> SignedDuration {
     let elapsed = to.signed_duration_since(from).micros().max(0);
     SignedDuration::from_micros(elapsed / DRIFT_PERIOD.cast_signed())
 }
 
-/// The shortest local duration in which the estimate of cluster time advances by `duration`. It undoes [`drift_rounded_down`]
-/// exactly, so a timer for an expiration fires when that expiration has passed, and not a microsecond before.
+/// The shortest local duration in which the estimate of cluster time advances by `duration`. It
+/// undoes [`drift_rounded_down`] exactly, so a timer for an expiration fires when that expiration
+/// has passed, and not a microsecond before.
 fn without_drift(duration: Duration) -> Duration {
     duration - Duration::from_micros(duration.micros() / (DRIFT_PERIOD + 1))
 }
@@ -309,7 +324,8 @@ mod tests {
         WallTime::from_micros(cluster(local).micros())
     }
 
-    /// Adds a sample whose request and reply have these delays. Returns how far the estimate is ahead afterwards.
+    /// Adds a sample whose request and reply have these delays. Returns how far the estimate is
+    /// ahead afterwards.
     fn measure(
         clock: &mut ClusterClock,
         at: LocalTime,

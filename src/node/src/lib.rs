@@ -1,11 +1,13 @@
-//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
+//! instead.
 //!
-//! A node of a cluster, as a state machine without I/O: it accepts the leases that a driver offers, and decides for each
-//! request whether it may serve. `leasehold-embed` runs it on sockets, and `leasehold-sim` on a simulated network.
+//! A node of a cluster, as a state machine without I/O: it accepts the leases that a driver offers,
+//! and decides for each request whether it may serve. `leasehold-embed` runs it on sockets, and
+//! `leasehold-sim` on a simulated network.
 //!
-//! Begin at the safety rules: `right.rs` (may this node serve a group now?), `clock.rs` (what time is it on the driver's
-//! clock?) and `stale.rs` (which leases count after the store may have lost writes?). [`Node`] is the whole process, and
-//! [`replica`] answers offers.
+//! Begin at the safety rules: `right.rs` (may this node serve a group now?), `clock.rs` (what time
+//! is it on the driver's clock?) and `stale.rs` (which leases count after the store may have lost
+//! writes?). [`Node`] is the whole process, and [`replica`] answers offers.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_types)]

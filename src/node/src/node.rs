@@ -1,12 +1,13 @@
 //! [`Node`]: a whole node process, without I/O.
 //!
-//! A node connects to all drivers and **follows** the one that has sent the newest leases: it serves under these
-//! leases, and judges their expiration by that driver's [clock](crate::clock). `leasehold node` connects it by sockets, the
-//! simulator by its network.
+//! A node connects to all drivers and **follows** the one that has sent the newest leases: it
+//! serves under these leases, and judges their expiration by that driver's [clock](crate::clock).
+//! `leasehold node` connects it by sockets, the simulator by its network.
 //!
-//! The owner calls the `on_` methods and [`tick`](Node::tick). After each call it opens the connections of
-//! [`poll_connect`](Node::poll_connect), sends the bytes of [`poll_transmit`](Node::poll_transmit), closes the
-//! connections that have a [`close_reason`](Node::close_reason), and takes the [outputs](Node::take_outputs).
+//! The owner calls the `on_` methods and [`tick`](Node::tick). After each call it opens the
+//! connections of [`poll_connect`](Node::poll_connect), sends the bytes of
+//! [`poll_transmit`](Node::poll_transmit), closes the connections that have a
+//! [`close_reason`](Node::close_reason), and takes the [outputs](Node::take_outputs).
 //!
 //! The clock of `now` never goes back, and advances while the process is stopped. Before other
 //! calls, the owner passes the time of the machine to [`on_wall_clock`](Node::on_wall_clock).
@@ -44,8 +45,8 @@ use crate::stale::StaleLeases;
 /// Time until the node connects to a driver again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
-/// A handshake times out like a connection with the cluster's heartbeat interval. That interval may have changed since the node
-/// was last connected, so the node keeps it within these limits.
+/// A handshake times out like a connection with the cluster's heartbeat interval. That interval may
+/// have changed since the node was last connected, so the node keeps it within these limits.
 const MIN_HANDSHAKE_HEARTBEAT: Duration = Duration::from_millis(50);
 const MAX_HANDSHAKE_HEARTBEAT: Duration = Duration::from_secs(1);
 
@@ -55,7 +56,8 @@ const FIRST_HEARTBEAT: Duration = Duration::from_millis(250);
 /// Shorter pauses of the process are not reported. It shrinks with short leases.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 
-/// For this time after its start, a node has no reason to prefer the cluster whose driver has answered first.
+/// For this time after its start, a node has no reason to prefer the cluster whose driver has
+/// answered first.
 const FIRST_CONTACT_TIME: Duration = Duration::from_secs(2);
 
 /// Why the process of a node must end.
@@ -74,7 +76,8 @@ pub enum NodeEnd {
 pub struct NodeConfig {
     /// Name of its machine, which decides about compression.
     pub host: String,
-    /// Its availability zone. The replicas of a partition are in as many different ones as possible.
+    /// Its availability zone. The replicas of a partition are in as many different ones as
+    /// possible.
     pub availability_zone: Option<AvailabilityZone>,
     /// Supported protocol versions.
     pub versions: VersionRange,
@@ -123,7 +126,8 @@ pub struct Node {
     links: Vec<Link>,
     /// The heartbeat interval that a driver has last named.
     heartbeat: Option<Duration>,
-    /// The interval to assume until then. It doubles after each time-out, because the network may be very slow.
+    /// The interval to assume until then. It doubles after each time-out, because the network may
+    /// be very slow.
     assumed_heartbeat: Duration,
     /// The cluster that the node follows, with the latest generation that it has seen.
     cluster: Option<ClusterIdentity>,
@@ -182,7 +186,8 @@ enum ClockVerdict {
     Usable,
     /// The node needs another heartbeat of the driver to decide.
     Unknown,
-    /// The clock is behind the node's by more than the maximum skew. On it, the node's leases would last too long.
+    /// The clock is behind the node's by more than the maximum skew. On it, the node's leases would
+    /// last too long.
     Behind {
         by: Duration,
     },
@@ -196,7 +201,8 @@ struct HeldLeases {
     start_time: ClusterTime,
     /// The driver that has sent them, while its connection is open and its clock does not step.
     driver: Option<usize>,
-    /// The driver that has sent the last offers or the last Prepare. It gets the answers, also if it has stored no newer leases.
+    /// The driver that has sent the last offers or the last Prepare. It gets the answers, also if
+    /// it has stored no newer leases.
     offered_by: Option<usize>,
     /// The term of the last batch.
     term: DriverTerm,
@@ -261,7 +267,8 @@ impl Node {
         !self.outputs.is_empty()
     }
 
-    /// Why this incarnation can't continue. It serves nothing from then on, and the owner starts another one.
+    /// Why this incarnation can't continue. It serves nothing from then on, and the owner starts
+    /// another one.
     #[inline]
     pub fn failure(&self) -> Option<&str> {
         self.failure.as_deref()
@@ -288,7 +295,8 @@ impl Node {
 
     // Connections
 
-    /// Decides whether the node may follow a driver. Closes the connections to all that it must not follow.
+    /// Decides whether the node may follow a driver. Closes the connections to all that it must not
+    /// follow.
     fn admit(&mut self, now: LocalTime, driver: usize, offered: ClusterIdentity) -> bool {
         let own = self.cluster.unwrap_or(offered);
         if let Err(reason) = own.check_driver(offered) {
@@ -340,7 +348,8 @@ impl Node {
         self.failure = Some("the process must end".to_owned());
     }
 
-    /// A driver to connect to. The result is [`on_connected`](Self::on_connected) or [`on_closed`](Self::on_closed).
+    /// A driver to connect to. The result is [`on_connected`](Self::on_connected) or
+    /// [`on_closed`](Self::on_closed).
     #[inline]
     pub fn poll_connect(&mut self, now: LocalTime) -> Option<usize> {
         let mut links = self.links.iter_mut().enumerate();
@@ -416,7 +425,8 @@ impl Node {
             match event {
                 NodeEvent::Welcome(welcome) => {
                     self.heartbeat = Some(welcome.heartbeat);
-                    // With a longer round trip, each renewal would arrive after the expiration that it prolongs.
+                    // With a longer round trip, each renewal would arrive after the expiration that
+                    // it prolongs.
                     let max_round_trip = welcome.lease_interval.max(welcome.max_skew) / 2;
                     let mut clock = link
                         .driver
@@ -463,7 +473,8 @@ impl Node {
         let clock = self.link(driver).and_then(|link| link.driver);
         if let Some(held) = &mut self.held {
             held.offered_by = Some(driver);
-            // A clock that is far behind makes the replica ignore all offers, and no batch may follow before it answers.
+            // A clock that is far behind makes the replica ignore all offers, and no batch may
+            // follow before it answers.
             if let Some(DriverView { welcome, clock }) = clock.filter(|_| held.driver.is_none())
                 && let Some((offered, own)) = clock.cluster_time(now).zip(held.time(now))
                 && offered >= own + welcome.max_skew
@@ -655,7 +666,8 @@ impl Node {
         }
     }
 
-    /// Handles leases from a driver. If they are the newest ones, the node applies them and follows that driver.
+    /// Handles leases from a driver. If they are the newest ones, the node applies them and follows
+    /// that driver.
     fn on_leases(&mut self, now: LocalTime, driver: usize, update: LeaseUpdate, term: u64) {
         let Some(view) = self.link(driver).and_then(|link| link.driver) else {
             return;
@@ -668,7 +680,8 @@ impl Node {
                     link.pending = Some(PendingLeases { update, term });
                 }
             }
-            // The node ignores this driver. If it serves nothing any more, it ends this incarnation.
+            // The node ignores this driver. If it serves nothing any more, it ends this
+            // incarnation.
             ClockVerdict::Behind { by } => {
                 if self.served_count(now) == 0 {
                     self.failure = Some(format!("cluster time went back by {} ms", by.millis()));
@@ -677,8 +690,8 @@ impl Node {
         }
     }
 
-    /// Decides whether the node may judge its leases by the clock of a driver. If this is the first driver whose time is known,
-    /// it first creates `held` with that clock.
+    /// Decides whether the node may judge its leases by the clock of a driver. If this is the first
+    /// driver whose time is known, it first creates `held` with that clock.
     fn compare_clocks(&mut self, source: DriverTerm, view: DriverView) -> ClockVerdict {
         let Some(start_time) = view.clock.cluster_time(self.started_at) else {
             return ClockVerdict::Unknown;
@@ -692,7 +705,8 @@ impl Node {
                 self.is_leaving,
             )
         });
-        // After a step of the wall clock, only the next heartbeat shows whether another driver's clock is behind.
+        // After a step of the wall clock, only the next heartbeat shows whether another driver's
+        // clock is behind.
         let unmeasured = view.clock.unmeasured().floor_millis();
         if held.driver != Some(source.driver) && unmeasured > view.welcome.max_skew {
             return ClockVerdict::Unknown;
@@ -708,8 +722,8 @@ impl Node {
         ClockVerdict::Usable
     }
 
-    /// Applies the leases of a driver whose clock is usable, except the stale ones, and follows that driver. If the node has
-    /// newer leases, it stops following that driver instead.
+    /// Applies the leases of a driver whose clock is usable, except the stale ones, and follows
+    /// that driver. If the node has newer leases, it stops following that driver instead.
     fn apply_if_newest(
         &mut self,
         now: LocalTime,
@@ -721,8 +735,9 @@ impl Node {
         else {
             return;
         };
-        // The driver repeats the applied leases on a new connection, and may have no reason for another batch. Without its
-        // heartbeats, the node's clock would drift until it counts as wrong.
+        // The driver repeats the applied leases on a new connection, and may have no reason for
+        // another batch. Without its heartbeats, the node's clock would drift until it counts as
+        // wrong.
         if held.replica.is_latest(&update) && held.term.driver == source.driver {
             held.follow(source.driver, view);
             return;
@@ -736,7 +751,8 @@ impl Node {
             self.outputs.push(NodeOutput::TermChanged);
         }
 
-        // This must come before `follow`: it needs the previous driver, and the clock under which the node has served so far.
+        // This must come before `follow`: it needs the previous driver, and the clock under which
+        // the node has served so far.
         let (usable, must_stop) = held.enter_term(now, source, &update);
         for lease in must_stop {
             let stop = StopProlongation::of_stale(lease, &self.incarnation);
@@ -888,14 +904,16 @@ impl Node {
 
     // Serving
 
-    /// The replica, which decides what the node serves, and cluster time, rounded down to a millisecond. `None` without leases.
+    /// The replica, which decides what the node serves, and cluster time, rounded down to a
+    /// millisecond. `None` without leases.
     #[inline]
     pub fn replica(&self, now: LocalTime) -> Option<(&Replica, ClusterTime)> {
         let held = self.held.as_ref().filter(|_| self.failure.is_none())?;
         Some((&held.replica, held.serving_time(now)?))
     }
 
-    /// The cluster time of [`replica`](Self::replica) before it is rounded down. `None` without leases.
+    /// The cluster time of [`replica`](Self::replica) before it is rounded down. `None` without
+    /// leases.
     #[inline]
     pub fn exact_time(&self, now: LocalTime) -> Option<ClusterTime> {
         self.held.as_ref()?.exact_serving_time(now)
@@ -906,7 +924,8 @@ impl Node {
         self.serve_group(now, request.group, [(&request.key, request.cost)])
     }
 
-    /// Serves requests to one group, each a key and a cost. Returns false if the node may not serve the group.
+    /// Serves requests to one group, each a key and a cost. Returns false if the node may not serve
+    /// the group.
     pub fn serve_group(
         &mut self,
         now: LocalTime,
@@ -925,8 +944,9 @@ impl Node {
         is_served
     }
 
-    /// Begins a request, if the node may serve its group. Returns the lease, and the local time at which it expires. The node
-    /// is not done with the lease until [`end_request`](Self::end_request).
+    /// Begins a request, if the node may serve its group. Returns the lease, and the local time at
+    /// which it expires. The node is not done with the lease until
+    /// [`end_request`](Self::end_request).
     pub fn begin_request(&mut self, now: LocalTime, group: GroupId) -> Option<(Lease, LocalTime)> {
         let held = self.held.as_mut().filter(|_| self.failure.is_none())?;
         let lease = held.replica.begin_request(group, held.serving_time(now)?)?;
@@ -936,8 +956,9 @@ impl Node {
         Some((lease, deadline.unwrap_or(now)))
     }
 
-    /// Begins a request that ends by itself at the returned time, for a service in another process. The node's estimate of cluster
-    /// time can jump forwards, so without this request the node could be done before that time.
+    /// Begins a request that ends by itself at the returned time, for a service in another process.
+    /// The node's estimate of cluster time can jump forwards, so without this request the node
+    /// could be done before that time.
     pub fn begin_timed_request(
         &mut self,
         now: LocalTime,
@@ -950,8 +971,8 @@ impl Node {
         Some((lease, deadline))
     }
 
-    /// Takes the result of a health check of the service. While the service is down, the node keeps only the leases that no other
-    /// replica can take.
+    /// Takes the result of a health check of the service. While the service is down, the node keeps
+    /// only the leases that no other replica can take.
     #[inline]
     pub fn on_service_check(&mut self, now: LocalTime, is_healthy: bool) {
         if self.service.record_check(is_healthy) {
@@ -965,7 +986,8 @@ impl Node {
         self.service.is_down()
     }
 
-    /// The service is ready for these groups of a [`NodeOutput::Preparing`]. Other groups are ignored.
+    /// The service is ready for these groups of a [`NodeOutput::Preparing`]. Other groups are
+    /// ignored.
     pub fn on_ready(&mut self, now: LocalTime, groups: &[GroupId]) {
         let inputs = self.service.release(groups);
         self.step_replica(now, inputs);
@@ -994,8 +1016,8 @@ impl Node {
             })
     }
 
-    /// The expiration of the leases that were prolonged last. `None` if the common expiration is too late for that: while most
-    /// leases are only offered, it can be theirs.
+    /// The expiration of the leases that were prolonged last. `None` if the common expiration is
+    /// too late for that: while most leases are only offered, it can be theirs.
     pub fn prolonged_until(&self, now: LocalTime) -> Option<HybridTimestamp> {
         let held = self.held.as_ref()?;
         let longest = held
@@ -1032,7 +1054,8 @@ impl Node {
         self.step_replica(now, vec![Input::Resign(group, candidate)]);
     }
 
-    /// Prepares the end of the node: it gets no new leases, and those that it has are not prolonged.
+    /// Prepares the end of the node: it gets no new leases, and those that it has are not
+    /// prolonged.
     pub fn leave(&mut self, now: LocalTime) {
         if !std::mem::replace(&mut self.is_leaving, true) {
             self.connections().for_each(NodeConnection::leave);
@@ -1058,7 +1081,8 @@ impl Node {
         self.is_leaving
     }
 
-    /// Stops serving, and closes all connections after their queued packets are sent. The drivers get the reason.
+    /// Stops serving, and closes all connections after their queued packets are sent. The drivers
+    /// get the reason.
     pub fn close(&mut self, reason: &str) {
         self.is_leaving = true;
         self.failure = Some(reason.to_owned());
@@ -1108,16 +1132,16 @@ impl HeldLeases {
         self.set_welcome(view.welcome);
     }
 
-    /// Prepares for a newer batch, which may be of another term. Returns the batch without its [stale](crate::stale) leases, and those of them that the
-    /// driver must stop prolonging.
+    /// Prepares for a newer batch, which may be of another term. Returns the batch without its
+    /// [stale](crate::stale) leases, and those of them that the driver must stop prolonging.
     fn enter_term(
         &mut self,
         now: LocalTime,
         source: DriverTerm,
         update: &LeaseUpdate,
     ) -> (LeaseUpdate, Vec<LeaseId>) {
-        // The changes in the update are those since the driver's previous batch. If the node has applied another batch than
-        // that, it must compare all leases.
+        // The changes in the update are those since the driver's previous batch. If the node has
+        // applied another batch than that, it must compare all leases.
         if self.driver != Some(source.driver) || !self.stale.is_empty() {
             self.replica.right.compare_next_update();
         }
@@ -1146,8 +1170,9 @@ impl HeldLeases {
         Some(self.clock.cluster_time(now)?.floor_millis())
     }
 
-    /// The [time](Self::time), assuming that the local clock has stood still during the steps of the wall clock. It decides what the node serves, but
-    /// nothing that lasts, because the next heartbeat may take it back.
+    /// The [time](Self::time), assuming that the local clock has stood still during the steps of
+    /// the wall clock. It decides what the node serves, but nothing that lasts, because the next
+    /// heartbeat may take it back.
     #[inline]
     fn serving_time(&self, now: LocalTime) -> Option<ClusterTime> {
         Some(self.exact_serving_time(now)?.floor_millis())

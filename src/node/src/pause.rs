@@ -44,8 +44,8 @@ struct LastRun {
 }
 
 impl PauseDetector {
-    /// Records that the process runs. If its next run is more than `max_gap` later, that is a pause. `None` if no timer
-    /// makes it run within such a time.
+    /// Records that the process runs. If its next run is more than `max_gap` later, that is a
+    /// pause. `None` if no timer makes it run within such a time.
     pub fn on_run(&mut self, now: LocalTime, max_gap: Option<Duration>) {
         if let Some(last) = self.last_run
             && now > last.at + last.max_gap
@@ -58,7 +58,8 @@ impl PauseDetector {
         self.last_run = max_gap.map(|max_gap| LastRun { at: now, max_gap });
     }
 
-    /// Records a forward step of the wall clock. `cluster_time` is the node's estimate without that step.
+    /// Records a forward step of the wall clock. `cluster_time` is the node's estimate without that
+    /// step.
     pub(crate) fn on_wall_clock_step(
         &mut self,
         now: LocalTime,
@@ -81,7 +82,8 @@ impl PauseDetector {
         self.suspected_freeze.is_some()
     }
 
-    /// Takes cluster time that was measured after a step of the wall clock. It shows for how long the machine was frozen.
+    /// Takes cluster time that was measured after a step of the wall clock. It shows for how long
+    /// the machine was frozen.
     pub(crate) fn on_time_measured(&mut self, now: LocalTime, cluster_time: ClusterTime) {
         let Some(step) = self.suspected_freeze.take() else {
             return;

@@ -1,4 +1,5 @@
-//! A node's part of the lease protocol: it answers offers, and reports to the drivers. Its `Right` decides what it serves.
+//! A node's part of the lease protocol: it answers offers, and reports to the drivers. Its `Right`
+//! decides what it serves.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -94,7 +95,8 @@ impl DelayedInputs {
         }
     }
 
-    /// The lists of inputs, each with its delay. All groups catch up together, in the time that `catch_up` returns.
+    /// The lists of inputs, each with its delay. All groups catch up together, in the time that
+    /// `catch_up` returns.
     pub fn into_lists(
         self,
         catch_up: impl FnOnce() -> Duration,
@@ -119,8 +121,8 @@ pub struct Replica {
     last_driver_time: Option<HybridTimestamp>,
     /// When the last offer that has arrived was sent.
     last_offer_time: Option<HybridTimestamp>,
-    /// The latest offer of each group, until its lease is published or replaced. Declined offers are
-    /// kept too, to recognise earlier ones that arrive late.
+    /// The latest offer of each group, until its lease is published or replaced. Declined offers
+    /// are kept too, to recognise earlier ones that arrive late.
     offers: GroupMap<PendingOffer>,
     /// Whether the node has ever accepted a lease or been ready for one.
     has_agreed: bool,
@@ -230,8 +232,8 @@ impl Replica {
         self.right.begin_request(group, physical)
     }
 
-    /// Announces the node's end. A lease that it has agreed to may still be stored, so it stays for a tenth of the lease
-    /// interval at least.
+    /// Announces the node's end. A lease that it has agreed to may still be stored, so it stays for
+    /// a tenth of the lease interval at least.
     pub(crate) fn leave(&mut self, physical: ClusterTime, lease_interval: Duration) {
         let linger = if self.has_agreed {
             lease_interval / 10
@@ -254,7 +256,8 @@ impl Replica {
         })
     }
 
-    /// Handles an input and appends the outputs to `out`. `physical` is the node's estimate of cluster time.
+    /// Handles an input and appends the outputs to `out`. `physical` is the node's estimate of
+    /// cluster time.
     pub fn step(&mut self, physical: ClusterTime, input: Input, out: &mut Vec<Output>) {
         match input {
             Input::Offered { offer, leader } => self.on_offer(physical, offer, leader, out),

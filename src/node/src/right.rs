@@ -4,7 +4,8 @@
 //! *accepted* lease with the node's id, and the node's clock shows less than the expiration. Its
 //! answer "accepted" alone gives it no right to serve.
 //!
-//! When a lease has expired and no request runs under it, the node is **done** with it: see [`Right::finish_expired`].
+//! When a lease has expired and no request runs under it, the node is **done** with it: see
+//! [`Right::finish_expired`].
 
 use std::time::Duration;
 
@@ -18,11 +19,13 @@ use leasehold_format::model::row::Row;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_injected_bugs::inject;
 
-/// A node's right to serve. In all methods, `physical` is the node's estimate of cluster time (see `clock.rs`).
+/// A node's right to serve. In all methods, `physical` is the node's estimate of cluster time (see
+/// `clock.rs`).
 ///
-/// A [`HybridTimestamp`] is a cluster time too, in whole milliseconds and with a counter. The node's hybrid clock shows `physical`,
-/// or a later timestamp that it has seen before. It rounds `physical` down, which does not make a lease last longer, because a
-/// driver gives an accepted lease an expiration of whole milliseconds.
+/// A [`HybridTimestamp`] is a cluster time too, in whole milliseconds and with a counter. The
+/// node's hybrid clock shows `physical`, or a later timestamp that it has seen before. It rounds
+/// `physical` down, which does not make a lease last longer, because a driver gives an accepted
+/// lease an expiration of whole milliseconds.
 #[derive(Debug)]
 pub struct Right {
     id: NodeId,
@@ -37,7 +40,8 @@ pub struct Right {
     held_until: Option<HybridTimestamp>,
     /// The expirations of the accepted leases of this node.
     expirations: HolderExpirations,
-    /// The latest of these expirations that [`finish_expired`](Self::finish_expired) has found passed.
+    /// The latest of these expirations that [`finish_expired`](Self::finish_expired) has found
+    /// passed.
     expired_until: Option<HybridTimestamp>,
     done_until: Option<HybridTimestamp>,
     /// Number of running requests of each group.
@@ -104,8 +108,9 @@ impl Right {
         time < expiration
     }
 
-    /// Begins a request, if the node may serve its group. Returns the lease. The node is not done with that lease until
-    /// [`end_request`](Self::end_request), or until the driver has removed it.
+    /// Begins a request, if the node may serve its group. Returns the lease. The node is not done
+    /// with that lease until [`end_request`](Self::end_request), or until the driver has removed
+    /// it.
     pub(crate) fn begin_request(&mut self, group: GroupId, physical: ClusterTime) -> Option<Lease> {
         let lease = self.batch.lease(self.served_row(group, physical)?);
         *self.requests.get_or_insert_with(group, || 0) += 1;
@@ -114,7 +119,8 @@ impl Right {
         Some(lease)
     }
 
-    /// Ends a request. Returns true if the node has expired leases with which it is not done yet, because of requests.
+    /// Ends a request. Returns true if the node has expired leases with which it is not done yet,
+    /// because of requests.
     pub fn end_request(&mut self, group: GroupId) -> bool {
         match self.requests.get_mut(&group) {
             Some(count @ 2..) => *count -= 1,
@@ -136,12 +142,13 @@ impl Right {
         self.expirations.in_batch(&self.batch)
     }
 
-    /// Makes the node **done** with the leases that have expired, unless a request runs under one of them. Returns a new
-    /// [`done_until`](Self::done_until), which the drivers must get at once. Call it at [`next_expiration`](Self::next_expiration), after
-    /// new leases, and after the end of a request.
+    /// Makes the node **done** with the leases that have expired, unless a request runs under one
+    /// of them. Returns a new [`done_until`](Self::done_until), which the drivers must get at once.
+    /// Call it at [`next_expiration`](Self::next_expiration), after new leases, and after the end
+    /// of a request.
     ///
-    /// `is_stale` says whether a group has a stale lease. The node's batch lacks such a lease, but the driver still has it, and
-    /// would apply Done to it.
+    /// `is_stale` says whether a group has a stale lease. The node's batch lacks such a lease, but
+    /// the driver still has it, and would apply Done to it.
     pub(crate) fn finish_expired(
         &mut self,
         physical: ClusterTime,
@@ -173,7 +180,8 @@ impl Right {
         self.done_until
     }
 
-    /// The node's promise to the drivers: it will never again act under an expiration up to this time.
+    /// The node's promise to the drivers: it will never again act under an expiration up to this
+    /// time.
     pub(crate) fn done_until(&self) -> Option<HybridTimestamp> {
         self.done_until
     }
@@ -182,7 +190,8 @@ impl Right {
         self.requests.is_empty() && self.expirations().max() <= self.done_until
     }
 
-    /// The report about the applied leases that a driver needs before it ends its wait for lost leases.
+    /// The report about the applied leases that a driver needs before it ends its wait for lost
+    /// leases.
     pub(crate) fn applied_leases(&self) -> AppliedLeases {
         let common = self.batch_time.map(|_| self.batch.common_expiration());
         AppliedLeases {
@@ -192,7 +201,8 @@ impl Right {
         }
     }
 
-    /// Whether an update is newer than the applied one. Its time decides: a restored store uses revisions again.
+    /// Whether an update is newer than the applied one. Its time decides: a restored store uses
+    /// revisions again.
     pub fn is_newer(&self, update: &LeaseUpdate) -> bool {
         (Some(update.time), update.revision) > (self.batch_time, self.revision)
     }
@@ -202,13 +212,14 @@ impl Right {
         (Some(update.time), update.revision) == (self.batch_time, self.revision)
     }
 
-    /// Makes [`apply`](Self::apply) compare all leases of the next update, instead of using the changes in that update.
+    /// Makes [`apply`](Self::apply) compare all leases of the next update, instead of using the
+    /// changes in that update.
     pub(crate) fn compare_next_update(&mut self) {
         self.must_compare = true;
     }
 
-    /// Applies newer leases. Returns the changes since those that the node has applied last: `None` if the update is
-    /// not newer.
+    /// Applies newer leases. Returns the changes since those that the node has applied last: `None`
+    /// if the update is not newer.
     pub(crate) fn apply(&mut self, update: &LeaseUpdate) -> Option<LeaseChanges> {
         if !self.is_newer(update) {
             self.must_compare = true;
@@ -243,8 +254,8 @@ impl Right {
         Some(changes)
     }
 
-    /// Collects the expirations of the node's leases, and moves the clock to the latest start of a new one: an earlier time
-    /// belongs to the previous holder.
+    /// Collects the expirations of the node's leases, and moves the clock to the latest start of a
+    /// new one: an earlier time belongs to the previous holder.
     fn read_own_leases(&mut self, changes: &LeaseChanges) {
         let id = self.id;
         self.expirations = self.batch.expirations_of(id);
@@ -260,7 +271,8 @@ impl Right {
         }
     }
 
-    /// The latest expiration among the `held` leases that an update removes or shortens. Their successors must start later.
+    /// The latest expiration among the `held` leases that an update removes or shortens. Their
+    /// successors must start later.
     fn latest_lost(
         &self,
         held: impl Iterator<Item = HeldLease>,

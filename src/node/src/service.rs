@@ -43,7 +43,8 @@ pub(crate) struct Service {
     failed_checks: u32,
     /// The starts of the offered leases that the service is not ready for.
     offered: GroupMap<HybridTimestamp>,
-    /// The starts of the leases that the node is to succeed, while the service is not ready for them.
+    /// The starts of the leases that the node is to succeed, while the service is not ready for
+    /// them.
     preceding: GroupMap<HybridTimestamp>,
     /// The end of each group's request that ends by itself.
     request_ends: GroupMap<LocalTime>,
@@ -75,7 +76,8 @@ impl Service {
         self.is_down() != was_down
     }
 
-    /// Removes the outputs that wait for the service. Returns their groups, without those of repeated outputs.
+    /// Removes the outputs that wait for the service. Returns their groups, without those of
+    /// repeated outputs.
     pub(crate) fn hold_back(&mut self, outputs: &mut Vec<Output>) -> Vec<GroupId> {
         let mut groups = Vec::new();
         let mut add = |known: &mut GroupMap<_>, group, start| {
@@ -121,7 +123,8 @@ impl Service {
         inputs
     }
 
-    /// Lets the request of a group last at least until `end`. Returns whether the group had one already.
+    /// Lets the request of a group last at least until `end`. Returns whether the group had one
+    /// already.
     pub(crate) fn extend_request(&mut self, group: GroupId, end: LocalTime) -> bool {
         let known = self.request_ends.get_or_default(group);
         let had_request = self.requests.remove(&(*known, group));

@@ -1,4 +1,5 @@
-//! [`StaleLeases`]: stored leases that a node must not serve, because they may have had a successor.
+//! [`StaleLeases`]: stored leases that a node must not serve, because they may have had a
+//! successor.
 //!
 //! This is the node's part of the rule in the driver's `ledger/lost.rs`.
 
@@ -21,8 +22,8 @@ pub(crate) struct StaleLeases {
 }
 
 impl StaleLeases {
-    /// Finds the stale leases in the first batch of a term, before the node applies that batch. `time` is the node's estimate of
-    /// cluster time. Without a time, the node serves nothing.
+    /// Finds the stale leases in the first batch of a term, before the node applies that batch.
+    /// `time` is the node's estimate of cluster time. Without a time, the node serves nothing.
     pub(crate) fn find(batch: &LeaseBatch, right: &Right, time: Option<ClusterTime>) -> Self {
         inject!(StaleLeaseServed, return Self::default());
         let is_served = |row: &Row| {
@@ -45,8 +46,8 @@ impl StaleLeases {
         self.starts.get(&group).is_some()
     }
 
-    /// Removes the stale leases from a batch that was written at `time`, and forgets those that the batch no longer has. Returns
-    /// the removed leases that the driver would prolong.
+    /// Removes the stale leases from a batch that was written at `time`, and forgets those that the
+    /// batch no longer has. Returns the removed leases that the driver would prolong.
     pub(crate) fn remove_from(
         &mut self,
         batch: &mut LeaseBatch,

@@ -55,7 +55,8 @@ impl Destination {
         }
     }
 
-    /// Sends a chunk. Its result must be passed to [`on_result`](Self::on_result) before the next one.
+    /// Sends a chunk. Its result must be passed to [`on_result`](Self::on_result) before the next
+    /// one.
     pub(crate) fn send(
         &mut self,
         http: HttpClient,
@@ -85,7 +86,8 @@ impl Destination {
         }
     }
 
-    /// Decides whether the node may have counted the chunk. Also returns an error if further chunks are useless.
+    /// Decides whether the node may have counted the chunk. Also returns an error if further chunks
+    /// are useless.
     pub(crate) fn on_result(
         &mut self,
         result: Result<ChunkReply, HttpError>,

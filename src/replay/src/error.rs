@@ -51,7 +51,8 @@ pub enum InputError {
 /// A failure after which a transfer continues.
 #[derive(Debug, Error)]
 pub enum Warning {
-    /// A node has got none of the rows of a chunk, so they are sent again. Only the first failure of a series is reported.
+    /// A node has got none of the rows of a chunk, so they are sent again. Only the first failure
+    /// of a series is reported.
     #[error("can't send rows to {0}: {1}")]
     NotSent(NodeName, #[source] HttpError),
     /// A node may have counted the rows of a chunk, so they are not sent again.

@@ -1,9 +1,10 @@
-//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
+//! instead.
 //!
 //! Sends the client requests of a CSV file to their leaseholders, for `leasehold replay`.
 //!
-//! Begin at [`Transfer`], the loop that does the I/O of a `PartitionWriter`. `parser.rs` reads the rows, [`Routes`] says where
-//! they go, and a [`Destination`] sends them to one node.
+//! Begin at [`Transfer`], the loop that does the I/O of a `PartitionWriter`. `parser.rs` reads the
+//! rows, [`Routes`] says where they go, and a [`Destination`] sends them to one node.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

@@ -129,7 +129,8 @@ fn parse_table(text: &str) -> Option<ObjectId> {
         .ok()
 }
 
-/// Whether a key has a line that begins like a row. Two stray quotes make one key of all the rows between them.
+/// Whether a key has a line that begins like a row. Two stray quotes make one key of all the rows
+/// between them.
 fn spans_rows(key: &str) -> bool {
     let mut further_lines = key.split(['\n', '\r']).skip(1);
     further_lines.any(|line| {
@@ -142,7 +143,8 @@ fn spans_rows(key: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// The rows, and then the error if there is one. They must not depend on the size of the pieces.
+    /// The rows, and then the error if there is one. They must not depend on the size of the
+    /// pieces.
     fn parse(text: &[u8]) -> Vec<String> {
         let [whole, others @ ..] = [usize::MAX, 4, 5, 7].map(|size| {
             let mut parser = RowParser::new();

@@ -30,7 +30,8 @@ use crate::routes::{FetchRoutes, Routes};
 /// Bytes that are read from the file at once.
 const READ_BYTES: usize = 256 * 1024;
 
-/// Interval at which the progress is reported, and routes are fetched while some rows are not served.
+/// Interval at which the progress is reported, and routes are fetched while some rows are not
+/// served.
 const TICK: Duration = Duration::from_millis(200);
 
 /// Interval at which routes are fetched while all rows are served.
@@ -103,8 +104,9 @@ impl Transfer {
         Ok(transfer)
     }
 
-    /// Runs until each row that was read is counted, refused or unknown. Returns why the file was not read to its end, if it
-    /// was not. After a message on `stop`, or when its sender is dropped, no more rows are read, and none waits for a leaseholder.
+    /// Runs until each row that was read is counted, refused or unknown. Returns why the file was
+    /// not read to its end, if it was not. After a message on `stop`, or when its sender is
+    /// dropped, no more rows are read, and none waits for a leaseholder.
     ///
     /// # Errors
     /// If one of its tasks has panicked. The counts are then incomplete.
@@ -277,7 +279,8 @@ impl Transfer {
     }
 }
 
-/// Reads a file on a thread, because a pipe can block for any time. The last piece is empty, or an error.
+/// Reads a file on a thread, because a pipe can block for any time. The last piece is empty, or an
+/// error.
 fn read_in_background(mut file: Box<dyn Read + Send>) -> mpsc::Receiver<io::Result<Vec<u8>>> {
     let (sender, pieces) = mpsc::channel(2);
     std::thread::spawn(move || {

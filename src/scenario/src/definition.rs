@@ -36,14 +36,14 @@ pub struct Source {
     pub name: String,
     /// The absolute path. `None` for a built-in scenario or a pipe.
     pub path: Option<PathBuf>,
-    /// The [checksum](Settings::checksum) of the scenario. `None` for the file of `--config`, whose settings may change from run
-    /// to run. Only its operations must stay the same.
+    /// The [checksum](Settings::checksum) of the scenario. `None` for the file of `--config`,
+    /// whose settings may change from run to run. Only its operations must stay the same.
     pub checksum: Option<u32>,
 }
 
 impl Source {
-    /// The checksum of the settings of a scenario file. Comments, the description and the expectations don't count, because
-    /// they have no effect on a run.
+    /// The checksum of the settings of a scenario file. Comments, the description and the
+    /// expectations don't count, because they have no effect on a run.
     pub fn checksum_of(file: &Settings) -> u32 {
         file.checksum(keys().filter(|key| key.scope != Scope::Check && key.name != "description"))
     }
@@ -55,7 +55,8 @@ impl Source {
 }
 
 impl Definition {
-    /// The settings that a definition keeps: those that affect a run, and that the cluster record does not have.
+    /// The settings that a definition keeps: those that affect a run, and that the cluster record
+    /// does not have.
     pub(crate) fn keys() -> impl Iterator<Item = &'static Key> {
         keys().filter(|key| {
             matches!(key.scope, Scope::Workload | Scope::World | Scope::Process)

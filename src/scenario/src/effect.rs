@@ -38,7 +38,8 @@ impl Scenario {
         self.scaled(percent).cluster_settings().validate(0).is_ok()
     }
 
-    /// Checks that a valid operation can have its effect. It may still find its process down when it runs.
+    /// Checks that a valid operation can have its effect. It may still find its process down when
+    /// it runs.
     #[doc(hidden)]
     pub fn check_effect(
         &self,

@@ -12,7 +12,8 @@ use crate::error::ScenarioError;
 pub struct Expectation {
     /// What is measured.
     pub measure: Measure,
-    /// The percentile of the values that must be within the limits, 0 to 100. By default all values must.
+    /// The percentile of the values that must be within the limits, 0 to 100. By default all
+    /// values must.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub percentile: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none", alias = "at-least")]

@@ -38,10 +38,12 @@ pub struct OtherKey {
 }
 
 impl SettingsFile {
-    /// Parses a file. A setting is at the top level or in its section. In keys, `_` is the same as `-`.
+    /// Parses a file. A setting is at the top level or in its section. In keys, `_` is the same as
+    /// `-`.
     ///
     /// # Errors
-    /// If the text is not TOML, a value has the wrong type, or a key is neither a setting nor one of `other_names`.
+    /// If the text is not TOML, a value has the wrong type, or a key is neither a setting nor one
+    /// of `other_names`.
     pub fn parse(text: &str, origin: Origin, other_names: &[&str]) -> Result<Self, FileError> {
         let mut parser = Parser {
             text,
@@ -129,7 +131,8 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Checks the tables of operations and expectations here, where the line of each of their keys is known.
+    /// Checks the tables of operations and expectations here, where the line of each of their keys
+    /// is known.
     fn check_tables(&self, key: &Key, item: &Item<'_>) -> Result<(), FileError> {
         for table in item.get_ref().as_array().into_iter().flatten() {
             match key.name {
@@ -177,7 +180,8 @@ impl<'a> Parser<'a> {
             .map_err(|error| self.toml_error(&error, item.span()))
     }
 
-    /// Refuses what a [`Value`] can't hold. `nan` would become null, which means that a setting is not given.
+    /// Refuses what a [`Value`] can't hold. `nan` would become null, which means that a setting is
+    /// not given.
     fn check_types(&self, item: &Item<'_>) -> Result<(), FileError> {
         let reason = match item.get_ref() {
             DeValue::Array(items) => {
@@ -226,7 +230,8 @@ impl Scenario {
     /// Parses and validates a scenario file.
     ///
     /// # Errors
-    /// If the text is not TOML, has unknown settings or wrong types, or fails [`validate`](Self::validate).
+    /// If the text is not TOML, has unknown settings or wrong types, or fails
+    /// [`validate`](Self::validate).
     pub fn parse(text: &str) -> Result<Self, ScenarioError> {
         let scenario = Self::parse_unvalidated(text)?;
         scenario.validate()?;

@@ -7,8 +7,8 @@ use leasehold_format::model::time::DurationExt;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
-/// An independent sequence of random numbers. A new draw from one stream does not change the draws from the others, so
-/// give a new kind of draw its own stream.
+/// An independent sequence of random numbers. A new draw from one stream does not change the draws
+/// from the others, so give a new kind of draw its own stream.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Stream {
     Main,
@@ -33,7 +33,8 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// The bytes that are mixed into the seed. They only have to be distinct, but a change gives each seed another schedule.
+    /// The bytes that are mixed into the seed. They only have to be distinct, but a change gives
+    /// each seed another schedule.
     const fn salt(self) -> &'static [u8; 8] {
         match self {
             Self::Main => b"Swarm\0\0\0",
@@ -108,8 +109,8 @@ impl Generator {
         Duration::from_millis(self.rng.random_range(min.millis()..=max.millis()))
     }
 
-    /// Draws about uniformly on a logarithmic scale, in integers because floating point may differ between
-    /// machines. The result has three significant digits.
+    /// Draws about uniformly on a logarithmic scale, in integers because floating point may differ
+    /// between machines. The result has three significant digits.
     pub(crate) fn log_uniform(&mut self, range: RangeInclusive<u64>) -> u64 {
         let low = (*range.start()).max(1);
         let high = (*range.end()).max(1);

@@ -24,7 +24,8 @@ pub(crate) struct Incident<'a> {
 const BEGIN: Duration = Duration::ZERO;
 
 impl<'a> Incident<'a> {
-    /// Draws an incident that begins at a time, or at the next batch. The cluster may lack what some operations need.
+    /// Draws an incident that begins at a time, or at the next batch. The cluster may lack what
+    /// some operations need.
     pub(crate) fn draw(
         generator: &'a mut Generator,
         scenario: &'a Scenario,
@@ -123,7 +124,8 @@ impl<'a> Incident<'a> {
         self.link(Clog, ["drivers", &node], at, length).on = Some(Trigger::Write);
     }
 
-    /// Several times, a restore undoes the last batch, and the batch of another writer gets its revision.
+    /// Several times, a restore undoes the last batch, and the batch of another writer gets its
+    /// revision.
     fn reused_revisions(&mut self) {
         let acknowledged = self
             .scenario
@@ -144,7 +146,8 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// Tables of other sizes are created, and others than the oldest are dropped. The cluster record gets many ranges of ids.
+    /// Tables of other sizes are created, and others than the oldest are dropped. The cluster
+    /// record gets many ranges of ids.
     fn uneven_tables(&mut self) {
         let mut at = BEGIN;
         for _ in 0..4 {
@@ -159,7 +162,8 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// Replicas are moved away from the nodes that their hash chooses. Then a node is removed and added again.
+    /// Replicas are moved away from the nodes that their hash chooses. Then a node is removed and
+    /// added again.
     fn moved_replicas(&mut self) {
         let node = self.nodes.first().cloned();
         let length = self.time(20..=200);
@@ -170,7 +174,8 @@ impl<'a> Incident<'a> {
         self.add(Action::AddNode, added_at, BEGIN).node = node;
     }
 
-    /// Nodes are down for about `replace-after`, or for a minute if that is longer. Meanwhile the active driver changes.
+    /// Nodes are down for about `replace-after`, or for a minute if that is longer. Meanwhile the
+    /// active driver changes.
     pub(crate) fn long_downtime(&mut self) {
         let limit = self
             .scenario
@@ -221,15 +226,16 @@ impl<'a> Incident<'a> {
         self.add(PauseDriver, length, cut).target = Some(ACTIVE.to_owned());
     }
 
-    /// A node stays connected, but its service is down for longer than the handover of its leases may take.
+    /// A node stays connected, but its service is down for longer than the handover of its leases
+    /// may take.
     pub(crate) fn long_service_failure(&mut self) {
         let node = self.nodes[0].clone();
         let length = self.time(1_000..=1_400);
         self.add(Action::FailService, BEGIN, length).node = Some(node);
     }
 
-    /// A node without leases gets some from a single holder. It is then cut off, while a gap in the store's replies makes the
-    /// driver wait for all holders, and other leases are to be published.
+    /// A node without leases gets some from a single holder. It is then cut off, while a gap in the
+    /// store's replies makes the driver wait for all holders, and other leases are to be published.
     pub(crate) fn new_holder(&mut self) {
         let nodes = self.nodes.clone();
         let takeover = self.scenario.timings.takeover;
@@ -246,8 +252,9 @@ impl<'a> Incident<'a> {
         self.add(CreateTables, gap_at + gap, BEGIN);
     }
 
-    /// A disturbance of the store repeats until all faults end. It is mostly longer than the takeover time, but too short to
-    /// cost a lease. Meanwhile a node fails or is drained, and a table is created.
+    /// A disturbance of the store repeats until all faults end. It is mostly longer than the
+    /// takeover time, but too short to cost a lease. Meanwhile a node fails or is drained, and a
+    /// table is created.
     pub(crate) fn repeated_disturbance(&mut self) {
         let timings = self.scenario.timings;
         let longest = timings
@@ -285,8 +292,8 @@ impl<'a> Incident<'a> {
         self.add(CreateTables, created_at, BEGIN);
     }
 
-    /// The leases of a new table must be granted a second time, because a node stops just as it gets its offers. Before that,
-    /// other writes overtake several batches.
+    /// The leases of a new table must be granted a second time, because a node stops just as it
+    /// gets its offers. Before that, other writes overtake several batches.
     pub(crate) fn withdrawn_offers(&mut self) {
         self.contended_writes();
         let mut at = BEGIN;
@@ -300,7 +307,8 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// One everyday event. Alone in a seed, it has the smallest budgets, and the shares have time to become even.
+    /// One everyday event. Alone in a seed, it has the smallest budgets, and the shares have time
+    /// to become even.
     pub(crate) fn routine(&mut self) {
         let action = self.one_of(&[
             RestartNode,
@@ -313,7 +321,8 @@ impl<'a> Incident<'a> {
         self.add(action, BEGIN, down);
     }
 
-    /// Faults at the limit of the [`Tolerances`], one after the other. The timings may first become longer.
+    /// Faults at the limit of the [`Tolerances`], one after the other. The timings may first become
+    /// longer.
     pub(crate) fn small_faults(&mut self) {
         let mut scenario = self.scenario.clone();
         let mut at = BEGIN;
@@ -370,7 +379,8 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// The leases become longer, and the cluster is brought back with the first timings. A driver restarts during the wait.
+    /// The leases become longer, and the cluster is brought back with the first timings. A driver
+    /// restarts during the wait.
     pub(crate) fn new_generation(&mut self) {
         let node = self.nodes[0].clone();
         let lost_at = self.time(100..=400);
@@ -387,8 +397,8 @@ impl<'a> Incident<'a> {
         self.add(action, later, down);
     }
 
-    /// The active driver is cut off from the store for long. Meanwhile a node joins that only the other drivers reach, and gets
-    /// leases. Then the store loses all of that.
+    /// The active driver is cut off from the store for long. Meanwhile a node joins that only the
+    /// other drivers reach, and gets leases. Then the store loses all of that.
     fn join_during_split(&mut self) {
         if self.scenario.cluster.drivers == 1 {
             return self.power_failure();
@@ -417,7 +427,8 @@ impl<'a> Incident<'a> {
         self.add(CreateTables, 2 * down, BEGIN);
     }
 
-    /// Two drivers get commands at once, while one gets no replies. The store loses the record before the last ones.
+    /// Two drivers get commands at once, while one gets no replies. The store loses the record
+    /// before the last ones.
     pub(crate) fn racing_commands(&mut self) {
         let cut = self.time(20..=60);
         let down = self.time(1..=2);
@@ -456,7 +467,8 @@ impl<'a> Incident<'a> {
         let first = nodes.first().cloned();
         let new = |index| Some(format!("node{}", nodes.len() + 1 + index));
         match self.generator.rng.random_range(0..4) {
-            // A node is replaced while it hangs. A driver restarts before the old process continues.
+            // A node is replaced while it hangs. A driver restarts before the old process
+            // continues.
             0 => {
                 self.add(RestartNode, BEGIN, down).node = first.clone();
                 self.add(CrashDriver, later / 2, down).target =
@@ -501,10 +513,11 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// The active driver is cut off from the store, and each node from some drivers. When the driver is back, the store loses the
-    /// writes of that time, or its leases.
+    /// The active driver is cut off from the store, and each node from some drivers. When the
+    /// driver is back, the store loses the writes of that time, or its leases.
     fn split(&mut self) {
-        // A renewal that is sent during the split is valid until 150 %. A successor may be able to finish its wait before.
+        // A renewal that is sent during the split is valid until 150 %. A successor may be able to
+        // finish its wait before.
         let timings = self.scenario.timings;
         let waited = 110
             + 100 * (timings.takeover + 2 * timings.max_skew).millis()
@@ -553,7 +566,8 @@ impl<'a> Incident<'a> {
         self.add(RestoreStore, end, down).age = Some(end);
     }
 
-    /// All processes restart and the store loses writes, while one node is cut off and keeps running for some time.
+    /// All processes restart and the store loses writes, while one node is cut off and keeps
+    /// running for some time.
     fn power_failure(&mut self) {
         let nodes = self.nodes.clone();
         let down = self.time(1..=2);
@@ -591,7 +605,8 @@ impl<'a> Incident<'a> {
         self.link(SlowLink, ["store", ACTIVE], BEGIN, length).delay = Some(self.time(60..=100));
     }
 
-    /// A node and the store are nearly too slow for renewals. Afterwards that node has to take all leases.
+    /// A node and the store are nearly too slow for renewals. Afterwards that node has to take all
+    /// leases.
     fn slow_node(&mut self) {
         let nodes = self.nodes.clone();
         let length = self.time(200..=1_200);
@@ -650,8 +665,8 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// A wall clock is far beyond the maximum skew: on one machine, or on all machines of a cluster with one driver. Drivers
-    /// restart, and read it.
+    /// A wall clock is far beyond the maximum skew: on one machine, or on all machines of a cluster
+    /// with one driver. Drivers restart, and read it.
     pub(crate) fn wrong_clock(&mut self) {
         // Nodes with slow links can't measure a smaller error.
         let timings = &self.scenario.timings;

@@ -1,4 +1,5 @@
-//! [`InitialState`]: the tables, replicas and leases of an existing cluster, from which a simulation continues.
+//! [`InitialState`]: the tables, replicas and leases of an existing cluster, from which a
+//! simulation continues.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,11 +22,13 @@ pub struct InitialState {
 }
 
 impl InitialState {
-    /// The leases with the same ages at another time. Those that may be prolonged last until `renewed_until`.
+    /// The leases with the same ages at another time. Those that may be prolonged last until
+    /// `renewed_until`.
     pub fn leases_at(&self, now: HybridTimestamp, renewed_until: HybridTimestamp) -> LeaseBatch {
         let shift = |time: HybridTimestamp| {
             let physical = (time.physical() + now.physical()).saturating_sub(self.time.physical());
-            // An imported time can be too close to a limit of timestamps to be shifted. It is far from now either way.
+            // An imported time can be too close to a limit of timestamps to be shifted. It is far
+            // from now either way.
             HybridTimestamp::new(physical, time.logical()).unwrap_or(time)
         };
         let rows = self.leases.rows().iter().map(|row| {

@@ -1,10 +1,13 @@
-//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
+//! instead.
 //!
-//! Scenarios: the settings of a cluster, and a simulated world around it with its network, clocks, faults and expectations.
-//! This crate parses and validates them, and runs nothing. `leasehold-sim` runs a scenario.
+//! Scenarios: the settings of a cluster, and a simulated world around it with its network, clocks,
+//! faults and expectations. This crate parses and validates them, and runs nothing. `leasehold-sim`
+//! runs a scenario.
 //!
-//! Begin at [`Scenario`]. [`SettingsFile`] reads a file, and [`SimulationStart`] continues a stored cluster and its scenario. [`Operation`] is a
-//! fault or another event, and `swarm.rs` draws the operations of a seed.
+//! Begin at [`Scenario`]. [`SettingsFile`] reads a file, and [`SimulationStart`] continues a stored
+//! cluster and its scenario. [`Operation`] is a fault or another event, and `swarm.rs` draws the
+//! operations of a seed.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_types)]

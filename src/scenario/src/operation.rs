@@ -33,7 +33,8 @@ const MAX_STEP: Duration = Duration::from_secs(3_600);
 /// Maximum drift of a clock, parts per million.
 const MAX_PPM: i64 = 100_000;
 
-/// An operation: a fault, or a change that an operator could make. Each [`Action`] takes some of the settings.
+/// An operation: a fault, or a change that an operator could make. Each [`Action`] takes some of
+/// the settings.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Operation {
@@ -208,7 +209,8 @@ impl Operation {
         self.percent.unwrap_or(if is_scale { 200 } else { 20 })
     }
 
-    /// Checks that the settings are valid, that the action takes them, and that it can act on the processes.
+    /// Checks that the settings are valid, that the action takes them, and that it can act on the
+    /// processes.
     pub fn validate(&self, names: &ProcessNames) -> Result<(), ScenarioError> {
         let invalid = |reason: String| Err(ScenarioError::Invalid(format!("operation: {reason}")));
         let action = self.action;
@@ -365,7 +367,8 @@ impl fmt::Display for Operation {
     }
 }
 
-/// Parses an action and its settings, such as `restart-node node2 down 30s at 1m`. The default of `at` is 0.
+/// Parses an action and its settings, such as `restart-node node2 down 30s at 1m`. The default of
+/// `at` is 0.
 impl FromStr for Operation {
     type Err = ScenarioError;
 
@@ -585,7 +588,8 @@ actions! {
     CrashDriver "crash-driver" [Target, Point, Down],
     /// The active driver crashes, and comes back without its state.
     RestartDriver "restart-driver" [Down],
-    /// Nodes and drivers restart, one after the other, with a release that has another exchange version.
+    /// Nodes and drivers restart, one after the other, with a release that has another exchange
+    /// version.
     Upgrade "upgrade" [Target, Version, Down],
     /// A driver is paused.
     PauseDriver "pause-driver" [Target, For],
@@ -619,9 +623,11 @@ actions! {
     RemoveNode "remove-node" [Node, Target],
     /// A node begins a request to each group that it serves, which takes `for`.
     LongRequests "long-requests" [Node, For],
-    /// The virtual machine of a node is paused: its monotonic clock stands still, its wall clock does not.
+    /// The virtual machine of a node is paused: its monotonic clock stands still, its wall clock
+    /// does not.
     FreezeNode "freeze-node" [Node, For],
-    /// The wall clocks of machines are wrong by `step`, whatever the bound on clocks. A driver reads it when it starts.
+    /// The wall clocks of machines are wrong by `step`, whatever the bound on clocks. A driver
+    /// reads it when it starts.
     WrongClock "wrong-clock" [Target, Step, For],
     /// The timings of the running cluster change to a percentage of those at its start.
     ScaleTimings "scale-timings" [Percent],
@@ -629,13 +635,16 @@ actions! {
     DamageKey "damage-key" [Prefix],
     /// The service next to a node fails its health checks.
     FailService "fail-service" [Node, For],
-    /// The previous process of a node has only hung, and connects again. Without an earlier restart nothing happens.
+    /// The previous process of a node has only hung, and connects again. Without an earlier restart
+    /// nothing happens.
     ZombieNode "zombie-node" [Node],
     /// A driver runs on the store of another cluster, or of an earlier generation.
     WrongStore "wrong-store" [Target, For],
-    /// The store is lost and all drivers stop. They come back with a new generation of the cluster as it was at the start.
+    /// The store is lost and all drivers stop. They come back with a new generation of the cluster
+    /// as it was at the start.
     RecreateCluster "recreate-cluster" [Down],
-    /// A sidecar asks a node for the token of each group that it serves. These requests end by themselves, at their deadlines.
+    /// A sidecar asks a node for the token of each group that it serves. These requests end by
+    /// themselves, at their deadlines.
     TimedRequests "timed-requests" [Node],
     /// The virtual machine of a driver is paused: its monotonic clock stands still, its wall clock
     /// does not.

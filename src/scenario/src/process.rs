@@ -111,8 +111,8 @@ impl ProcessNames {
         }
     }
 
-    /// Index of a node. If no name has the form `node2`, that stands for the second node: scenarios then work
-    /// with any cluster.
+    /// Index of a node. If no name has the form `node2`, that stands for the second node: scenarios
+    /// then work with any cluster.
     ///
     /// # Errors
     /// If there is no such node.
@@ -133,7 +133,8 @@ impl ProcessNames {
         named.unwrap_or_default()
     }
 
-    /// The processes with a name: `all`, `nodes`, `drivers`, `store`, `driver2`, or that of a [`node`](Self::node).
+    /// The processes with a name: `all`, `nodes`, `drivers`, `store`, `driver2`, or that of a
+    /// [`node`](Self::node).
     ///
     /// # Errors
     /// If there is no such process.

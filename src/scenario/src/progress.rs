@@ -13,10 +13,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{Operation, Scenario};
 
-/// What a scenario has done, and what it does next. An operation is named by its index in the scenario.
+/// What a scenario has done, and what it does next. An operation is named by its index in the
+/// scenario.
 ///
-/// `leasehold run` stores the progress after each operation, before any effect of that operation reaches the store. A crash
-/// loses only the latest writes, so the store never has an effect of an operation that its progress still lists as upcoming.
+/// `leasehold run` stores the progress after each operation, before any effect of that operation
+/// reaches the store. A crash loses only the latest writes, so the store never has an effect of an
+/// operation that its progress still lists as upcoming.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Progress {
     /// The position that the scenario has reached.
@@ -25,12 +27,14 @@ pub struct Progress {
     /// The cluster time at that position.
     #[serde(with = "as_micros")]
     pub time: ClusterTime,
-    /// How long the scenario stands still from that time on. A continued run may need this time to start.
+    /// How long the scenario stands still from that time on. A continued run may need this time to
+    /// start.
     #[serde(with = "as_micros")]
     pub pause: Duration,
     /// Whether a driver has ever become active in this scenario.
     pub had_active_driver: bool,
-    /// Whether the run has stopped at that position. A run that was killed may have gone on until its next operation.
+    /// Whether the run has stopped at that position. A run that was killed may have gone on until
+    /// its next operation.
     pub has_stopped: bool,
     /// Number of operations that have run, with all repetitions.
     pub executed: u64,
@@ -42,7 +46,8 @@ pub struct Progress {
     pub waiting: Vec<NextRun>,
     /// The commands of operations that have no answer yet, oldest first.
     pub commands: Vec<SentCommand>,
-    /// The position at which the latest run of an operation is over. `None` if its effect has no end, like a step of a clock.
+    /// The position at which the latest run of an operation is over. `None` if its effect has no
+    /// end, like a step of a clock.
     #[serde(with = "ends_as_micros")]
     pub ends: BTreeMap<usize, Option<Duration>>,
     /// The nodes that stay down after `crash-node`.
@@ -131,7 +136,8 @@ impl Progress {
         self.time + self.pause + position.saturating_sub(self.position)
     }
 
-    /// The time from the position until the end of the scenario. `None` if the scenario has no `duration`.
+    /// The time from the position until the end of the scenario. `None` if the scenario has no
+    /// `duration`.
     pub fn time_left(&self, scenario: &Scenario) -> Option<Duration> {
         Some(scenario.duration?.saturating_sub(self.position))
     }
@@ -156,8 +162,9 @@ impl Progress {
             .collect()
     }
 
-    /// Prepares a stored progress for a run that starts at `time`, the latest cluster time in the store. Describes the operations
-    /// that were still going on. They end, because the new run starts with new processes, links and clocks.
+    /// Prepares a stored progress for a run that starts at `time`, the latest cluster time in the
+    /// store. Describes the operations that were still going on. They end, because the new run
+    /// starts with new processes, links and clocks.
     pub(crate) fn continue_at(
         &mut self,
         time: ClusterTime,
@@ -166,7 +173,8 @@ impl Progress {
     ) -> Vec<String> {
         let heal = scenario.heal.map(Duration::floor_micros);
         if let Some(heal) = heal {
-            // At the position of `heal`, a first run comes before the end of the faults, and a repetition after it.
+            // At the position of `heal`, a first run comes before the end of the faults, and a
+            // repetition after it.
             let is_first = |next: &NextRun| {
                 let operation = scenario.operations.get(next.operation);
                 operation.is_some_and(|operation| operation.at.floor_micros() == next.position)
@@ -178,15 +186,16 @@ impl Progress {
             }
         }
         if !self.has_stopped {
-            // The stored time comes from the clock of a driver, which can be ahead. The run has not passed its next
-            // operation, because it would have stored its progress then.
+            // The stored time comes from the clock of a driver, which can be ahead. The run has not
+            // passed its next operation, because it would have stored its progress then.
             let due = self.upcoming.iter().map(|next| next.position);
             let due = due.chain(heal.filter(|heal| *heal > self.position));
             self.position = due.fold(self.position_at(time), Duration::min);
         }
         self.time = time;
         self.has_stopped = false;
-        // An operation must not find the cluster without an active driver, or the nodes without their leases.
+        // An operation must not find the cluster without an active driver, or the nodes without
+        // their leases.
         let timings = &scenario.timings;
         let start = timings.takeover + timings.renewal_interval();
         let ready_at = self.position.saturating_add(start);

@@ -1,6 +1,7 @@
 //! [`Scenario`]: all settings of a cluster, and the simulated world around it.
 //!
-//! Its serialized form is that of JSON reports. For files see [`SettingsFile`](crate::SettingsFile).
+//! Its serialized form is that of JSON reports. For files see
+//! [`SettingsFile`](crate::SettingsFile).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -88,13 +89,15 @@ settings! {
         /// Time at which all faults end. The cluster must then recover within a bound.
         #[serde(with = "optional_text", skip_serializing_if = "Option::is_none")]
         heal: Option<Duration> = None => key("heal", Time, Workload);
-        /// Whether one node and one driver may crash for good at `heal`. A swarm sets this in the scenarios that it draws.
+        /// Whether one node and one driver may crash for good at `heal`. A swarm sets this in the
+        /// scenarios that it draws.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         crash_at_heal: bool = false => key("crash-at-heal", Plain, World);
         /// Names of the first nodes. The others are numbered.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         node_names: Vec<NodeName> = Vec::new();
-        /// The nodes of each availability zone. The replicas of a partition are in as many different zones as possible.
+        /// The nodes of each availability zone. The replicas of a partition are in as many
+        /// different zones as possible.
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
         availability_zones: BTreeMap<AvailabilityZone, Vec<NodeName>> = BTreeMap::new();
         /// Size of the cluster.
@@ -133,7 +136,8 @@ settings! {
         /// In a continued run, the cluster as it was at the start of the scenario.
         #[serde(skip)]
         original: Option<OriginalCluster> = None;
-        /// Replaces the [nodes that drivers run on](Self::driver_hosts). Drivers beyond the list run alone.
+        /// Replaces the [nodes that drivers run on](Self::driver_hosts). Drivers beyond the list
+        /// run alone.
         #[serde(skip)]
         chosen_driver_hosts: Option<Vec<NodeName>> = None;
     }
@@ -145,7 +149,8 @@ impl Scenario {
         Self::default().with_config(ClusterConfig::of_model(model, nodes))
     }
 
-    /// The scenario with these settings, and the defaults of its model for all others. It is not validated.
+    /// The scenario with these settings, and the defaults of its model for all others. It is not
+    /// validated.
     #[doc(hidden)]
     pub fn from_settings(settings: &Settings) -> Result<Self, ScenarioError> {
         let world = settings.apply(world_keys(), &Self::default())?;
@@ -213,7 +218,8 @@ impl Scenario {
         self.model.rules()
     }
 
-    /// Time without a heartbeat after which a driver takes over. A single voter elects itself at once.
+    /// Time without a heartbeat after which a driver takes over. A single voter elects itself at
+    /// once.
     #[doc(hidden)]
     pub const fn takeover(&self) -> Duration {
         if self.rules().store_elects_driver && self.cluster.drivers == 1 {
@@ -229,7 +235,8 @@ impl Scenario {
             .store_majority(self.cluster.nodes, self.cluster.drivers, down)
     }
 
-    /// Whether the store can write while these nodes are down. The answer is certain if the voters are known.
+    /// Whether the store can write while these nodes are down. The answer is certain if the voters
+    /// are known.
     pub fn store_majority_without(&self, down: &[NodeName]) -> StoreMajority {
         let Some(voters) = self.known_voters() else {
             return self.store_majority(down.len());
@@ -251,8 +258,9 @@ impl Scenario {
         (voters.len() == self.cluster.drivers as usize).then_some(voters)
     }
 
-    /// The node that each driver runs on: the voters if they are known, otherwise the first nodes. The first of these
-    /// drivers is active at the start. Empty if the drivers are processes of their own.
+    /// The node that each driver runs on: the voters if they are known, otherwise the first nodes.
+    /// The first of these drivers is active at the start. Empty if the drivers are processes of
+    /// their own.
     pub fn driver_hosts(&self) -> Vec<NodeName> {
         if !self.world_rules().store_runs_on_nodes {
             return Vec::new();
@@ -288,8 +296,8 @@ impl Scenario {
         ProcessNames::new(&self.node_names, self.cluster.nodes, self.cluster.drivers)
     }
 
-    /// The names of the nodes and drivers, followed by the nodes that operations add. In a continued run the nodes keep their
-    /// order, and the removed ones are included.
+    /// The names of the nodes and drivers, followed by the nodes that operations add. In a
+    /// continued run the nodes keep their order, and the removed ones are included.
     #[doc(hidden)]
     pub fn all_process_names(&self) -> ProcessNames {
         let present = self.process_names();
@@ -329,8 +337,8 @@ impl Scenario {
         self.clocks.bound.unwrap_or(default)
     }
 
-    /// The [margin of a renewal](Timings::margin) in this scenario. If holders always stop `max-skew`
-    /// before the expiration, `clock-skew` is subtracted too.
+    /// The [margin of a renewal](Timings::margin) in this scenario. If holders always stop
+    /// `max-skew` before the expiration, `clock-skew` is subtracted too.
     pub fn margin(&self, until_expiration: SignedDuration) -> SignedDuration {
         let early_stop = if self.rules().stops_serving_early {
             self.clocks.max_offset
@@ -419,7 +427,8 @@ impl Scenario {
         Ok(())
     }
 
-    /// What the timings must fit in this simulated world. Its clocks don't count, because a scenario may break their limit on purpose.
+    /// What the timings must fit in this simulated world. Its clocks don't count, because a
+    /// scenario may break their limit on purpose.
     #[doc(hidden)]
     pub fn surroundings(&self) -> Surroundings {
         Surroundings {

@@ -46,8 +46,8 @@ pub(crate) fn from_table<T: DeserializeOwned>(table: &Map<String, Value>) -> Res
     })
 }
 
-/// The valid name that is most like the given one. A name that begins with the given one is a better hint than one with
-/// few different letters.
+/// The valid name that is most like the given one. A name that begins with the given one is a
+/// better hint than one with few different letters.
 pub(crate) fn nearest_name<T: AsRef<str>>(
     given: &str,
     valid: impl Iterator<Item = T>,
@@ -175,7 +175,8 @@ impl NetworkSettings {
     }
 
     /// Draws the store's latency. Half of all requests take the median. The others are uniformly
-    /// distributed between the given percentiles, so they are slower than those of most real stores.
+    /// distributed between the given percentiles, so they are slower than those of most real
+    /// stores.
     pub fn draw_store_latency(&self, rng: &mut ChaCha8Rng) -> Duration {
         let (min, max) = match rng.random_range(0..100) {
             ..50 => return self.store_latency,
@@ -201,14 +202,16 @@ impl NetworkSettings {
 }
 
 settings! {
-    /// Requests of simulated clients. Each table's keys are divided into ranges, one for each partition.
+    /// Requests of simulated clients. Each table's keys are divided into ranges, one for each
+    /// partition.
     #[derive(Clone, Copy, PartialEq, Debug)]
     pub struct Load in "load" {
         /// Simulated client requests per second of cluster time. `leasehold hot` shows their cost.
         requests: u32 = 0 => key("requests", Number, Workload).range(0, 1_000_000);
         /// Number of keys of each table.
         keys: u64 = 1_000_000 => key("load-keys", Number, Workload).range(1, 1_000_000_000_000);
-        /// Exponent of the Zipf distribution of tables and keys. With 0 all are requested equally often.
+        /// Exponent of the Zipf distribution of tables and keys. With 0 all are requested equally
+        /// often.
         skew: f64 = 0.8 => key("load-skew", Number, Workload).range(0, 4);
         /// Key statistics sample one of this many cost units.
         sample_every: u64 = 10 => key("load-sample-every", Number, Workload).range(1, 1_000_000);

@@ -1,7 +1,8 @@
-//! [`SimulationStart`]: starts a scenario on a stored cluster, or continues the stored scenario at its position.
+//! [`SimulationStart`]: starts a scenario on a stored cluster, or continues the stored scenario at
+//! its position.
 //!
-//! The store has the scenario in two parts: its [`Definition`], which each start writes, and its [`Progress`], which each
-//! operation changes.
+//! The store has the scenario in two parts: its [`Definition`], which each start writes, and its
+//! [`Progress`], which each operation changes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,7 +29,8 @@ const CHANGED_SCENARIO: &str = "it has changed since it was started on this clus
 /// What the user asks of `leasehold run`, apart from the settings.
 #[derive(Clone, Debug, Default)]
 pub struct StartOptions {
-    /// Where the given scenario comes from. Without a source, given operations run once and are not stored.
+    /// Where the given scenario comes from. Without a source, given operations run once and are
+    /// not stored.
     pub source: Option<Source>,
     /// Whether the size of the stored cluster may change.
     pub may_resize: bool,
@@ -78,7 +80,8 @@ impl SimulationStart {
     /// Combines the stored cluster and its scenario with the given settings. May block.
     ///
     /// # Errors
-    /// As [`Start::plan_simulation`], or if the scenario is invalid, needs a simulated store, or has changed before its end.
+    /// As [`Start::plan_simulation`], or if the scenario is invalid, needs a simulated store, or
+    /// has changed before its end.
     pub fn plan(
         store: &dyn Metastorage,
         given: &Settings,
@@ -228,7 +231,8 @@ fn plan_cluster(
     Start::plan_simulation(store, given, surroundings, options.may_resize, environment)
 }
 
-/// Validates a scenario without the operations that are over. Those may name a node that the cluster no longer has.
+/// Validates a scenario without the operations that are over. Those may name a node that the
+/// cluster no longer has.
 fn validate_remaining(scenario: &Scenario, progress: &Progress) -> Result<(), ScenarioError> {
     let remaining = Scenario {
         operations: progress.remaining(scenario),
@@ -312,7 +316,8 @@ impl StoredScenario {
         })
     }
 
-    /// Whether a scenario that differs from this one is a new version of it, which the user may not want to start yet.
+    /// Whether a scenario that differs from this one is a new version of it, which the user may not
+    /// want to start yet.
     fn is_changed_before_end(&self, options: &StartOptions) -> bool {
         let sources = options.source.as_ref().zip(self.definition.source.as_ref());
         sources.is_some_and(|(given, stored)| given.is_same_file(stored))
@@ -320,8 +325,8 @@ impl StoredScenario {
             && !self.progress.has_ended(&self.scenario)
     }
 
-    /// The given settings without those that the first run has applied. Applying them again would undo what flags and operations
-    /// have changed since, for example by `add-node`.
+    /// The given settings without those that the first run has applied. Applying them again would
+    /// undo what flags and operations have changed since, for example by `add-node`.
     fn without_applied(
         &self,
         given: &Settings,

@@ -12,7 +12,8 @@ use leasehold_metastorage::store::{Entry, Metastorage, Range};
 
 use crate::{InitialState, Scenario};
 
-/// The stored cluster as the scenario of a simulation, and its settings. `None` if no leases are stored.
+/// The stored cluster as the scenario of a simulation, and its settings. `None` if no leases are
+/// stored.
 ///
 /// # Errors
 /// If the store can't be read.
@@ -22,7 +23,8 @@ pub fn load_scenario(store: &dyn Metastorage) -> Result<Option<(Scenario, Settin
     scenario_of_entries(&entries)
 }
 
-/// The scenario and the settings in the entries of one revision, with the deltas in ascending order. `None` if they have no leases.
+/// The scenario and the settings in the entries of one revision, with the deltas in ascending
+/// order. `None` if they have no leases.
 ///
 /// # Errors
 /// If an entry is damaged or a delta is missing.

@@ -1,13 +1,14 @@
-//! Swarm testing: each seed draws the kinds of its faults, their number and strength, and the settings of the
-//! cluster, so that rare combinations occur. The result is a scenario with a fixed schedule, which can be
-//! written to a file, replayed and shortened.
+//! Swarm testing: each seed draws the kinds of its faults, their number and strength, and the
+//! settings of the cluster, so that rare combinations occur. The result is a scenario with a fixed
+//! schedule, which can be written to a file, replayed and shortened.
 //!
-//! Most bugs need several faults within seconds. So most operations belong to a **burst**, which begins at a time or at an
-//! event of the protocol. Each seed also has one or two [`Incident`]s. Some seeds have only one incident, such as
-//! an everyday fault or a new generation. In one seed of three, a node joins before most faults.
+//! Most bugs need several faults within seconds. So most operations belong to a **burst**, which
+//! begins at a time or at an event of the protocol. Each seed also has one or two [`Incident`]s.
+//! Some seeds have only one incident, such as an everyday fault or a new generation. In one seed of
+//! three, a node joins before most faults.
 //!
-//! See Groce et al., "Swarm Testing" (ISSTA 2012): tests that each leave out some features find more than tests
-//! that have them all.
+//! See Groce et al., "Swarm Testing" (ISSTA 2012): tests that each leave out some features find
+//! more than tests that have them all.
 
 use std::time::Duration;
 
@@ -61,7 +62,8 @@ const ADDED_KINDS: &[(Action, Stream)] = &[
     (Action::FailService, Stream::FailService),
 ];
 
-/// The kinds that an incident or a step of their own draws, because random parameters would not suit them.
+/// The kinds that an incident or a step of their own draws, because random parameters would not
+/// suit them.
 const SPECIAL_KINDS: [Action; 3] = [
     Action::WrongClock,
     Action::ScaleTimings,
@@ -111,7 +113,8 @@ macro_rules! drawn_settings {
                 }
             }
 
-            /// Fixed settings are drawn too and then restored, so that they don't change the other draws.
+            /// Fixed settings are drawn too and then restored, so that they don't change the other
+            /// draws.
             fn restore_fixed(&self, original: &Scenario, drawn: &mut Scenario) {
                 $(if !self.draws($name) {
                     $(drawn.$section.$field = original.$section.$field;)+
@@ -160,8 +163,8 @@ drawn_settings! {
 }
 
 impl Swarm {
-    /// Connections time out if messages take much longer than the detection of a failure. If only one of these two
-    /// times is drawn, it follows the other.
+    /// Connections time out if messages take much longer than the detection of a failure. If only
+    /// one of these two times is drawn, it follows the other.
     fn fit_detection_and_delay(&self, scenario: &mut Scenario) {
         let do_nodes_watch = scenario.world_rules().nodes_watch_store;
         let network = &mut scenario.network;
@@ -320,7 +323,8 @@ impl<'a> ScheduleBuilder<'a> {
         Generator::new(self.scenario.seed, stream)
     }
 
-    /// Whether the swarm permits an operation, and it has an effect in a cluster with these processes.
+    /// Whether the swarm permits an operation, and it has an effect in a cluster with these
+    /// processes.
     fn is_allowed(&self, operation: &Operation, names: &ProcessNames) -> bool {
         !self.swarm.without.contains(&operation.action)
             && operation.validate(names).is_ok()
@@ -340,7 +344,8 @@ impl<'a> ScheduleBuilder<'a> {
         }
     }
 
-    /// Adds operations that don't depend on each other. Each kind is included with a probability of `percent`.
+    /// Adds operations that don't depend on each other. Each kind is included with a probability of
+    /// `percent`.
     fn add_independent_kinds(&mut self, percent: i32) {
         let Self {
             scenario, swarm, ..
@@ -406,7 +411,8 @@ impl<'a> ScheduleBuilder<'a> {
         }
     }
 
-    /// Adds the incidents that one of four seeds has, and the [`INCIDENT_KINDS`] that each seed must have.
+    /// Adds the incidents that one of four seeds has, and the [`INCIDENT_KINDS`] that each seed
+    /// must have.
     fn add_occasional_incidents(&mut self) {
         let Self {
             scenario, swarm, ..
@@ -444,7 +450,8 @@ impl<'a> ScheduleBuilder<'a> {
             .retain(|loss| !drawn.iter().any(|lag| may_lose_cluster_time(lag, loss)));
     }
 
-    /// Removes the operations that are not allowed, and the freezes that a change of a clock could hide.
+    /// Removes the operations that are not allowed, and the freezes that a change of a clock could
+    /// hide.
     fn remove_invalid(&mut self) {
         let mut drawn = std::mem::take(&mut self.operations);
         // An incident can add a node, and name it in its other operations.
@@ -468,8 +475,8 @@ impl<'a> ScheduleBuilder<'a> {
     }
 }
 
-/// Times are drawn for the default lease interval. With shorter leases they shrink in proportion. The result is rounded up to a
-/// microsecond.
+/// Times are drawn for the default lease interval. With shorter leases they shrink in proportion.
+/// The result is rounded up to a microsecond.
 fn shortened(time: Duration, timings: &Timings) -> Duration {
     let usual = Timings::default().lease_interval;
     let interval = timings.lease_interval.min(usual);
@@ -686,7 +693,8 @@ impl Generator {
         scenario.failures.catch_up = self.millis(1..=2_000);
     }
 
-    /// For one of three seeds the store is always slow. Requests then time out before or after their replies.
+    /// For one of three seeds the store is always slow. Requests then time out before or after
+    /// their replies.
     fn draw_store(&mut self, scenario: &mut Scenario) {
         let network = &mut scenario.network;
         network.timeout = self.millis(20..=4_000);
@@ -695,7 +703,8 @@ impl Generator {
         }
     }
 
-    /// In one of four seeds, many faults last longer than `replace-after`. Some of these have a single replica.
+    /// In one of four seeds, many faults last longer than `replace-after`. Some of these have a
+    /// single replica.
     fn draw_replacement(&mut self, scenario: &mut Scenario) {
         if self.is_one_in(4) && scenario.rules().hands_over_leases {
             scenario.failures.replace_after = Some(self.millis(1_000..=60_000));
@@ -705,7 +714,8 @@ impl Generator {
         }
     }
 
-    /// Lowers some of the limits that a small cluster would not reach. Each group of limits is drawn by itself.
+    /// Lowers some of the limits that a small cluster would not reach. Each group of limits is
+    /// drawn by itself.
     fn draw_limits(&mut self, scenario: &mut Scenario) {
         let groups = scenario
             .objects()
@@ -719,7 +729,8 @@ impl Generator {
         if self.is_one_in(3) {
             limits.blocked_packets = Some(self.count(1..=3));
         }
-        // Most seeds with small packets also have small queues, so that an update can be interrupted.
+        // Most seeds with small packets also have small queues, so that an update can be
+        // interrupted.
         let odds = if limits.blocked_packets.is_some() {
             3
         } else {
@@ -730,7 +741,8 @@ impl Generator {
                 .count(groups / 10..=groups / 4)
                 .min(default.packet_rows);
         }
-        // Grants and moves take more rounds with these limits, so most seeds keep the tighter budgets of a single round.
+        // Grants and moves take more rounds with these limits, so most seeds keep the tighter
+        // budgets of a single round.
         if self.is_one_in(16) {
             limits.offers_in_flight = self
                 .count(groups / 3..=groups / 2)

@@ -1,4 +1,5 @@
-//! [`Tolerances`]: the largest faults that must interrupt no partition. They follow from the settings alone.
+//! [`Tolerances`]: the largest faults that must interrupt no partition. They follow from the
+//! settings alone.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ const SILENT_HEARTBEATS: u32 = 15;
 /// Allowance for timers and clocks that count in whole milliseconds.
 pub const ROUNDING: Duration = Duration::from_millis(10);
 
-/// The limits of a **small fault**: alone, it costs no lease and causes no takeover. Zero tolerates nothing.
+/// The limits of a **small fault**: alone, it costs no lease and causes no takeover. Zero tolerates
+/// nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Tolerances {
     /// A pause of the active driver, or a stall of the store.
@@ -30,7 +32,8 @@ pub struct Tolerances {
 }
 
 impl Tolerances {
-    /// The tolerances of a cluster with the settings of a scenario. With a slow store or network there are none.
+    /// The tolerances of a cluster with the settings of a scenario. With a slow store or network
+    /// there are none.
     pub fn of(scenario: &Scenario) -> Self {
         let timings = &scenario.timings;
         let Timings {
@@ -49,7 +52,8 @@ impl Tolerances {
             return Self::default();
         }
         let drift = (2 * lease.times(scenario.clocks.drift_ppm) / 1_000_000).floor_micros();
-        // A renewal may wait for the write before it. The messages are the batch, and the error of the node's clock.
+        // A renewal may wait for the write before it. The messages are the batch, and the error of
+        // the node's clock.
         let renewal = 2 * request + 3 * message + drift + ROUNDING;
         let left_at_renewal = lease - timings.renewal_interval();
         let silence = SILENT_HEARTBEATS * node_heartbeat;

@@ -6,14 +6,15 @@ use serde::Serialize;
 /// The behaviour in which the surroundings of the drivers differ between the models.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WorldRules {
-    /// Nodes watch the store, and a membership service finds out which are up. Otherwise they run the code of
-    /// `leasehold node`, and get their leases in packets from the drivers.
+    /// Nodes watch the store, and a membership service finds out which are up. Otherwise they run
+    /// the code of `leasehold node`, and get their leases in packets from the drivers.
     pub nodes_watch_store: bool,
-    /// Any replica can win the election of a group, also before the failure of its leader is detected. Otherwise the
-    /// first replica that is up wins.
+    /// Any replica can win the election of a group, also before the failure of its leader is
+    /// detected. Otherwise the first replica that is up wins.
     pub elects_any_replica: bool,
-    /// The voters of the store are nodes of the cluster, one for each driver. See [`StoreMajority`]. A driver crashes and
-    /// pauses with its node. Until the store has a leader again, all requests wait.
+    /// The voters of the store are nodes of the cluster, one for each driver. See
+    /// [`StoreMajority`]. A driver crashes and pauses with its node. Until the store has a leader
+    /// again, all requests wait.
     pub store_runs_on_nodes: bool,
 }
 

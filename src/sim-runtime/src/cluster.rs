@@ -1,4 +1,5 @@
-//! [`SimulatedCluster`]: the state machine of `leasehold run`. It lets the daemon run a simulated cluster.
+//! [`SimulatedCluster`]: the state machine of `leasehold run`. It lets the daemon run a simulated
+//! cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -59,7 +60,8 @@ pub struct SimulatedCluster {
     first_nodes: BTreeSet<usize>,
     /// The definition, until it is stored together with the first progress.
     unstored_definition: Option<Definition>,
-    /// Whether the progress is stored. A run with the default world needs none until it gets a fault.
+    /// Whether the progress is stored. A run with the default world needs none until it gets a
+    /// fault.
     keeps_progress: bool,
     /// The [number of changes](Cluster::progress_changes) in the stored progress.
     stored_changes: Option<u64>,
@@ -67,8 +69,8 @@ pub struct SimulatedCluster {
 }
 
 impl SimulatedCluster {
-    /// Commits a start, and creates its cluster from the stored leases. Returns `None` if another process has changed the
-    /// cluster record since the start was planned. May block.
+    /// Commits a start, and creates its cluster from the stored leases. Returns `None` if another
+    /// process has changed the cluster record since the start was planned. May block.
     ///
     /// # Errors
     /// If the record or the scenario can't be stored.
@@ -128,7 +130,8 @@ impl SimulatedCluster {
         }
     }
 
-    /// The operation of an HTTP request. A step of a clock is refused if the cluster would make it smaller.
+    /// The operation of an HTTP request. A step of a clock is refused if the cluster would make it
+    /// smaller.
     fn parse_requested(&self, request: OperationRequest) -> Result<Box<Operation>, String> {
         let operation: Box<Operation> = serde_json::from_value(request.fields.into())
             .map_err(|error| InvalidOperation::from(error).to_string())?;
@@ -366,12 +369,14 @@ impl StateMachine for SimulatedCluster {
     }
 }
 
-/// The time of the event loop at a true time of the simulation. The event loop drives the simulation, so the two clocks are equal.
+/// The time of the event loop at a true time of the simulation. The event loop drives the
+/// simulation, so the two clocks are equal.
 const fn loop_time(time: ClusterTime) -> LocalTime {
     LocalTime::from_micros(time.micros())
 }
 
-/// The true time of the simulation at a time of the event loop. This is the inverse of [`loop_time`].
+/// The true time of the simulation at a time of the event loop. This is the inverse of
+/// [`loop_time`].
 const fn true_time(time: LocalTime) -> ClusterTime {
     ClusterTime::from_micros(time.micros())
 }

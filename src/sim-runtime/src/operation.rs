@@ -32,7 +32,8 @@ pub fn parse_operation(
     })
 }
 
-/// Whether an operation asks for a larger step of a clock than `bound`, at which simulated clocks stop.
+/// Whether an operation asks for a larger step of a clock than `bound`, at which simulated clocks
+/// stop.
 pub fn steps_clock_beyond(operation: &Operation, bound: Duration) -> bool {
     operation.action == Action::StepClock
         && operation

@@ -31,8 +31,8 @@ const DEFAULT_DURATION: Duration = Duration::from_secs(600);
 /// Time that a run continues after the cluster must have recovered.
 const DURATION_AFTER_RECOVERY: Duration = Duration::from_secs(5);
 
-/// Changes the simulated time of the runs. The end of all faults and the latest random fault keep their distance
-/// to the end of the run.
+/// Changes the simulated time of the runs. The end of all faults and the latest random fault keep
+/// their distance to the end of the run.
 ///
 /// # Errors
 /// If the time is too short for the faults: a time that is long enough, in whole seconds.
@@ -97,8 +97,8 @@ pub fn run_duration(scenario: &Scenario) -> Duration {
     scenario.duration.or(recovered).unwrap_or(DEFAULT_DURATION)
 }
 
-/// Runs a scenario until its end, the first violation, or until `stop` is set. The faults of its swarm
-/// must have been drawn already, by [`Scenario::for_seed`].
+/// Runs a scenario until its end, the first violation, or until `stop` is set. The faults of its
+/// swarm must have been drawn already, by [`Scenario::for_seed`].
 ///
 /// # Errors
 /// If the store can't be created or watched. This is not a violation.
@@ -219,8 +219,8 @@ impl Campaign<'_> {
         self.run_on_threads(seeds, &mut should_continue, None)
     }
 
-    /// Like [`run`](Self::run), but continues after a violation. Passes each run with a violation to
-    /// `on_violation`, in the order in which the runs end.
+    /// Like [`run`](Self::run), but continues after a violation. Passes each run with a violation
+    /// to `on_violation`, in the order in which the runs end.
     ///
     /// # Errors
     /// If the store of a run can't be created.
@@ -233,7 +233,8 @@ impl Campaign<'_> {
         self.run_on_threads(seeds, &mut should_continue, Some(&mut on_violation))
     }
 
-    /// The work of [`run`](Self::run). It is not generic, so that it is compiled in this crate, with optimisation.
+    /// The work of [`run`](Self::run). It is not generic, so that it is compiled in this crate,
+    /// with optimisation.
     fn run_on_threads(
         &self,
         seeds: Range<u64>,
@@ -313,8 +314,8 @@ pub struct CampaignSummary {
     pub trace_hash: u64,
     /// For each operation: the number of executions, and the number of runs with at least one.
     pub operations: BTreeMap<Action, (u64, u64)>,
-    /// For each invariant: the number of checks that could have failed, and the number of runs with
-    /// at least one.
+    /// For each invariant: the number of checks that could have failed, and the number of runs
+    /// with at least one.
     pub checks: BTreeMap<Invariant, (u64, u64)>,
     /// For how much of the time with faults the checker has demanded service.
     pub partition_time: PartitionTime,

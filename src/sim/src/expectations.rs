@@ -67,7 +67,8 @@ impl RunTotals {
     }
 }
 
-/// Evaluates each limit of valid expectations for the combined measures of some runs, and the totals of each of them.
+/// Evaluates each limit of valid expectations for the combined measures of some runs, and the
+/// totals of each of them.
 pub(crate) fn evaluate(
     expectations: &[Expectation],
     metrics: &RunMetrics,

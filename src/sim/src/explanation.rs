@@ -1,4 +1,5 @@
-//! [`Explanation`]: the operations of a run, the assumptions that they break, and the timeline of one partition.
+//! [`Explanation`]: the operations of a run, the assumptions that they break, and the timeline of
+//! one partition.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -74,15 +75,16 @@ impl Explanation {
         self.assumptions.broken()
     }
 
-    /// The last `count` entries of the timeline. The last two guards are always among them, because a violation can be about
-    /// a guard that was given long before it.
+    /// The last `count` entries of the timeline. The last two guards are always among them, because
+    /// a violation can be about a guard that was given long before it.
     pub fn last_entries(&self, count: usize) -> VecDeque<TimelineEntry> {
         let mut entries = self.timeline.clone();
         shorten(&mut entries, count);
         entries
     }
 
-    /// The simulated time from which a transcript shows what has led to a violation: it includes the last two guards.
+    /// The simulated time from which a transcript shows what has led to a violation: it includes
+    /// the last two guards.
     pub fn relevant_from(&self, violation: &Violation) -> Duration {
         let guards = self.last_entries(0);
         let recent = violation.elapsed.saturating_sub(MIN_RELEVANT);
@@ -95,7 +97,8 @@ impl Explanation {
         self.add_kind(cluster, text, EntryKind::Other);
     }
 
-    /// Adds an entry. It replaces one of its kind, if there have been only renewals and guards since.
+    /// Adds an entry. It replaces one of its kind, if there have been only renewals and guards
+    /// since.
     fn add_kind(&mut self, cluster: &Cluster, text: String, kind: EntryKind) {
         let mut routine = self
             .timeline

@@ -1,4 +1,5 @@
-//! [`GuardWatch`]: asks each node for a guard of one group, and finds the answers that have changed.
+//! [`GuardWatch`]: asks each node for a guard of one group, and finds the answers that have
+//! changed.
 
 use std::collections::BTreeMap;
 
@@ -19,12 +20,14 @@ pub(crate) struct GuardWatch {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Answer {
     token: HybridTimestamp,
-    /// The latest deadline with this token, rounded down to a millisecond. `None` if it has passed.
+    /// The latest deadline with this token, rounded down to a millisecond. `None` if it has
+    /// passed.
     deadline: Option<ClusterTime>,
 }
 
 impl GuardWatch {
-    /// The indexes of the nodes that answer otherwise than at the last call, each with its guard if it gives one.
+    /// The indexes of the nodes that answer otherwise than at the last call, each with its guard if
+    /// it gives one.
     pub(crate) fn changes(
         &mut self,
         cluster: &mut Cluster,

@@ -1,10 +1,13 @@
-//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
+//! instead.
 //!
-//! The simulator: runs the drivers and nodes of a scenario in simulated time, on a simulated network and a store in memory
-//! that can lose unsynced writes, and checks invariants after each event. The same seed gives the same run.
+//! The simulator: runs the drivers and nodes of a scenario in simulated time, on a simulated
+//! network and a store in memory that can lose unsynced writes, and checks invariants after each
+//! event. The same seed gives the same run.
 //!
-//! Begin at [`Simulation`], which runs a [`cluster::Cluster`]. [`check::Invariant`] lists what is checked, and
-//! `check/fault_table.rs` with `check/budgets.rs` says for how long each fault may interrupt a partition.
+//! Begin at [`Simulation`], which runs a [`cluster::Cluster`]. [`check::Invariant`] lists what is
+//! checked, and `check/fault_table.rs` with `check/budgets.rs` says for how long each fault may
+//! interrupt a partition.
 //!
 //! | module | |
 //! |---|---|

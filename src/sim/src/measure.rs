@@ -30,20 +30,23 @@ use crate::outages::{OutageComparison, OutageScore};
 
 /// The measured values of one run or of many.
 ///
-/// A group is served while a running node has received its accepted lease, and that has not expired on the node's clock.
+/// A group is served while a running node has received its accepted lease, and that has not expired
+/// on the node's clock.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct RunMetrics {
     /// Duration of each time in which no node served a group: from the moment at which its last
-    /// server stopped until the next one serves, or until the end of the run. Planned moves do not count.
+    /// server stopped until the next one serves, or until the end of the run. Planned moves do not
+    /// count.
     pub unserved: Distribution,
-    /// Duration of each time without a server in a planned move of a lease. As for drivers, one that takes
-    /// more than a second is an outage instead.
+    /// Duration of each time without a server in a planned move of a lease. As for drivers, one
+    /// that takes more than a second is an outage instead.
     pub planned_moves: Distribution,
     /// For each group that exists at the end, the sum of these times.
     pub unserved_per_group: Distribution,
     /// Number of groups that no node served at the end of their run.
     pub unserved_at_end: u64,
-    /// Age of each group that no node had served at the end, if that is more than a lease interval.
+    /// Age of each group that no node had served at the end, if that is more than a lease
+    /// interval.
     pub never_served: Distribution,
     /// The tables and zones with groups that were not served all the time, by kind and id.
     pub object_outages: BTreeMap<(GroupKind, i32), ObjectOutage>,
@@ -53,8 +56,8 @@ pub struct RunMetrics {
     pub outage_score: OutageScore,
     /// Time from the creation of a group until a node serves it.
     pub first_served: Distribution,
-    /// Time from the expiration or removal of an accepted lease until watchers receive the group's next one.
-    /// Shorter than the time without a server if the holder has failed.
+    /// Time from the expiration or removal of an accepted lease until watchers receive the group's
+    /// next one. Shorter than the time without a server if the holder has failed.
     pub lease_gaps: Distribution,
     /// The [margin](leasehold_scenario::Scenario::margin) of each renewal. 0 if it is negative,
     /// or if the renewal was missed.
@@ -62,19 +65,20 @@ pub struct RunMetrics {
     /// Number of renewals before the expiration, but without a margin. A holder with a fast clock
     /// may have stopped serving.
     pub close_renewals: u64,
-    /// Number of accepted leases that ended although they were not denied, and the holder was up and
-    /// expected their renewal.
+    /// Number of accepted leases that ended although they were not denied, and the holder was up
+    /// and expected their renewal.
     pub false_expiries: u64,
     /// Number of times that the common expiration passed before a renewal was stored.
     pub missed_renewals: u64,
-    /// Number of groups that have a live voter at the end, but no majority. The simulation has no consensus and
-    /// serves them.
+    /// Number of groups that have a live voter at the end, but no majority. The simulation has no
+    /// consensus and serves them.
     pub without_majority: u64,
     /// Largest number of nodes that were down at the same time. Maximum of all runs.
     pub most_nodes_down: usize,
     /// Number of times that a running node stopped serving a group because no renewal had arrived.
     pub expiries: u64,
-    /// Number of accepted leases whose holder is another node than that of the group's previous one.
+    /// Number of accepted leases whose holder is another node than that of the group's previous
+    /// one.
     pub holder_changes: u64,
     /// Number of requests to write a batch that the store executed, including repeated ones.
     pub write_requests: u64,
@@ -104,7 +108,8 @@ pub struct RunMetrics {
     pub unserved_requests: u64,
     /// Load of the busiest node in a window, percent of the average. Maximum of all windows.
     pub busiest_percent: u64,
-    /// Load of the busiest node in the last window of a run, percent of the average. Maximum of all runs.
+    /// Load of the busiest node in the last window of a run, percent of the average. Maximum of
+    /// all runs.
     pub busiest_at_end: u64,
     /// Messages between the processes.
     pub traffic: MessageCounts,

@@ -10,8 +10,9 @@ use leasehold_sketch::statistics::KeySnapshot;
 use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 
-/// Receives the events of a [`Simulation`](crate::Simulation): a [`MetricsCollector`](crate::measure::MetricsCollector), a
-/// [`Checker`](crate::check::Checker), or `()` for none.
+/// Receives the events of a [`Simulation`](crate::Simulation): a
+/// [`MetricsCollector`](crate::measure::MetricsCollector), a [`Checker`](crate::check::Checker), or
+/// `()` for none.
 pub trait Observer {
     /// A process is about to handle an event.
     #[doc(hidden)]
@@ -75,8 +76,8 @@ pub trait Observer {
     #[doc(hidden)]
     fn send_requests(&mut self, _cluster: &mut Cluster) {}
 
-    /// An event was handled, and its outputs were processed. Also called for an event that waits for a paused
-    /// process, or that was dropped because its process has restarted.
+    /// An event was handled, and its outputs were processed. Also called for an event that waits
+    /// for a paused process, or that was dropped because its process has restarted.
     fn after_step(&mut self, _cluster: &Cluster, _store: &dyn Metastorage) {}
 }
 

@@ -1,7 +1,9 @@
-//! [`OutageScore`]: compares the outages that drivers have recorded with what the nodes really served.
+//! [`OutageScore`]: compares the outages that drivers have recorded with what the nodes really
+//! served.
 //!
-//! The drivers know neither the injected faults nor what the nodes serve. The simulator knows both, so it can judge
-//! whether an outage was recorded and, in a run with a single fault, whether its cause fits that fault.
+//! The drivers know neither the injected faults nor what the nodes serve. The simulator knows both,
+//! so it can judge whether an outage was recorded and, in a run with a single fault, whether its
+//! cause fits that fault.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,8 +33,8 @@ pub struct OutageScore {
     pub spurious: u64,
     /// Number of those that ended before the first operation of their run.
     pub without_operation: u64,
-    /// For runs with a single operation: the number of long periods by that operation and by the recorded cause. The cause is
-    /// `None` if the period is not listed.
+    /// For runs with a single operation: the number of long periods by that operation and by the
+    /// recorded cause. The cause is `None` if the period is not listed.
     pub causes: BTreeMap<(Action, Option<OutageCause>), u64>,
 }
 
@@ -49,7 +51,8 @@ impl OutageScore {
         }
     }
 
-    /// The number of listed periods in [`causes`](Self::causes), and the number of those whose cause fits the operation.
+    /// The number of listed periods in [`causes`](Self::causes), and the number of those whose
+    /// cause fits the operation.
     pub fn fitting(&self) -> (u64, u64) {
         let listed = self
             .causes

@@ -79,7 +79,8 @@ struct Search<'a> {
     invariant: Invariant,
     /// Simulated time from the start of the best run to its violation.
     violation_time: Duration,
-    /// The duration of the first run. Some checks run at the end, so without this limit each candidate would be longer.
+    /// The duration of the first run. Some checks run at the end, so without this limit each
+    /// candidate would be longer.
     max_duration: Duration,
     best: Scenario,
     /// The result of the best run.

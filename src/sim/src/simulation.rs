@@ -75,7 +75,8 @@ impl Simulation {
     /// Creates the cluster of a valid scenario on an empty store.
     ///
     /// # Panics
-    /// May panic if [`Scenario::validate`] fails, so call that after you have changed the fields of a scenario.
+    /// May panic if [`Scenario::validate`] fails, so call that after you have changed the fields of
+    /// a scenario.
     pub fn new(scenario: Scenario, store: Arc<dyn CrashableStore>) -> Result<Self, StoreError> {
         let watch = store.watch(b"", 1)?;
         let initial_state = scenario.initial_state.clone();
@@ -329,7 +330,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Discards all revisions after `kept`, and restarts the watch. Returns the last revision that is left.
+    /// Discards all revisions after `kept`, and restarts the watch. Returns the last revision that
+    /// is left.
     fn truncate_store(
         &mut self,
         kept: Revision,
@@ -446,10 +448,12 @@ impl Simulation {
 }
 
 /// Time from the start until the leases of an initial state are due for renewal. The driver of an
-/// existing cluster is active already, so the three requests that make it active must not cost a lease.
+/// existing cluster is active already, so the three requests that make it active must not cost a
+/// lease.
 pub fn first_renewal(scenario: &Scenario) -> Duration {
     let timings = &scenario.timings;
-    // A node with connections is up after the handshake, a request for the time, its reply and a heartbeat.
+    // A node with connections is up after the handshake, a request for the time, its reply and a
+    // heartbeat.
     let messages = 5 * u32::from(!scenario.world_rules().nodes_watch_store);
     let active_after = (3 * scenario.network.max_request() + messages * scenario.network.max_delay)
         .floor_millis()

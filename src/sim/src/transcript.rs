@@ -31,7 +31,8 @@ use crate::simulation::START_TIME;
 /// selected.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Filter {
-    /// Only events that concern this group. The transcript then also has the guards that nodes give for it.
+    /// Only events that concern this group. The transcript then also has the guards that nodes
+    /// give for it.
     pub group: Option<GroupId>,
     /// Only events of these processes.
     pub target: Option<ProcessSelector>,

@@ -1,6 +1,7 @@
-//! Tests of the checker: the default `leasehold check` finds each injected bug, except a few that need another cluster. The
-//! schedule can be shortened to at most 10 operations, and the bug is also found with 30 nodes.
-//! `cargo test --test injected_bugs -- --include-ignored --nocapture` prints a table.
+//! Tests of the checker: the default `leasehold check` finds each injected bug, except a few that
+//! need another cluster. The schedule can be shortened to at most 10 operations, and the bug is
+//! also found with 30 nodes. `cargo test --test injected_bugs -- --include-ignored --nocapture`
+//! prints a table.
 
 // Bugs can't be enabled in a release build.
 #![cfg(debug_assertions)]
@@ -42,7 +43,8 @@ operation = [
 ]
 ";
 
-/// A node gets the driver's time so late that its clock drifts ahead by more than the skew. Tables are created.
+/// A node gets the driver's time so late that its clock drifts ahead by more than the skew. Tables
+/// are created.
 const FAST_CLOCK: &str = "
     duration = '3m'
     cluster = { tables = 2, partitions = 6 }
@@ -67,7 +69,8 @@ operation = [
 ]
 ";
 
-/// The lease interval becomes shorter. Then the store loses its leases, and only a node that is cut off knows them.
+/// The lease interval becomes shorter. Then the store loses its leases, and only a node that is cut
+/// off knows them.
 const SHORTER_LEASES: &str = "
     duration = '1m'
     cluster = { tables = 4, partitions = 5 }
@@ -137,8 +140,9 @@ fn scenario_of(bug: Bug) -> &'static str {
     }
 }
 
-/// The seeds of the default `check`. For a bug that few seeds find, they start at the one that found it last time. If that
-/// number is outdated, the search only takes longer, and the printed table has the new one.
+/// The seeds of the default `check`. For a bug that few seeds find, they start at the one that
+/// found it last time. If that number is outdated, the search only takes longer, and the printed
+/// table has the new one.
 fn seeds_for(bug: Bug) -> impl Iterator<Item = u64> {
     let first = match bug {
         Bug::NoEpochCondition => 75,
@@ -180,7 +184,8 @@ fn run_seed(swarm: &Scenario, seed: u64) -> (Scenario, RunResult) {
     (scenario, result.expect("a store"))
 }
 
-/// A scenario with its faults in a cluster of [`MANY_NODES`], with about as many groups for each node.
+/// A scenario with its faults in a cluster of [`MANY_NODES`], with about as many groups for each
+/// node.
 fn with_many_nodes(scenario: &Scenario) -> Scenario {
     let (mut large, nodes) = (scenario.clone(), scenario.cluster.nodes);
     large.cluster.nodes = MANY_NODES;
@@ -188,7 +193,8 @@ fn with_many_nodes(scenario: &Scenario) -> Scenario {
     large
 }
 
-/// Returns the number of runs until a bug violates an invariant with many nodes. `short` has done so with few.
+/// Returns the number of runs until a bug violates an invariant with many nodes. `short` has done
+/// so with few.
 fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
     let swarm = parse(match bug {
         // The first has no effect with more than 8 nodes. For the others, each node must be
@@ -202,7 +208,8 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
         | Bug::DenialTrusted => {
             return Some(0);
         }
-        // The default `check` finds these, but with many nodes its random faults need hundreds of runs.
+        // The default `check` finds these, but with many nodes its random faults need hundreds of
+        // runs.
         Bug::StopWithoutStart => LATE_STOPS,
         Bug::ReplyMatchedByGroup => LATE_ANSWERS,
         Bug::RenewOnlyWhenDue => BUSY_SLOW_STORE,
@@ -233,7 +240,8 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
     Some(runs)
 }
 
-/// Returns a seed at which a bug violates an invariant with a schedule that can be made short, and that schedule.
+/// Returns a seed at which a bug violates an invariant with a schedule that can be made short, and
+/// that schedule.
 fn find_and_shrink(bug: Bug) -> Option<(u64, ShrinkResult)> {
     let swarm = parse(scenario_of(bug));
     enable_bug(Some(bug));

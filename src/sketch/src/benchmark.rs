@@ -1,6 +1,8 @@
-//! Key statistics for `leasehold compare --sketches` and the benchmark, and the work that both measure.
+//! Key statistics for `leasehold compare --sketches` and the benchmark, and the work that both
+//! measure.
 //!
-//! The cases are those of Apache Druid's benchmark: few distinct keys of 99 bytes, each with weight 1.
+//! The cases are those of Apache Druid's benchmark: few distinct keys of 99 bytes, each with
+//! weight 1.
 
 use std::hint::black_box;
 use std::sync::Arc;

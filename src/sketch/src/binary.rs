@@ -1,5 +1,5 @@
-//! The binary encoding of snapshots, see docs/FORMATS.md: [`BinaryWriter`] and [`BinaryReader`]. JSON uses
-//! its encoding of the statistics of a table as well ([`encode_table`]).
+//! The binary encoding of snapshots, see docs/FORMATS.md: [`BinaryWriter`] and [`BinaryReader`].
+//! JSON uses its encoding of the statistics of a table as well ([`encode_table`]).
 
 use std::collections::BTreeMap;
 
@@ -77,7 +77,8 @@ impl SnapshotWriter for BinaryWriter {
     }
 }
 
-/// Decodes a snapshot that arrives in chunks of any size. Each section is decoded as soon as it is complete.
+/// Decodes a snapshot that arrives in chunks of any size. Each section is decoded as soon as it is
+/// complete.
 #[derive(Debug, Default)]
 pub(crate) struct BinaryReader {
     next: Section,
@@ -95,8 +96,8 @@ pub(crate) struct BinaryReader {
     tables: BTreeMap<ObjectId, TableStatistics>,
 }
 
-/// A part of a snapshot whose length is known when it begins. `remaining` counts the costs or tables from
-/// here on.
+/// A part of a snapshot whose length is known when it begins. `remaining` counts the costs or
+/// tables from here on.
 #[derive(Clone, Copy, Debug, Default)]
 enum Section {
     /// Version, mode and the length of the node's name.
@@ -224,7 +225,8 @@ impl BinaryReader {
         Ok(())
     }
 
-    /// Decodes the next section and returns the one after it. Errors contain offsets in the section.
+    /// Decodes the next section and returns the one after it. Errors contain offsets in the
+    /// section.
     fn parse(&mut self, bytes: &[u8]) -> Result<Section, DecodeError> {
         let field = self.next.name();
         let reader = &mut Reader::new(bytes);

@@ -27,8 +27,8 @@ impl Selection {
         tables.is_none_or(|tables| tables.contains(&table))
     }
 
-    /// Weight of the keys of tables that are not tracked. It belongs to no particular table, so that it is 0
-    /// if tables are selected.
+    /// Weight of the keys of tables that are not tracked. It belongs to no particular table, so
+    /// that it is 0 if tables are selected.
     pub(crate) fn untracked(&self) -> u64 {
         match self.tables {
             Some(_) => 0,

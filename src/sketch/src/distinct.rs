@@ -6,9 +6,9 @@ use leasehold_format::model::random::SplitMix64;
 
 use crate::key::{RequestKey, truncate_key};
 
-/// A sample of the distinct keys of one table. At level n it contains the keys whose hash begins with at
-/// least n zero bits, which is one of 2^n keys on average. Samples of the same keys at the same level are
-/// equal on all nodes.
+/// A sample of the distinct keys of one table. At level n it contains the keys whose hash begins
+/// with at least n zero bits, which is one of 2^n keys on average. Samples of the same keys at the
+/// same level are equal on all nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DistinctSample {
     level: u32,

@@ -1,9 +1,9 @@
-//! Encoding and decoding snapshots: [`chunks`] and [`Decoder`]. The binary form is for programs, JSON for
-//! people and older peers.
+//! Encoding and decoding snapshots: [`chunks`] and [`Decoder`]. The binary form is for programs,
+//! JSON for people and older peers.
 //!
-//! Both work chunk by chunk, so that neither side holds a snapshot in memory twice. The receiver takes the
-//! encoding from the content type of the response, not from its request: an old peer always responds with
-//! JSON.
+//! Both work chunk by chunk, so that neither side holds a snapshot in memory twice. The receiver
+//! takes the encoding from the content type of the response, not from its request: an old peer
+//! always responds with JSON.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,8 +47,8 @@ impl Encoding {
     }
 }
 
-/// Encodes a snapshot, or only some of its tables. Each chunk is encoded on demand. Chunks are larger than
-/// about 64 KiB only if the statistics of a single table are.
+/// Encodes a snapshot, or only some of its tables. Each chunk is encoded on demand. Chunks are
+/// larger than about 64 KiB only if the statistics of a single table are.
 pub fn chunks(
     snapshot: Arc<KeySnapshot>,
     tables: Option<BTreeSet<ObjectId>>,

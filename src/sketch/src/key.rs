@@ -12,8 +12,8 @@ use datasketches::kll::KllValue;
 /// Maximum length of a key in bytes. Longer keys are truncated, which keeps their order.
 pub const MAX_KEY_LEN: usize = 1024;
 
-/// Estimated memory size of a key without its bytes: [`RequestKey`] itself, two reference counters, the overhead
-/// of the allocator, and the key's weight. An encoded key is smaller.
+/// Estimated memory size of a key without its bytes: [`RequestKey`] itself, two reference counters,
+/// the overhead of the allocator, and the key's weight. An encoded key is smaller.
 pub(crate) const KEY_OVERHEAD: usize = 56;
 
 pub(crate) fn truncate_key(key: &[u8]) -> &[u8] {
@@ -71,7 +71,8 @@ impl Ord for RequestKey {
             (KeyBytes::Inline(a, _), KeyBytes::Inline(b, _)) if head(a) != head(b) => {
                 head(a).cmp(&head(b))
             }
-            // A sketch contains many clones of heavy keys. They are equal without a look at their bytes.
+            // A sketch contains many clones of heavy keys. They are equal without a look at their
+            // bytes.
             (KeyBytes::Shared(a), KeyBytes::Shared(b)) if Arc::ptr_eq(a, b) => Ordering::Equal,
             _ => self.as_bytes().cmp(other.as_bytes()),
         }
@@ -97,7 +98,8 @@ impl fmt::Debug for RequestKey {
     }
 }
 
-/// Keys are encoded like strings in DataSketches for other languages: the length (4 bytes, little-endian), then the bytes.
+/// Keys are encoded like strings in DataSketches for other languages: the length (4 bytes,
+/// little-endian), then the bytes.
 impl KllValue for RequestKey {
     const MIN_SERIALIZED_SIZE: usize = 4;
 

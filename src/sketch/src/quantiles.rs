@@ -1,5 +1,5 @@
-//! [`Quantiles`]: quantiles of keys by weight. Wraps a KLL sketch (Karnin, Lang, Liberty 2016) of the crate
-//! `datasketches`.
+//! [`Quantiles`]: quantiles of keys by weight. Wraps a KLL sketch (Karnin, Lang, Liberty 2016) of
+//! the crate `datasketches`.
 
 use std::fmt;
 
@@ -8,22 +8,24 @@ use datasketches::kll::{KllSketch, SortedView};
 
 use crate::key::{KEY_OVERHEAD, RequestKey};
 
-/// The highest resolution. The error of a rank is below 0.3 % of the total weight in 99 % of all cases.
+/// The highest resolution. The error of a rank is below 0.3 % of the total weight in 99 % of all
+/// cases.
 const MAX_K: u16 = 1024;
 
-/// The lowest resolution. The error of a rank is below 10 % of the total weight in about 60 % of all cases.
+/// The lowest resolution. The error of a rank is below 10 % of the total weight in about 60 % of
+/// all cases.
 const MIN_K: u16 = 8;
 
-/// Maximum total weight of a sketch. With more than twice this weight, a sketch could get more levels than
-/// its encoding supports. Other languages also read weights as signed numbers.
+/// Maximum total weight of a sketch. With more than twice this weight, a sketch could get more
+/// levels than its encoding supports. Other languages also read weights as signed numbers.
 pub const MAX_WEIGHT: u64 = 1 << 62;
 
 /// Quantiles of the keys of one table.
 #[derive(Clone)]
 pub struct Quantiles {
     sketch: KllSketch<RequestKey>,
-    /// An upper bound for the memory size of all keys except the smallest and the greatest. It is not exact,
-    /// because the sketch does not report which keys it drops.
+    /// An upper bound for the memory size of all keys except the smallest and the greatest. It is
+    /// not exact, because the sketch does not report which keys it drops.
     memory_size: usize,
 }
 
@@ -96,8 +98,9 @@ impl Quantiles {
         self.update_memory_size(self.serialize().len());
     }
 
-    /// Computes the memory size from the length of the encoded sketch. That contains the bytes of each key, 4
-    /// bytes for its length, and again the smallest and the greatest key if there are several.
+    /// Computes the memory size from the length of the encoded sketch. That contains the bytes of
+    /// each key, 4 bytes for its length, and again the smallest and the greatest key if there are
+    /// several.
     fn update_memory_size(&mut self, encoded_size: usize) {
         let min_and_max = match self.weight() {
             0 | 1 => 0,
@@ -128,7 +131,8 @@ impl Quantiles {
         let key_size = key.memory_size();
         let old_count = self.sketch.num_retained();
         self.sketch.update_with_weight(key, weight);
-        // The sketch stores a light key `weight` times, and a heavy key once for each 1 bit of the weight.
+        // The sketch stores a light key `weight` times, and a heavy key once for each 1 bit of the
+        // weight.
         let copies = match self.sketch.num_retained().checked_sub(old_count) {
             Some(added) if added as u64 == weight => added,
             _ => weight.count_ones() as usize,
@@ -137,8 +141,8 @@ impl Quantiles {
         true
     }
 
-    /// Adds another sketch. The result has the lower resolution of both. Returns false without a change if
-    /// the total weight would exceed [`MAX_WEIGHT`].
+    /// Adds another sketch. The result has the lower resolution of both. Returns false without a
+    /// change if the total weight would exceed [`MAX_WEIGHT`].
     pub(crate) fn merge(&mut self, other: &Self) -> bool {
         if !self.has_room(other.weight()) {
             return false;
@@ -188,8 +192,8 @@ impl Quantiles {
         self.sketch.sorted_view()
     }
 
-    /// The error of a single key's weight as a fraction of the total weight. It is lower in 99 % of all
-    /// cases.
+    /// The error of a single key's weight as a fraction of the total weight. It is lower in 99 % of
+    /// all cases.
     pub(crate) fn resolution(&self) -> f64 {
         if self.sketch.is_estimation_mode() {
             self.sketch.normalized_pmf_error()

@@ -1,8 +1,10 @@
-//! [`KeySampler`]: collects the keys of a window, at a cost that grows only with the logarithm of a table's requests.
+//! [`KeySampler`]: collects the keys of a window, at a cost that grows only with the logarithm of a
+//! table's requests.
 //!
-//! Adding a key to a sketch takes longer than receiving and serving its request, and much longer with a large weight. So
-//! the requests of a table are divided into stages, each as long as all before it. The first stage is exact. A later one
-//! counts weights in a larger unit, rounded randomly, so that they become small, or 0. Its sketch is scaled back when it ends.
+//! Adding a key to a sketch takes longer than receiving and serving its request, and much longer
+//! with a large weight. So the requests of a table are divided into stages, each as long as all
+//! before it. The first stage is exact. A later one counts weights in a larger unit, rounded
+//! randomly, so that they become small, or 0. Its sketch is scaled back when it ends.
 
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::ids::ObjectId;
@@ -16,7 +18,8 @@ const MAX_KEY_BYTES: usize = 16 * 1024 * 1024;
 /// Requests in the first stage. A power of two.
 const EXACT_REQUESTS: u64 = 128;
 
-/// A long stage samples between this number of keys and twice as many. The standard error of a rank is then at most 0.65 %.
+/// A long stage samples between this number of keys and twice as many. The standard error of a rank
+/// is then at most 0.65 %.
 const MIN_STAGE_SAMPLES: u64 = 2000;
 
 /// Collects key statistics by weight.
@@ -98,7 +101,8 @@ mod tests {
 
     const TABLE: ObjectId = ObjectId::table(1);
 
-    /// The keys ascend, so a stage with a wrong scale moves all ranks. Each 20th request has the largest key.
+    /// The keys ascend, so a stage with a wrong scale moves all ranks. Each 20th request has the
+    /// largest key.
     fn sample(requests: u64, weight: impl Fn(u64) -> u64) -> TableStatistics {
         let mut sampler = KeySampler::default();
         let random = &mut SplitMix64::new(1);

@@ -1,5 +1,6 @@
-//! How the weight of a table is distributed over its keys ([`WeightDistribution`]), which keys are hot
-//! ([`hot_keys`]), and where to split the table so that all parts have the same weight ([`split`]).
+//! How the weight of a table is distributed over its keys ([`WeightDistribution`]), which keys are
+//! hot ([`hot_keys`]), and where to split the table so that all parts have the same weight
+//! ([`split`]).
 //!
 //! Positions and shares are fractions of the total weight, from 0 to 1.
 
@@ -10,8 +11,8 @@ use crate::key::{MAX_KEY_LEN, RequestKey};
 use crate::quantiles::Quantiles;
 use crate::statistics::TableStatistics;
 
-/// Number of quantiles that are read from a sketch. Neighbouring points are then at most 0.05 % of the weight
-/// apart, unless a single key is heavier.
+/// Number of quantiles that are read from a sketch. Neighbouring points are then at most 0.05 % of
+/// the weight apart, unless a single key is heavier.
 const QUANTILE_STEPS: u32 = 2_000;
 
 /// If this many sampled requests are for the same key, that is no coincidence.
@@ -38,7 +39,8 @@ pub struct Point {
     pub key: RequestKey,
     /// Share of all smaller keys.
     pub begin: f64,
-    /// Share of all keys up to this one. Equal to `begin` if the weight of this key is below the resolution.
+    /// Share of all keys up to this one. Equal to `begin` if the weight of this key is below the
+    /// resolution.
     pub end: f64,
 }
 
@@ -50,8 +52,8 @@ impl Point {
 }
 
 impl WeightDistribution {
-    /// Merges the statistics of one table from several nodes. One of `sampling_interval` requests was
-    /// counted: 1 means all requests.
+    /// Merges the statistics of one table from several nodes. One of `sampling_interval` requests
+    /// was counted: 1 means all requests.
     pub fn of<'a>(
         tables: impl IntoIterator<Item = &'a TableStatistics>,
         sampling_interval: u64,
@@ -125,8 +127,8 @@ impl WeightDistribution {
         }
     }
 
-    /// Adds the next key, unless all weight is before it. Of several keys at the same position, the heaviest
-    /// remains.
+    /// Adds the next key, unless all weight is before it. Of several keys at the same position, the
+    /// heaviest remains.
     fn add(&mut self, key: RequestKey, begin: f64, end: f64) {
         let is_significant = end - begin > self.resolution;
         let end = if is_significant { end } else { begin };
@@ -157,8 +159,8 @@ impl From<&Point> for KeyShare {
     }
 }
 
-/// The keys with 1 % of the weight or more, the hottest first. The minimum is higher if the resolution is
-/// low.
+/// The keys with 1 % of the weight or more, the hottest first. The minimum is higher if the
+/// resolution is low.
 pub fn hot_keys(distribution: &WeightDistribution) -> Vec<KeyShare> {
     let min_share = MIN_HOT_SHARE.max(2.0 * distribution.resolution());
     let points = distribution.points().iter();
@@ -168,17 +170,17 @@ pub fn hot_keys(distribution: &WeightDistribution) -> Vec<KeyShare> {
     keys
 }
 
-/// A proposal how to split a table. The first part contains all keys before the first boundary, the last part
-/// all keys from the last boundary on.
+/// A proposal how to split a table. The first part contains all keys before the first boundary, the
+/// last part all keys from the last boundary on.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SplitProposal {
     /// The beginning of each part but the first, ascending.
     pub boundaries: Vec<Boundary>,
-    /// The weight of the heaviest part relative to that of a part in a perfect split, which would have the
-    /// value 1.
+    /// The weight of the heaviest part relative to that of a part in a perfect split, which would
+    /// have the value 1.
     pub imbalance: f64,
-    /// Keys that are heavier than a part of a perfect split, the heaviest first. Splitting does not help
-    /// against them.
+    /// Keys that are heavier than a part of a perfect split, the heaviest first. Splitting does
+    /// not help against them.
     pub unsplittable: Vec<KeyShare>,
 }
 
@@ -191,7 +193,8 @@ pub struct Boundary {
     pub position: f64,
 }
 
-/// Proposes how to split a table into `requested_parts` parts, or into fewer if the resolution is too low.
+/// Proposes how to split a table into `requested_parts` parts, or into fewer if the resolution is
+/// too low.
 ///
 /// Keys that are heavier than a part get a part of their own. The other keys are divided evenly:
 ///
@@ -219,8 +222,8 @@ pub fn split(distribution: &WeightDistribution, requested_parts: usize) -> Split
     }
 }
 
-/// The keys that are heavier than an even part of the remaining weight, the heaviest first, with their
-/// indexes.
+/// The keys that are heavier than an even part of the remaining weight, the heaviest first, with
+/// their indexes.
 fn oversized_keys(points: &[Point], parts: usize) -> Vec<(usize, &Point)> {
     let mut keys: Vec<_> = points.iter().enumerate().collect();
     keys.sort_by(|(_, a), (_, b)| b.share().total_cmp(&a.share()));
@@ -249,7 +252,8 @@ struct KeyRange<'a> {
     parts: usize,
 }
 
-/// Divides all keys into ranges: one for each oversized key, and one for the keys between two of them.
+/// Divides all keys into ranges: one for each oversized key, and one for the keys between two of
+/// them.
 fn key_ranges<'a>(points: &'a [Point], oversized: &[(usize, &Point)]) -> Vec<KeyRange<'a>> {
     let mut ranges = Vec::new();
     let (mut first, mut begin, mut next) = (None, 0.0, 0);
@@ -328,8 +332,8 @@ impl KeyRange<'_> {
         (self.end - self.begin) / self.parts as f64
     }
 
-    /// The beginning of each part, except that of the very first part of the table. Within the range, these
-    /// are the keys closest to the ideal positions.
+    /// The beginning of each part, except that of the very first part of the table. Within the
+    /// range, these are the keys closest to the ideal positions.
     fn boundaries(&self) -> Vec<Boundary> {
         let first = self.first.clone().filter(|_| self.begin > 0.0);
         let first = first.map(|key| Boundary {

@@ -136,8 +136,8 @@ impl KeyStatistics {
         });
     }
 
-    /// Applies a change that adds `weight` to a table. Adds the weight to `untracked` if the table cannot be
-    /// tracked.
+    /// Applies a change that adds `weight` to a table. Adds the weight to `untracked` if the table
+    /// cannot be tracked.
     fn update_table(
         &mut self,
         table: ObjectId,
@@ -168,8 +168,9 @@ impl KeyStatistics {
         }
     }
 
-    /// Reduces the accuracy of tables that take more than their share of the memory, until half of the limit
-    /// is free. If that is not possible, stops tracking the tables with the lowest weight.
+    /// Reduces the accuracy of tables that take more than their share of the memory, until half of
+    /// the limit is free. If that is not possible, stops tracking the tables with the lowest
+    /// weight.
     fn shrink(&mut self) {
         self.tables.values_mut().for_each(TableStatistics::recount);
         self.update_memory_size();
@@ -215,8 +216,8 @@ impl KeyStatistics {
     }
 }
 
-/// The memory size to which statistics are reduced when they exceed `limit`. Without this margin, nearly
-/// every further key would require another reduction.
+/// The memory size to which statistics are reduced when they exceed `limit`. Without this margin,
+/// nearly every further key would require another reduction.
 const fn low_watermark(limit: usize) -> usize {
     limit - limit / 4
 }
@@ -310,8 +311,8 @@ impl TableStatistics {
         }
     }
 
-    /// Adds other statistics of the same table. If they are of another type, only the smallest key and the
-    /// weight remain.
+    /// Adds other statistics of the same table. If they are of another type, only the smallest key
+    /// and the weight remain.
     pub fn merge(&mut self, other: &Self) {
         let merged = match (&mut *self, other) {
             (Self::Quantiles(quantiles), Self::Quantiles(other)) => quantiles.merge(other),

@@ -1,5 +1,5 @@
-//! Encoding and decoding hold no second copy of a snapshot. The test measures allocations of the whole
-//! process, so it has a binary of its own.
+//! Encoding and decoding hold no second copy of a snapshot. The test measures allocations of the
+//! whole process, so it has a binary of its own.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -29,7 +29,8 @@ fn long_keys(mode: StatisticsMode, tables: i32, keys: u64) -> KeyStatistics {
     statistics
 }
 
-/// Returns the result, and the peak of temporary memory in bytes. Memory of the result does not count.
+/// Returns the result, and the peak of temporary memory in bytes. Memory of the result does not
+/// count.
 fn temporary_memory<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = MEMORY.current_usage();
     MEMORY.reset_peak_usage();

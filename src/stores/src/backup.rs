@@ -1,8 +1,8 @@
 //! Backups: all keys of a store at one revision, each with its revisions, as a stream of bytes.
 //! docs/FORMATS.md describes the format.
 //!
-//! [`export`] copies a store into a backup. [`BackupWriter`] and [`BackupReader`] encode and decode; they hold
-//! at most one block and one value in memory.
+//! [`export`] copies a store into a backup. [`BackupWriter`] and [`BackupReader`] encode and
+//! decode; they hold at most one block and one value in memory.
 //!
 //! Each checksum covers all preceding bytes of the file except other checksums. So it detects a
 //! block that is missing, moved or from another backup. (A CRC that also covers the previous CRC no
@@ -112,7 +112,8 @@ pub fn export<W: Write>(
     Ok((summary, output))
 }
 
-/// The work of [`export`]. It is not generic, so that it is compiled in this crate, with optimisation.
+/// The work of [`export`]. It is not generic, so that it is compiled in this crate, with
+/// optimisation.
 fn write_entries(
     store: &dyn Metastorage,
     output: &mut dyn Write,

@@ -25,8 +25,8 @@ pub struct EtcdOptions {
     pub password_file: Option<PathBuf>,
     /// Time-out of a request, including all attempts.
     pub timeout: Duration,
-    /// Members whose database file is larger, in bytes, are defragmented once less than half of the
-    /// file is in use.
+    /// Members whose database file is larger, in bytes, are defragmented once less than half of
+    /// the file is in use.
     pub defragment_above: u64,
 }
 

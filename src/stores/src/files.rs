@@ -1,4 +1,5 @@
-//! Creates and replaces files so that they survive a power failure, and keep what the operator has set up for them.
+//! Creates and replaces files so that they survive a power failure, and keep what the operator has
+//! set up for them.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -21,10 +22,11 @@ pub enum Readers {
     All,
 }
 
-/// A file that gets its name only when it is complete and on disk. It is removed if it is dropped before that.
+/// A file that gets its name only when it is complete and on disk. It is removed if it is dropped
+/// before that.
 ///
-/// If it replaces a file, it gets the owner, group, mode and extended attributes of that one. A symbolic link stays, and its
-/// target is replaced.
+/// If it replaces a file, it gets the owner, group, mode and extended attributes of that one. A
+/// symbolic link stays, and its target is replaced.
 #[derive(Debug)]
 pub struct AtomicFile {
     temporary: NamedTempFile,
@@ -60,7 +62,8 @@ impl AtomicFile {
     /// Syncs the file, gives it its name, and syncs its directory. Returns its size, bytes.
     ///
     /// # Errors
-    /// If one of these steps fails. Unless `may_replace`, [`ErrorKind::AlreadyExists`] if a file has that name.
+    /// If one of these steps fails. Unless `may_replace`, [`ErrorKind::AlreadyExists`] if a file
+    /// has that name.
     pub fn commit(self, may_replace: bool) -> io::Result<u64> {
         let file = self.temporary.as_file();
         file.sync_all()?;
@@ -147,7 +150,8 @@ pub fn create_private_directory(parent: &Path, prefix: &str) -> io::Result<TempD
     builder.prefix(prefix).tempdir_in(parent)
 }
 
-/// Creates a file that never has a more permissive mode than `model`. Fails if the name exists, even as a link.
+/// Creates a file that never has a more permissive mode than `model`. Fails if the name exists,
+/// even as a link.
 pub(crate) fn create_with_mode_of(model: &Path, path: &Path) -> io::Result<File> {
     let mut options = File::options();
     #[cfg(unix)]
@@ -161,7 +165,8 @@ pub(crate) fn create_with_mode_of(model: &Path, path: &Path) -> io::Result<File>
     options.write(true).create_new(true).open(path)
 }
 
-/// Gives a new file the owner, group, mode and extended attributes of another one. On Linux these include its access control list.
+/// Gives a new file the owner, group, mode and extended attributes of another one. On Linux these
+/// include its access control list.
 #[cfg(unix)]
 pub(crate) fn copy_access(from: &Path, to: &Path) -> io::Result<()> {
     use std::os::unix::fs::{MetadataExt, fchown};
@@ -171,7 +176,8 @@ pub(crate) fn copy_access(from: &Path, to: &Path) -> io::Result<()> {
     let old = fs::metadata(from)?;
     let file = File::open(to)?;
     let new = file.metadata()?;
-    // The owner of the directory must not become the owner of another file by placing a link to it there.
+    // The owner of the directory must not become the owner of another file by placing a link to it
+    // there.
     let entry = fs::symlink_metadata(to)?;
     if entry.dev() != new.dev() || entry.ino() != new.ino() || (new.is_file() && new.nlink() > 1) {
         return Err(io::Error::other("the new file was replaced by a link"));
@@ -204,8 +210,9 @@ pub(crate) fn copy_access(_from: &Path, _to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives a new directory and its entries to the owner of its parent, so that root can create a store in the data directory of
-/// a service. Errors are ignored, because only root may give files away.
+/// Gives a new directory and its entries to the owner of its parent, so that root can create a
+/// store in the data directory of a service. Errors are ignored, because only root may give files
+/// away.
 #[cfg(unix)]
 pub fn give_to_owner_of_parent(directory: &Path) {
     use std::os::unix::fs::{MetadataExt, lchown};
@@ -242,7 +249,8 @@ pub fn sync_directory(path: &Path) -> io::Result<()> {
     }
     let result = File::open(path).and_then(|directory| directory.sync_all());
     result.or_else(|error| match error.kind() {
-        // A user may be allowed to write to a directory but not to read it, and some file systems sync no directories.
+        // A user may be allowed to write to a directory but not to read it, and some file systems
+        // sync no directories.
         ErrorKind::PermissionDenied | ErrorKind::InvalidInput | ErrorKind::Unsupported => Ok(()),
         _ => Err(error),
     })
@@ -296,7 +304,8 @@ pub fn directory_of(path: &Path) -> &Path {
     }
 }
 
-/// A path, its target if it is a symbolic link, the target of that, and so on. A loop of links is cut off.
+/// A path, its target if it is a symbolic link, the target of that, and so on. A loop of links is
+/// cut off.
 pub fn link_chain(path: &Path) -> impl Iterator<Item = PathBuf> {
     let target_of = |link: &PathBuf| Some(directory_of(link).join(fs::read_link(link).ok()?));
     std::iter::successors(Some(path.to_owned()), target_of).take(MAX_LINKS)

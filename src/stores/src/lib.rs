@@ -1,10 +1,13 @@
-//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
+//! instead.
 //!
-//! The implementations of the metastorage that do I/O: [`sled`] on a local disk, and `etcd` with the feature of that name.
-//! [`backup`] copies any store to a file and back, and [`files`] replaces files safely.
+//! The implementations of the metastorage that do I/O: [`sled`] on a local disk, and `etcd` with
+//! the feature of that name. [`backup`] copies any store to a file and back, and [`files`] replaces
+//! files safely.
 //!
-//! Begin at [`sled::SledStore`]; `sled/database.rs` commits a transaction. `tests/store/contract.rs` runs the same tests on
-//! each implementation, also on the one in memory. docs/STORE.md describes the files and the keys.
+//! Begin at [`sled::SledStore`]; `sled/database.rs` commits a transaction.
+//! `tests/store/contract.rs` runs the same tests on each implementation, also on the one in memory.
+//! docs/STORE.md describes the files and the keys.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

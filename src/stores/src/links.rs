@@ -1,5 +1,5 @@
-//! Checks of links. The owner of a directory can put any link there, which must not make a command of root read or change
-//! the file of another user.
+//! Checks of links. The owner of a directory can put any link there, which must not make a command
+//! of root read or change the file of another user.
 //!
 //! Owners are compared only on Unix.
 
@@ -11,8 +11,9 @@ use std::path::Path;
 
 use crate::files::directory_of;
 
-/// Checks that a path is no symbolic link, or one that may be followed. A link of this user or of root may lead anywhere.
-/// A link of another user must lead to something that this other user owns. The rule applies to each further link too.
+/// Checks that a path is no symbolic link, or one that may be followed. A link of this user or of
+/// root may lead anywhere. A link of another user must lead to something that this other user owns.
+/// The rule applies to each further link too.
 ///
 /// # Errors
 /// If a link breaks this rule, or can't be followed.
@@ -39,8 +40,8 @@ pub fn check_symlink(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens a regular file without following a symbolic link. A hard link must belong to the owner of its directory.
-/// `options` must not truncate, because the file is checked when it is open.
+/// Opens a regular file without following a symbolic link. A hard link must belong to the owner of
+/// its directory. `options` must not truncate, because the file is checked when it is open.
 ///
 /// # Errors
 /// If the file can't be opened, or is not such a file.
@@ -59,8 +60,8 @@ pub fn open_regular(path: &Path, options: &mut OpenOptions) -> io::Result<File> 
     Ok(file)
 }
 
-/// Checks that `file`, which was found at `path`, is a regular file. If `path` is a link of either kind, the file must
-/// belong to the owner of the link's directory.
+/// Checks that `file`, which was found at `path`, is a regular file. If `path` is a link of either
+/// kind, the file must belong to the owner of the link's directory.
 pub(crate) fn check_regular(path: &Path, file: &Metadata) -> io::Result<()> {
     if file.is_symlink() {
         return Err(io::Error::other(
@@ -81,8 +82,9 @@ pub(crate) fn check_regular(path: &Path, file: &Metadata) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a path that is written in the file `source` may be read. Such a path works like a link. So if another user than
-/// root owns `source`, the modes must show that this user could read the target too.
+/// Whether a path that is written in the file `source` may be read. Such a path works like a link.
+/// So if another user than root owns `source`, the modes must show that this user could read the
+/// target too.
 #[cfg(unix)]
 pub fn may_read_for(source: &Metadata, path: &Path) -> bool {
     const READ: u32 = 0o4;

@@ -1,4 +1,5 @@
-//! The sled store and the panic hook. The hook belongs to the whole process, so this test has a binary of its own.
+//! The sled store and the panic hook. The hook belongs to the whole process, so this test has a
+//! binary of its own.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 #![allow(clippy::disallowed_methods, reason = "this test acts as a program")]

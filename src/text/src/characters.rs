@@ -13,7 +13,8 @@ pub fn to_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
         _ => return Cow::Borrowed(bytes),
     };
     let units = pairs.iter().copied().map(from_bytes);
-    // A batch in `naive` begins with its number of leases, which can look like such a text. It contains zeros.
+    // A batch in `naive` begins with its number of leases, which can look like such a text. It
+    // contains zeros.
     if units.clone().any(|unit| unit == 0) {
         return Cow::Borrowed(bytes);
     }
@@ -32,7 +33,8 @@ pub fn line_at(text: &[u8], offset: usize) -> usize {
     1 + (0..offset).filter(ends_line).count()
 }
 
-/// Escapes the characters that a terminal would execute, except for those in `kept`. JSON keeps its meaning.
+/// Escapes the characters that a terminal would execute, except for those in `kept`. JSON keeps its
+/// meaning.
 ///
 /// Stored names and the names of files can contain any character.
 pub fn escape_control<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
@@ -54,7 +56,8 @@ pub fn escape_control<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
     Cow::Owned(escaped)
 }
 
-/// Whether a character changes the direction in which a terminal shows the text after it (Unicode's `Bidi_Control`).
+/// Whether a character changes the direction in which a terminal shows the text after it (Unicode's
+/// `Bidi_Control`).
 fn changes_direction(c: char) -> bool {
     matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

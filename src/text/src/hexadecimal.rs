@@ -1,9 +1,11 @@
 //! Bytes as hexadecimal digits.
 
-/// Decodes pairs of digits, in upper or lower case. It has no branch per digit, because it handles each byte of a dump.
+/// Decodes pairs of digits, in upper or lower case. It has no branch per digit, because it handles
+/// each byte of a dump.
 ///
 /// # Errors
-/// If the text is not such pairs. The error continues a sentence about the text, such as "the key …".
+/// If the text is not such pairs. The error continues a sentence about the text, such as "the key
+/// …".
 pub fn decode_hex(digits: &[u8]) -> Result<Vec<u8>, &'static str> {
     if !digits
         .iter()

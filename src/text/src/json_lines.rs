@@ -46,8 +46,8 @@ pub fn write(out: &mut dyn Write, batch: &LeaseBatch) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads leases from objects or arrays of objects, in UTF-8 or UTF-16. An object can have several lines, as `jq` prints it.
-/// The dictionary of nodes follows the order of the leases.
+/// Reads leases from objects or arrays of objects, in UTF-8 or UTF-16. An object can have several
+/// lines, as `jq` prints it. The dictionary of nodes follows the order of the leases.
 pub fn parse(bytes: &[u8]) -> Result<LeaseBatch, JsonLinesError> {
     let text = to_utf8(bytes);
     let text = strip_bom(&text);
@@ -70,7 +70,8 @@ pub fn parse(bytes: &[u8]) -> Result<LeaseBatch, JsonLinesError> {
     Ok(LeaseBatch::from_leases(&parser.leases)?)
 }
 
-/// A warning if the parsed leases are probably a mistake. They are not refused, because `decode` prints them for a valid batch.
+/// A warning if the parsed leases are probably a mistake. They are not refused, because `decode`
+/// prints them for a valid batch.
 pub fn warning(batch: &LeaseBatch) -> Option<String> {
     if batch.is_empty() {
         return Some("there are no leases".to_owned());
@@ -162,7 +163,8 @@ impl Parser<'_> {
         JsonLinesError::InvalidLine { line, reason }
     }
 
-    /// The error for the next lease. It names the line on which the lease begins, and for wrong syntax the exact position.
+    /// The error for the next lease. It names the line on which the lease begins, and for wrong
+    /// syntax the exact position.
     fn json_error(&self, error: &serde_json::Error) -> JsonLinesError {
         let message = error.to_string();
         let message = message.split(" at line ").next().unwrap_or_default();
@@ -181,7 +183,8 @@ impl Parser<'_> {
     }
 }
 
-/// Names the wrong value in the object at the start of `text`, because serde's message does not name the field.
+/// Names the wrong value in the object at the start of `text`, because serde's message does not
+/// name the field.
 fn diagnose(text: &[u8]) -> Option<String> {
     type Validator = fn(&Value) -> Option<String>;
     const FIELDS: [(&str, Validator); 8] = [

@@ -13,16 +13,17 @@ use serde_json::value::{RawValue, to_raw_value};
 pub struct LeaseEntry {
     /// State at the time of the response.
     pub state: LeaseState,
-    /// Revision of the last change other than a renewal. For a lease that has not changed since the server started,
-    /// the first revision that the server read. Absent if the request names a revision, or if the lease was read
-    /// from a store without a server.
+    /// Revision of the last change other than a renewal. For a lease that has not changed since
+    /// the server started, the first revision that the server read. Absent if the request
+    /// names a revision, or if the lease was read from a store without a server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed: Option<u64>,
     /// The lease.
     pub lease: Lease,
 }
 
-/// Serializes entries as a JSON array, for `#[serde(serialize_with)]`. It works only with a serializer of `serde_json`.
+/// Serializes entries as a JSON array, for `#[serde(serialize_with)]`. It works only with a
+/// serializer of `serde_json`.
 ///
 /// # Errors
 /// If the serializer fails.

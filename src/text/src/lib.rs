@@ -1,11 +1,14 @@
-//! **This crate is internal.** Its API can change in any release, so use the package `leasehold` instead.
+//! **This crate is internal.** Its API can change in any release, so use the package `leasehold`
+//! instead.
 //!
-//! The text that commands and the HTTP API print or read once for each lease or row: [`numbers`], [`time`], the layout of a
-//! [`table`], leases as [`json_lines`] and as [`lease_entries`], [`size_records`] as CSV and JSON, and the [`hexadecimal`]
-//! digits of a dump. [`wrap`] breaks paragraphs into lines, and [`characters`] converts and escapes text.
+//! The text that commands and the HTTP API print or read once for each lease or row: [`numbers`],
+//! [`time`], the layout of a [`table`], leases as [`json_lines`] and as [`lease_entries`],
+//! [`size_records`] as CSV and JSON, and the [`hexadecimal`] digits of a dump. [`wrap`] breaks
+//! paragraphs into lines, and [`characters`] converts and escapes text.
 //!
-//! The commands and the HTTP server are compiled with little optimisation, which is too slow for a million rows. So the
-//! functions that do the work here are not generic: generic code is compiled in the crate that calls it.
+//! The commands and the HTTP server are compiled with little optimisation, which is too slow for a
+//! million rows. So the functions that do the work here are not generic: generic code is compiled
+//! in the crate that calls it.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

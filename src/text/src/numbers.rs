@@ -14,7 +14,8 @@ pub fn decimal(number: f64, digits: usize) -> String {
     }
 }
 
-/// A ratio with two or three significant digits: `0.85×`, `4.5×`, `29×`, `42,500×`. A dash if it is not a positive number.
+/// A ratio with two or three significant digits: `0.85×`, `4.5×`, `29×`, `42,500×`. A dash if it is
+/// not a positive number.
 pub fn factor(ratio: f64) -> String {
     if !ratio.is_finite() || ratio <= 0.0 {
         return "-".to_owned();

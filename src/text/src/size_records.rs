@@ -1,4 +1,5 @@
-//! Size records and buckets as CSV, and rows as JSON, for `sizes`. The rows arrive in pages, so a function writes only a part of the output.
+//! Size records and buckets as CSV, and rows as JSON, for `sizes`. The rows arrive in pages, so a
+//! function writes only a part of the output.
 
 use std::io::{self, Write};
 
@@ -82,7 +83,8 @@ fn write_format_columns(text: &mut Vec<u8>, formats: ComparedFormats) -> io::Res
     writeln!(text)
 }
 
-/// Writes the rows as elements of a JSON array, each on a new line. `is_first_page` says that the array has no element yet.
+/// Writes the rows as elements of a JSON array, each on a new line. `is_first_page` says that the
+/// array has no element yet.
 pub fn write_json_elements(
     out: &mut dyn Write,
     rows: &[SizeRecord],

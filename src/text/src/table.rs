@@ -79,8 +79,8 @@ pub fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> St
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// Returns the table with all columns if it fits 80 columns. Otherwise returns it without the optional ones: `table` then
-/// gets false.
+/// Returns the table with all columns if it fits 80 columns. Otherwise returns it without the
+/// optional ones: `table` then gets false.
 pub fn widest_that_fits(table: impl Fn(bool) -> String) -> String {
     let wide = table(true);
     if wide.lines().all(|line| line.chars().count() <= 80) {

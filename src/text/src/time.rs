@@ -11,7 +11,8 @@ use leasehold_format::model::time::{ClusterTime, DurationExt};
 /// The years 2000 to 2099, in Unix milliseconds.
 const PLAUSIBLE_MILLIS: Range<u64> = 946_684_800_000..4_102_444_800_000;
 
-/// A duration in its two largest units: `7d 1h`, `4h 35m`, `2m 5s`. Below a minute it has one unit: `32.1s`, `850ms`.
+/// A duration in its two largest units: `7d 1h`, `4h 35m`, `2m 5s`. Below a minute it has one unit:
+/// `32.1s`, `850ms`.
 pub fn short_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
     if (1..60).contains(&seconds) {
@@ -74,7 +75,8 @@ pub fn relative_time(time: ClusterTime, now: ClusterTime) -> String {
 
 /// The time of a number in a flag, a URL or a file, if that is in the years 2000 to 2099.
 ///
-/// Any other number probably has another unit, or is a date without separators such as 202603200946.
+/// Any other number probably has another unit, or is a date without separators such
+/// as 202603200946.
 pub fn plausible_time(unix_millis: u64) -> Option<ClusterTime> {
     PLAUSIBLE_MILLIS
         .contains(&unix_millis)
@@ -150,8 +152,8 @@ impl std::error::Error for InvalidTime {}
 impl FromStr for PastTime {
     type Err = InvalidTime;
 
-    /// Parses milliseconds since the Unix epoch, a duration, or a date with an optional time of day. The number 0 is
-    /// before all other times.
+    /// Parses milliseconds since the Unix epoch, a duration, or a date with an optional time of
+    /// day. The number 0 is before all other times.
     fn from_str(text: &str) -> Result<Self, InvalidTime> {
         if text == "0" {
             Ok(Self::At(ClusterTime::ZERO))

@@ -10,7 +10,8 @@ pub fn wrapped_text(text: &str) -> String {
     wrap(text.split(' ').map(str::to_owned), " ")
 }
 
-/// A paragraph as in [`wrapped_text`], with a line break at its end. A number stays on the line of its unit.
+/// A paragraph as in [`wrapped_text`], with a line break at its end. A number stays on the line of
+/// its unit.
 pub fn paragraph(text: &str) -> String {
     const UNITS: [&str; 7] = ["µs", "ms", "s", "%", "kB", "MB", "GB"];
     let mut words: Vec<String> = Vec::new();

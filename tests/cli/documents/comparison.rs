@@ -13,7 +13,8 @@ const TIME_UNITS: [&str; 8] = ["ns", "µs", "ms", "s", "m", "h", "d", "days"];
 pub enum Varying {
     /// The output of a simulation must match character by character.
     Nothing,
-    /// Figures with a unit of time or with decimals, ratios, and numbers of rounds. Other figures are the same in each run.
+    /// Figures with a unit of time or with decimals, ratios, and numbers of rounds. Other figures
+    /// are the same in each run.
     Measurements,
     All,
 }
@@ -31,7 +32,8 @@ pub fn matches(expected: &[String], output: &[String], varying: Varying) -> bool
     }
 }
 
-/// What the document should show for an output: its own lines as far as they match, with `…` at the same places.
+/// What the document should show for an output: its own lines as far as they match, with `…` at the
+/// same places.
 pub fn corrected(expected: &[String], output: &[String], varying: Varying) -> Vec<String> {
     let mut corrected = Vec::new();
     let mut output = output;
@@ -106,7 +108,8 @@ fn line_matches(expected: &str, line: &str, varying: Varying) -> bool {
     rest.ends_with(&end)
 }
 
-/// A line with `0` in place of each figure that varies. If any can vary, so can the number of spaces.
+/// A line with `0` in place of each figure that varies. If any can vary, so can the number of
+/// spaces.
 fn form(line: &str, varying: Varying) -> String {
     if varying == Varying::Nothing {
         return line.to_owned();
@@ -149,7 +152,8 @@ fn form(line: &str, varying: Varying) -> String {
     form
 }
 
-/// Splits a line into figures, words and other characters. Of a repeated character, as in a bar, it returns one.
+/// Splits a line into figures, words and other characters. Of a repeated character, as in a bar, it
+/// returns one.
 fn tokens(mut line: &str) -> Vec<&str> {
     let mut tokens = Vec::new();
     while let Some(first) = line.chars().next() {

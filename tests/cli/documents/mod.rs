@@ -1,4 +1,5 @@
-//! The commands in the documentation, typed as they stand there. docs/CONTRIBUTING.md has the rules for documents.
+//! The commands in the documentation, typed as they stand there. docs/CONTRIBUTING.md has the rules
+//! for documents.
 
 mod comparison;
 mod session;
@@ -46,7 +47,8 @@ fn steps(document: &str) -> Vec<Step> {
     steps
 }
 
-/// Runs the commands of a document. If `LEASEHOLD_WRITE_GOLDEN` is set, writes new output into the document.
+/// Runs the commands of a document. If `LEASEHOLD_WRITE_GOLDEN` is set, writes new output into the
+/// document.
 fn check(name: &str) {
     check_steps(name, |steps| steps);
 }

@@ -12,22 +12,23 @@ use super::comparison::{INTERRUPT, Varying, corrected, matches};
 use super::terminal::TerminalCommand;
 use crate::support::program;
 
-/// The ports of the documents without their last digit. `leasehold run` has 7117. Another process may use them, so the
-/// commands get other ones.
+/// The ports of the documents without their last digit. `leasehold run` has 7117. Another process
+/// may use them, so the commands get other ones.
 const DOCUMENTED_PORTS: &str = ":711";
 
-/// The Ignite cluster of the documents. The commands get the recorded answers of the cluster `three`.
+/// The Ignite cluster of the documents. The commands get the recorded answers of the cluster
+/// `three`.
 const DOCUMENTED_IGNITE: &str = "http://127.0.0.1:10300";
 
 /// The start of the warning with which `compare` ends while other tests use the cores.
 const BUSY_WARNING: &str = "warning: the machine was too busy";
 
-/// Time after which a command counts as hanging. It is no limit for speed: the default `leasehold check` takes one
-/// minute alone on two cores, and more than three beside other tests.
+/// Time after which a command counts as hanging. It is no limit for speed: the default
+/// `leasehold check` takes one minute alone on two cores, and more than three beside other tests.
 const HANG_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// Longest time until an instance has printed the expected lines, and has all data. The first load reports take up to
-/// 20 s.
+/// Longest time until an instance has printed the expected lines, and has all data. The first load
+/// reports take up to 20 s.
 const MAX_START_TIME: Duration = Duration::from_secs(25);
 
 /// Time from the start of an instance until the next command. The first leases are granted in it.
@@ -35,7 +36,8 @@ const MIN_START_TIME: Duration = Duration::from_secs(3);
 
 /// Longer simulations of a document are shortened to this.
 const MAX_FOR: Duration = Duration::from_secs(10);
-/// Longer simulations with `--speed max` are shortened to this, which is long enough for two snapshots.
+/// Longer simulations with `--speed max` are shortened to this, which is long enough for two
+/// snapshots.
 const MAX_FOR_AT_FULL_SPEED: Duration = Duration::from_secs(300);
 const MAX_SEEDS: u64 = 4;
 
@@ -59,7 +61,8 @@ pub struct Session {
     ports: String,
     /// Whether the simulations have the length of the document.
     full_length: bool,
-    /// When the instances have all data that commands query, at the latest. Until then, commands are repeated.
+    /// When the instances have all data that commands query, at the latest. Until then, commands
+    /// are repeated.
     has_data_at: Instant,
 }
 
@@ -126,8 +129,8 @@ impl Session {
         })
     }
 
-    /// Runs a command that does not end by itself until it has printed the expected lines, and then in the background.
-    /// If the expected lines contain `^C`, interrupts it there.
+    /// Runs a command that does not end by itself until it has printed the expected lines, and then
+    /// in the background. If the expected lines contain `^C`, interrupts it there.
     fn run_endless(&mut self, command: &str, expected: &[String]) -> Result<(), Failure> {
         let interrupt = expected.iter().position(|line| line == INTERRUPT);
         let until_interrupt = &expected[..interrupt.unwrap_or(expected.len())];

@@ -39,8 +39,8 @@ impl TerminalCommand {
         let end = File::from(ioctl_tiocgptpeer(&terminal, flags).unwrap());
         tcsetwinsize(&end, SIZE).unwrap();
 
-        // The command gets a session of its own with this terminal. If this process is killed, the terminal
-        // closes, and the command ends.
+        // The command gets a session of its own with this terminal. If this process is killed, the
+        // terminal closes, and the command ends.
         let mut command = Command::new("setsid");
         command.args(["--ctty", "bash", "-c", line]);
         command.stdin(end.try_clone().unwrap());
@@ -82,8 +82,8 @@ impl TerminalCommand {
         let _ = self.terminal.write_all(b"\x03");
     }
 
-    /// Waits until the command has ended and all its output is read. Returns its exit code, or `None` if it has not
-    /// ended in time or was killed.
+    /// Waits until the command has ended and all its output is read. Returns its exit code, or
+    /// `None` if it has not ended in time or was killed.
     pub fn wait(&mut self, timeout: Duration) -> Option<i32> {
         let start = Instant::now();
         while self.is_running()
@@ -112,9 +112,9 @@ impl Drop for TerminalCommand {
     }
 }
 
-/// The lines that a terminal shows after some output. Supports what progress bars use: `\r`, cursor movement up and
-/// down, and clearing of a line or of the rest of the screen. Long lines are not wrapped, except after many spaces:
-/// progress bars fill their lines with them.
+/// The lines that a terminal shows after some output. Supports what progress bars use: `\r`, cursor
+/// movement up and down, and clearing of a line or of the rest of the screen. Long lines are not
+/// wrapped, except after many spaces: progress bars fill their lines with them.
 fn screen(output: &str) -> Vec<String> {
     let mut lines = vec![Vec::new()];
     let (mut row, mut column) = (0_usize, 0);

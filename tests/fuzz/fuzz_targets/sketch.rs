@@ -1,6 +1,6 @@
 #![no_main]
-//! Decodes key statistics with a corrected checksum. Statistics that are accepted must round-trip, and must be usable
-//! like those that a node has collected.
+//! Decodes key statistics with a corrected checksum. Statistics that are accepted must round-trip,
+//! and must be usable like those that a node has collected.
 
 use std::sync::Arc;
 

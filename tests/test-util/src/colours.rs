@@ -1,8 +1,10 @@
-//! The colours of the formats. The style sheet of the dashboard defines them for all pages and charts.
+//! The colours of the formats. The style sheet of the dashboard defines them for all pages and
+//! charts.
 
 use crate::golden::read_project_file;
 
-/// The CSS declaration of a format's colour in both themes. `None` if the name is not that of a format.
+/// The CSS declaration of a format's colour in both themes. `None` if the name is not that of a
+/// format.
 pub fn declaration(format: &str) -> Option<String> {
     let style = read_project_file("src/daemon/src/server/page/style.css");
     let start = format!("--{format}: light-dark(");

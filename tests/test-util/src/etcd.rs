@@ -48,7 +48,8 @@ impl Etcd {
         Self::build("http", count, arguments)
     }
 
-    /// Starts a cluster that keeps its leader during a stall of some seconds. For tests that kill no member.
+    /// Starts a cluster that keeps its leader during a stall of some seconds. For tests that kill
+    /// no member.
     pub fn stable_cluster(count: usize) -> Self {
         Self::cluster(count, &["--election-timeout=5000"])
     }

@@ -1,7 +1,7 @@
 //! Bytes that must not change: golden files, and the byte tables of docs/FORMATS.md.
 
-/// Returns the content of a golden file. If `LEASEHOLD_WRITE_GOLDEN` is set, writes `current` to it first. Do this
-/// only for a new version of a format.
+/// Returns the content of a golden file. If `LEASEHOLD_WRITE_GOLDEN` is set, writes `current` to it
+/// first. Do this only for a new version of a format.
 ///
 /// `path` is relative to the crate under test, which is the working directory of its tests.
 pub fn golden_file(path: &str, current: &[u8]) -> Vec<u8> {
@@ -11,7 +11,8 @@ pub fn golden_file(path: &str, current: &[u8]) -> Vec<u8> {
     std::fs::read(path).unwrap()
 }
 
-/// Reads a text file by its path from the root of the workspace. `include_str!` would break the build of this crate's package.
+/// Reads a text file by its path from the root of the workspace. `include_str!` would break the
+/// build of this crate's package.
 pub(crate) fn read_project_file(path: &str) -> String {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
     std::fs::read_to_string(format!("{root}/{path}")).unwrap()

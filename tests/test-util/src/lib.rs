@@ -1,5 +1,6 @@
-//! Helpers that the tests of several crates share: waits, child processes, golden files, the test vectors of Apache Ignite 3,
-//! and etcd servers. The helpers that need the whole program are in `tests/support`.
+//! Helpers that the tests of several crates share: waits, child processes, golden files, the test
+//! vectors of Apache Ignite 3, and etcd servers. The helpers that need the whole program are in
+//! `tests/support`.
 
 #![forbid(unsafe_code)]
 #![allow(missing_docs, reason = "only tests use this crate")]

@@ -3,8 +3,8 @@
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// A free port outside the range of ephemeral ports: no outgoing connection takes it while the server is
-/// down.
+/// A free port outside the range of ephemeral ports: no outgoing connection takes it while the
+/// server is down.
 pub fn free_port() -> u16 {
     static TRIED: AtomicU16 = AtomicU16::new(0);
     let first = std::process::id() % 10_000;

@@ -14,8 +14,8 @@ impl Drop for RunningProcess {
     }
 }
 
-/// Sends a signal, such as `TERM`, to a process. Needs Unix. On Linux, `STOP` returns when all its threads have
-/// stopped: on a busy machine they can still answer requests after `kill` has ended.
+/// Sends a signal, such as `TERM`, to a process. Needs Unix. On Linux, `STOP` returns when all its
+/// threads have stopped: on a busy machine they can still answer requests after `kill` has ended.
 pub fn send_signal(pid: u32, name: &str) {
     // The program `kill` is not installed everywhere.
     let status = Command::new("sh")

@@ -7,7 +7,8 @@ use serde::Deserialize;
 
 use crate::golden::read_project_file;
 
-/// A batch with its bytes in each format, as Ignite writes them. `None`: the format does not support the batch.
+/// A batch with its bytes in each format, as Ignite writes them. `None`: the format does not
+/// support the batch.
 #[derive(Deserialize)]
 pub struct Vector {
     pub name: String,
@@ -20,7 +21,8 @@ pub struct Vector {
     compact_v1_broken_hex: Option<String>,
 }
 
-/// Batches with several equally frequent expirations. Ignite picks another one as the common expiration.
+/// Batches with several equally frequent expirations. Ignite picks another one as the common
+/// expiration.
 pub const TIES: [&str; 4] = [
     "tie_3_values_logical",
     "tie_collision",

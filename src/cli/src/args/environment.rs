@@ -1,7 +1,7 @@
 //! `LEASEHOLD_*`: addresses, names and credentials from the environment.
 //!
-//! clap treats a variable like a given flag. But one environment serves many commands, so a variable is ignored where it
-//! would conflict with the command line.
+//! clap treats a variable like a given flag. But one environment serves many commands, so a
+//! variable is ignored where it would conflict with the command line.
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};

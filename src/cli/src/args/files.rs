@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use clap::ArgMatches;
 use leasehold_daemon::recovery::{Instance, store_path};
 
-/// The paths in the arguments of a command, including those from the environment and from a settings file.
+/// The paths in the arguments of a command, including those from the environment and from a
+/// settings file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NamedFiles(Vec<NamedFile>);
 
@@ -17,8 +18,8 @@ struct NamedFile {
 }
 
 impl NamedFiles {
-    /// Collects every argument of the type `PathBuf`, so a new flag needs no entry here. `scenario` is the file of the
-    /// scenario, unless that is built in.
+    /// Collects every argument of the type `PathBuf`, so a new flag needs no entry here. `scenario`
+    /// is the file of the scenario, unless that is built in.
     pub(crate) fn new(matches: &ArgMatches, scenario: Option<&Path>) -> Self {
         let mut files = Self::default();
         files.add("scenario", scenario);

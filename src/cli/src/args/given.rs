@@ -1,6 +1,7 @@
 //! [`Given`]: the settings of the scenario, the file of `--config` and the flags.
 //!
-//! Keys of a file that are no settings of a scenario, such as `listen`, become defaults of the command's flags.
+//! Keys of a file that are no settings of a scenario, such as `listen`, become defaults of the
+//! command's flags.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -77,7 +78,8 @@ impl Given {
         }
         if let Some(name) = &given.scenario {
             let file = scenarios::load(name, &flags)?;
-            // Other commands skip the random faults and the expectations of a scenario. Its limits would change their results.
+            // Other commands skip the random faults and the expectations of a scenario. Its limits
+            // would change their results.
             if command != "check"
                 && let Some((key, line)) = file
                     .lines
@@ -102,7 +104,8 @@ impl Given {
             for key in file
                 .others
                 .iter()
-                // In a file, `cluster-id` pins a driver. It must not make `init` begin a generation.
+                // In a file, `cluster-id` pins a driver. It must not make `init` begin a
+                // generation.
                 .filter(|key| command != "init" || !["cluster-id", "yes"].contains(&&*key.name))
                 .filter(|key| {
                     key.name != "store"
@@ -156,7 +159,8 @@ impl Given {
         })
     }
 
-    /// Checks the times of `settings`, which include the given ones. The error names values that work.
+    /// Checks the times of `settings`, which include the given ones. The error names values that
+    /// work.
     pub(crate) fn check_timings(
         &self,
         settings: &Settings,
@@ -196,7 +200,8 @@ pub(crate) fn flag_names(program: &Command) -> Vec<&str> {
     let flags = commands
         .flat_map(Command::get_arguments)
         .filter_map(Arg::get_long);
-    // `leases` means another thing in `compare` than in `run` and `plan`, and the other commands would ignore it.
+    // `leases` means another thing in `compare` than in `run` and `plan`, and the other commands
+    // would ignore it.
     flags
         .filter(|name| !["config", "leases"].contains(name))
         .collect()

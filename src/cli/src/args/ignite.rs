@@ -19,8 +19,8 @@ pub(crate) struct IgniteArgs {
     /// Read the running cluster from the REST API of one of its nodes, such as http://HOST:10300
     #[arg(long, value_name = "URL")]
     ignite: Option<String>,
-    /// Ignite user, for basic authentication. Avoid giving the password here, because other users of this machine
-    /// can see the command line
+    /// Ignite user, for basic authentication. Avoid giving the password here, because other users
+    /// of this machine can see the command line
     #[arg(long, value_name = "NAME[:PASSWORD]", requires = "ignite")]
     user: Option<String>,
     /// File with the password on its first line. You can also put the password itself into

@@ -12,8 +12,8 @@ use crate::output::{CommandError, count, counted, wrapped_text};
 /// The flag `--leases` of `run` and `plan`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct LeasesArgs {
-    /// Number of leases, instead of --tables. The cluster gets the number of tables that comes nearest. With --tables,
-    /// it gets the nearest number of partitions per table instead
+    /// Number of leases, instead of --tables. The cluster gets the number of tables that comes
+    /// nearest. With --tables, it gets the nearest number of partitions per table instead
     #[arg(long, help_heading = HEADING, value_name = "N", value_parser = parse_leases)]
     leases: Option<u32>,
 }
@@ -54,7 +54,8 @@ impl Objects {
         }
     }
 
-    /// Changes the number or the size of the objects, so that the cluster has about this number of leases.
+    /// Changes the number or the size of the objects, so that the cluster has about this number of
+    /// leases.
     fn resize(&mut self, leases: u64, given: &Settings) -> Result<(), String> {
         let (count_key, partitions_key) = (self.count_key, self.partitions_key);
         let is_flag = |name| given.origin(name) == Origin::Flag;
@@ -93,8 +94,8 @@ impl LeasesArgs {
         self.leases.is_some()
     }
 
-    /// Adds the flags that `--leases` stands for to the `given` settings. What these leave open is taken from the `stored`
-    /// cluster.
+    /// Adds the flags that `--leases` stands for to the `given` settings. What these leave open is
+    /// taken from the `stored` cluster.
     pub(crate) fn apply(
         &self,
         given: &mut Settings,
@@ -116,7 +117,8 @@ impl LeasesArgs {
         let mut objects = Objects::of(&settings.to_config()?);
         objects.resize(leases, given).map_err(CommandError::Usage)?;
 
-        // The tables of a stored cluster can differ in size, so their number does not follow from the leases.
+        // The tables of a stored cluster can differ in size, so their number does not follow from
+        // the leases.
         if let Some(tables) = stored.map(Catalog::tables)
             && tables.group_count() == leases
             && given.origin(objects.count_key) < Origin::Flag
@@ -130,7 +132,8 @@ impl LeasesArgs {
         Ok(())
     }
 
-    /// The note that a cluster with these tables has another number of leases than the flag asks for.
+    /// The note that a cluster with these tables has another number of leases than the flag asks
+    /// for.
     pub(crate) fn describe_difference(&self, tables: &Tables) -> Option<String> {
         let leases = u64::from(self.leases?);
         if tables.group_count() == leases {

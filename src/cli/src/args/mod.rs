@@ -1,4 +1,5 @@
-//! Flags that several commands share: settings, store, listening address, token and TLS, protocol versions.
+//! Flags that several commands share: settings, store, listening address, token and TLS, protocol
+//! versions.
 
 pub(crate) mod environment;
 pub(crate) mod files;
@@ -44,16 +45,17 @@ pub(crate) fn name_parser<T: Copy + Send + Sync + 'static, const N: usize>(
 /// The token files of a server, one for each role.
 #[derive(Debug, Args)]
 pub(crate) struct TokenArgs {
-    /// File with the tokens of nodes and drivers. These tokens allow a client to read, and to join as a node. Each
-    /// line is TOKEN, or TOKEN NAME if only the node NAME may join with it. This process sends the first token in
-    /// its own requests. You can change token files and TLS files without a restart
+    /// File with the tokens of nodes and drivers. These tokens allow a client to read, and to join
+    /// as a node. Each line is TOKEN, or TOKEN NAME if only the node NAME may join with it. This
+    /// process sends the first token in its own requests. You can change token files and TLS files
+    /// without a restart
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// File with tokens that only allow reading, for example of /metrics
     #[arg(long, hide_short_help = true, value_name = "FILE")]
     reader_token_file: Option<PathBuf>,
-    /// File with tokens that also allow a client to change the cluster and to take backups. A node does not need
-    /// this file
+    /// File with tokens that also allow a client to change the cluster and to take backups. A node
+    /// does not need this file
     #[arg(long, hide_short_help = true, value_name = "FILE")]
     admin_token_file: Option<PathBuf>,
 }
@@ -66,8 +68,9 @@ pub(crate) struct AccessArgs {
     listen: Option<SocketAddr>,
     #[command(flatten)]
     tokens: TokenArgs,
-    /// Allow clients to inject simulated faults over HTTP, even if other machines can reach the address of
-    /// --listen. On a loopback address, faults are always allowed. This applies only to `run`
+    /// Allow clients to inject simulated faults over HTTP, even if other machines can reach the
+    /// address of --listen. On a loopback address, faults are always allowed. This applies only to
+    /// `run`
     #[arg(long, hide_short_help = true)]
     allow_faults: bool,
     #[command(flatten)]
@@ -241,14 +244,15 @@ pub(crate) fn read_token(file: &Path) -> Result<BearerTokens, CommandError> {
         .map_err(|error| CommandError::Usage(format!("can't read the token file {error}")))
 }
 
-/// Exchange protocol versions and host name of this process. `driver`, `node` and `replay` have these flags.
+/// Exchange protocol versions and host name of this process. `driver`, `node` and `replay` have
+/// these flags.
 #[derive(Debug, Args)]
 pub(crate) struct ProtocolArgs {
     /// Use exactly this version of the exchange protocol
     #[arg(long, hide_short_help = true, value_name = "N", value_parser = parse_version, conflicts_with = "max_exchange_version")]
     exchange_version: Option<Version>,
-    /// Use at most this version of the exchange protocol. Set it during an upgrade until all processes are
-    /// upgraded, or for a rollback
+    /// Use at most this version of the exchange protocol. Set it during an upgrade until all
+    /// processes are upgraded, or for a rollback
     #[arg(long, hide_short_help = true, value_name = "N", value_parser = parse_version)]
     max_exchange_version: Option<Version>,
     /// Host name of this process. Packets between processes with the same host name are not

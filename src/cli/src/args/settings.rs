@@ -1,4 +1,5 @@
-//! The flags of `run`, `init`, `driver`, `check`, `plan` and `compare` that are settings of a scenario.
+//! The flags of `run`, `init`, `driver`, `check`, `plan` and `compare` that are settings of a
+//! scenario.
 
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,7 @@
 //! Flags that select the store: sled, memory or etcd.
 //!
-//! The flags for etcd have the environment variables of `etcdctl`. They also have its names, but those for TLS begin with
-//! `--etcd-`, because leasehold has TLS flags of its own.
+//! The flags for etcd have the environment variables of `etcdctl`. They also have its names, but
+//! those for TLS begin with `--etcd-`, because leasehold has TLS flags of its own.
 
 use std::fmt;
 use std::fs::File;
@@ -23,9 +23,9 @@ use crate::output::CommandError;
 /// The store that `run` or `driver` writes to.
 #[derive(Debug, Args)]
 pub(crate) struct StoreArgs {
-    /// Store for the leases: sled, memory or, for `driver`, an etcd. sled keeps them on disk, in the data
-    /// directory. memory loses them when the
-    /// process ends. Write an etcd as etcd://HOST:PORT,HOST:PORT/PREFIX
+    /// Store for the leases: sled, memory or, for `driver`, an etcd. sled keeps them on disk, in
+    /// the data directory. memory loses them when the process ends. Write an etcd as
+    /// etcd://HOST:PORT,HOST:PORT/PREFIX
     #[arg(long, value_name = "STORE", default_value = "sled")]
     store: StoreChoice,
     #[command(flatten)]
@@ -83,11 +83,12 @@ struct EtcdArgs {
     /// Private key of the client certificate [env: ETCDCTL_KEY]
     #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE", requires = "etcd_cert")]
     etcd_key: Option<PathBuf>,
-    /// etcd user. Avoid giving the password here, because other users of this machine can see the command line
-    /// [env: ETCDCTL_USER]
+    /// etcd user. Avoid giving the password here, because other users of this machine can see the
+    /// command line [env: ETCDCTL_USER]
     #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "NAME[:PASSWORD]")]
     user: Option<UserArg>,
-    /// File with the password on its first line. You can also put the password itself into ETCDCTL_PASSWORD
+    /// File with the password on its first line. You can also put the password itself into
+    /// ETCDCTL_PASSWORD
     #[arg(long, hide_short_help = true, help_heading = HEADING, value_name = "FILE")]
     password_file: Option<PathBuf>,
 }

@@ -28,8 +28,8 @@ pub(crate) struct TlsFileArgs {
 }
 
 impl TlsFileArgs {
-    /// The files with absolute paths, or `None` without flags. clap can't check which flags belong together: it
-    /// ignores those of a settings file.
+    /// The files with absolute paths, or `None` without flags. clap can't check which flags belong
+    /// together: it ignores those of a settings file.
     pub(crate) fn files(&self) -> Result<Option<TlsFiles>, CommandError> {
         let absolute = |file: &Path| std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
         let files = [&self.cert_file, &self.key_file, &self.trusted_ca_file];
@@ -64,8 +64,9 @@ impl TlsFileArgs {
 pub(crate) struct TlsArgs {
     #[command(flatten)]
     pub files: TlsFileArgs,
-    /// Require each client to have a certificate that is signed by a CA in --trusted-ca-file. The subject of the
-    /// certificate sets the client's role: O=leasehold:reader, O=leasehold:node or O=leasehold:admin
+    /// Require each client to have a certificate that is signed by a CA in --trusted-ca-file. The
+    /// subject of the certificate sets the client's role: O=leasehold:reader, O=leasehold:node or
+    /// O=leasehold:admin
     #[arg(long, hide_short_help = true, help_heading = HEADING)]
     client_cert_auth: bool,
 }
@@ -92,8 +93,8 @@ impl From<TlsError> for CommandError {
     }
 }
 
-/// Parses the URL of a server to connect to. Its scheme must match `tls`. Warns once if a token would cross the
-/// network in plain text.
+/// Parses the URL of a server to connect to. Its scheme must match `tls`. Warns once if a token
+/// would cross the network in plain text.
 pub(crate) fn server_url(
     text: &str,
     token: Option<&BearerTokens>,

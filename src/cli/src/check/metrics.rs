@@ -198,7 +198,8 @@ pub(crate) fn to_text(measures: &RunMetrics) -> String {
     text
 }
 
-/// Sentences on results that the author of a fixed schedule may not expect. A random schedule has them all the time.
+/// Sentences on results that the author of a fixed schedule may not expect. A random schedule has
+/// them all the time.
 pub(crate) fn describe_surprises(measures: &RunMetrics) -> String {
     let mut text = String::new();
     if measures.without_majority > 0 {
@@ -264,7 +265,8 @@ fn describe_service_without_outage(measures: &RunMetrics) -> String {
     }
 }
 
-/// The longest outage for each number of replicas. Empty if all tables and zones have the same number.
+/// The longest outage for each number of replicas. Empty if all tables and zones have the same
+/// number.
 pub(crate) fn describe_by_replicas(measures: &RunMetrics, catalog: &Catalog) -> String {
     let by_replicas = catalog.objects_by_replicas();
     let lines = by_replicas

@@ -53,8 +53,8 @@ use crate::{live, output_file, scenarios};
 /// cause it. It then explains the violation, saves a scenario file that replays it, and exits with
 /// code 1. With --keep-going, it runs all seeds first, and then does this for each violation.
 ///
-/// The exit code is also 1 if a measured value is outside the limits of an `[[expect]]` table in the
-/// scenario.
+/// The exit code is also 1 if a measured value is outside the limits of an `[[expect]]` table in
+/// the scenario.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("view").args(["trace", "html"]).multiple(true)))]
 #[command(group(ArgGroup::new("file").args(["save", "html"]).multiple(true)))]
@@ -77,17 +77,18 @@ use crate::{live, output_file, scenarios};
   leasehold check --url http://127.0.0.1:7117 --do 'crash-node a'
   leasehold check --do 'pause-driver for 3s at 1m every 61s'")]
 pub(crate) struct Check {
-    /// Scenario to simulate: a built-in name (see `leasehold scenarios`) or a file [default: swarm, or
-    /// a cluster without other faults if you give --do or --config]
+    /// Scenario to simulate: a built-in name (see `leasehold scenarios`) or a file [default:
+    /// swarm, or a cluster without other faults if you give --do or --config]
     scenario: Option<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Add a fault or another operation, such as 'pause-driver for 3s'. Write the action first, then its process and
-    /// its settings as in a scenario file. Without `at`, it happens once the partitions are served. You can repeat the flag
+    /// Add a fault or another operation, such as 'pause-driver for 3s'. Write the action first,
+    /// then its process and its settings as in a scenario file. Without `at`, it happens once the
+    /// partitions are served. You can repeat the flag
     #[arg(long = "do", value_name = "OPERATION")]
     operations: Vec<String>,
-    /// Seeds to run: the first N, or a range. Seeds count from 0. The range A..B excludes B, and A..=B includes it
-    /// [default: 600, or the scenario's seed if its faults are not random]
+    /// Seeds to run: the first N, or a range. Seeds count from 0. The range A..B excludes B, and
+    /// A..=B includes it [default: 600, or the scenario's seed if its faults are not random]
     #[arg(long, value_name = "N|A..B", value_parser = parse_seeds,
         conflicts_with_all = ["replay", "trace", "save"])]
     seeds: Option<Range<u64>>,
@@ -95,8 +96,8 @@ pub(crate) struct Check {
     /// shortly before the run ends [default: the scenario's duration, or 10m]
     #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
     run_for: Option<Duration>,
-    /// Stop starting new runs after this much real time, for example 90s or 10m. Without --seeds, the
-    /// command runs as many seeds as fit in this time
+    /// Stop starting new runs after this much real time, for example 90s or 10m. Without --seeds,
+    /// the command runs as many seeds as fit in this time
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration,
         conflicts_with = "replay")]
     time_limit: Option<Duration>,
@@ -113,16 +114,19 @@ pub(crate) struct Check {
     /// Run only this seed. Each replay has exactly the same events
     #[arg(long, value_name = "SEED")]
     replay: Option<u64>,
-    /// Print a transcript with one line for each event. A "guard" in it is a node's permission to serve one request. In a
-    /// time such as "1.000+1 s", the "+1" is a counter that orders the events within one millisecond
+    /// Print a transcript with one line for each event. A "guard" in it is a node's permission to
+    /// serve one request. In a time such as "1.000+1 s", the "+1" is a counter that orders the
+    /// events within one millisecond
     #[arg(long, requires = "replay", conflicts_with = "json")]
     trace: bool,
-    /// Also write an HTML page that shows one run on a time axis: the lowest seed with a violation, or else the worst seed
-    /// of a failed expectation. If only one seed runs, the page is always written
+    /// Also write an HTML page that shows one run on a time axis: the lowest seed with a
+    /// violation, or else the worst seed of a failed expectation. If only one seed runs, the
+    /// page is always written
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Limit the transcript to this partition, for example table/7/3 or zone/1/0. The HTML page shows the leases of this partition
-    /// [default for the page: the partition of the violation, or else the first partition]
+    /// Limit the transcript to this partition, for example table/7/3 or zone/1/0. The HTML page
+    /// shows the leases of this partition [default for the page: the partition of the violation,
+    /// or else the first partition]
     #[arg(long, hide_short_help = true, value_name = "GROUP", requires = "view")]
     group: Option<GroupId>,
     /// Limit the transcript to this process, for example node2, driver1 or store
@@ -134,8 +138,8 @@ pub(crate) struct Check {
     /// End the transcript or the page before this cluster time
     #[arg(long, hide_short_help = true, value_name = "TIME", requires = "view", value_parser = humantime::parse_duration)]
     until: Option<Duration>,
-    /// Also print the measurements, the recorded outages, the injected faults and the settings. A transcript or a page
-    /// then includes routine events: ticks, heartbeats and idle progress
+    /// Also print the measurements, the recorded outages, the injected faults and the settings. A
+    /// transcript or a page then includes routine events: ticks, heartbeats and idle progress
     #[arg(long)]
     all: bool,
     /// Save the schedule of the replayed seed as a scenario file
@@ -144,7 +148,8 @@ pub(crate) struct Check {
     /// Let --save or --html replace an existing file
     #[arg(long, hide_short_help = true, requires = "file")]
     force: bool,
-    /// Maximum number of extra runs that search for a shorter list of faults after a violation. With 0, the list is not shortened
+    /// Maximum number of extra runs that search for a shorter list of faults after a violation.
+    /// With 0, the list is not shortened
     #[arg(long, hide_short_help = true, value_name = "N", default_value_t = 2000)]
     shrink: u32,
     /// Also print histograms of the measured values
@@ -210,7 +215,8 @@ impl Check {
                     None => Budgets::of(scenario)
                         .recovery
                         .next_multiple_of(Duration::from_secs(1)),
-                    // A driver must become active first, and nodes with connections must confirm its term.
+                    // A driver must become active first, and nodes with connections must confirm
+                    // its term.
                     Some(_) => {
                         let renewal = first_renewal(scenario) + scenario.timings.renewal_interval();
                         // A node of Ignite that stops before this renewal has its shortest outage.
@@ -544,7 +550,8 @@ impl Check {
         Ok(())
     }
 
-    /// Runs a seed again, and writes its page if --html is given. For a violation that is the run which the report shows.
+    /// Runs a seed again, and writes its page if --html is given. For a violation that is the run
+    /// which the report shows.
     fn write_page(
         &self,
         scenario: &Scenario,

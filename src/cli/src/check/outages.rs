@@ -1,4 +1,5 @@
-//! What `check` prints of the recorded outages: their list for one run, and how they compare with the truth.
+//! What `check` prints of the recorded outages: their list for one run, and how they compare with
+//! the truth.
 
 use std::fmt::Write;
 

@@ -36,12 +36,14 @@ pub(crate) struct CampaignInfo<'a> {
     pub has_random_schedule: bool,
     /// The scenario and the flags that change it, each after a space.
     pub arguments: String,
-    /// The flags for a stored cluster, each after a space. A scenario file does not contain its leases.
+    /// The flags for a stored cluster, each after a space. A scenario file does not contain its
+    /// leases.
     pub data_flags: String,
     pub model: Model,
     /// Number of nodes of the cluster.
     pub nodes: u32,
-    /// Whether the model's store could write while the most nodes were down. The simulated one always can.
+    /// Whether the model's store could write while the most nodes were down. The simulated one
+    /// always can.
     pub store_majority: StoreMajority,
     /// The node on which the active driver runs at the start, if drivers run on nodes.
     pub first_driver_host: Option<NodeName>,
@@ -148,7 +150,8 @@ impl ViolationReport {
         format!("{head}{note}{faults_title}{faults}{middle}{timeline}{tail}")
     }
 
-    /// The command that prints the events which lead to the violation. It runs the shortened file if there is one, else the seed.
+    /// The command that prints the events which lead to the violation. It runs the shortened file
+    /// if there is one, else the seed.
     pub(crate) fn replay_command(&self, info: &CampaignInfo<'_>) -> String {
         let seed = self.result.seed;
         let mut command = match &self.scenario_file {
@@ -332,7 +335,8 @@ fn describe_extent(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> String
     text
 }
 
-/// The report of a campaign without a violation: the answer, and then the parts that the flags ask for.
+/// The report of a campaign without a violation: the answer, and then the parts that the flags ask
+/// for.
 pub(crate) fn to_text(info: &CampaignInfo<'_>, summary: &CampaignSummary, basis: &Basis) -> String {
     let mut text = describe_answer(info, summary);
     let _ = write!(text, "\n{}", describe_extent(info, summary));
@@ -462,7 +466,8 @@ fn describe_details(info: &CampaignInfo<'_>, summary: &CampaignSummary) -> Strin
     text
 }
 
-/// What was not checked, and in how many seeds. Random schedules often wait for events that do not occur.
+/// What was not checked, and in how many seeds. Random schedules often wait for events that do not
+/// occur.
 fn omissions(
     info: &CampaignInfo<'_>,
     summary: &CampaignSummary,

@@ -20,11 +20,11 @@ use crate::query::records::read_last_record;
 
 /// Show the parts of a stored batch or delta, and their sizes
 ///
-/// The command reads a batch in any format, with or without the header that leasehold stores before it. It also
-/// reads a delta, which contains only the changes since the previous batch.
+/// The command reads a batch in any format, with or without the header that leasehold stores before
+/// it. It also reads a delta, which contains only the changes since the previous batch.
 ///
-/// The source is a file or a data directory, on which an instance may be running. With a data directory, the report
-/// also names the partitions and nodes that a delta refers to.
+/// The source is a file or a data directory, on which an instance may be running. With a data
+/// directory, the report also names the partitions and nodes that a delta refers to.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold inspect batch.bin
@@ -216,8 +216,8 @@ struct Change {
 }
 
 impl DeltaReport {
-    /// Decodes a frame. `previous` has the leases that the delta applies to. With it, the report has
-    /// the names of groups and nodes, and a delta that does not apply is an error.
+    /// Decodes a frame. `previous` has the leases that the delta applies to. With it, the report
+    /// has the names of groups and nodes, and a delta that does not apply is an error.
     fn new(name: &str, bytes: &[u8], previous: Option<&DeltaLog>) -> Result<Self, CommandError> {
         let delta = DeltaFrame::read(bytes).context(name)?;
         let applied = previous.map(|log| log.apply(bytes));

@@ -19,8 +19,8 @@ use crate::query::records::print_leases;
 
 /// Print the leases of a stored batch, one JSON object per line
 ///
-/// The command reads a batch in any format, with or without the header that leasehold stores before it. With
-/// --data, it reads the leases of a data directory, on which an instance may be running.
+/// The command reads a batch in any format, with or without the header that leasehold stores before
+/// it. With --data, it reads the leases of a data directory, on which an instance may be running.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold decode batch.bin | jq .holder_name | sort | uniq -c
@@ -63,8 +63,9 @@ impl Decode {
 
 /// Write a batch from leases, one JSON object per line
 ///
-/// The input has the form that `leasehold decode` prints. It can also be indented, or be a JSON array. The order of
-/// the leases can change the bytes of the batch, because nodes enter its dictionary in the order in which they first appear.
+/// The input has the form that `leasehold decode` prints. It can also be indented, or be a JSON
+/// array. The order of the leases can change the bytes of the batch, because nodes enter its
+/// dictionary in the order in which they first appear.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
     leasehold decode old.bin | leasehold encode --format compact -o new.bin")]

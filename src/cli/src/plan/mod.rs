@@ -53,7 +53,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(600);
 /// Maximum number of partitions. Each takes about 1 kB of memory.
 const MAX_PARTITIONS: u64 = 2_000_000;
 
-/// Simulations run at the same time only while they have at most this many leases together, which take about 1 GB.
+/// Simulations run at the same time only while they have at most this many leases together, which
+/// take about 1 GB.
 const MAX_CONCURRENT_LEASES: usize = 1_000_000;
 
 /// Interval of progress lines if standard error is not a terminal.
@@ -69,8 +70,8 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 /// of a setting instead, use --sweep.
 ///
 /// You can describe the cluster with flags, or read it from a data directory, a running driver or a
-/// scenario. The operations of a scenario are left out, including those that create tables. To forecast
-/// growth, use --tables-per-day.
+/// scenario. The operations of a scenario are left out, including those that create tables. To
+/// forecast growth, use --tables-per-day.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold plan                                   a cluster with 25,000 leases
@@ -88,28 +89,33 @@ pub(crate) struct Plan {
     scenario: Option<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Nodes that form an availability zone and fail together. Repeat the flag for each availability zone. A stored cluster
-    /// keeps its replicas where they are, and a new cluster spreads them [default: the cluster's availability zones, if it has any]
+    /// Nodes that form an availability zone and fail together. Repeat the flag for each
+    /// availability zone. A stored cluster keeps its replicas where they are, and a new cluster
+    /// spreads them [default: the cluster's availability zones, if it has any]
     #[arg(long, value_name = "NODE,…", conflicts_with = "sweep")]
     availability_zone: Vec<String>,
     /// Also simulate a node that pauses for this long [default with ignite-3: 10s]
     #[arg(long, value_name = "DURATION", value_parser = parse_pause, conflicts_with = "sweep")]
     pause: Option<Duration>,
-    /// Also show the tolerances, each failure, each format and all settings. With --sweep, show all tables
+    /// Also show the tolerances, each failure, each format and all settings. With --sweep, show
+    /// all tables
     #[arg(long)]
     all: bool,
     /// Print JSON, which includes everything that --all shows
     #[arg(long)]
     json: bool,
 
-    /// Maximum age of the tables. By default the cluster is new, as in `run`. Leases of different ages take more bytes
+    /// Maximum age of the tables. By default the cluster is new, as in `run`. Leases of different
+    /// ages take more bytes
     #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "DURATION", value_parser = humantime::parse_duration,
           default_value = "0s", conflicts_with_all = ["data", "url"])]
     age: Duration,
-    /// Number of new tables per day. The forecast then includes their bytes, and says on which date a limit is exceeded
+    /// Number of new tables per day. The forecast then includes their bytes, and says on which
+    /// date a limit is exceeded
     #[arg(long, help_heading = STORAGE, value_name = "N", value_parser = parse_rate)]
     tables_per_day: Option<f64>,
-    /// Number of new distribution zones per day, for a cluster in which only distribution zones have leases
+    /// Number of new distribution zones per day, for a cluster in which only distribution zones
+    /// have leases
     #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "N", value_parser = parse_rate)]
     zones_per_day: Option<f64>,
     /// Largest request that the store accepts [default: etcd's 1.5MiB, or no limit with ignite-3]
@@ -119,8 +125,9 @@ pub(crate) struct Plan {
     #[arg(long, hide_short_help = true, help_heading = STORAGE, value_name = "SIZE", value_parser = parse_bytes)]
     quota_bytes: Option<u64>,
 
-    /// Compare many values of one or two settings. NAME is lease-interval, max-skew, detection, store-latency or network-delay. Each
-    /// range has N values (8 by default), which grow by a constant factor
+    /// Compare many values of one or two settings. NAME is lease-interval, max-skew, detection,
+    /// store-latency or network-delay. Each range has N values (8 by default), which grow by a
+    /// constant factor
     #[arg(long, help_heading = SWEEP, value_name = "NAME=FROM..TO[:N],…")]
     sweep: Option<Sweep>,
     /// Print CSV, with one line for each combination
@@ -248,7 +255,8 @@ impl Plan {
         trial
     }
 
-    /// The cluster of one combination of a sweep. It is the same as if the values of that combination were flags.
+    /// The cluster of one combination of a sweep. It is the same as if the values of that
+    /// combination were flags.
     fn trial_at(&self, basis: &Basis, point: &Point) -> Result<Trial, CommandError> {
         let mut flags = Settings::default();
         for (setting, value) in point {
@@ -352,8 +360,8 @@ impl Plan {
         })
     }
 
-    /// The crashes of a node, of each availability zone and of the driver, a planned stop and a pause. `all` trials get
-    /// the same kinds.
+    /// The crashes of a node, of each availability zone and of the driver, a planned stop and a
+    /// pause. `all` trials get the same kinds.
     fn failures(&self, trial: &Trial, all: &[Trial]) -> Result<Vec<Failure>, CommandError> {
         let node = trial.busiest_node();
         let mut failures = vec![Failure::Nodes {
@@ -476,7 +484,8 @@ fn has_operations(given: &Given, stored: &Basis) -> bool {
         })
 }
 
-/// What the timings of a forecast must fit. Unlike a scenario of `check`, its clocks must stay within `max-skew`.
+/// What the timings of a forecast must fit. Unlike a scenario of `check`, its clocks must stay
+/// within `max-skew`.
 fn surroundings_with_clocks(basis: &Basis) -> Surroundings {
     let mut surroundings = basis.scenario.surroundings();
     if basis.settings.is_given("clock-skew") {
@@ -485,7 +494,8 @@ fn surroundings_with_clocks(basis: &Basis) -> Surroundings {
     surroundings
 }
 
-/// Runs a simulation for each input, on all cores, and shows the progress. Returns the results in order.
+/// Runs a simulation for each input, on all cores, and shows the progress. Returns the results in
+/// order.
 fn simulate_all<I: Sync, T: Send>(
     trial: &Trial,
     name: &str,

@@ -299,7 +299,8 @@ impl Report<'_> {
         notes.collect()
     }
 
-    /// The nodes of the failures, the partitions that lose their replicas, and what is assumed about both.
+    /// The nodes of the failures, the partitions that lose their replicas, and what is assumed
+    /// about both.
     pub(crate) fn failure_notes(&self) -> String {
         let mut notes = String::new();
         for (name, cost) in self.named_failures() {
@@ -493,7 +494,8 @@ impl Report<'_> {
     }
 }
 
-/// A warning if the cluster can store a batch from which its real nodes read wrong holders. Otherwise empty.
+/// A warning if the cluster can store a batch from which its real nodes read wrong holders.
+/// Otherwise empty.
 pub(crate) fn misread_warning(trial: &Trial) -> String {
     let when = match trial.restarts_until_misread() {
         None => return String::new(),
@@ -710,7 +712,8 @@ pub(crate) fn days_text(days: f64) -> String {
     short_duration(Duration::from_secs((days * DAY_MS / 1e3).round() as u64))
 }
 
-/// The number of seconds, for printing. `as_secs_f64` rounds twice, so 1.14 s would be printed as 1.1400000000000001.
+/// The number of seconds, for printing. `as_secs_f64` rounds twice, so 1.14 s would be printed as
+/// 1.1400000000000001.
 pub(crate) fn in_seconds(time: impl Into<SignedDuration>) -> f64 {
     time.into().micros() as f64 / 1e6
 }

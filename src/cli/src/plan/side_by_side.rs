@@ -87,7 +87,8 @@ fn name(report: &Report<'_>) -> &'static str {
     report.trial.scenario.model.name()
 }
 
-/// One table. Each report has the same rows, or none. All sections have the same widths if their values fit.
+/// One table. Each report has the same rows, or none. All sections have the same widths if their
+/// values fit.
 fn section(reports: &[Report<'_>], title: &str, rows: impl Fn(&Report<'_>) -> Vec<Row>) -> String {
     let columns: Vec<_> = reports.iter().map(rows).collect();
     let labels = columns
@@ -151,7 +152,8 @@ fn margin(report: &Report<'_>) -> Vec<Row> {
     ]
 }
 
-/// The rows of the failures. Partitions that can't fail over get one if they do in any of `all` reports.
+/// The rows of the failures. Partitions that can't fail over get one if they do in any of `all`
+/// reports.
 fn outages(report: &Report<'_>, all: &[Report<'_>]) -> Vec<Row> {
     let mut rows = Vec::new();
     for (index, (name, cost)) in report.named_failures().enumerate() {

@@ -40,8 +40,8 @@ pub(crate) fn of_reports(reports: &[Report<'_>]) -> String {
     text + &sources + last_line(has_assumptions)
 }
 
-/// An answer with the sources of its figures. The cluster and its main settings follow if they fit on the screen.
-/// `names` are the settings that have one value in this answer.
+/// An answer with the sources of its figures. The cluster and its main settings follow if they fit
+/// on the screen. `names` are the settings that have one value in this answer.
 pub(crate) fn of_answer(
     answer: &str,
     sources: &str,

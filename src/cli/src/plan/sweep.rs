@@ -45,7 +45,8 @@ pub(crate) fn errors(cells: &[Cell]) -> BTreeSet<&String> {
         .collect()
 }
 
-/// The table of the first screen. With one setting it has all figures, and with two settings the margins.
+/// The table of the first screen. With one setting it has all figures, and with two settings the
+/// margins.
 pub(crate) fn overview(sweep: &Sweep, cells: &[Cell]) -> String {
     let Some(columns) = &sweep.columns else {
         let rows: Vec<_> = sweep.rows.values.iter().zip(cells).collect();

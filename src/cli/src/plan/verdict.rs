@@ -1,4 +1,5 @@
-//! The sentences with which `plan` begins. They sum up the forecast for one cluster, or for a sweep.
+//! The sentences with which `plan` begins. They sum up the forecast for one cluster, or for a
+//! sweep.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -165,8 +166,8 @@ fn node_crash(report: &Report<'_>) -> Vec<String> {
     statements
 }
 
-/// The other failures of this cluster: the worst one from which it may not recover, and the longest outage if it
-/// exceeds that of a crash.
+/// The other failures of this cluster: the worst one from which it may not recover, and the longest
+/// outage if it exceeds that of a crash.
 fn other_failures(report: &Report<'_>) -> Vec<String> {
     let has_standby = report.trial.scenario.can_replace_driver();
     let mut endless = Vec::new();
@@ -281,7 +282,8 @@ fn stored_bytes(report: &Report<'_>) -> Option<String> {
     Some(statement)
 }
 
-/// What the cluster would store in a day with the defaults of real clusters, if it has other settings.
+/// What the cluster would store in a day with the defaults of real clusters, if it has other
+/// settings.
 fn stored_by_real_cluster(report: &Report<'_>) -> Option<String> {
     let model = report.trial.scenario.model;
     if !ForecastRules::of(model).stores_size_records {
@@ -312,7 +314,8 @@ fn stored_in_next_day(trial: &Trial, amount: &str) -> String {
     }
 }
 
-/// The limits that the cluster exceeds within the forecast, or else the first one that it would exceed later.
+/// The limits that the cluster exceeds within the forecast, or else the first one that it would
+/// exceed later.
 fn limits(report: &Report<'_>) -> Vec<String> {
     let Some(cost) = report.storage.chosen() else {
         return vec!["The chosen format can NOT store these leases.".to_owned()];
@@ -367,7 +370,8 @@ fn describe_crossing(report: &Report<'_>, crossing: &Crossing) -> String {
     }
 }
 
-/// The paragraphs of the verdict on a sweep. `trial` is the cluster without the values of the sweep.
+/// The paragraphs of the verdict on a sweep. `trial` is the cluster without the values of the
+/// sweep.
 pub(crate) fn of_sweep(basis: &Basis, trial: &Trial, sweep: &Sweep, cells: &[Cell]) -> Vec<String> {
     let mut statements = Vec::from_iter(unsafe_drift(basis));
     statements.push(count_verdicts(cells));
@@ -452,7 +456,8 @@ fn node_crashes(cells: &[Cell]) -> Vec<String> {
     statements
 }
 
-/// The smallest and the largest value, or only one if both have the same text. `None` without values.
+/// The smallest and the largest value, or only one if both have the same text. `None` without
+/// values.
 fn range<T: Ord>(values: impl Iterator<Item = T> + Clone, text: fn(T) -> String) -> Option<String> {
     let min = text(values.clone().min()?);
     let max = text(values.max()?);

@@ -28,16 +28,16 @@ const MAX_TERMINAL_ROWS: usize = 100;
 
 /// Show the holder and state of leases
 ///
-/// The command queries the instance that runs on the data directory. If there is none, it reads the directory
-/// itself. The exit code is 1 if the given partition or table has no lease.
+/// The command queries the instance that runs on the data directory. If there is none, it reads the
+/// directory itself. The exit code is 1 if the given partition or table has no lease.
 ///
-/// Each lease is shown with its state at the last stored time: accepted, waiting (its holder has not accepted it
-/// yet), denied (it will not be renewed) or expired. Times are relative to cluster time, which can differ from the
-/// clock of this machine.
+/// Each lease is shown with its state at the last stored time: accepted, waiting (its holder has
+/// not accepted it yet), denied (it will not be renewed) or expired. Times are relative to cluster
+/// time, which can differ from the clock of this machine.
 ///
-/// With --watch, the command ends with exit code 1 if the instance ends or sends nothing for 40 s. It does not
-/// reconnect, because it could not get the events that it has missed. To continue, read all leases and then watch
-/// again.
+/// With --watch, the command ends with exit code 1 if the instance ends or sends nothing for 40 s.
+/// It does not reconnect, because it could not get the events that it has missed. To continue, read
+/// all leases and then watch again.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     leasehold leases table/7\n  \
@@ -47,7 +47,8 @@ const MAX_TERMINAL_ROWS: usize = 100;
     leasehold leases --watch\n  \
     leasehold leases --store etcd://127.0.0.1:2379/prod")]
 pub(crate) struct Leases {
-    /// Show only this table, distribution zone or partition, for example table/7, zone/1 or table/7/3
+    /// Show only this table, distribution zone or partition, for example table/7, zone/1 or
+    /// table/7/3
     #[arg(value_name = "ID")]
     selection: Option<GroupSelection>,
     #[command(flatten)]
@@ -59,8 +60,8 @@ pub(crate) struct Leases {
     #[arg(long, value_name = "R", conflicts_with = "watch",
           value_parser = parse_revision)]
     revision: Option<u64>,
-    /// Show the leases at this cluster time. Write 10m for ten minutes ago, or a time in UTC such as
-    /// 2026-12-23T06:22:28. This works only as long as the store keeps that history
+    /// Show the leases at this cluster time. Write 10m for ten minutes ago, or a time in UTC such
+    /// as 2026-12-23T06:22:28. This works only as long as the store keeps that history
     #[arg(long, value_name = "TIME", conflicts_with_all = ["revision", "watch"])]
     at: Option<PastTime>,
     /// Print each new leaseholder and each expired lease until interrupted

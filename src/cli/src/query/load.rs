@@ -34,12 +34,12 @@ const MAX_WAIT: Duration = Duration::from_secs(12);
 
 /// Show the load of nodes, tables and keys, and where to split
 ///
-/// The command queries a running instance. Each node adds up the cost of its requests in windows of 10 s. With
-/// simulated clients, a read costs 1 and a write costs 4. These sums are exact, but the shares of single keys are
-/// estimated from a sample.
+/// The command queries a running instance. Each node adds up the cost of its requests in windows of
+/// 10 s. With simulated clients, a read costs 1 and a write costs 4. These sums are exact, but the
+/// shares of single keys are estimated from a sample.
 ///
-/// The report covers the latest window that had requests, and says how old it is. If the node processes have not
-/// reported any requests yet, the command waits until the current window ends.
+/// The report covers the latest window that had requests, and says how old it is. If the node
+/// processes have not reported any requests yet, the command waits until the current window ends.
 ///
 /// With --file, the command instead finds the hot keys and split points in a file of any size.
 #[derive(Debug, Args)]
@@ -94,7 +94,8 @@ impl HotResponse {
         }
     }
 
-    /// If the response has no requests: the time until node processes will have reported those that they have now.
+    /// If the response has no requests: the time until node processes will have reported those that
+    /// they have now.
     fn time_to_wait(&self) -> Option<Duration> {
         let (is_empty, next_report_in_ms) = match self {
             Self::All(hot) => (hot.tables.is_empty(), hot.next_report_in_ms),
@@ -125,7 +126,8 @@ impl Hot {
         }
     }
 
-    /// Fetches the statistics. If they have no requests, those of the present window may be missing, so it waits for them.
+    /// Fetches the statistics. If they have no requests, those of the present window may be
+    /// missing, so it waits for them.
     #[allow(clippy::disallowed_methods, reason = "waits for another process")]
     fn fetch_requests(&self, client: &Client) -> Result<HotResponse, CommandError> {
         let response = self.fetch(client)?;
@@ -179,7 +181,8 @@ impl Hot {
         loop {
             std::thread::sleep(POLL_INTERVAL);
             let latest = self.fetch(client)?;
-            // The nodes report a window one after another, so it is printed one poll after it first appears.
+            // The nodes report a window one after another, so it is printed one poll after it first
+            // appears.
             if previous.window() != shown {
                 shown = previous.window();
                 if !self.json {

@@ -122,7 +122,8 @@ impl Source {
 }
 
 impl SourceArgs {
-    /// The space that the store of the data directory takes, bytes. `None` for a URL or an etcd, or if there is no such store.
+    /// The space that the store of the data directory takes, bytes. `None` for a URL or an etcd, or
+    /// if there is no such store.
     pub(crate) fn disk_bytes(&self) -> Option<u64> {
         if self.instance.url.is_some() || self.etcd.address().is_some() {
             return None;
@@ -254,7 +255,8 @@ impl InstanceArgs {
         };
         let instance = read_instance_file(&self.data)?;
         let instance = instance.ok_or_else(|| not_running(""))?;
-        // A killed process leaves its file behind. The program that has its address now must not get the token.
+        // A killed process leaves its file behind. The program that has its address now must not
+        // get the token.
         if !is_in_use(&store_path(&self.data))? {
             return Err(not_running(""));
         }
@@ -450,7 +452,8 @@ struct NamedNode {
 }
 
 impl Client {
-    /// `url` is `http://HOST:PORT`, or with `tls` `https://HOST:PORT`. `token_file` is needed if the instance requires a token.
+    /// `url` is `http://HOST:PORT`, or with `tls` `https://HOST:PORT`. `token_file` is needed if
+    /// the instance requires a token.
     pub(crate) fn new(
         url: &str,
         token_file: Option<&Path>,
@@ -520,7 +523,8 @@ impl Client {
         self.get_with(path, &query, |body| serde_json::from_slice(body))
     }
 
-    /// Gets a JSON document, and reads it with `parse`. The parser of a large document belongs in an optimised crate.
+    /// Gets a JSON document, and reads it with `parse`. The parser of a large document belongs in
+    /// an optimised crate.
     pub(crate) fn get_with<T>(
         &self,
         path: &str,

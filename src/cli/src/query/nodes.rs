@@ -31,11 +31,12 @@ const MAX_IDLE_INTERVALS: u32 = 4;
 
 /// List, drain, resume, add or remove the nodes of a running cluster
 ///
-/// In the list, "share" is a node's number of leases divided by the average of the nodes that are up and not
-/// draining.
+/// In the list, "share" is a node's number of leases divided by the average of the nodes that are
+/// up and not draining.
 ///
-/// The commands that change a node wait until the leases have moved. Ctrl-C only ends the wait, and the change
-/// continues. If the instance uses tokens or client certificates, these commands need the role admin.
+/// The commands that change a node wait until the leases have moved. Ctrl-C only ends the wait, and
+/// the change continues. If the instance uses tokens or client certificates, these commands need
+/// the role admin.
 #[derive(Debug, Args)]
 #[command(
     mut_args = |arg| arg.global(true),
@@ -62,8 +63,9 @@ pub(crate) struct Nodes {
 enum Command {
     /// Move the leases of a node to other nodes, and give it no new ones
     ///
-    /// The node keeps its replicas. The drain stays in effect if the node restarts or another driver takes over. If
-    /// no other node can take some of the leases, the node keeps them, and the command lists them.
+    /// The node keeps its replicas. The drain stays in effect if the node restarts or another
+    /// driver takes over. If no other node can take some of the leases, the node keeps them, and
+    /// the command lists them.
     Drain(Change),
     /// End the drain of a node, so that it gets its share of the leases again
     Resume(Change),
@@ -73,11 +75,11 @@ enum Command {
     Add(Change),
     /// Move the replicas and leases of a node to other nodes, and take it out of the cluster
     ///
-    /// You can always remove a node that is down. You can't remove a running node if that would leave a partition
-    /// without a replica that is up.
+    /// You can always remove a node that is down. You can't remove a running node if that would
+    /// leave a partition without a replica that is up.
     ///
-    /// The process of a removed node ends with exit code 0. Until you add the node again, any new process with its
-    /// name ends with exit code 1.
+    /// The process of a removed node ends with exit code 0. Until you add the node again, any new
+    /// process with its name ends with exit code 1.
     Remove(Change),
 }
 

@@ -28,13 +28,15 @@ const MAX_TABLES: usize = 12;
 
 /// Show when partitions were not served, and why
 ///
-/// The command prints one line for each outage, including those of earlier runs and of an imported history. The
-/// outages are sorted by their start, but numbered in the order in which they were detected. The command queries
-/// the instance that runs on the data directory. If there is none, it reads the directory itself.
+/// The command prints one line for each outage, including those of earlier runs and of an imported
+/// history. The outages are sorted by their start, but numbered in the order in which they were
+/// detected. The command queries the instance that runs on the data directory. If there is none, it
+/// reads the directory itself.
 ///
-/// The active driver records an outage when a lease has expired, or when a node reports that it did not serve. So
-/// after a crash, it takes a few seconds for the outage to appear. The driver infers the cause from what it has
-/// observed. A planned move of leases counts as an outage only if it takes more than a second.
+/// The active driver records an outage when a lease has expired, or when a node reports that it did
+/// not serve. So after a crash, it takes a few seconds for the outage to appear. The driver infers
+/// the cause from what it has observed. A planned move of leases counts as an outage only if it
+/// takes more than a second.
 ///
 /// The store keeps the newest 10,000 outages, up to a total size of 16 MiB.
 #[derive(Debug, Args)]
@@ -43,7 +45,8 @@ const MAX_TABLES: usize = 12;
     leasehold outages table/7 --node node2 --json\n  \
     leasehold outages --explain 3")]
 pub(crate) struct Outages {
-    /// Show only outages of this table, distribution zone or partition, for example table/7, zone/1 or table/7/3
+    /// Show only outages of this table, distribution zone or partition, for example table/7,
+    /// zone/1 or table/7/3
     #[arg(value_name = "ID")]
     group: Option<GroupSelection>,
     #[command(flatten)]
@@ -120,7 +123,8 @@ impl Outages {
     }
 }
 
-/// The time until which an open outage counts. An outage can be stored long after the last heartbeat.
+/// The time until which an open outage counts. An outage can be stored long after the last
+/// heartbeat.
 fn cluster_time(source: &Source) -> Result<ClusterTime, CommandError> {
     let time = source.cluster_time()?;
     let Source::Store(store) = source else {

@@ -18,8 +18,8 @@ pub(crate) struct StoredRecord {
     pub revision: Revision,
     /// A snapshot or a delta.
     pub bytes: Vec<u8>,
-    /// The leases that a delta applies to. `None` for a snapshot, and if an instance has deleted the
-    /// earlier records.
+    /// The leases that a delta applies to. `None` for a snapshot, and if an instance has deleted
+    /// the earlier records.
     pub previous: Option<DeltaLog>,
 }
 

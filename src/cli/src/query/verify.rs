@@ -18,12 +18,12 @@ use crate::query::{DataArgs, OpenStoreError};
 
 /// Check all stored data for damage
 ///
-/// The command reads the whole store. It reports wrong checksums, unreadable batches and leases that violate the
-/// protocol. It also checks that the recorded sizes match their batches, and that the sums of older sizes are
-/// valid. The exit code is 1 if anything is wrong.
+/// The command reads the whole store. It reports wrong checksums, unreadable batches and leases
+/// that violate the protocol. It also checks that the recorded sizes match their batches, and that
+/// the sums of older sizes are valid. The exit code is 1 if anything is wrong.
 ///
-/// No instance may be running on the directory or writing to the etcd. The command changes nothing, because it
-/// reads a temporary copy of the directory.
+/// No instance may be running on the directory or writing to the etcd. The command changes nothing,
+/// because it reads a temporary copy of the directory.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     leasehold verify --data leasehold-data\n  \
@@ -31,8 +31,8 @@ use crate::query::{DataArgs, OpenStoreError};
 pub(crate) struct Verify {
     #[command(flatten)]
     data: DataArgs,
-    /// Maximum clock skew of the cluster. Successive accepted leases of a partition must be at least this far apart
-    /// [default: the lowest value with which the cluster has run, or 500ms]
+    /// Maximum clock skew of the cluster. Successive accepted leases of a partition must be at
+    /// least this far apart [default: the lowest value with which the cluster has run, or 500ms]
     #[arg(long, value_name = "DURATION", value_parser = parse_millis)]
     max_skew: Option<Duration>,
     /// Print JSON
@@ -94,7 +94,8 @@ impl Verify {
     }
 }
 
-/// Adds damage of sled's file to a report. If a value lies in the damaged place, the report has the finding already.
+/// Adds damage of sled's file to a report. If a value lies in the damaged place, the report has the
+/// finding already.
 fn add_unless_listed(report: &mut VerifyReport, what: String) {
     if !report.damage.iter().any(|finding| finding.what == what) {
         report.damaged += 1;

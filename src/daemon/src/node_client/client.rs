@@ -83,8 +83,8 @@ pub struct NodeDirectory {
 }
 
 impl NodeDirectory {
-    /// The nodes that are connected according to `view`, with the token that their servers may require. If this
-    /// process has TLS, their servers must have it too.
+    /// The nodes that are connected according to `view`, with the token that their servers may
+    /// require. If this process has TLS, their servers must have it too.
     pub fn new(view: Arc<View>, token: Option<&BearerTokens>, tls: &Tls) -> Self {
         let http = HttpClient::new(token, tls, RESPONSE_TIMEOUT);
         let tls = tls.clone();
@@ -94,7 +94,8 @@ impl NodeDirectory {
     /// Sends a GET request to a node.
     ///
     /// # Errors
-    /// If the node is not connected, has no valid address, or does not answer, or if its response reports an error.
+    /// If the node is not connected, has no valid address, or does not answer, or if its response
+    /// reports an error.
     pub(crate) async fn get(
         &self,
         node: &NodeName,

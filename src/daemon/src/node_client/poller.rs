@@ -68,9 +68,9 @@ impl Default for PollingConfig {
     }
 }
 
-/// Fetches the load of all connected nodes after each window. A request that fails is repeated until the next window
-/// has ended; meanwhile the view keeps the previous load of the node. Pending requests are cancelled when the poller
-/// is dropped.
+/// Fetches the load of all connected nodes after each window. A request that fails is repeated
+/// until the next window has ended; meanwhile the view keeps the previous load of the node. Pending
+/// requests are cancelled when the poller is dropped.
 pub struct StatisticsPoller {
     context: Arc<PollerContext>,
     /// The window that was requested last.
@@ -196,8 +196,8 @@ impl PollerContext {
             .send(Command::Driver(DriverCommand::Load(report)));
     }
 
-    /// Shows an error in the view, and logs it if it is not the latest error of the node. That a node
-    /// has ended or just started is logged elsewhere, and an embedded node has no server.
+    /// Shows an error in the view, and logs it if it is not the latest error of the node. That a
+    /// node has ended or just started is logged elsewhere, and an embedded node has no server.
     fn on_error(&self, node: &NodeName, error: &NodeClientError) {
         let is_normal = matches!(
             error,
@@ -242,8 +242,8 @@ pub(crate) struct StatisticsRequest {
 }
 
 impl StatisticsRequest {
-    /// Fetches the statistics. If they are larger than `max_memory`, they are fetched in parts of a few tables and
-    /// reduced to a coarser resolution.
+    /// Fetches the statistics. If they are larger than `max_memory`, they are fetched in parts of a
+    /// few tables and reduced to a coarser resolution.
     ///
     /// # Errors
     /// If the node does not answer, or has no valid statistics of the window.

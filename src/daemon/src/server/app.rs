@@ -143,7 +143,8 @@ impl App {
     }
 }
 
-/// Work for a blocking thread. Boxed, because tokio's task code is compiled again for each type of closure.
+/// Work for a blocking thread. Boxed, because tokio's task code is compiled again for each type of
+/// closure.
 pub(crate) type BlockingWork<T> = Box<dyn FnOnce(&View) -> Result<T, ApiError> + Send>;
 
 /// Notifies tasks of the shutdown of the server. Clones share the signal.

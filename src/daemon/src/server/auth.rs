@@ -2,10 +2,13 @@
 //!
 //! * Each route needs an `AccessRole`. A client gets its role from its token or its certificate.
 //! * A connection of a node and an event stream end when their credentials no longer give the role.
-//! * A server without credentials listens on a loopback address only. Each of its clients is an administrator.
-//! * Pages of other origins can't call routes that need more than a reader: a browser sends its certificate for them too.
-//! * A server that only this machine can reach accepts `localhost` and IP addresses as host. Otherwise a web page
-//!   could read it through a DNS name that resolves to 127.0.0.1 (DNS rebinding).
+//! * A server without credentials listens on a loopback address only. Each of its clients is an
+//!   administrator.
+//! * Pages of other origins can't call routes that need more than a reader: a browser sends its
+//!   certificate for them too.
+//! * A server that only this machine can reach accepts `localhost` and IP addresses as host.
+//!   Otherwise a web page could read it through a DNS name that resolves to 127.0.0.1 (DNS
+//!   rebinding).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -91,7 +94,8 @@ pub(crate) struct Permission {
 }
 
 impl Permission {
-    /// Returns when the client has lost the permission: its token was deleted or bound to another name, or its certificate has expired.
+    /// Returns when the client has lost the permission: its token was deleted or bound to another
+    /// name, or its certificate has expired.
     #[allow(clippy::disallowed_methods, reason = "credentials change in real time")]
     pub(crate) async fn revoked(self) {
         loop {
@@ -128,7 +132,8 @@ impl Access {
         self.tokens().next().is_some() || self.tls.verifies_clients()
     }
 
-    /// The role of a token, and its entry in a file. One that is in several files has the lowest of their roles.
+    /// The role of a token, and its entry in a file. One that is in several files has the lowest of
+    /// their roles.
     pub fn find_token(&self, secret: &str) -> Option<(AccessRole, BearerToken)> {
         self.tokens().find_map(|(role, tokens)| {
             let tokens = tokens.current();
@@ -139,8 +144,9 @@ impl Access {
         })
     }
 
-    /// A client with a token and a certificate has the higher of their roles, and the node names that both allow. With an expired
-    /// certificate it has no role: a new connection would be refused.
+    /// A client with a token and a certificate has the higher of their roles, and the node names
+    /// that both allow. With an expired certificate it has no role: a new connection would be
+    /// refused.
     fn authenticate(&self, credentials: &Credentials) -> Caller {
         if !self.has_credentials() {
             return Caller {
@@ -234,7 +240,8 @@ impl Access {
     }
 }
 
-/// Middleware that refuses unauthorized requests, and logs the senders of those that can change the cluster.
+/// Middleware that refuses unauthorized requests, and logs the senders of those that can change the
+/// cluster.
 pub(super) async fn check(
     State(access): State<Arc<Access>>,
     mut request: Request,

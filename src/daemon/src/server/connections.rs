@@ -1,7 +1,7 @@
 //! TCP connections of the HTTP server: their number, buffers, time-outs and TLS handshakes.
 //!
-//! When all slots are taken, a new connection replaces an existing one. Idle connections, half-sent requests and
-//! clients that never read therefore cannot keep others out.
+//! When all slots are taken, a new connection replaces an existing one. Idle connections, half-sent
+//! requests and clients that never read therefore cannot keep others out.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -32,7 +32,8 @@ use tracing::{debug, warn};
 use crate::server::app::ShutdownSignal;
 use crate::server::extract::PeerAddress;
 
-/// Connections at the same time, without those that have [released](ConnectionSlot::release) their slot.
+/// Connections at the same time, without those that have [released](ConnectionSlot::release) their
+/// slot.
 const MAX_CONNECTIONS: usize = 512;
 
 /// Time for a TLS handshake.
@@ -47,8 +48,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Buffer of a connection in each direction, bytes. Limits the head of a request.
 const MAX_BUFFER: usize = 64 * 1024;
 
-/// Unsent bytes in the kernel's send buffer of a connection. The default is megabytes, which the server would
-/// fill for clients that never read.
+/// Unsent bytes in the kernel's send buffer of a connection. The default is megabytes, which the
+/// server would fill for clients that never read.
 #[cfg(target_os = "linux")]
 const MAX_UNSENT: u32 = 128 * 1024;
 
@@ -62,8 +63,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause after an error of `accept`, such as too many open files.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves requests until `shutdown` completes, then waits up to 3 seconds for requests in progress. Does not wait
-/// for upgraded connections.
+/// Serves requests until `shutdown` completes, then waits up to 3 seconds for requests in progress.
+/// Does not wait for upgraded connections.
 pub(crate) fn serve_connections(
     listener: TcpListener,
     tls: Tls,
@@ -215,7 +216,8 @@ impl ConnectionSlots {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a slot for a new connection. The connection must close when the returned future completes.
+    /// Takes a slot for a new connection. The connection must close when the returned future
+    /// completes.
     fn take(self: &Arc<Self>, peer: IpAddr) -> (ConnectionSlot, impl Future<Output = ()> + use<>) {
         let (close, closed) = oneshot::channel();
         let mut connections = self.lock();
@@ -252,8 +254,8 @@ impl Connections {
         self.sequence
     }
 
-    /// Closes a connection of the address that has the most. Among these, the one whose last request is the
-    /// oldest. A client that opens many connections thus replaces its own.
+    /// Closes a connection of the address that has the most. Among these, the one whose last
+    /// request is the oldest. A client that opens many connections thus replaces its own.
     fn close_one(&mut self) -> bool {
         let mut count_by_peer = HashMap::<_, usize>::new();
         for connection in self.open.values() {
@@ -289,8 +291,9 @@ impl ConnectionSlot {
         self.slots.lock().open.remove(&self.id);
     }
 
-    /// Frees the slot for a long response, so that no new connection replaces this one. The caller limits the
-    /// number of such connections. The response needs the returned header: the connection closes after it.
+    /// Frees the slot for a long response, so that no new connection replaces this one. The caller
+    /// limits the number of such connections. The response needs the returned header: the
+    /// connection closes after it.
     #[must_use]
     pub(crate) fn release(&self) -> [(HeaderName, &'static str); 1] {
         self.free();

@@ -63,7 +63,8 @@ const FILES: &[(&str, &str)] = include_files![
     "vendor/" ["uPlot.iife.min.js" "uPlot.min.css" "uPlot.LICENSE"]
 ];
 
-/// The content of a file of the dashboard. The page of `check --html` includes the chart library from here.
+/// The content of a file of the dashboard. The page of `check --html` includes the chart library
+/// from here.
 pub fn content_of(name: &str) -> Option<&'static str> {
     let (_, content) = FILES.iter().find(|(known, _)| *known == name)?;
     Some(content)

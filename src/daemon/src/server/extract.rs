@@ -1,6 +1,7 @@
 //! Errors of the HTTP API, and request extractors that report them.
 //!
-//! All errors are problem details (RFC 9457). The extractors wrap those of axum, whose errors are plain text.
+//! All errors are problem details (RFC 9457). The extractors wrap those of axum, whose errors are
+//! plain text.
 
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -197,8 +198,8 @@ impl TryFrom<String> for NumberOrLatest {
     }
 }
 
-/// A JSON body. In requests, an empty body counts as `{}`, and the content type does not matter: scripts rarely
-/// send it.
+/// A JSON body. In requests, an empty body counts as `{}`, and the content type does not matter:
+/// scripts rarely send it.
 pub(crate) struct Json<T>(pub T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
@@ -227,7 +228,7 @@ impl<T: Serialize> IntoResponse for Json<T> {
     }
 }
 
-/// The address from which a client has connected. Each request carries it as an extension. An IPv4 client of an
-/// IPv6 socket has its IPv4 address.
+/// The address from which a client has connected. Each request carries it as an extension. An IPv4
+/// client of an IPv6 socket has its IPv4 address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct PeerAddress(pub IpAddr);

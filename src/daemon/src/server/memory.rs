@@ -29,8 +29,8 @@ const MAX_UNCOUNTED_BYTES: usize = 16 * 1024;
 /// Time that a request waits for memory.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Lets one stream at a time send a chunk and go on to the next. Hundreds of streams would otherwise occupy all threads
-/// of the runtime.
+/// Lets one stream at a time send a chunk and go on to the next. Hundreds of streams would
+/// otherwise occupy all threads of the runtime.
 static STREAM_LOCK: Semaphore = Semaphore::const_new(1);
 
 /// Memory for responses. Clones share the budget.
@@ -79,7 +79,8 @@ impl MemoryReservation {
         Ok(())
     }
 
-    /// Keeps the memory reserved until the response is sent. If its size is known, reserves exactly that.
+    /// Keeps the memory reserved until the response is sent. If its size is known, reserves exactly
+    /// that.
     pub(crate) async fn hold_until_sent(
         mut self,
         response: Response,
@@ -90,7 +91,8 @@ impl MemoryReservation {
             let bytes = to_bytes(body, usize::MAX).await;
             let bytes = bytes.map_err(|error| ApiError::internal(error.to_string()))?;
             self.resize(bytes.len())?;
-            // The connection drops the body before it has sent the last bytes, so the bytes own the reservation.
+            // The connection drops the body before it has sent the last bytes, so the bytes own the
+            // reservation.
             Body::from(Bytes::from_owner(ReservedBytes {
                 bytes,
                 _reserved: self,
@@ -128,7 +130,8 @@ pub(crate) fn stream<T: Into<Bytes> + Send + 'static, E: Into<BoxError> + Send +
     Body::from_stream(chunks)
 }
 
-/// Middleware that reserves memory for the body of a request, up to a limit, until the response begins.
+/// Middleware that reserves memory for the body of a request, up to a limit, until the response
+/// begins.
 pub(crate) async fn account_body(
     State((memory, limit)): State<(MemoryBudget, usize)>,
     request: Request,

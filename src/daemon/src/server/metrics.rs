@@ -160,7 +160,8 @@ pub(crate) fn node_metrics(
     })
 }
 
-/// Responds with the metrics that every process has, and those that `register` adds under the prefix `leasehold`.
+/// Responds with the metrics that every process has, and those that `register` adds under the
+/// prefix `leasehold`.
 fn respond(access: &Access, register: impl FnOnce(&mut Registry)) -> Result<Response, ApiError> {
     let mut registry = Registry::default();
     register_process(&mut registry);

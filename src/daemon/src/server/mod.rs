@@ -31,8 +31,9 @@ pub use crate::server::app::Service;
 use crate::server::app::{App, MAX_NODE_CONNECTIONS, ShutdownSignal};
 use crate::server::connections::serve_connections;
 
-/// Serves requests until `shutdown` completes. Then closes event streams, and waits up to 3 seconds for other
-/// requests. The event loop should have ended, because it closes the connections to nodes.
+/// Serves requests until `shutdown` completes. Then closes event streams, and waits up to 3 seconds
+/// for other requests. The event loop should have ended, because it closes the connections to
+/// nodes.
 pub fn serve(
     listener: TcpListener,
     service: Service,

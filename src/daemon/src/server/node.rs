@@ -1,4 +1,5 @@
-//! HTTP server of a node process: its leases, client requests and their key statistics, health and metrics.
+//! HTTP server of a node process: its leases, client requests and their key statistics, health and
+//! metrics.
 
 use std::future::pending;
 use std::num::NonZeroUsize;

@@ -1,7 +1,8 @@
 //! `/openapi.json`: the description of all routes.
 //!
-//! It comes from the route table, and from the types of parameters, bodies and responses with their documentation.
-//! `openapi.json` contains the rest: general information, path parameters, errors, and operations of scenarios.
+//! It comes from the route table, and from the types of parameters, bodies and responses with their
+//! documentation. `openapi.json` contains the rest: general information, path parameters, errors,
+//! and operations of scenarios.
 
 use axum::handler::Handler;
 use axum::routing::{self, MethodRouter};
@@ -14,7 +15,8 @@ use crate::server::api::Problem;
 use crate::server::app::App;
 use crate::server::roles::AccessRole;
 
-/// The parts of the document that belong to no single route. `tests/http/openapi.rs` checks the complete document.
+/// The parts of the document that belong to no single route. `tests/http/openapi.rs` checks the
+/// complete document.
 const BASE: &str = include_str!("openapi.json");
 
 /// One method of a route: its handler and its description.
@@ -182,8 +184,9 @@ fn generator(settings: SchemaSettings) -> SchemaGenerator {
         .into_generator()
 }
 
-/// Adds the limits that schemars omits: objects have no other fields, and 64-bit numbers have a maximum. Removes
-/// the default null of absent values, and all but the first paragraph of the documentation.
+/// Adds the limits that schemars omits: objects have no other fields, and 64-bit numbers have a
+/// maximum. Removes the default null of absent values, and all but the first paragraph of the
+/// documentation.
 fn complete(schema: &mut Schema) {
     if let Some(Value::String(text)) = schema.get_mut("description") {
         let paragraph = text.split("\n\n").next().unwrap_or_default();

@@ -17,7 +17,8 @@ pub enum AccessRole {
     Admin,
 }
 
-/// The routes of all servers: of `run`, of drivers and of nodes. A route that is missing here is refused for every client.
+/// The routes of all servers: of `run`, of drivers and of nodes. A route that is missing here is
+/// refused for every client.
 #[rustfmt::skip]
 const RULES: &[(AccessRole, &str, &[&str])] = &[
     (AccessRole::Anonymous, "GET", &["/", "/page/{file}", "/openapi.json", "/healthz", "/livez", "/readyz"]),
@@ -60,7 +61,8 @@ const RULES: &[(AccessRole, &str, &[&str])] = &[
 ];
 
 impl AccessRole {
-    /// The lowest role that may call a route. `path` is its pattern. `None` if the route has no rule.
+    /// The lowest role that may call a route. `path` is its pattern. `None` if the route has no
+    /// rule.
     pub(crate) fn required_for(method: &str, path: &str) -> Option<Self> {
         let method = if method == "HEAD" { "GET" } else { method };
         let rule = RULES
@@ -69,7 +71,8 @@ impl AccessRole {
         rule.map(|(role, ..)| *role)
     }
 
-    /// The role that an organization in the subject of a certificate gives, such as `leasehold:node`.
+    /// The role that an organization in the subject of a certificate gives, such as
+    /// `leasehold:node`.
     pub(crate) fn of_organization(organization: &str) -> Option<Self> {
         let name = organization.strip_prefix("leasehold:")?;
         [Self::Reader, Self::Node, Self::Admin]

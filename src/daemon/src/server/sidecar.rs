@@ -1,4 +1,5 @@
-//! The routes of a node for a service in another process: what [`EmbeddedNode`] gives to one in the same.
+//! The routes of a node for a service in another process: what [`EmbeddedNode`] gives to one in the
+//! same.
 
 use axum::Extension;
 use axum::extract::State;
@@ -20,7 +21,8 @@ use crate::server::auth::Permission;
 use crate::server::connections::ConnectionSlot;
 use crate::server::extract::{ApiError, IdPath, Json, NoParameters, Query};
 
-/// Permits for event streams. The node's thread compares all its leases for each one after a change.
+/// Permits for event streams. The node's thread compares all its leases for each one after a
+/// change.
 static STREAMS: Semaphore = Semaphore::const_new(16);
 
 /// A lease under which the node serves.
@@ -28,8 +30,9 @@ static STREAMS: Semaphore = Semaphore::const_new(16);
 struct LeaseToken {
     /// The partition, such as `table/7/3`.
     group: String,
-    /// The fencing token: a decimal number below 2^63, greater for each later lease of the partition. It is a string, because many
-    /// JSON parsers round such numbers. Compare tokens as integers.
+    /// The fencing token: a decimal number below 2^63, greater for each later lease of the
+    /// partition. It is a string, because many JSON parsers round such numbers. Compare tokens as
+    /// integers.
     token: String,
 }
 
@@ -47,7 +50,8 @@ impl From<LeaseId> for LeaseToken {
 pub(crate) struct HeldLease {
     #[serde(flatten)]
     lease: LeaseToken,
-    /// No other node serves the partition for this time. Count it from before the request was sent.
+    /// No other node serves the partition for this time. Count it from before the request was
+    /// sent.
     remaining_ms: u64,
 }
 

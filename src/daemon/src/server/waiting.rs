@@ -1,4 +1,5 @@
-//! The server of a driver whose store has no cluster yet: the probes, `POST /v1/init`, and the reason for all other requests.
+//! The server of a driver whose store has no cluster yet: the probes, `POST /v1/init`, and the
+//! reason for all other requests.
 
 use std::sync::Arc;
 use std::time::Duration;

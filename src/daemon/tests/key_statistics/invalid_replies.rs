@@ -1,5 +1,5 @@
-//! Invalid replies of nodes: the driver reports an error, keeps the last statistics, and still polls the other
-//! nodes.
+//! Invalid replies of nodes: the driver reports an error, keeps the last statistics, and still
+//! polls the other nodes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The driver polls the key statistics of its nodes: of older releases, of failing nodes, in limited memory.
+//! The driver polls the key statistics of its nodes: of older releases, of failing nodes, in
+//! limited memory.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,24 +1,31 @@
 //! The rule for a store that may have lost writes.
 //!
-//! A store that was restored from a backup, or whose keys were deleted, has lost leases under which nodes still serve. It can
-//! also accept an old write that prolongs a lease which was replaced meanwhile. A driver can see neither in the store. So
-//! whenever it can't be sure that it knows every write, it begins a new **term**. Each batch for a node names its term.
-//! Unlike the epoch, a term is not stored, and one epoch can have many terms.
+//! A store that was restored from a backup, or whose keys were deleted, has lost leases under which
+//! nodes still serve. It can also accept an old write that prolongs a lease which was replaced
+//! meanwhile. A driver can see neither in the store. So whenever it can't be sure that it knows
+//! every write, it begins a new **term**. Each batch for a node names its term. Unlike the epoch, a
+//! term is not stored, and one epoch can have many terms.
 //!
-//! 1. **A node takes into another term only the leases that it is serving.** These have had no successor. It does not serve
-//!    the other accepted leases of that batch, which are *stale*, and asks for new ones (`stale.rs` of the node).
-//! 2. **A driver begins a term with a wait**, in which it prolongs leases, but publishes no new one. The wait lasts for the
-//!    lease interval and twice the maximum skew, and until each lost lease that a node reports meanwhile has expired.
-//! 3. **The wait can end earlier only for a driver that has stayed active, without a long gap in the store's replies.**
-//!    By rule 2, no other driver can have published a lease. So it suffices that the known holders confirm the term.
-//! 4. **A short gap in the store's replies begins no term.** By rules 1 and 2, another driver can only have prolonged leases that
-//!    nodes were serving during the gap. Such a lease gets no successor until its holder has confirmed a later batch, or until a
-//!    whole wait has passed. A lease that had expired before the gap is not delayed, so repeated gaps can't block a failover.
-//!    But if the pending write already replaces a lease that may have been prolonged, the driver does begin a term.
-//!    A gap that begins soon after the driver has become active always counts as long.
+//! 1. **A node takes into another term only the leases that it is serving.** These have had no
+//!    successor. It does not serve the other accepted leases of that batch, which are *stale*, and
+//!    asks for new ones (`stale.rs` of the node).
+//! 2. **A driver begins a term with a wait**, in which it prolongs leases, but publishes no new
+//!    one. The wait lasts for the lease interval and twice the maximum skew, and until each lost
+//!    lease that a node reports meanwhile has expired.
+//! 3. **The wait can end earlier only for a driver that has stayed active, without a long gap in
+//!    the store's replies.** By rule 2, no other driver can have published a lease. So it suffices
+//!    that the known holders confirm the term.
+//! 4. **A short gap in the store's replies begins no term.** By rules 1 and 2, another driver can
+//!    only have prolonged leases that nodes were serving during the gap. Such a lease gets no
+//!    successor until its holder has confirmed a later batch, or until a whole wait has passed. A
+//!    lease that had expired before the gap is not delayed, so repeated gaps can't block a
+//!    failover. But if the pending write already replaces a lease that may have been prolonged, the
+//!    driver does begin a term. A gap that begins soon after the driver has become active always
+//!    counts as long.
 //!
-//! A new lease starts after the wait, so fencing tokens still grow. This crate's `tests/lost_writes_model.rs` checks the rule
-//! exhaustively. docs/ARCHITECTURE.md has the safety argument and its assumptions.
+//! A new lease starts after the wait, so fencing tokens still grow. This crate's
+//! `tests/lost_writes_model.rs` checks the rule exhaustively. docs/ARCHITECTURE.md has the safety
+//! argument and its assumptions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -37,15 +44,18 @@ use leasehold_metadata::catalog::timings::{Timings, measuring_error};
 /// All that the safety rules read of their driver.
 #[derive(Debug)]
 pub(crate) struct Environment<'a> {
-    /// The driver's monotonic clock, rounded down to a millisecond. It measures the lengths of waits and gaps.
+    /// The driver's monotonic clock, rounded down to a millisecond. It measures the lengths of
+    /// waits and gaps.
     pub now: LocalTime,
-    /// The driver's reading of cluster time, rounded down to a millisecond. It can step back, so the rules only pass it to `clock`.
+    /// The driver's reading of cluster time, rounded down to a millisecond. It can step back, so
+    /// the rules only pass it to `clock`.
     pub physical: ClusterTime,
-    /// Turns `physical` into timestamps, which only grow. Starts and expirations of leases are compared with these.
+    /// Turns `physical` into timestamps, which only grow. Starts and expirations of leases are
+    /// compared with these.
     pub clock: &'a mut HybridClock,
     pub timings: &'a Timings,
-    /// Length of the wait for lost leases, from the [waits in force](crate::ledger::waits): the lease interval, twice the
-    /// maximum skew, and the error of measuring that time.
+    /// Length of the wait for lost leases, from the [waits in force](crate::ledger::waits): the
+    /// lease interval, twice the maximum skew, and the error of measuring that time.
     pub wait_length: Duration,
     /// Whether the store is assumed never to lose a write. Then there are no terms.
     pub trusts_store: bool,
@@ -86,15 +96,15 @@ pub(crate) struct LostLeases {
     pub unmeasured: Duration,
     /// A gap that begins before this time counts as long. It is one wait after the driver has
     /// become active. Until then, a late copy of a lost batch can give another driver leases to
-    /// prolong that this driver does not know. A restore can also give the epoch back to the previous
-    /// driver, until a late copy of this driver's takeover is stored again.
+    /// prolong that this driver does not know. A restore can also give the epoch back to the
+    /// previous driver, until a late copy of this driver's takeover is stored again.
     pub short_gaps_from: LocalTime,
     /// A lease that is lost may have lasted until this time.
     pub held_until: Option<HybridTimestamp>,
     /// The holders in the last committed batch, and in the last one that was sent to the store.
     pub holders: BTreeSet<NodeId>,
-    /// The latest expiration of the leases that the pending write replaces, and that another driver
-    /// could prolong.
+    /// The latest expiration of the leases that the pending write replaces, and that another
+    /// driver could prolong.
     pub replaced_expiration: Option<HybridTimestamp>,
     /// The short gaps that may still delay a lease, oldest first.
     gaps: Vec<ShortGap>,
@@ -131,7 +141,8 @@ pub(crate) struct Wait {
     began_at: LocalTime,
     /// When the wait ends without confirmations.
     pub ends_at: LocalTime,
-    /// Set while any process may hold leases: until this time. Confirmations can't end the wait before.
+    /// Set while any process may hold leases: until this time. Confirmations can't end the wait
+    /// before.
     pub unknown_until: Option<LocalTime>,
     pub confirmations: Confirmations,
 }
@@ -168,13 +179,15 @@ impl Confirmations {
     }
 
     fn record_batch(&mut self, time: HybridTimestamp) {
-        // A lost batch may still be on its way from another driver. The node ignores it only if its time is earlier.
+        // A lost batch may still be on its way from another driver. The node ignores it only if its
+        // time is earlier.
         if time >= self.since_on_all_clocks {
             self.batches.push(time);
         }
     }
 
-    /// Records that a node has applied the batch of `time`. Returns whether that is its first confirmation.
+    /// Records that a node has applied the batch of `time`. Returns whether that is its first
+    /// confirmation.
     fn record_applied(&mut self, node: NodeId, time: HybridTimestamp) -> bool {
         self.batches.contains(&time) && self.unconfirmed.remove(&node)
     }
@@ -193,7 +206,8 @@ impl ShortGap {
 }
 
 impl LostLeases {
-    /// The state of a driver that has just become active. The ledger that gets it begins the first term.
+    /// The state of a driver that has just become active. The ledger that gets it begins the first
+    /// term.
     pub(crate) fn new(
         confirmation: EpochConfirmation,
         held_until: Option<HybridTimestamp>,
@@ -211,7 +225,8 @@ impl LostLeases {
         }
     }
 
-    /// Begins a term and its wait. For `unknown_for`, any process may hold leases. If that is zero, only the known holders may.
+    /// Begins a term and its wait. For `unknown_for`, any process may hold leases. If that is zero,
+    /// only the known holders may.
     pub(crate) fn begin_term(
         &mut self,
         reason: WaitReason,
@@ -250,9 +265,9 @@ impl LostLeases {
         }
     }
 
-    /// Looks for a gap: the store has not confirmed the epoch for the takeover time. Another driver may have been active
-    /// meanwhile, and the store may have lost its takeover. Replies can be held back, so the time between requests counts too.
-    /// Returns whether there is a gap.
+    /// Looks for a gap: the store has not confirmed the epoch for the takeover time. Another driver
+    /// may have been active meanwhile, and the store may have lost its takeover. Replies can be
+    /// held back, so the time between requests counts too. Returns whether there is a gap.
     pub(crate) fn check_epoch(
         &mut self,
         between_requests: Duration,
@@ -289,7 +304,8 @@ impl LostLeases {
         let began_at = self.confirmation.sent_at;
         // The other driver's clock may be behind by the maximum skew.
         let length = (env.now - began_at) + env.timings.max_skew;
-        // Dropping the logical part rounds down, which is safe: more leases then count as prolonged.
+        // Dropping the logical part rounds down, which is safe: more leases then count as
+        // prolonged.
         let valid_after =
             HybridTimestamp::from_time(time.time() - (length + measuring_error(length)));
         if self.replaced_expiration > Some(valid_after) {
@@ -310,7 +326,8 @@ impl LostLeases {
         self.gaps.push(gap);
     }
 
-    /// Until when short gaps delay the successor of a lease at most, unless the timings grow. `None` if they don't.
+    /// Until when short gaps delay the successor of a lease at most, unless the timings grow.
+    /// `None` if they don't.
     pub(crate) fn delayed_until(&self, row: &Row, batch: &LeaseBatch) -> Option<LocalTime> {
         self.gaps
             .iter()
@@ -326,8 +343,8 @@ impl LostLeases {
             .any(|gap| gap.confirmations.is_batch_due(time))
     }
 
-    /// Records that the driver sends the batch of `time`, which makes these changes to the `committed` one.
-    /// `done_until` has the Done of each node.
+    /// Records that the driver sends the batch of `time`, which makes these changes to the
+    /// `committed` one. `done_until` has the Done of each node.
     pub(crate) fn record_write(
         &mut self,
         committed: &LeaseBatch,
@@ -392,9 +409,11 @@ impl LostLeases {
         is_first
     }
 
-    /// Ends the wait, and forgets each short gap, if no lost lease of that time can be valid any more.
+    /// Ends the wait, and forgets each short gap, if no lost lease of that time can be valid any
+    /// more.
     pub(crate) fn end_wait_if_safe(&mut self, env: &mut Environment<'_>) {
-        // Another driver may have switched to longer timings before this one did, so all waits grow with the timings.
+        // Another driver may have switched to longer timings before this one did, so all waits grow
+        // with the timings.
         self.gaps.retain_mut(|gap| {
             gap.wait_length = gap.wait_length.max(env.wait_length);
             env.now < gap.ended_at + gap.wait_length && !gap.confirmations.unconfirmed.is_empty()

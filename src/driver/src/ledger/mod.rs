@@ -1,20 +1,24 @@
-//! The safety rules of a driver. They import no policy: whatever the rest of the driver chooses, no group gets two servers.
+//! The safety rules of a driver. They import no policy: whatever the rest of the driver chooses, no
+//! group gets two servers.
 //!
-//! `Ledger` has the committed leases. They change only through a `succession::Draft` whose write the store has committed,
-//! or when they are read from the store again.
+//! `Ledger` has the committed leases. They change only through a `succession::Draft` whose write
+//! the store has committed, or when they are read from the store again.
 //!
 //! # Times
 //!
-//! * A `LocalTime` is on this driver's monotonic clock. It measures waits and gaps, and is never stored or sent.
-//!   Subtracting a later time gives zero.
-//! * A [`HybridTimestamp`] is cluster time in whole milliseconds, with a logical part that orders the events within a millisecond.
-//!   Leases start and expire on that clock. Each process has its own reading of it, and "on every clock" means in all these
-//!   readings, which are assumed to differ by at most the maximum skew.
+//! * A `LocalTime` is on this driver's monotonic clock. It measures waits and gaps, and is never
+//!   stored or sent. Subtracting a later time gives zero.
+//! * A [`HybridTimestamp`] is cluster time in whole milliseconds, with a logical part that orders
+//!   the events within a millisecond. Leases start and expire on that clock. Each process has its
+//!   own reading of it, and "on every clock" means in all these readings, which are assumed to
+//!   differ by at most the maximum skew.
 //! * The monotonic clock can drift against cluster time, so waits and gaps have a margin.
 //!
-//! Both clocks are rounded down to a millisecond when they are read, and [`plus`](HybridTimestamp::plus) drops the logical part
-//! of a timestamp. That is harmless for a new expiration, because all processes get the same value. But a wait must not end
-//! early, so [`passed_on_all_clocks`](HybridTimestamp::passed_on_all_clocks) and [`Environment::wait_length`] add a millisecond.
+//! Both clocks are rounded down to a millisecond when they are read, and
+//! [`plus`](HybridTimestamp::plus) drops the logical part of a timestamp. That is harmless for a
+//! new expiration, because all processes get the same value. But a wait must not end early, so
+//! [`passed_on_all_clocks`](HybridTimestamp::passed_on_all_clocks) and [`Environment::wait_length`]
+//! add a millisecond.
 
 pub(crate) mod lost;
 pub(crate) mod next_batch;
@@ -73,8 +77,8 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Creates a ledger with the stored leases, and begins its first term. See [`load`](Self::load) for `unknown_for` and for
-    /// the returned time.
+    /// Creates a ledger with the stored leases, and begins its first term. See [`load`](Self::load)
+    /// for `unknown_for` and for the returned time.
     pub(crate) fn open(
         own: OwnEpoch,
         lost: LostLeases,
@@ -116,8 +120,8 @@ impl Ledger {
         self.own.batch_time.packed() >= self.lost.term
     }
 
-    /// Takes leases that were read from the store, and begins a term. Any process may hold other leases for `unknown_for`. Returns
-    /// the present time.
+    /// Takes leases that were read from the store, and begins a term. Any process may hold other
+    /// leases for `unknown_for`. Returns the present time.
     pub(crate) fn load(
         &mut self,
         stored: &StoreContents,
@@ -128,7 +132,8 @@ impl Ledger {
         debug_assert_eq!(stored.epoch, self.own.epoch);
         self.revision = stored.revision;
         self.delta_log = stored.delta_log.clone();
-        // A write that was refused may have been stored after all. The nodes must get that batch with its own time.
+        // A write that was refused may have been stored after all. The nodes must get that batch
+        // with its own time.
         if let Some(time) = stored.batch_time {
             self.own.batch_time = self.own.batch_time.max(time);
         }
@@ -166,15 +171,17 @@ impl Ledger {
         self.lost.begin_term(reason, unknown_for, env);
     }
 
-    /// Starts or ends the wait for lost leases if that is due, and returns the time of this tick. That time is drawn last,
-    /// because new leases must start after the start and the end of a wait.
+    /// Starts or ends the wait for lost leases if that is due, and returns the time of this tick.
+    /// That time is drawn last, because new leases must start after the start and the end of a
+    /// wait.
     pub(crate) fn tick(&mut self, env: &mut Environment<'_>) -> HybridTimestamp {
         self.check_epoch(env);
         self.lost.end_wait_if_safe(env);
         env.clock.now(env.physical)
     }
 
-    /// Makes new leases wait if another driver may have been active. Call it before [`draft`](Self::draft).
+    /// Makes new leases wait if another driver may have been active. Call it before
+    /// [`draft`](Self::draft).
     pub(crate) fn check_epoch(&mut self, env: &mut Environment<'_>) {
         self.lost.check_epoch(Duration::ZERO, env);
     }
@@ -230,7 +237,8 @@ impl Ledger {
         }
     }
 
-    /// Starts to plan the batch of `time`. Its renewed leases expire one lease interval after `last_tick`.
+    /// Starts to plan the batch of `time`. Its renewed leases expire one lease interval after
+    /// `last_tick`.
     pub(crate) fn draft<'a>(
         &'a self,
         time: HybridTimestamp,
@@ -252,7 +260,8 @@ impl Ledger {
         }
     }
 
-    /// Returns the batch with the changes of a draft. From now on the ledger assumes that nodes may get this batch.
+    /// Returns the batch with the changes of a draft. From now on the ledger assumes that nodes may
+    /// get this batch.
     pub(crate) fn next_batch(
         &mut self,
         changes: &Changes,
@@ -320,8 +329,9 @@ impl Ledger {
                 return false;
             }
             _ => {
-                // The network may have duplicated the write. But nodes get that batch only after a driver has loaded it, which
-                // begins a term. So it gives them no lease that they are not serving.
+                // The network may have duplicated the write. But nodes get that batch only after a
+                // driver has loaded it, which begins a term. So it gives them no lease that they
+                // are not serving.
                 self.lost.replaced_expiration = None;
                 return false;
             }
@@ -393,7 +403,8 @@ mod tests {
         }
     }
 
-    /// Two accepted leases on the common expiration of 5 s. The second one is denied. The wait for lost leases is over.
+    /// Two accepted leases on the common expiration of 5 s. The second one is denied. The wait for
+    /// lost leases is over.
     fn ledger() -> Ledger {
         let lease = |partition| Lease {
             prolongable: partition == 0,

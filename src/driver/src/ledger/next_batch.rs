@@ -11,8 +11,8 @@ use leasehold_metadata::catalog::timings::Waits;
 use leasehold_metadata::records::request::{BatchWrite, Epoch, RecordKind, WriteCause};
 use leasehold_metastorage::store::Revision;
 
-/// A batch that the ledger has allowed, with the conditions of its commit. It can be sent to the store only after
-/// [`into_write`](Self::into_write). [`BatchWrite`] describes the fields.
+/// A batch that the ledger has allowed, with the conditions of its commit. It can be sent to the
+/// store only after [`into_write`](Self::into_write). [`BatchWrite`] describes the fields.
 #[derive(Debug)]
 pub(crate) struct NextBatch {
     pub(super) epoch: Epoch,
@@ -25,8 +25,8 @@ pub(crate) struct NextBatch {
     pub(super) time: HybridTimestamp,
 }
 
-/// The part of a write that the ledger does not decide: the encoding, and what is stored with the batch. [`BatchWrite`]
-/// describes the fields.
+/// The part of a write that the ledger does not decide: the encoding, and what is stored with the
+/// batch. [`BatchWrite`] describes the fields.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteDetails {
     pub waits: Option<Waits>,

@@ -1,13 +1,16 @@
 //! [`Draft`]: the only code of a driver that creates, prolongs or ends a lease.
 //!
 //! 1. **An accepted lease keeps its holder, and never ends before its expiration.**
-//! 2. **The next lease starts after that expiration.** It is stored only when the expiration has passed on every clock, or
-//!    when the holder is *done*: it has promised never to act under that expiration again.
+//! 2. **The next lease starts after that expiration.** It is stored only when the expiration has
+//!    passed on every clock, or when the holder is *done*: it has promised never to act under that
+//!    expiration again.
 //! 3. **A lease is not prolonged** once it has expired or was denied.
-//! 4. **No lease becomes accepted** while it could overlap one that the store has [lost](crate::ledger::lost), and no lease is replaced
-//!    while a lost write may have prolonged it.
+//! 4. **No lease becomes accepted** while it could overlap one that the store has
+//!    [lost](crate::ledger::lost), and no lease is replaced while a lost write may have prolonged
+//!    it.
 //!
-//! An unaccepted lease gives no rights, so it can be replaced at any time. Each method refuses a change that breaks a rule.
+//! An unaccepted lease gives no rights, so it can be replaced at any time. Each method refuses a
+//! change that breaks a rule.
 //!
 //! All times in this file are timestamps of [cluster time](crate::ledger#times).
 
@@ -87,7 +90,8 @@ impl Draft<'_> {
         self.next_start(row)
     }
 
-    /// Start of the lease after `row`. `None` if `row` is accepted, and may still be valid on some clock.
+    /// Start of the lease after `row`. `None` if `row` is accepted, and may still be valid on some
+    /// clock.
     pub(crate) fn next_start(&self, row: &Row) -> Option<HybridTimestamp> {
         if self.lost.delayed_until(row, self.batch).is_some() {
             return None;
@@ -99,12 +103,14 @@ impl Draft<'_> {
             .expiration(row)
             .passed_on_all_clocks(self.timings.max_skew);
         inject!(NoSkewWait, let start = self.expiration(row));
-        // `start` is the expiration plus the skew plus 1 ms. A millisecond before it, every clock has reached the expiration, so
-        // the holder has stopped serving. The driver's periodic check often runs just then, and may already store the next lease.
+        // `start` is the expiration plus the skew plus 1 ms. A millisecond before it, every clock
+        // has reached the expiration, so the holder has stopped serving. The driver's periodic
+        // check often runs just then, and may already store the next lease.
         (start <= self.time.plus(MILLISECOND)).then_some(self.time.max(start))
     }
 
-    /// Whether some accepted lease may have expired on some clock. Until then no accepted lease can be replaced or removed.
+    /// Whether some accepted lease may have expired on some clock. Until then no accepted lease can
+    /// be replaced or removed.
     pub(crate) fn has_replaceable_leases(&self) -> bool {
         inject!(EarlyRelease, return true);
         self.batch
@@ -114,14 +120,16 @@ impl Draft<'_> {
 
     /// Whether a granted lease can still be published, now or after the wait for lost leases.
     pub(crate) fn is_publishable(&self, row: &Row) -> bool {
-        // This driver ends an unaccepted lease when it denies it, but one from a dump of Ignite may still last.
+        // This driver ends an unaccepted lease when it denies it, but one from a dump of Ignite may
+        // still last.
         !row.is_accepted()
             && row.is_prolongable()
             && !self.has_lapsed(self.expiration(row))
             && !self.lost.is_too_early(row.start())
     }
 
-    /// Stores a granted lease as accepted, which lets its holder serve. Returns false if that is not allowed.
+    /// Stores a granted lease as accepted, which lets its holder serve. Returns false if that is
+    /// not allowed.
     pub(crate) fn publish(&mut self, row: &Row) -> bool {
         if !self.is_publishable(row) || self.lost.wait.is_some() {
             return false;
@@ -133,8 +141,9 @@ impl Draft<'_> {
         true
     }
 
-    /// Start of the next lease in a handover. After Done it can be ahead of the driver's clock, by at most the maximum skew.
-    /// That clock is not moved: other leases would then expire on it before they are renewed.
+    /// Start of the next lease in a handover. After Done it can be ahead of the driver's clock, by
+    /// at most the maximum skew. That clock is not moved: other leases would then expire on it
+    /// before they are renewed.
     pub(crate) fn handover_start(&self, row: &Row) -> Option<HybridTimestamp> {
         if self.lost.wait.is_some() || self.lost.delayed_until(row, self.batch).is_some() {
             return None;
@@ -142,7 +151,8 @@ impl Draft<'_> {
         self.next_start(row).or_else(|| self.start_after_done(row))
     }
 
-    /// Start of the next lease if the holder of `row` is done with it, and its expiration is at most the skew ahead.
+    /// Start of the next lease if the holder of `row` is done with it, and its expiration is at
+    /// most the skew ahead.
     fn start_after_done(&self, row: &Row) -> Option<HybridTimestamp> {
         inject!(
             EarlyRelease,
@@ -157,11 +167,13 @@ impl Draft<'_> {
             return None;
         }
         inject!(StartBeforeDone, return Some(self.time));
-        // Done replaces the wait for the skew, so the next timestamp after the expiration is late enough.
+        // Done replaces the wait for the skew, so the next timestamp after the expiration is late
+        // enough.
         Some(self.time.max(expiration.tick()))
     }
 
-    /// Replaces a lease by an accepted one of its successor. Returns false if that is not allowed yet.
+    /// Replaces a lease by an accepted one of its successor. Returns false if that is not allowed
+    /// yet.
     pub(crate) fn hand_over(&mut self, row: &Row, successor: &Incarnation) -> bool {
         let Some(start) = self.handover_start(row) else {
             return false;
@@ -186,7 +198,8 @@ impl Draft<'_> {
         is_accepted && !is_denied && !has_expired
     }
 
-    /// Prolongs `rows`, and the leases on the common expiration that are not `excepted`. Changed leases stay as they are.
+    /// Prolongs `rows`, and the leases on the common expiration that are not `excepted`. Changed
+    /// leases stay as they are.
     pub(crate) fn prolong(&mut self, rows: &[&Row], excepted: &GroupSet) {
         let batch = self.batch;
         let old = self.batch.common_expiration();
@@ -221,8 +234,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Stops the prolongation of a lease. An accepted lease keeps its expiration, an unaccepted one ends at once.
-    /// Returns false if the lease has expired, or this draft has changed it.
+    /// Stops the prolongation of a lease. An accepted lease keeps its expiration, an unaccepted one
+    /// ends at once. Returns false if the lease has expired, or this draft has changed it.
     pub(crate) fn deny(&mut self, row: &Row, successor: Option<NodeName>) -> bool {
         if self.has_lapsed(self.expiration(row)) || self.is_changed(row) {
             return false;
@@ -237,8 +250,8 @@ impl Draft<'_> {
         true
     }
 
-    /// Removes a lease. The group's next one can then start at the time of any later batch. Returns false if
-    /// the lease may still be valid on some clock.
+    /// Removes a lease. The group's next one can then start at the time of any later batch. Returns
+    /// false if the lease may still be valid on some clock.
     pub(crate) fn remove(&mut self, row: &Row) -> bool {
         let has_ended = self.next_start(row) == Some(self.time);
         inject!(RemovedTooEarly, let has_ended = true);
@@ -252,8 +265,8 @@ impl Draft<'_> {
         row.expiration(self.batch.common_expiration())
     }
 
-    /// Whether it is too late to prolong a lease with this expiration. That is so from the expiration on, except under the
-    /// `rules` that simulate Apache Ignite.
+    /// Whether it is too late to prolong a lease with this expiration. That is so from the
+    /// expiration on, except under the `rules` that simulate Apache Ignite.
     fn has_lapsed(&self, expiration: HybridTimestamp) -> bool {
         self.rules
             .prolongable_until(expiration, self.timings.max_skew)
@@ -285,8 +298,8 @@ impl Draft<'_> {
         self.changes.leases.insert(group, new);
     }
 
-    /// Whether a change keeps the rules at the top of this file. Debug builds assert it. It checks the order of
-    /// the leases, but not the waits for the skew, for Done and after a gap.
+    /// Whether a change keeps the rules at the top of this file. Debug builds assert it. It checks
+    /// the order of the leases, but not the waits for the skew, for Done and after a gap.
     fn keeps_rules(&self, group: GroupId, new: Option<&Lease>) -> bool {
         inject!(AnyBug, return true);
         let old = self.batch.get(group).filter(|row| row.is_accepted());

@@ -2,9 +2,11 @@
 //!
 //! 1. **A driver uses new timings only after the active one has stored waits that cover them.**
 //! 2. **Each driver waits for the larger of its own and the stored values.**
-//! 3. **A replaced lease interval or skew stays in force** until all leases of that time have expired on every clock.
-//!    The cluster record keeps them too, in case the keys of the leases are deleted.
-//! 4. **The takeover time grows only after the leases have.** Otherwise they would not outlast a takeover.
+//! 3. **A replaced lease interval or skew stays in force** until all leases of that time have
+//!    expired on every clock. The cluster record keeps them too, in case the keys of the leases are
+//!    deleted.
+//! 4. **The takeover time grows only after the leases have.** Otherwise they would not outlast a
+//!    takeover.
 //! 5. **A driver tolerates only the smaller skew** when it looks for a freeze.
 
 use std::time::Duration;
@@ -32,7 +34,8 @@ pub(crate) struct TimingsInForce {
 #[derive(Clone, Copy, Debug, Default)]
 struct EarlierWaits {
     waits: Waits,
-    /// When those leases have expired on every clock: a lease interval and twice the skew after the change.
+    /// When those leases have expired on every clock: a lease interval and twice the skew after
+    /// the change.
     until: LocalTime,
 }
 
@@ -53,8 +56,8 @@ impl TimingsInForce {
         self.next = Some(timings).filter(|requested| *requested != self.current);
     }
 
-    /// Whether no change is in progress, so that all rules lead to the current timings. This usual case is worth a shortcut,
-    /// because the driver asks for its timings at every input.
+    /// Whether no change is in progress, so that all rules lead to the current timings. This usual
+    /// case is worth a shortcut, because the driver asks for its timings at every input.
     fn is_steady(&self) -> bool {
         self.next.is_none()
             && self.earlier.is_none()
@@ -63,7 +66,8 @@ impl TimingsInForce {
                 .is_none_or(|stored| stored == Waits::of(self.current))
     }
 
-    /// The timings to work with. The active driver doubts its epoch no later than any standby takes over.
+    /// The timings to work with. The active driver doubts its epoch no later than any standby takes
+    /// over.
     pub(crate) fn timings(&self, is_active: bool) -> Timings {
         if self.is_steady() {
             return self.current;
@@ -82,7 +86,8 @@ impl TimingsInForce {
     }
 
     /// By how much the driver's clock may fall behind unnoticed. The next driver must wait for that
-    /// time too, so this is the smaller of the own and the stored skew, whereas waits use the larger.
+    /// time too, so this is the smaller of the own and the stored skew, whereas waits use the
+    /// larger.
     pub(crate) fn tolerated_lag(&self) -> Duration {
         let own = self.current.max_skew;
         self.stored.map_or(own, |stored| stored.max_skew.min(own))
@@ -142,8 +147,9 @@ impl TimingsInForce {
         self.recorded == Some(replaced) && self.stored.is_some() && self.is_steady()
     }
 
-    /// Forgets earlier waits whose leases have expired. Call it before each input. The active driver `stores_waits`,
-    /// unless it trusts the store. It then takes new timings only at a commit, which confirms its epoch.
+    /// Forgets earlier waits whose leases have expired. Call it before each input. The active
+    /// driver `stores_waits`, unless it trusts the store. It then takes new timings only at a
+    /// commit, which confirms its epoch.
     pub(crate) fn advance(&mut self, now: LocalTime, stores_waits: bool) {
         self.earlier.take_if(|earlier| now >= earlier.until);
         if !stores_waits {
@@ -163,7 +169,8 @@ impl TimingsInForce {
         self.stored = Some(waits);
     }
 
-    /// Records the waits that were read from the store. The store may have lost longer ones that this driver knows.
+    /// Records the waits that were read from the store. The store may have lost longer ones that
+    /// this driver knows.
     pub(crate) fn on_read(&mut self, waits: Option<Waits>, now: LocalTime) {
         let recorded = self.recorded.map(ReplacedTimings::waits);
         self.keep(
@@ -173,7 +180,8 @@ impl TimingsInForce {
         self.stored = waits.or(self.stored);
     }
 
-    /// Takes the `next` timings, if the stored waits cover them, or if this driver has not seen any stored waits yet.
+    /// Takes the `next` timings, if the stored waits cover them, or if this driver has not seen any
+    /// stored waits yet.
     fn switch(&mut self, next: Option<Timings>, now: LocalTime) {
         let is_covered = |next| {
             self.stored
@@ -188,7 +196,8 @@ impl TimingsInForce {
 
     /// Keeps waits that are longer than the current ones in force until their leases have expired.
     fn keep(&mut self, mut waits: Waits, now: LocalTime) {
-        // No lease depends on the takeover time, and short leases would not outlast a long takeover.
+        // No lease depends on the takeover time, and short leases would not outlast a long
+        // takeover.
         waits.takeover = Duration::ZERO;
         let current = Waits::of(self.current);
         inject!(EarlierWaitsIgnored, return);

@@ -4,7 +4,8 @@
 //! LoadReport ─► Balancer ─ plan, once a window ─► some moves each tick ─► handover
 //! ```
 //!
-//! The balancer only chooses the leases. So a bad decision costs time, but never gives a group two holders.
+//! The balancer only chooses the leases. So a bad decision costs time, but never gives a group two
+//! holders.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -275,8 +276,8 @@ fn best_move(
     best.map(|(_, index, to)| (index, to.clone()))
 }
 
-/// Returns the other candidate of a group with the least load, with that load. Nodes that are draining,
-/// have a wrong clock or were absent recently are left out.
+/// Returns the other candidate of a group with the least load, with that load. Nodes that are
+/// draining, have a wrong clock or were absent recently are left out.
 fn least_loaded<'a>(
     nodes: &BTreeMap<NodeName, PlannedNode>,
     from: &NodeName,

@@ -2,25 +2,29 @@
 //!
 //! ```text
 //! holder      serves until the expiration ────────────────► Done
-//! driver      Prepare ─►        deny                         └─► one write: the next lease, accepted
+//! driver      Prepare ─►        deny                         └─► stores the next lease, accepted
 //! successor   catches up ─► Ready                                  └─► serves
 //! ```
 //!
-//! **A lease never ends before its expiration.** A watcher that lags still names the holder as the primary of any earlier
-//! time, and the holder can't take those answers back. Waiting costs nothing, because the holder serves meanwhile.
+//! **A lease never ends before its expiration.** A watcher that lags still names the holder as the
+//! primary of any earlier time, and the holder can't take those answers back. Waiting costs
+//! nothing, because the holder serves meanwhile.
 //!
 //! What a handover saves is the time after the expiration:
 //!
-//! * **Ready** replaces the negotiation: the next lease is stored as accepted. The successor is never stored earlier,
-//!   because a group has one row.
-//! * **Done** replaces the wait for the maximum skew. The holder promises that it will never again act under an expiration
-//!   up to some time. Expirations only grow, so if the *stored* one is covered, each revision that the holder may still
-//!   apply has expired for it. The next lease starts after that expiration, whatever the driver's clock shows.
+//! * **Ready** replaces the negotiation: the next lease is stored as accepted. The successor is
+//!   never stored earlier, because a group has one row.
+//! * **Done** replaces the wait for the maximum skew. The holder promises that it will never again
+//!   act under an expiration up to some time. Expirations only grow, so if the *stored* one is
+//!   covered, each revision that the holder may still apply has expired for it. The next lease
+//!   starts after that expiration, whatever the driver's clock shows.
 //!
-//! Both are only in memory. Without Done the driver waits for the skew, and without Ready it offers the next lease.
+//! Both are only in memory. Without Done the driver waits for the skew, and without Ready it offers
+//! the next lease.
 //!
-//! A lease that ends in any case is prepared at the next tick: it is denied, or its holder is down, is leaving, or has no
-//! replica. A lease that the driver wants to **move** is denied only after Ready, because a denial is final.
+//! A lease that ends in any case is prepared at the next tick: it is denied, or its holder is down,
+//! is leaving, or has no replica. A lease that the driver wants to **move** is denied only after
+//! Ready, because a denial is final.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +55,8 @@ pub(crate) struct Handovers {
     timer: Option<ResendTimer>,
     /// Whether a handover is a move. Exact after [`remove_obsolete`](Self::remove_obsolete).
     has_moves: bool,
-    /// Whether the last call of [`choose_successors`](Self::choose_successors) has left some leases for the next.
+    /// Whether the last call of [`choose_successors`](Self::choose_successors) has left some
+    /// leases for the next.
     has_choices_left: bool,
     /// The state at the last check.
     checked: Option<CheckedState>,
@@ -113,7 +118,8 @@ impl Handovers {
         self.timer = None;
     }
 
-    /// Forgets the handovers that are over, and those that can't succeed. Returns the nodes that did not get ready for a move.
+    /// Forgets the handovers that are over, and those that can't succeed. Returns the nodes that
+    /// did not get ready for a move.
     pub(crate) fn remove_obsolete(
         &mut self,
         now: LocalTime,
@@ -172,8 +178,8 @@ impl Handovers {
             .retain(|_, handover| !matches(&handover.successor.name));
     }
 
-    /// Chooses a successor for each lease that ends and has none, up to [`MAX_CHOICES_PER_STEP`]. Call
-    /// [`remove_obsolete`](Self::remove_obsolete) first.
+    /// Chooses a successor for each lease that ends and has none, up to [`MAX_CHOICES_PER_STEP`].
+    /// Call [`remove_obsolete`](Self::remove_obsolete) first.
     pub(crate) fn choose_successors(
         &mut self,
         leases: &LeaseTable,
@@ -228,7 +234,8 @@ impl Handovers {
         }
     }
 
-    /// Sends each successor one list of the leases that it is not ready for: at once, and then with growing pauses.
+    /// Sends each successor one list of the leases that it is not ready for: at once, and then with
+    /// growing pauses.
     pub(crate) fn send_prepares(
         &mut self,
         now: LocalTime,
@@ -366,7 +373,8 @@ impl Handovers {
         shares
     }
 
-    /// Sets [`Shares::table`] to that of a group. With ascending groups, each table is counted once.
+    /// Sets [`Shares::table`] to that of a group. With ascending groups, each table is counted
+    /// once.
     pub(crate) fn select_table(
         &self,
         shares: &mut Shares,
@@ -394,7 +402,8 @@ impl Handovers {
     }
 }
 
-/// Whether a node can get the next lease of a group. If it has just failed, the group would lose another lease interval.
+/// Whether a node can get the next lease of a group. If it has just failed, the group would lose
+/// another lease interval.
 fn can_succeed(node: &Incarnation, group: GroupId, roster: &Roster) -> bool {
     let is_candidate = |assignment| is_candidate(&node.name, assignment, &roster.topology);
     inject!(SuccessorNotChecked, return true);

@@ -1,4 +1,5 @@
-//! `Moves`: the leases that are to get another holder. These are only proposals, so a mistake here costs time, not safety.
+//! `Moves`: the leases that are to get another holder. These are only proposals, so a mistake here
+//! costs time, not safety.
 
 pub(crate) mod balance;
 mod handover;
@@ -23,7 +24,8 @@ use crate::step::Step;
 /// Time after which it is reported that a slow store prevents balancing.
 const REPORT_AFTER: Duration = Duration::from_secs(60);
 
-/// At one tick, the search for even shares reads this many leases for each move that a wave may have.
+/// At one tick, the search for even shares reads this many leases for each move that a wave may
+/// have.
 const ROWS_PER_MOVE: usize = 8;
 
 /// The moves of an active driver.
@@ -41,7 +43,8 @@ pub(crate) struct Moves {
 }
 
 impl Moves {
-    /// Records a call that has lasted until now. A handover interrupts its group for the time of one or two calls.
+    /// Records a call that has lasted until now. A handover interrupts its group for the time of
+    /// one or two calls.
     pub(crate) fn record_store_call(&mut self, sent_at: LocalTime, step: &Step<'_>) {
         if step.rules.hands_over_leases && step.now > sent_at + step.balance.max_latency {
             if step.now >= self.balances_from {
@@ -51,8 +54,8 @@ impl Moves {
         }
     }
 
-    /// Prepares the successors of the leases that end, and of those that begin to move. No move begins while handovers
-    /// `would_be_slow`.
+    /// Prepares the successors of the leases that end, and of those that begin to move. No move
+    /// begins while handovers `would_be_slow`.
     pub(crate) fn tick(
         &mut self,
         time: HybridTimestamp,
@@ -93,7 +96,8 @@ impl Moves {
         }
         for (lease, successor) in moves {
             if rules.hands_over_leases {
-                // A successor may need as long to catch up as the driver waits for a sign of a node.
+                // A successor may need as long to catch up as the driver waits for a sign of a
+                // node.
                 let ready_by = now + timings.unreachable_after();
                 self.handovers.begin_move(lease, successor, ready_by);
             } else if let Some(row) = leases.batch().get(lease.group) {
@@ -110,8 +114,8 @@ impl Moves {
             .send_prepares(now, time, &timings, step.outputs);
     }
 
-    /// Prepares more successors, if too many leases were ending for one step. That can't wait for the next tick, because
-    /// those leases may expire soon.
+    /// Prepares more successors, if too many leases were ending for one step. That can't wait for
+    /// the next tick, because those leases may expire soon.
     pub(crate) fn prepare_more(
         &mut self,
         leases: &LeaseTable,
@@ -139,7 +143,8 @@ impl Moves {
         roster: &Roster,
         step: &Step<'_>,
     ) -> Vec<Move> {
-        // The shares are not known until the misplaced leases have their successors. A drain does not wait for that.
+        // The shares are not known until the misplaced leases have their successors. A drain does
+        // not wait for that.
         let trusted = roster.topology.iter().filter(|&(name, id)| {
             step.has_even_shares
                 && leases.misplaced.is_empty()

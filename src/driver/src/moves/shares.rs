@@ -1,13 +1,16 @@
-//! [`ShareBalancer`]: chooses the leases that move because their holder is draining, or has more than its share.
+//! [`ShareBalancer`]: chooses the leases that move because their holder is draining, or has more
+//! than its share.
 //!
-//! It only chooses. A [handover](super::handover) moves each lease, so a bad choice costs time but never safety.
+//! It only chooses. A [handover](super::handover) moves each lease, so a bad choice costs time but
+//! never safety.
 //!
-//! Leases move in **waves**; the next one is planned when the last has ended. For even shares a lease moves only to a
-//! trusted node that has fewer leases of its table, and at least two less either of that table or in all. So no table becomes
-//! less even, and the waves end. With few replicas they can end before the shares are even.
+//! Leases move in **waves**; the next one is planned when the last has ended. For even shares a
+//! lease moves only to a trusted node that has fewer leases of its table, and at least two less
+//! either of that table or in all. So no table becomes less even, and the waves end. With few
+//! replicas they can end before the shares are even.
 //!
-//! The **search** for such moves reads all leases several times. In a large cluster it is spread over many ticks, so that it
-//! delays no renewal.
+//! The **search** for such moves reads all leases several times. In a large cluster it is spread
+//! over many ticks, so that it delays no renewal.
 
 use std::collections::BTreeMap;
 
@@ -27,11 +30,12 @@ use crate::roster::{Roster, candidates};
 /// Shares are even while they differ by at most one lease, or by this percentage of their average.
 const TOLERANCE_PERCENT: usize = 2;
 
-/// The shares of one table are even while they differ by at most this number, or by a quarter of the smaller one.
+/// The shares of one table are even while they differ by at most this number, or by a quarter of
+/// the smaller one.
 const TABLE_TOLERANCE: usize = 2;
 
-/// Number of passes over all tables for one rule about the totals: there are three rules within a table, and each is first
-/// tried with the old leases only.
+/// Number of passes over all tables for one rule about the totals: there are three rules within a
+/// table, and each is first tried with the old leases only.
 const PASSES: usize = 6;
 
 /// A lease that moves, and its next holder.
@@ -41,7 +45,8 @@ pub(crate) type Move = (LeaseId, Incarnation);
 #[derive(Debug, Default)]
 pub(crate) struct ShareBalancer {
     settled: Option<SettledState>,
-    /// For each draining node, the groups whose lease no other node could take. The lists are complete at the last wave.
+    /// For each draining node, the groups whose lease no other node could take. The lists are
+    /// complete at the last wave.
     kept: BTreeMap<NodeName, Vec<GroupId>>,
     even_tables: EvenTables,
     /// The search that the next call continues.
@@ -66,7 +71,8 @@ struct Search {
 enum Stage {
     /// Moves from nodes above the average to nodes below it.
     TowardsAverage,
-    /// Moves through other nodes, because the fullest and the emptiest nodes have no group in common.
+    /// Moves through other nodes, because the fullest and the emptiest nodes have no group in
+    /// common.
     ThroughOthers,
     /// Moves that make single tables even.
     WithinTables,
@@ -296,8 +302,9 @@ fn table_of(row: &Row) -> ObjectId {
 
 /// Shares with the moves of a wave.
 ///
-/// Any move can fail. Each must be useful without the others, or the next wave would take it back. So a holder's share counts
-/// only the leases that it gives, and a successor's only those that it gets.
+/// Any move can fail. Each must be useful without the others, or the next wave would take it back.
+/// So a holder's share counts only the leases that it gives, and a successor's only those that it
+/// gets.
 struct PlannedShares {
     of_holders: Shares,
     of_successors: Shares,
@@ -387,7 +394,8 @@ impl<'a> Wave<'a> {
         }
     }
 
-    /// Plans the moves that a rule for the totals allows, beginning with those that their tables need most.
+    /// Plans the moves that a rule for the totals allows, beginning with those that their tables
+    /// need most.
     fn plan_totals(&mut self, search: &mut Search, nodes: usize, in_all: Rule<'_>) {
         let rows = self.input.leases.batch().rows().contiguous();
         let tables: Vec<_> = rows.chunk_by(|a, b| table_of(a) == table_of(b)).collect();
@@ -514,13 +522,14 @@ fn towards_average(leases: usize, nodes: usize) -> impl Fn(usize, usize) -> bool
     move |from, to| from > leases / nodes && to < leases.div_ceil(nodes) && from > to + 1
 }
 
-/// All items, in an order whose first part is spread evenly over the slice. Neighbouring partitions often have
-/// similar load, so one node should not get a range of them.
+/// All items, in an order whose first part is spread evenly over the slice. Neighbouring partitions
+/// often have similar load, so one node should not get a range of them.
 fn scattered<T>(items: &[T]) -> impl Iterator<Item = &T> {
     fn gcd(a: usize, b: usize) -> usize {
         if b == 0 { a } else { gcd(b, a % b) }
     }
-    // Steps of the golden ratio. They reach each index if they have no divisor in common with the length.
+    // Steps of the golden ratio. They reach each index if they have no divisor in common with the
+    // length.
     let length = items.len();
     let step = (length * 618 / 1_000..).find(|step| gcd(*step, length) == 1);
     let next = move |index: &usize| (index + step?).checked_rem(length);

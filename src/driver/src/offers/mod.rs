@@ -91,7 +91,8 @@ impl Offers {
         self.offer(&unanswered, time, step);
     }
 
-    /// Ends and begins the negotiations of a committed batch. Returns the groups to [`offer`](Self::offer).
+    /// Ends and begins the negotiations of a committed batch. Returns the groups to
+    /// [`offer`](Self::offer).
     pub(crate) fn on_stored(&mut self, changes: &Changes, new: Vec<Negotiation>) -> Vec<GroupId> {
         for (group, change) in changes.leases().iter() {
             // The negotiation continues if only the expiration of its lease has changed.

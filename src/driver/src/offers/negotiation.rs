@@ -126,7 +126,8 @@ pub(crate) struct Proposal {
 }
 
 impl Proposal {
-    /// The node proposed after an accepted lease: its holder, or the successor that its denial names.
+    /// The node proposed after an accepted lease: its holder, or the successor that its denial
+    /// names.
     pub(crate) fn after(lease: &Lease) -> Option<Self> {
         let name = if lease.prolongable {
             lease.holder_name.clone()
@@ -155,8 +156,8 @@ pub(crate) struct Preference<'a> {
 /// The order of preference is:
 /// 1. nodes that are not stalled;
 /// 2. nodes that are not draining;
-/// 3. nodes with the fewest recent absences. One absence is not counted for the
-///    proposed node and a named successor;
+/// 3. nodes with the fewest recent absences. One absence is not counted for the proposed node and a
+///    named successor;
 /// 4. the named successor, the proposed node, any other, the node that has resigned. The proposed
 ///    node counts as any other if it has its even share already;
 /// 5. the node with the smallest share of the table, and then of all leases;

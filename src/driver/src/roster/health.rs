@@ -7,8 +7,8 @@
 //!   so they expire and other replicas get the next ones. This needs several reports, because a
 //!   driver that was busy for a moment is slow itself. If most nodes are fast, the driver's own
 //!   clock is probably slow, and all leases are prolonged. A node's estimate of the time is also
-//!   fast by the delay of its quickest heartbeat, which can be long on a new connection. So until
-//!   a fast clock is confirmed, a single correct report clears it.
+//!   fast by the delay of its quickest heartbeat, which can be long on a new connection. So until a
+//!   fast clock is confirmed, a single correct report clears it.
 //! * A slow node would serve after the end of its leases, when another node may be the holder
 //!   already. They are prolonged, so that they do not end.
 //!
@@ -16,15 +16,18 @@
 //! return. Each further absence doubles this time, up to 16 minutes. If the node is the only
 //! candidate, it gets the lease at once.
 //!
-//! **Planned stops** are no absences. But leases move to a node for even shares only two lease intervals after its return,
-//! twice as long after each further stop. The same holds for a node that did not get ready for such a move.
+//! **Planned stops** are no absences. But leases move to a node for even shares only two lease
+//! intervals after its return, twice as long after each further stop. The same holds for a node
+//! that did not get ready for such a move.
 //!
-//! **Stalled nodes.** A node can be up and still not serve, because renewals reach it late or never. Its reports then
-//! show expired or outdated leases while the stored ones are valid. It is stalled if that repeats, or if its reports stop. Its leases
-//! are not prolonged if another replica can serve. So no lease moves if all replicas have the same fault. Offers
-//! use the same connection as renewals, so a node that gets no offers is stalled too.
+//! **Stalled nodes.** A node can be up and still not serve, because renewals reach it late or
+//! never. Its reports then show expired or outdated leases while the stored ones are valid. It is
+//! stalled if that repeats, or if its reports stop. Its leases are not prolonged if another replica
+//! can serve. So no lease moves if all replicas have the same fault. Offers use the same connection
+//! as renewals, so a node that gets no offers is stalled too.
 //!
-//! **A node whose service is down** counts as stalled for that time, and afterwards as one that has stopped as planned.
+//! **A node whose service is down** counts as stalled for that time, and afterwards as one that has
+//! stopped as planned.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -63,8 +66,8 @@ pub(crate) struct NodeHealth {
     inherited_distrust: BTreeMap<NodeName, LocalTime>,
     /// All nodes that are up.
     progress: BTreeMap<NodeId, Progress>,
-    /// The nodes that have just left after reports with expired leases, and when. A node with a slow link can leave and return
-    /// between two renewals.
+    /// The nodes that have just left after reports with expired leases, and when. A node with a
+    /// slow link can leave and return between two renewals.
     absent_progress: BTreeMap<NodeId, (Progress, LocalTime)>,
 }
 
@@ -91,7 +94,8 @@ struct ExpiredReports {
 enum ProgressState {
     #[default]
     Serving,
-    /// A recent report had expired leases, or is overdue. The node keeps its leases, but takes over none of a stalled node.
+    /// A recent report had expired leases, or is overdue. The node keeps its leases, but takes over
+    /// none of a stalled node.
     Suspected,
     Stalled,
 }
@@ -112,7 +116,8 @@ impl Progress {
     /// The state at a tick.
     fn next_state(&mut self, now: LocalTime, timings: &Timings) -> ProgressState {
         let silent_for = timings.tick.times(self.silent_ticks);
-        // A stalled node stays so until its last leases are replaced. Otherwise it could get the next ones.
+        // A stalled node stays so until its last leases are replaced. Otherwise it could get the
+        // next ones.
         let remembered_for = timings.lease_interval
             + match self.state {
                 ProgressState::Stalled => timings.max_skew + 2 * timings.tick,
@@ -215,7 +220,8 @@ pub(crate) struct Renewals {
     pub since: HybridTimestamp,
 }
 
-/// Whether a node's leases at a time show that renewals reach it in time. `None` if the node could not have valid leases.
+/// Whether a node's leases at a time show that renewals reach it in time. `None` if the node could
+/// not have valid leases.
 pub(crate) fn has_valid_leases(
     leases: &AppliedLeases,
     time: HybridTimestamp,
@@ -412,7 +418,8 @@ impl NodeHealth {
         }
     }
 
-    /// Counts a tick for all nodes. Returns those whose state has changed, each with whether it was stalled before.
+    /// Counts a tick for all nodes. Returns those whose state has changed, each with whether it was
+    /// stalled before.
     pub(crate) fn update_progress(
         &mut self,
         now: LocalTime,

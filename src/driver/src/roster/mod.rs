@@ -15,7 +15,8 @@ use crate::messages::DriverEvent;
 use crate::roster::health::{NodeHealth, clock_error};
 use crate::step::Step;
 
-/// Decides which nodes may hold leases. A method that changes this returns whether all leases must be checked again.
+/// Decides which nodes may hold leases. A method that changes this returns whether all leases must
+/// be checked again.
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
     /// The nodes that are up.

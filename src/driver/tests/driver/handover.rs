@@ -26,7 +26,8 @@ fn resign(harness: &mut Harness, lease: &Lease) {
     }));
 }
 
-/// A denied lease, 500 ms before its expiration on the driver's clock. Its successor was sent Prepare.
+/// A denied lease, 500 ms before its expiration on the driver's clock. Its successor was sent
+/// Prepare.
 fn denied() -> (Harness, Lease) {
     let mut harness = Harness::with_leases(1);
     let lease = harness.lease(0);

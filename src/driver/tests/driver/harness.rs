@@ -23,8 +23,8 @@ use leasehold_metadata::records::request::{
     BatchWrite, Epoch, StoreContents, StoreReply, StoreRequest,
 };
 
-/// The tick at which a driver that has started on an empty store grants the first leases, counted from [`START`].
-/// Before that it becomes active, and waits for lost leases.
+/// The tick at which a driver that has started on an empty store grants the first leases, counted
+/// from [`START`]. Before that it becomes active, and waits for lost leases.
 pub(crate) const FIRST_GRANT: Duration = ms(8_000);
 
 /// The default takeover time.
@@ -112,7 +112,8 @@ pub(crate) struct Harness {
 }
 
 impl Harness {
-    /// Three nodes, `partitions` groups with replicas on all of them, an empty store, and the default settings.
+    /// Three nodes, `partitions` groups with replicas on all of them, an empty store, and the
+    /// default settings.
     pub(crate) fn new(partitions: i64) -> Self {
         Self::with_config(partitions, default_config(), StorageFormat::default())
     }
@@ -156,7 +157,8 @@ impl Harness {
         Self::with_leases_and_config(partitions, default_config())
     }
 
-    /// An active driver with other settings than the default ones that has published the leases of `partitions` groups.
+    /// An active driver with other settings than the default ones that has published the leases of
+    /// `partitions` groups.
     pub(crate) fn with_leases_and_config(partitions: i64, config: PlacementConfig) -> Self {
         let mut harness = Self::with_config(partitions, config, StorageFormat::default()).started();
         harness.publish_leases();
@@ -176,7 +178,8 @@ impl Harness {
         assert!(self.driver.role().is_active());
     }
 
-    /// Starts the driver on the empty store, and lets its wait for lost leases pass until [`FIRST_GRANT`] is the next tick.
+    /// Starts the driver on the empty store, and lets its wait for lost leases pass until
+    /// [`FIRST_GRANT`] is the next tick.
     pub(crate) fn started(mut self) -> Self {
         self.activate();
         while self.time + TICK < FIRST_GRANT {
@@ -237,7 +240,8 @@ impl Harness {
         self.input(Input::Reply(id, reply));
     }
 
-    /// Lets time pass, with a tick every 500 ms. Nodes report that they have received their open offers.
+    /// Lets time pass, with a tick every 500 ms. Nodes report that they have received their open
+    /// offers.
     pub(crate) fn advance(&mut self, duration: Duration) {
         for _ in 0..duration.millis() / TICK.millis() {
             self.report_offers();

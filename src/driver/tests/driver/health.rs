@@ -29,8 +29,8 @@ fn report_clock(harness: &mut Harness, number: u64, ahead_ms: i64) {
     }));
 }
 
-/// Lets time pass. Each second all nodes accept their offers and report their clocks. The clock of node 1
-/// is ahead by `ahead_ms`.
+/// Lets time pass. Each second all nodes accept their offers and report their clocks. The clock of
+/// node 1 is ahead by `ahead_ms`.
 fn run_seconds(harness: &mut Harness, seconds: u64, ahead_ms: i64) {
     for _ in 0..seconds {
         harness.accept_offers();

@@ -1,4 +1,5 @@
-//! The wait for lost leases: a driver publishes no lease while nodes may hold leases that it does not know.
+//! The wait for lost leases: a driver publishes no lease while nodes may hold leases that it does
+//! not know.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::harness::{
     Harness, START, TAKEOVER, TICK, at, default_config, group, ms, node, single_driver_config,
 };
 
-/// The lease interval and twice the maximum skew. A lost lease has expired on every clock when more time than this has passed.
+/// The lease interval and twice the maximum skew. A lost lease has expired on every clock when more
+/// time than this has passed.
 const EXPIRY: Duration = ms(6_000);
 
 /// The first tick after [`EXPIRY`].
@@ -32,7 +34,8 @@ fn applied_leases(harness: &Harness) -> AppliedLeases {
     }
 }
 
-/// Runs one tick. All nodes then accept their offers and report. Only the `confirming` ones name the last batch.
+/// Runs one tick. All nodes then accept their offers and report. Only the `confirming` ones name
+/// the last batch.
 fn run_tick(harness: &mut Harness, confirming: &[u64]) {
     harness.advance_unreachable(TICK);
     harness.accept_offers();
@@ -70,8 +73,8 @@ fn take_over(first: &Harness) -> Harness {
     second
 }
 
-/// A driver with a lease on each node, whose last tick came after a pause of the takeover time. The lease of group 0 was denied
-/// before the pause, and has just expired. Returns that lease too.
+/// A driver with a lease on each node, whose last tick came after a pause of the takeover time. The
+/// lease of group 0 was denied before the pause, and has just expired. Returns that lease too.
 fn after_short_pause() -> (Harness, Lease) {
     let mut harness = Harness::with_leases(3);
     let old = deny_lease(&mut harness, 0);

@@ -1,5 +1,5 @@
-//! Unit tests of the lease protocol: a test passes inputs to a placement driver or a replica, and checks
-//! the outputs.
+//! Unit tests of the lease protocol: a test passes inputs to a placement driver or a replica, and
+//! checks the outputs.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may panic")]
 #![allow(

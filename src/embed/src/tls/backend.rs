@@ -83,7 +83,8 @@ impl Tls {
         self.verifies_clients
     }
 
-    /// How often the files have changed. A [`connector`](Self::connector) keeps the certificates that it began with.
+    /// How often the files have changed. A [`connector`](Self::connector) keeps the certificates
+    /// that it began with.
     pub(crate) fn reloads(&self) -> u64 {
         self.configs.as_ref().map_or(0, Reloaded::reloads)
     }
@@ -95,8 +96,8 @@ impl Tls {
             .map_or(Vec::new(), |configs| configs.validities.clone())
     }
 
-    /// For a client of the server that has the same files. It works at any address, also at a loopback address
-    /// that the certificate does not name.
+    /// For a client of the server that has the same files. It works at any address, also at a
+    /// loopback address that the certificate does not name.
     pub fn for_own_server(mut self) -> Self {
         self.server_name = self.configs().and_then(|configs| configs.own_name.clone());
         self
@@ -123,7 +124,8 @@ impl Tls {
         HttpsConnector::new(tcp, config, self.is_enabled(), names)
     }
 
-    /// Runs the server's side of the handshake, if this process has a certificate. The caller sets a time-out.
+    /// Runs the server's side of the handshake, if this process has a certificate. The caller sets
+    /// a time-out.
     ///
     /// # Errors
     /// If the handshake fails.
@@ -219,7 +221,8 @@ impl Configs {
     }
 }
 
-/// The last warning about each file: the expiry, whether it had passed, and the time of the warning.
+/// The last warning about each file: the expiry, whether it had passed, and the time of the
+/// warning.
 #[derive(Default)]
 struct ExpiryWarnings(BTreeMap<PathBuf, ((WallTime, bool), WallTime)>);
 

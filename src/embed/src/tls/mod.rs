@@ -1,4 +1,5 @@
-//! [`Tls`]: the certificates of a process, for its server and its clients. Needs the Cargo feature `tls`.
+//! [`Tls`]: the certificates of a process, for its server and its clients. Needs the Cargo feature
+//! `tls`.
 
 #[cfg_attr(not(feature = "tls"), path = "unsupported.rs")]
 mod backend;

@@ -27,7 +27,8 @@ pub enum TlsError {
     File(PathBuf, String),
 }
 
-/// A client's verified certificate. With client authentication each request carries it as an extension.
+/// A client's verified certificate. With client authentication each request carries it as an
+/// extension.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClientCertificate {
     /// The DNS names and the common name. The list may be empty.
@@ -49,7 +50,8 @@ pub struct CertificateValidity {
     pub until: WallTime,
 }
 
-/// A connection, with or without TLS. With TLS, written bytes may stay in a buffer until it is flushed.
+/// A connection, with or without TLS. With TLS, written bytes may stay in a buffer until it is
+/// flushed.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}

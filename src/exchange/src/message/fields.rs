@@ -31,7 +31,8 @@ pub fn is_name(text: &str) -> bool {
         && !text.chars().any(|c| c.is_control() || is_bidi_control(c))
 }
 
-/// Whether a character changes the direction in which a terminal shows the text after it (Unicode's `Bidi_Control`).
+/// Whether a character changes the direction in which a terminal shows the text after it (Unicode's
+/// `Bidi_Control`).
 fn is_bidi_control(c: char) -> bool {
     matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
@@ -183,11 +184,12 @@ pub(crate) fn read_records<T>(
     Ok(records)
 }
 
-/// Writes rows as columns to one bit stream. The first column has the groups, which also give the number of
-/// rows. No bytes are written if there are no rows.
+/// Writes rows as columns to one bit stream. The first column has the groups, which also give the
+/// number of rows. No bytes are written if there are no rows.
 pub(crate) struct ColumnWriter {
     bits: BitWriter,
-    /// Physical part of the first timestamp of the previous column. The next column is relative to it.
+    /// Physical part of the first timestamp of the previous column. The next column is relative to
+    /// it.
     base_time: i64,
 }
 
@@ -230,7 +232,8 @@ impl ColumnWriter {
         self.times(values.into_iter().flatten())
     }
 
-    /// Writes a column with the number of each name, from 1, or 0 for `None`; then the distinct names.
+    /// Writes a column with the number of each name, from 1, or 0 for `None`; then the distinct
+    /// names.
     pub(crate) fn names<'a>(mut self, values: impl Iterator<Item = Option<&'a NodeName>>) -> Self {
         let mut names = Vec::new();
         let mut numbers = BTreeMap::new();

@@ -1,7 +1,7 @@
 //! Messages that open, keep alive and close a connection.
 //!
-//! Their layout is the same in all protocol versions. Newer releases may append fields, which older ones
-//! ignore.
+//! Their layout is the same in all protocol versions. Newer releases may append fields, which older
+//! ones ignore.
 
 use std::time::Duration;
 
@@ -182,9 +182,9 @@ fn read_cluster(reader: &mut Reader<'_>) -> Result<ClusterIdentity, DecodeError>
     })
 }
 
-/// Keeps a connection alive and synchronises the node's clock: the node sends its monotonic time, and the
-/// driver returns it with the cluster time. So the node knows between which two moments of its own clock
-/// the cluster time was read.
+/// Keeps a connection alive and synchronises the node's clock: the node sends its monotonic time,
+/// and the driver returns it with the cluster time. So the node knows between which two moments of
+/// its own clock the cluster time was read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Heartbeat {
     /// The node's monotonic clock when it requested the time; `None` if the driver sends a
@@ -200,7 +200,8 @@ pub struct Heartbeat {
 /// What a node sends to each driver with its heartbeats.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HeartbeatStatus {
-    /// Time of sending on the node's clock. `None` if the driver's replies take too long for the node to serve.
+    /// Time of sending on the node's clock. `None` if the driver's replies take too long for the
+    /// node to serve.
     pub sent: Option<HybridTimestamp>,
     /// As in [`NodeReport`].
     pub last_driver_time: Option<HybridTimestamp>,
@@ -210,10 +211,11 @@ pub struct HeartbeatStatus {
     pub leases: AppliedLeases,
     /// Number of groups that the node serves.
     pub served: u64,
-    /// The driver's clock minus that of the node's machine. Of all possible values, the nearest to 0.
+    /// The driver's clock minus that of the node's machine. Of all possible values, the nearest
+    /// to 0.
     pub ahead_of_machine: SignedDuration,
-    /// The driver's clock minus the clock on which the node's leases expire. `None` if the node has no valid
-    /// batch.
+    /// The driver's clock minus the clock on which the node's leases expire. `None` if the node
+    /// has no valid batch.
     pub ahead_of_cluster: Option<SignedDuration>,
     /// As in [`NodeReport`].
     pub pause: Option<Pause>,

@@ -1,7 +1,7 @@
 //! Messages between drivers and nodes, and their layouts in packets.
 //!
-//! Messages of the handshake have a fixed layout. Leases, offers, answers and stops have two: plain records
-//! in protocol version 0, columns from version 1 on.
+//! Messages of the handshake have a fixed layout. Leases, offers, answers and stops have two: plain
+//! records in protocol version 0, columns from version 1 on.
 
 mod fields;
 mod handshake;

@@ -1,4 +1,5 @@
-//! Messages that negotiate leases: offers and Prepare of the driver, and the node's answers, Ready and stops.
+//! Messages that negotiate leases: offers and Prepare of the driver, and the node's answers, Ready
+//! and stops.
 
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::Reader;
@@ -22,7 +23,8 @@ const FORCE: u8 = 1;
 pub struct Offer {
     /// The lease.
     pub lease: LeaseGranted,
-    /// The group's consensus leader, or `None` during an election. This release always names the receiver.
+    /// The group's consensus leader, or `None` during an election. This release always names the
+    /// receiver.
     pub leader: Option<NodeName>,
 }
 

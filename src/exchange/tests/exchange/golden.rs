@@ -1,5 +1,5 @@
-//! The packets of each protocol version equal the golden files. Other bytes need a new version, because
-//! nodes and drivers of different releases exchange packets.
+//! The packets of each protocol version equal the golden files. Other bytes need a new version,
+//! because nodes and drivers of different releases exchange packets.
 
 use std::fmt::Write;
 

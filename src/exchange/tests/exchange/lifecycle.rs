@@ -82,8 +82,8 @@ fn connection_without_a_common_version_is_closed() {
     assert!(harness.node_messages.is_empty());
 }
 
-/// If the earlier connection belongs to another process, it is closed with a reason, so that this process
-/// does not reconnect. If the same process reconnects, no reason is sent.
+/// If the earlier connection belongs to another process, it is closed with a reason, so that this
+/// process does not reconnect. If the same process reconnects, no reason is sent.
 #[test]
 fn new_connection_replaces_the_earlier_one_of_the_node() {
     const SECOND_CONNECTION: u64 = 2;

@@ -64,7 +64,8 @@ fn partition_is_the_scaled_crc_of_the_key() {
     );
 }
 
-/// Leases move, routes are outdated, connections fail and replies are lost. The cost of a row is its number.
+/// Leases move, routes are outdated, connections fail and replies are lost. The cost of a row is
+/// its number.
 #[test]
 fn no_row_is_lost_or_counted_twice_under_faults() {
     const ROWS: u64 = 500;

@@ -1,18 +1,18 @@
 //! Bit streams: [`BitWriter`] and [`BitReader`]. The lowest bit of each byte comes first.
 //!
-//! `columnar` batches, delta frames and exchange packets consist of them. Numbers without a fixed width
-//! use the Elias delta code (Elias, "Universal codeword sets", 1975), signed numbers after a zigzag
-//! mapping. Each number has exactly one encoding.
+//! `columnar` batches, delta frames and exchange packets consist of them. Numbers without a fixed
+//! width use the Elias delta code (Elias, "Universal codeword sets", 1975), signed numbers after a
+//! zigzag mapping. Each number has exactly one encoding.
 
 use crate::codec::format::{DecodeError, DecodeErrorKind};
 use crate::codec::reader::{Reader, decode_error, invalid};
 
-/// The widest field that [`BitWriter::write_fields`] and [`read_field`] support. Together with the up to
-/// 7 bits before it in its first byte, such a field fits into 8 bytes.
+/// The widest field that [`BitWriter::write_fields`] and [`read_field`] support. Together with the
+/// up to 7 bits before it in its first byte, such a field fits into 8 bytes.
 const MAX_WIDTH: u32 = 56;
 
-/// Packed numbers that take at least this many bits in total start at a whole byte. Equal columns are then
-/// equal bytes, which a compressor finds.
+/// Packed numbers that take at least this many bits in total start at a whole byte. Equal columns
+/// are then equal bytes, which a compressor finds.
 const MIN_ALIGNED_BITS: usize = 256;
 
 /// Appends bits to a byte buffer.
@@ -33,9 +33,9 @@ impl BitWriter {
         }
     }
 
-    /// Writes fields given as (value, width). A width is at most [`MAX_WIDTH`] and large enough for the
-    /// value. `max_bits` is an upper bound for the sum of all widths. Much faster than one call of
-    /// [`write_bits`](Self::write_bits) per field.
+    /// Writes fields given as (value, width). A width is at most [`MAX_WIDTH`] and large enough for
+    /// the value. `max_bits` is an upper bound for the sum of all widths. Much faster than one call
+    /// of [`write_bits`](Self::write_bits) per field.
     ///
     /// # Panics
     /// If the fields don't fit, because `max_bits` is too low.
@@ -337,8 +337,8 @@ impl<'a> BitReader<'a> {
         self.number(field).map(unzigzag)
     }
 
-    /// Reads a count from 1 to `max`, stored as the count minus 1. Refuses a count that the remaining bits
-    /// cannot hold at `item_bits` or more per item.
+    /// Reads a count from 1 to `max`, stored as the count minus 1. Refuses a count that the
+    /// remaining bits cannot hold at `item_bits` or more per item.
     pub(crate) fn count(
         &mut self,
         max: usize,
@@ -351,8 +351,8 @@ impl<'a> BitReader<'a> {
         check_max(offset, field, count, max as u64).map(|count| count as usize)
     }
 
-    /// Refuses a count that the remaining bits cannot hold at `item_bits` or more per item. Call it before
-    /// allocating memory for the items.
+    /// Refuses a count that the remaining bits cannot hold at `item_bits` or more per item. Call it
+    /// before allocating memory for the items.
     pub fn check_count(
         &self,
         offset: usize,
@@ -450,7 +450,8 @@ pub(crate) const fn bit_length(value: u64) -> u32 {
     u64::BITS - value.leading_zeros()
 }
 
-/// The Elias delta code of `value` + 1, as two fields with their widths: its bit length, and its bits below the highest one.
+/// The Elias delta code of `value` + 1, as two fields with their widths: its bit length, and its
+/// bits below the highest one.
 const fn number_fields(value: u64) -> [(u64, u32); 2] {
     let len = successor_bit_length(value);
     let zeros = len.ilog2();

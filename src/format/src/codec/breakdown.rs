@@ -22,7 +22,8 @@ pub struct SizeBreakdown {
     pub sizes: Vec<(Purpose, usize)>,
     /// Partitions without a lease, up to the highest partition with one in their table or zone.
     pub gaps: usize,
-    /// For a compact batch: the bytes of each table and zone, with its id and its number of partitions. Otherwise empty.
+    /// For a compact batch: the bytes of each table and zone, with its id and its number of
+    /// partitions. Otherwise empty.
     compact_objects: BTreeMap<ObjectId, usize>,
 }
 
@@ -33,7 +34,8 @@ pub struct ObjectSize {
     pub leases: usize,
     /// Their size in the naive format, bytes.
     pub naive_bytes: usize,
-    /// Their size with the id, the number of partitions and the gaps, bytes. 0 unless the batch is compact.
+    /// Their size with the id, the number of partitions and the gaps, bytes. 0 unless the batch is
+    /// compact.
     pub compact_bytes: usize,
 }
 
@@ -138,7 +140,8 @@ impl BatchProfile {
     }
 }
 
-/// Number of partitions without a lease, up to the highest partition with one in their table or zone.
+/// Number of partitions without a lease, up to the highest partition with one in their table or
+/// zone.
 pub fn count_gaps(batch: &LeaseBatch) -> usize {
     let rows = batch.rows().contiguous();
     let objects = rows.chunk_by(|a, b| a.group().same_object(b.group()));
@@ -292,7 +295,8 @@ pub fn estimate_size(batch: &LeaseBatch) -> u64 {
     (fixed + bits / 8.0).round() as u64
 }
 
-/// Bits of the logical parts of starts, as differences from the previous one with the same `context`.
+/// Bits of the logical parts of starts, as differences from the previous one with the same
+/// `context`.
 fn counter_bits(rows: &[Row], context: fn(&Row) -> u64) -> f64 {
     let mut latest = BTreeMap::new();
     let mut firsts = Vec::new();
@@ -318,7 +322,8 @@ struct LeaseClass {
     is_near: bool,
 }
 
-/// Bits of holders, candidates, flags and physical starts. `marks_logicals` adds which starts have a logical part.
+/// Bits of holders, candidates, flags and physical starts. `marks_logicals` adds which starts have
+/// a logical part.
 fn lease_bits(rows: &[Row], marks_logicals: bool) -> f64 {
     let earliest = |rows: &[Row]| rows.iter().map(Row::physical_start).min().unwrap_or(0);
     let origin = earliest(rows);
@@ -361,8 +366,9 @@ fn entropy_bits(total: usize, counts: impl Iterator<Item = usize>) -> f64 {
     counts.map(bits).sum()
 }
 
-/// Estimates the bits that some numbers need. It is the smaller of two sizes: a list of the distinct numbers plus their
-/// entropy, or the same width for all numbers. The second is smaller if most numbers are distinct.
+/// Estimates the bits that some numbers need. It is the smaller of two sizes: a list of the
+/// distinct numbers plus their entropy, or the same width for all numbers. The second is smaller if
+/// most numbers are distinct.
 fn number_bits(mut values: Vec<u64>) -> f64 {
     values.sort_unstable();
     let (Some(min), Some(max)) = (values.first(), values.last()) else {

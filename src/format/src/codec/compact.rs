@@ -22,22 +22,24 @@ use crate::model::row::Row;
 /// Bytes 1 to 3 of a batch. Byte 0 is the version.
 pub(crate) const MAGIC: [u8; 3] = [0xEF, 0xBE, 0x43];
 
-// Flag of an element: the holder has accepted the lease. This flag and `PROLONGABLE` have the same bits as in
-// `Row::raw_fields`, so they are copied from there.
+// Flag of an element: the holder has accepted the lease. This flag and `PROLONGABLE` have the same
+// bits as in `Row::raw_fields`, so they are copied from there.
 pub(crate) const ACCEPTED: u8 = 0x01;
 pub(crate) const PROLONGABLE: u8 = 0x02;
 /// Flag of an element: the index of a candidate follows.
 pub(crate) const HAS_CANDIDATE: u8 = 0x04;
 /// Flag of an element: the expiration differs from the common one, and follows.
 pub(crate) const OWN_EXPIRATION: u8 = 0x08;
-/// Flag of an element: the expiration has a logical part. That part follows only if the lease has an own expiration.
+/// Flag of an element: the expiration has a logical part. That part follows only if the lease has
+/// an own expiration.
 pub(crate) const LOGICAL: u8 = 0x10;
 /// Flag of an element: there is no lease for this partition. Nothing follows.
 pub(crate) const GAP: u8 = 0x20;
 /// All flags that a lease can have.
 const LEASE_FLAGS: u8 = ACCEPTED | PROLONGABLE | HAS_CANDIDATE | OWN_EXPIRATION | LOGICAL;
 
-/// If the indexes of holder and candidate share one number: the position of the candidate's index in it, in bits.
+/// If the indexes of holder and candidate share one number: the position of the candidate's index
+/// in it, in bits.
 pub(crate) const PACKED_SHIFT: u32 = 3;
 
 /// Maximum number of nodes whose indexes all take one byte.
@@ -50,11 +52,11 @@ const MAX_ELEMENTS: u64 = 1 << 28;
 const MIN_OBJECT_SIZE: usize = 3;
 const MIN_ELEMENT_SIZE: usize = 1;
 const MIN_LEASE_SIZE: usize = 4;
-/// Maximum size of an encoded lease: flags, two indexes, two times of which one can be negative, and two logical
-/// parts.
+/// Maximum size of an encoded lease: flags, two indexes, two times of which one can be negative,
+/// and two logical parts.
 const MAX_LEASE_SIZE: usize = 1 + 2 * 5 + 2 * reader::MAX_LEN + 2 * 3;
-/// Number of bytes that must be available to write a lease. It is more than the sum of six lengths of the type `u8`, so the
-/// compiler needs no other bounds check.
+/// Number of bytes that must be available to write a lease. It is more than the sum of six lengths
+/// of the type `u8`, so the compiler needs no other bounds check.
 const WRITE_WINDOW: usize = 2048;
 /// Number of bytes that must be available to read a lease in words: the flags, and three words.
 const READ_WINDOW: usize = 1 + 3 * 8;
@@ -66,7 +68,8 @@ const TYPICAL_LEASE_SIZE: usize = 8;
 const PHYSICAL_RANGE: RangeInclusive<i64> = 0..=MAX_PHYSICAL as i64;
 const LOGICAL_RANGE: RangeInclusive<i64> = 0..=u16::MAX as i64;
 
-/// Appends a batch in a variant of the compact format: the header, the dictionary of nodes, the tables, and the zones.
+/// Appends a batch in a variant of the compact format: the header, the dictionary of nodes, the
+/// tables, and the zones.
 pub(crate) fn encode(
     batch: &LeaseBatch,
     format: Format,
@@ -144,9 +147,11 @@ struct LeaseEncoder {
     batch_common: HybridTimestamp,
     /// The new index of each node as a holder.
     holders: Indexes,
-    /// The new index of each name as a candidate, at its old index plus 1. The first entry is for no candidate.
+    /// The new index of each name as a candidate, at its old index plus 1. The first entry is for
+    /// no candidate.
     candidates: Indexes,
-    /// The first heads of `candidates`: those with which holder and candidate take one byte together.
+    /// The first heads of `candidates`: those with which holder and candidate take one byte
+    /// together.
     one_byte_candidates: Vec<u16>,
 }
 
@@ -203,7 +208,8 @@ impl LeaseEncoder {
     /// Writes all tables or all zones.
     fn write_section(&self, objects: &[&[Row]], out: &mut Vec<u8>) {
         put(out, objects.len() as i64);
-        // Writing to a slice is much faster than appending to a vector. So `out` is kept longer than its content.
+        // Writing to a slice is much faster than appending to a vector. So `out` is kept longer
+        // than its content.
         let mut size = out.len();
         let mut previous = 0i32;
         for object in objects {
@@ -224,8 +230,9 @@ impl LeaseEncoder {
         out.truncate(size);
     }
 
-    /// Writes the elements of a table or zone. Returns the number of unused bytes at the end of `out`, which must have a
-    /// byte for each gap, [`MAX_LEASE_SIZE`] for each lease, and [`WRITE_WINDOW`].
+    /// Writes the elements of a table or zone. Returns the number of unused bytes at the end of
+    /// `out`, which must have a byte for each gap, [`MAX_LEASE_SIZE`] for each lease, and
+    /// [`WRITE_WINDOW`].
     fn write_object(&self, rows: &[Row], mut out: &mut [u8]) -> usize {
         if partition_count(rows) as usize == rows.len() {
             return self.write_leases(rows, out).len();
@@ -268,7 +275,8 @@ impl LeaseEncoder {
         out
     }
 
-    /// Writes the flags, the holder and the candidate of a lease with the common expiration. Returns their size.
+    /// Writes the flags, the holder and the candidate of a lease with the common expiration.
+    /// Returns their size.
     #[inline(always)]
     fn write_nodes(&self, row: &Row, out: &mut [u8]) -> usize {
         let (holder, candidate, accepted_and_prolongable) = row.raw_fields();
@@ -287,7 +295,8 @@ impl LeaseEncoder {
         self.candidates.codes[candidate].write(out, size)
     }
 
-    /// Writes the times of any lease after its first `size` bytes, and corrects its flags. Returns the size of the lease.
+    /// Writes the times of any lease after its first `size` bytes, and corrects its flags. Returns
+    /// the size of the lease.
     #[inline(never)]
     fn write_any_times(&self, row: &Row, out: &mut [u8], mut size: usize) -> usize {
         let expiration = row.expiration(self.batch_common);
@@ -342,8 +351,8 @@ struct LeaseDecoder {
     names: i64,
     nodes: i64,
     packed: bool,
-    /// What [`read_nodes`](Self::read_nodes) returns for each single byte, as an assignment without flags: for a lease
-    /// without a candidate, and for a lease with one.
+    /// What [`read_nodes`](Self::read_nodes) returns for each single byte, as an assignment
+    /// without flags: for a lease without a candidate, and for a lease with one.
     one_byte_nodes: [[Option<u64>; 256]; 2],
 }
 
@@ -397,7 +406,8 @@ impl LeaseDecoder {
             let partitions = reader.count("partition count", range, MIN_ELEMENT_SIZE)?;
             let first = GroupId::first_of(kind, id);
             if rows.capacity() - rows.len() < partitions {
-                // Reserves memory for the other tables, which probably have as many leases as this one.
+                // Reserves memory for the other tables, which probably have as many leases as this
+                // one.
                 let max = reader.rest().len() / MIN_LEASE_SIZE;
                 rows.reserve(partitions.saturating_mul(left).min(max));
             }
@@ -415,8 +425,9 @@ impl LeaseDecoder {
         Ok(reader)
     }
 
-    /// Reads gaps and [usual leases](Self::read_usual_lease) from the group `next` on, until another element, the group
-    /// `end`, or the capacity of `rows`. Advances `next`, and returns the number of bytes.
+    /// Reads gaps and [usual leases](Self::read_usual_lease) from the group `next` on, until
+    /// another element, the group `end`, or the capacity of `rows`. Advances `next`, and returns
+    /// the number of bytes.
     ///
     /// The loop calls no function, so that its values stay in registers.
     #[inline(never)]
@@ -448,8 +459,9 @@ impl LeaseDecoder {
         bytes.len() - rest.len()
     }
 
-    /// Reads a lease from words of 8 bytes, and returns it with its length. Returns `None` for a gap, for invalid bytes,
-    /// and for rare numbers such as a negative duration. [`read_element`](Self::read_element) reads those, or gives the error.
+    /// Reads a lease from words of 8 bytes, and returns it with its length. Returns `None` for a
+    /// gap, for invalid bytes, and for rare numbers such as a negative duration.
+    /// [`read_element`](Self::read_element) reads those, or gives the error.
     #[inline(always)]
     fn read_usual_lease(&self, bytes: &[u8; READ_WINDOW], group: GroupId) -> Option<(Row, usize)> {
         let pair_at =
@@ -545,7 +557,8 @@ impl LeaseDecoder {
             let what = "the lease has no holder: the dictionary has no nodes";
             return Err(invalid(offset, "holder index", what));
         }
-        // Without a candidate, the number is the holder's index, whether or not the format packs the two indexes.
+        // Without a candidate, the number is the holder's index, whether or not the format packs
+        // the two indexes.
         if !has_candidate || !self.packed {
             let holder = reader.ranged("holder index", 0..=self.nodes - 1)?;
             if !has_candidate {
@@ -569,7 +582,8 @@ impl LeaseDecoder {
         Ok((holder as u32, Some(candidate as u32)))
     }
 
-    /// Number of leases whose packed number can be read as more than one pair of holder and candidate.
+    /// Number of leases whose packed number can be read as more than one pair of holder and
+    /// candidate.
     fn count_ambiguous(&self, rows: &[Row]) -> usize {
         let ambiguous = ambiguous_numbers(self.names as usize, self.nodes as usize);
         if !self.packed || ambiguous == 0 {
@@ -631,8 +645,8 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// The header of a batch. Its common expiration is the most frequent one. If most leases have own expirations, that can
-    /// differ from `common`, the common expiration of the batch.
+    /// The header of a batch. Its common expiration is the most frequent one. If most leases have
+    /// own expirations, that can differ from `common`, the common expiration of the batch.
     pub(crate) fn of(rows: &[Row], mut common: HybridTimestamp, version: u8) -> Self {
         let (mut own_expirations, mut minimum) = (0, MAX_PHYSICAL);
         for own in rows.iter().filter_map(Row::own_expiration) {

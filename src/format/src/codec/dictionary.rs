@@ -58,7 +58,8 @@ pub(crate) fn read_nodes(
     Ok(Dictionary::from_parts(names, nodes))
 }
 
-/// Appends the dictionary of nodes: all names, then the id of each incarnation with the index of its name.
+/// Appends the dictionary of nodes: all names, then the id of each incarnation with the index of
+/// its name.
 pub(crate) fn write(dictionary: &Dictionary, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     put(out, dictionary.names().len() as i64);
     for name in dictionary.names() {

@@ -158,9 +158,9 @@ pub struct Decoded {
 /// Limits of a decoder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DecodeLimits {
-    /// Maximum number of leases in a `columnar` batch. Equal leases take no bytes there, so a batch
-    /// of a few bytes can decode to any number of leases, each 32 to 80 bytes in memory. In the
-    /// other formats the size of the input limits the number of leases.
+    /// Maximum number of leases in a `columnar` batch. Equal leases take no bytes there, so a
+    /// batch of a few bytes can decode to any number of leases, each 32 to 80 bytes in memory.
+    /// In the other formats the size of the input limits the number of leases.
     pub max_leases: usize,
 }
 

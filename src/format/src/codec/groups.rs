@@ -1,7 +1,8 @@
 //! Columns of group ids in a bit stream, as delta frames and exchange packets contain them.
 //!
-//! Within an object each partition takes 1 bit, or a few bits after a gap. That is close to the entropy of
-//! partitions chosen at random. Columns of [`integers`](crate::codec::integers) would take 5 bits or more.
+//! Within an object each partition takes 1 bit, or a few bits after a gap. That is close to the
+//! entropy of partitions chosen at random. Columns of [`integers`](crate::codec::integers) would
+//! take 5 bits or more.
 
 use crate::codec::bits::{BitReader, BitWriter};
 use crate::codec::format::DecodeError;
@@ -10,8 +11,8 @@ use crate::model::ids::{GroupId, GroupKind};
 
 const FIELD: &str = "group";
 
-/// Writes the number of groups, at least 1, then the groups in the given order. Ascending groups take the
-/// fewest bits.
+/// Writes the number of groups, at least 1, then the groups in the given order. Ascending groups
+/// take the fewest bits.
 pub fn write(bits: &mut BitWriter, groups: impl ExactSizeIterator<Item = GroupId>) {
     bits.write_number(groups.len() as u64 - 1);
     let mut previous = GroupId::first_of(GroupKind::Table, 0);

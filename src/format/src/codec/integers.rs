@@ -1,23 +1,28 @@
 //! Integer columns in a bit stream. Delta frames and exchange packets consist of them.
 //!
 //! The writer chooses the encoding that takes the fewest bits. `columnar` has its own column format
-//! ([`columnar`](crate::codec::columnar)), which is closer to the entropy, but whose table of bins is too
-//! large for short columns.
+//! ([`columnar`](crate::codec::columnar)), which is closer to the entropy, but whose table of bins
+//! is too large for short columns.
 
 use crate::codec::bits::{BitReader, BitWriter, bit_length, index_width, number_length, zigzag};
 use crate::codec::format::DecodeError;
 use crate::codec::reader::invalid;
 
-// The highest number of a frame of reference. A column starts with the number of its encoding. The numbers 0 to 64 are
-// frames of reference: the differences to the smallest value, with that number of bits each.
+// The highest number of a frame of reference. A column starts with the number of its encoding. The
+// numbers 0 to 64 are frames of reference: the differences to the smallest value, with that number
+// of bits each.
 const MAX_FRAME: u64 = 64;
-/// The encoding that stores the differences between neighbours, minus the smallest of these differences.
+/// The encoding that stores the differences between neighbours, minus the smallest of these
+/// differences.
 const DELTA: u64 = 65;
-/// The encoding that stores a column of the distinct values, then an index into that column for each value.
+/// The encoding that stores a column of the distinct values, then an index into that column for
+/// each value.
 const DICTIONARY: u64 = 66;
-/// The encoding that is a frame of reference with the differences divided by their greatest common divisor.
+/// The encoding that is a frame of reference with the differences divided by their greatest common
+/// divisor.
 const SCALED: u64 = 67;
-/// The encoding for runs of equal values: a column of their lengths minus 1, then a column of their values.
+/// The encoding for runs of equal values: a column of their lengths minus 1, then a column of their
+/// values.
 const RUNS: u64 = 68;
 
 /// Maximum number of distinct values in a [`DICTIONARY`].
@@ -63,7 +68,8 @@ pub fn write_from<T: Int>(bits: &mut BitWriter, values: impl Iterator<Item = T>)
     write(bits, &values.collect::<Vec<T>>());
 }
 
-/// Reads a column of `count` values. The caller must limit `count`, because equal values take no bits.
+/// Reads a column of `count` values. The caller must limit `count`, because equal values take no
+/// bits.
 pub fn read<T: Int>(
     bits: &mut BitReader<'_>,
     count: usize,
@@ -127,8 +133,8 @@ impl ColumnStatistics {
     }
 }
 
-/// Writes a column in the encoding with the smallest estimated size. A column within a dictionary or within runs has
-/// `nested_allowed` = false, and then uses neither of those two encodings.
+/// Writes a column in the encoding with the smallest estimated size. A column within a dictionary
+/// or within runs has `nested_allowed` = false, and then uses neither of those two encodings.
 fn write_column<T: Int>(bits: &mut BitWriter, values: &[T], nested_allowed: bool) {
     let Some(first) = values.first() else {
         return;
@@ -248,7 +254,8 @@ fn write_runs<T: Int>(bits: &mut BitWriter, values: &[T]) {
     write_column(bits, &run_values, false);
 }
 
-/// The distinct values in order of first appearance, or `None` if there are more than [`MAX_DISTINCT`].
+/// The distinct values in order of first appearance, or `None` if there are more than
+/// [`MAX_DISTINCT`].
 fn distinct_values<T: Int>(values: &[T]) -> Option<Vec<T>> {
     let mut distinct = Vec::with_capacity(MAX_DISTINCT);
     for value in values {

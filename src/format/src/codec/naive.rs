@@ -61,8 +61,8 @@ pub fn naive_size(batch: &LeaseBatch) -> usize {
     COUNT_SIZE + rows.sum::<usize>()
 }
 
-/// Returns the [`naive_size`], unless it is too large to be encoded. Each record repeats its names, so a batch that is small
-/// in another format can need any amount of memory.
+/// Returns the [`naive_size`], unless it is too large to be encoded. Each record repeats its names,
+/// so a batch that is small in another format can need any amount of memory.
 pub(crate) fn checked_size(batch: &LeaseBatch) -> Result<usize, EncodeError> {
     let size = naive_size(batch);
     // The encoder also copies the name of each node, even if that node has no lease.
@@ -95,7 +95,8 @@ pub(crate) fn encode(batch: &LeaseBatch, out: &mut Vec<u8>) -> Result<(), Encode
     let names = dictionary.names().iter().map(|name| encode_text(name));
     let names = names.collect::<Result<Vec<_>, _>>()?;
     let before_group = [&(GROUP_SIZE as i32).to_le_bytes(), &GROUP_PREFIX[..]].concat();
-    // For each holder, all bytes between the expiration and the group's numbers of a lease without a candidate.
+    // For each holder, all bytes between the expiration and the group's numbers of a lease without
+    // a candidate.
     let middles = dictionary.nodes().iter().map(|node| {
         let id = encode_text(&node.id.to_string())?;
         Ok([&names[node.name as usize][..], &id, &NO_TEXT, &before_group].concat())

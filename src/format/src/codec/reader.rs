@@ -8,8 +8,8 @@ use crate::codec::format::{DecodeError, DecodeErrorKind};
 
 /// Reads fields from a byte slice, one after another. Errors contain the field and its offset.
 ///
-/// Errors are built by functions that take the reader by value, so that the compiler can keep the offset of a local
-/// reader in a register.
+/// Errors are built by functions that take the reader by value, so that the compiler can keep the
+/// offset of a local reader in a register.
 #[derive(Clone, Copy)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
@@ -232,8 +232,8 @@ pub fn varint_len(value: i64) -> usize {
     put_at(&mut [0; MAX_LEN], 0, value)
 }
 
-/// Like [`put`], but overwrites `out` from `offset` on, where it must have room for [`MAX_LEN`] bytes. Returns the offset
-/// after the integer.
+/// Like [`put`], but overwrites `out` from `offset` on, where it must have room for [`MAX_LEN`]
+/// bytes. Returns the offset after the integer.
 #[inline]
 pub(crate) fn put_at(out: &mut [u8], offset: usize, value: i64) -> usize {
     let number = value.wrapping_add(1) as u64;

@@ -21,8 +21,9 @@ pub enum Sample {
     Live(LiveBatch),
 }
 
-/// The leases of a simulated cluster after its start, or after pauses, restarts or changes of its tables. Unlike in a
-/// synthetic workload, many leases have the same start, and starts depend on the holder.
+/// The leases of a simulated cluster after its start, or after pauses, restarts or changes of its
+/// tables. Unlike in a synthetic workload, many leases have the same start, and starts depend on
+/// the holder.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct LiveBatch {
     name: &'static str,

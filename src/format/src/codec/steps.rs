@@ -61,7 +61,8 @@ impl LayoutStep {
         Self::PackedNodes,
     ];
 
-    /// The number of the step in IGNITE-23496, from 1. `None` if that ticket does not list the step.
+    /// The number of the step in IGNITE-23496, from 1. `None` if that ticket does not list the
+    /// step.
     pub const fn number(self) -> Option<u32> {
         match self {
             Self::PackedNodes => None,
@@ -205,7 +206,8 @@ const INTEGER_BYTES: usize = 4;
 /// Bytes of the physical part of a time without [`LayoutStep::Varints`].
 const PHYSICAL_BYTES: usize = 6;
 
-/// Written in place of a candidate's index or the length of its name, if no flag says that there is none.
+/// Written in place of a candidate's index or the length of its name, if no flag says that there is
+/// none.
 const NO_CANDIDATE: i64 = -1;
 
 struct Writer<'a> {
@@ -385,7 +387,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Whether a lease with this expiration must store it, because the layout has no common expiration or another one.
+    /// Whether a lease with this expiration must store it, because the layout has no common
+    /// expiration or another one.
     fn has_own(&self, expiration: HybridTimestamp) -> bool {
         !self.steps.has(LayoutStep::CommonExpiration) || expiration != self.header.common
     }
@@ -441,8 +444,8 @@ impl Writer<'_> {
     }
 }
 
-/// Whether a flag is written as a boolean in a layout without [`LayoutStep::FlagsByte`]. `flags` must
-/// contain the flags that are written before it.
+/// Whether a flag is written as a boolean in a layout without [`LayoutStep::FlagsByte`]. `flags`
+/// must contain the flags that are written before it.
 fn has_own_byte(flag: u8, flags: u8, steps: LayoutSteps, packs_nodes: bool) -> bool {
     match flag {
         HAS_CANDIDATE => packs_nodes,
@@ -534,7 +537,8 @@ impl LayoutReader<'_> {
         Ok(())
     }
 
-    /// Reads one lease. `table` and `partition` are given if the position of the lease determines them.
+    /// Reads one lease. `table` and `partition` are given if the position of the lease determines
+    /// them.
     fn read_lease(
         &mut self,
         kind: GroupKind,

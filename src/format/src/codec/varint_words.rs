@@ -1,8 +1,9 @@
 //! Variable-length integers in 64-bit words, for the loops over the leases of `compact`.
 //!
-//! All other code uses the crate `integer-encoding`, through [`reader`](crate::codec::reader). It has a branch for each
-//! byte of an integer. Where lengths vary from lease to lease, a processor mispredicts those branches. The functions here
-//! avoid most of them, and their tests compare them with that crate.
+//! All other code uses the crate `integer-encoding`, through [`reader`](crate::codec::reader). It
+//! has a branch for each byte of an integer. Where lengths vary from lease to lease, a processor
+//! mispredicts those branches. The functions here avoid most of them, and their tests compare them
+//! with that crate.
 
 /// The bit of each byte that says that another byte follows.
 const CONTINUATION_BITS: u64 = 0x8080_8080_8080_8080;
@@ -26,15 +27,16 @@ impl Code {
         }
     }
 
-    /// The code of a value, if it has at most 5 bytes. Durations of neighbouring leases mostly have the same length, so
-    /// the branches are cheap.
+    /// The code of a value, if it has at most 5 bytes. Durations of neighbouring leases mostly have
+    /// the same length, so the branches are cheap.
     #[inline(always)]
     pub(crate) const fn short(value: u64) -> Option<Self> {
         let number = value.wrapping_add(1);
         match number {
             ..0x80 => Some(Self::with_len(number, 1)),
             0x80..0x4000 => Some(Self::with_len(number, 2)),
-            // Durations of 16 s to 3 days. Both lengths often occur in one table, so there is no branch between them.
+            // Durations of 16 s to 3 days. Both lengths often occur in one table, so there is no
+            // branch between them.
             0x4000..0x1000_0000 => {
                 let longer = Self::with_len(number, 4);
                 let is_shorter = number < 0x20_0000;
@@ -100,8 +102,8 @@ pub(crate) struct Pair {
     pub(crate) len: usize,
 }
 
-/// Reads one or two integers, without a branch on their lengths. Returns `None` if they take more than the 8 bytes, or if
-/// one is −1 or not in its shortest form.
+/// Reads one or two integers, without a branch on their lengths. Returns `None` if they take more
+/// than the 8 bytes, or if one is −1 or not in its shortest form.
 #[inline(always)]
 pub(crate) fn read_pair(bytes: [u8; 8], has_second: bool) -> Option<Pair> {
     let word = u64::from_le_bytes(bytes);
@@ -125,8 +127,8 @@ pub(crate) fn read_pair(bytes: [u8; 8], has_second: bool) -> Option<Pair> {
     })
 }
 
-/// Like [`read_pair`] for a duration and a logical part. It is faster for a lease that started in the last 16 s and has a
-/// small logical part.
+/// Like [`read_pair`] for a duration and a logical part. It is faster for a lease that started in
+/// the last 16 s and has a small logical part.
 #[inline(always)]
 pub(crate) fn read_times(bytes: [u8; 8]) -> Option<Pair> {
     let [low, high, logical, ..] = bytes.map(i64::from);

@@ -56,10 +56,12 @@ impl Default for LeaseBatch {
 }
 
 impl LeaseBatch {
-    /// Builds a batch from leases in any order. They can be [`LeaseRef`] values, or references to those or to owned leases.
+    /// Builds a batch from leases in any order. They can be [`LeaseRef`] values, or references to
+    /// those or to owned leases.
     ///
-    /// The dictionary follows the order of the leases. The most frequent expiration becomes the common one, or the earliest
-    /// of equally frequent ones. Fails if two leases have the same group.
+    /// The dictionary follows the order of the leases. The most frequent expiration becomes the
+    /// common one, or the earliest of equally frequent ones. Fails if two leases have the same
+    /// group.
     pub fn from_leases<'a>(
         leases: impl IntoIterator<Item: Into<LeaseRef<'a>>>,
     ) -> Result<Self, BatchError> {
@@ -76,8 +78,8 @@ impl LeaseBatch {
         Self::from_unsorted_rows(common, builder.finish(), rows)
     }
 
-    /// Builds a batch from rows in any order. `common` is the expiration of the rows without an own one. If it is not the
-    /// most frequent one, all rows are rewritten.
+    /// Builds a batch from rows in any order. `common` is the expiration of the rows without an own
+    /// one. If it is not the most frequent one, all rows are rewritten.
     #[doc(hidden)]
     pub fn from_unsorted_rows(
         mut common: HybridTimestamp,
@@ -89,7 +91,8 @@ impl LeaseBatch {
             arrival_order = Some(sort_by_group(&mut rows)?.into());
         }
         let own_expirations = rows.iter().filter_map(Row::own_expiration).count();
-        // If more than half of the rows have the common expiration, no other one can be more frequent.
+        // If more than half of the rows have the common expiration, no other one can be more
+        // frequent.
         if 2 * own_expirations >= rows.len() {
             let old = common;
             common = most_frequent(rows.iter().map(|row| row.expiration(old)))
@@ -118,8 +121,8 @@ impl LeaseBatch {
         }
     }
 
-    /// The batch after edits of its rows, which must ascend by group. `dictionary` must begin with the entries of this
-    /// batch's.
+    /// The batch after edits of its rows, which must ascend by group. `dictionary` must begin with
+    /// the entries of this batch's.
     pub(crate) fn edited(
         &self,
         dictionary: Arc<Dictionary>,
@@ -258,7 +261,8 @@ impl LeaseBatch {
         }
     }
 
-    /// The holders of accepted leases with the common expiration, each with the numbers of its leases.
+    /// The holders of accepted leases with the common expiration, each with the numbers of its
+    /// leases.
     #[doc(hidden)]
     #[inline]
     pub fn holders_on_common(&self) -> impl Iterator<Item = (NodeId, &HolderCounts)> {
@@ -277,7 +281,8 @@ impl LeaseBatch {
         &self.rows.summary().with_own_expiration
     }
 
-    /// The accepted leases whose expiration matches, ascending by group. Reads all rows only if the common one matches.
+    /// The accepted leases whose expiration matches, ascending by group. Reads all rows only if the
+    /// common one matches.
     #[doc(hidden)]
     pub fn accepted_expiring(
         &self,
@@ -303,8 +308,8 @@ impl LeaseBatch {
         by_group.into_iter().flatten().chain(by_arrival)
     }
 
-    /// The rows in arrival order, without the first `first` ones. The iterator maps a range, because `collect` then needs no
-    /// check of the capacity for each item.
+    /// The rows in arrival order, without the first `first` ones. The iterator maps a range,
+    /// because `collect` then needs no check of the capacity for each item.
     #[inline]
     fn rows_from(&self, first: usize) -> impl ExactSizeIterator<Item = &Row> {
         let rows = self.rows();
@@ -322,7 +327,8 @@ impl LeaseBatch {
         row.to_lease(&self.dictionary, self.common)
     }
 
-    /// All leases, in [arrival order](Self::rows_in_arrival_order). They borrow their names from the batch.
+    /// All leases, in [arrival order](Self::rows_in_arrival_order). They borrow their names from
+    /// the batch.
     #[inline]
     pub fn leases(&self) -> impl ExactSizeIterator<Item = LeaseRef<'_>> {
         self.leases_from(0)
@@ -337,8 +343,8 @@ impl LeaseBatch {
             .map(move |row| row.to_lease_ref(dictionary, common))
     }
 
-    /// All leases in arrival order, as values that can outlive the batch. This is slower than [`leases`](Self::leases),
-    /// because it counts the references to each name.
+    /// All leases in arrival order, as values that can outlive the batch. This is slower than
+    /// [`leases`](Self::leases), because it counts the references to each name.
     #[inline]
     pub fn owned_leases(&self) -> impl ExactSizeIterator<Item = Lease> {
         self.rows_from(0).map(|row| self.lease(row))
@@ -361,7 +367,8 @@ impl LeaseBatch {
         }
     }
 
-    /// Like [`apply`](Self::apply) for changes that ascend by group, but the dictionary only grows. So no other row changes.
+    /// Like [`apply`](Self::apply) for changes that ascend by group, but the dictionary only grows.
+    /// So no other row changes.
     #[doc(hidden)]
     pub fn edit<'a>(&mut self, changes: impl Iterator<Item = (&'a GroupId, &'a Option<Lease>)>) {
         let mut changes = changes.peekable();
@@ -376,8 +383,9 @@ impl LeaseBatch {
         *self = self.edited(Arc::new(dictionary.finish()), &edits);
     }
 
-    /// This batch in the form that a [delta log](crate::codec::delta) requires: in the order of groups, with the most
-    /// frequent expiration as the common one, and with only the used dictionary entries, in order of first use.
+    /// This batch in the form that a [delta log](crate::codec::delta) requires: in the order of
+    /// groups, with the most frequent expiration as the common one, and with only the used
+    /// dictionary entries, in order of first use.
     #[must_use]
     #[doc(hidden)]
     pub fn normalized(mut self) -> Self {
@@ -475,8 +483,8 @@ fn sort_by_group(rows: &mut Vec<Row>) -> Result<Vec<u32>, BatchError> {
     Ok(positions)
 }
 
-/// The expirations of a node's accepted leases in one batch. They stay valid for each batch that shares the rows of that
-/// batch.
+/// The expirations of a node's accepted leases in one batch. They stay valid for each batch that
+/// shares the rows of that batch.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct HolderExpirations {
@@ -505,7 +513,8 @@ pub fn most_frequent<T: Ord + Copy + Hash>(values: impl Iterator<Item = T>) -> O
     longest_total(runs)
 }
 
-/// The value whose runs are the longest together. Not generic over an iterator, so that it is compiled once for a type.
+/// The value whose runs are the longest together. Not generic over an iterator, so that it is
+/// compiled once for a type.
 fn longest_total<T: Ord + Copy + Hash>(runs: Vec<(T, usize)>) -> Option<(T, usize)> {
     let mut totals = HashMap::with_capacity(runs.len());
     for (value, count) in runs {

@@ -52,14 +52,16 @@ impl LeaseChange {
     }
 }
 
-/// Changes, ascending by group. Clones share them, and each node finds its own without reading the others.
+/// Changes, ascending by group. Clones share them, and each node finds its own without reading the
+/// others.
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]
 pub struct LeaseChanges(Arc<SharedChanges>);
 
 #[derive(Debug, Default)]
 struct SharedChanges {
-    /// Set if all leases of this batch are new. `list` is then made on first use: it takes 160 bytes for each lease.
+    /// Set if all leases of this batch are new. `list` is then made on first use: it takes 160
+    /// bytes for each lease.
     first_batch: Option<LeaseBatch>,
     list: OnceLock<Vec<LeaseChange>>,
     by_holder: OnceLock<BTreeMap<NodeId, HolderChanges>>,
@@ -190,8 +192,8 @@ pub fn diff(old: &LeaseBatch, new: &LeaseBatch) -> Vec<LeaseChange> {
     to_changes(old, new, differing_rows(old, new))
 }
 
-/// The rows that differ between two batches, ascending by group. Two rows that both have their batch's common expiration do
-/// not differ in it.
+/// The rows that differ between two batches, ascending by group. Two rows that both have their
+/// batch's common expiration do not differ in it.
 #[doc(hidden)]
 pub fn differing_rows<'a>(
     old: &'a LeaseBatch,
@@ -204,7 +206,8 @@ pub fn differing_rows<'a>(
     old.rows().differences(new.rows(), is_same)
 }
 
-/// Converts the result of [`differing_rows`] to changes. Leases that were only prolonged are left out.
+/// Converts the result of [`differing_rows`] to changes. Leases that were only prolonged are left
+/// out.
 #[doc(hidden)]
 pub fn to_changes<'a>(
     old: &LeaseBatch,

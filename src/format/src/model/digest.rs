@@ -34,7 +34,8 @@ impl Digest {
         Self(sum.wrapping_add(hash_common_expiration(batch.common_expiration())))
     }
 
-    /// The digest of a new batch. `self` is the digest of an old batch, and `rows` are the rows in which the two differ.
+    /// The digest of a new batch. `self` is the digest of an old batch, and `rows` are the rows in
+    /// which the two differ.
     #[must_use]
     pub(crate) fn after<'a>(
         self,

@@ -5,8 +5,9 @@ use std::fmt;
 use crate::model::ids::GroupId;
 use crate::model::pages::{Page, Pages, bit};
 
-/// A map from groups to values, ordered by group. Its methods are those of a [`BTreeMap`](std::collections::BTreeMap), and
-/// they are fastest if the groups are visited in ascending order.
+/// A map from groups to values, ordered by group. Its methods are those of a
+/// [`BTreeMap`](std::collections::BTreeMap), and they are fastest if the groups are visited in
+/// ascending order.
 #[derive(Clone)]
 pub struct GroupMap<V> {
     pages: Pages<Entries<V>>,
@@ -16,7 +17,8 @@ pub struct GroupMap<V> {
 /// The groups of a page and their values, ascending by group.
 type Entries<V> = Vec<(GroupId, V)>;
 
-/// The entries of a new page. Tables often have the same number of partitions, so it gets as much room as another page needs.
+/// The entries of a new page. Tables often have the same number of partitions, so it gets as much
+/// room as another page needs.
 fn new_entries<V>(other: Option<&Entries<V>>) -> Entries<V> {
     Vec::with_capacity(other.map_or(1, Vec::len))
 }

@@ -5,7 +5,8 @@ use std::fmt;
 use crate::model::ids::GroupId;
 use crate::model::pages::{Pages, bit};
 
-/// A set of groups, in ascending order. It is a bitmap, and fastest if the groups are visited in that order.
+/// A set of groups, in ascending order. It is a bitmap, and fastest if the groups are visited in
+/// that order.
 #[derive(Clone, Default)]
 pub struct GroupSet {
     pages: Pages<()>,

@@ -43,7 +43,8 @@ impl HybridTimestamp {
     /// The smallest timestamp: physical 0, logical 1.
     pub const MIN: Self = Self(NonZeroU64::MIN);
 
-    /// A timestamp from its parts. `physical` is in milliseconds, at most 2^47 − 1. Fails if both parts are 0.
+    /// A timestamp from its parts. `physical` is in milliseconds, at most 2^47 − 1. Fails if both
+    /// parts are 0.
     pub const fn new(physical: u64, logical: u16) -> Result<Self, TimestampError> {
         if physical > MAX_PHYSICAL {
             return Err(TimestampError::PhysicalOutOfRange(physical));
@@ -86,20 +87,22 @@ impl HybridTimestamp {
         self.0.get() >> LOGICAL_BITS
     }
 
-    /// The timestamp of a cluster time, rounded down to a millisecond and limited to the valid range.
+    /// The timestamp of a cluster time, rounded down to a millisecond and limited to the valid
+    /// range.
     #[inline]
     pub const fn from_time(time: ClusterTime) -> Self {
         from_physical(time.millis())
     }
 
-    /// The physical part as a time. Dropping the logical part rounds down, so an expiration has not passed before this time.
+    /// The physical part as a time. Dropping the logical part rounds down, so an expiration has not
+    /// passed before this time.
     #[inline]
     pub const fn time(self) -> ClusterTime {
         ClusterTime::from_millis(self.physical())
     }
 
-    /// The first time at which a clock shows at least this timestamp. A logical part rounds up to the next millisecond, so an
-    /// expiration has passed at this time.
+    /// The first time at which a clock shows at least this timestamp. A logical part rounds up to
+    /// the next millisecond, so an expiration has passed at this time.
     #[inline]
     pub const fn reached_at(self) -> ClusterTime {
         ClusterTime::from_millis(self.physical() + (self.logical() > 0) as u64)
@@ -134,10 +137,11 @@ impl HybridTimestamp {
         self.plus_millis(duration.millis())
     }
 
-    /// The time from which this timestamp has passed on all clocks, if they differ by at most `max_skew`.
+    /// The time from which this timestamp has passed on all clocks, if they differ by at most
+    /// `max_skew`.
     ///
-    /// The result is one millisecond later than the sum, because the addition drops the logical part, and because clocks are
-    /// rounded down when they are read.
+    /// The result is one millisecond later than the sum, because the addition drops the logical
+    /// part, and because clocks are rounded down when they are read.
     #[must_use]
     #[inline]
     pub fn passed_on_all_clocks(self, max_skew: Duration) -> Self {
@@ -221,7 +225,8 @@ pub struct HybridClock {
 }
 
 impl HybridClock {
-    /// A clock that has issued no timestamp. `max_skew` is the maximum difference between physical clocks of the cluster.
+    /// A clock that has issued no timestamp. `max_skew` is the maximum difference between physical
+    /// clocks of the cluster.
     pub const fn new(max_skew: Duration) -> Self {
         Self {
             last: None,

@@ -9,7 +9,8 @@ use uuid::Uuid;
 
 use crate::injected::inject;
 
-/// The id that `leasehold init` or `leasehold import` gives a cluster: a UUID. The default is that of a simulated cluster.
+/// The id that `leasehold init` or `leasehold import` gives a cluster: a UUID. The default is that
+/// of a simulated cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct ClusterId(#[doc(hidden)] pub Uuid);
@@ -43,8 +44,8 @@ impl FromStr for ClusterId {
 pub struct ClusterIdentity {
     /// The id of the cluster.
     pub id: ClusterId,
-    /// The generation is 0 at first. `restore` and `init --cluster-id` set it to the current time in milliseconds
-    /// since the Unix epoch, because they may not know the previous generation.
+    /// The generation is 0 at first. `restore` and `init --cluster-id` set it to the current time
+    /// in milliseconds since the Unix epoch, because they may not know the previous generation.
     pub generation: u64,
 }
 

@@ -12,7 +12,8 @@ use uuid::Uuid;
 /// The name of a node. It stays the same when the node restarts.
 pub type NodeName = Arc<str>;
 
-/// The name of an availability zone: a set of nodes that can fail together. It is no zone of Ignite, which is a set of partitions.
+/// The name of an availability zone: a set of nodes that can fail together. It is no zone of
+/// Ignite, which is a set of partitions.
 #[doc(hidden)]
 pub type AvailabilityZone = Arc<str>;
 
@@ -114,10 +115,12 @@ impl fmt::Display for GroupKind {
     }
 }
 
-/// The id of a partition, written as `table/7/3` or `zone/1/0`. It consists of a kind, an object id (signed 32
-/// bits) and a partition number (0 to 2^31 − 2). Ignite calls the replicas of a partition a replication group.
+/// The id of a partition, written as `table/7/3` or `zone/1/0`. It consists of a kind, an object id
+/// (signed 32 bits) and a partition number (0 to 2^31 − 2). Ignite calls the replicas of a
+/// partition a replication group.
 ///
-/// The id is packed into 64 bits, so that the packed numbers are ordered by kind, object id and partition.
+/// The id is packed into 64 bits, so that the packed numbers are ordered by kind, object id and
+/// partition.
 ///
 /// # Examples
 ///
@@ -142,7 +145,8 @@ impl GroupId {
     const OBJECT_BIT: u32 = 31;
     const SIGN: u32 = 1 << 31;
 
-    /// The group of a partition. Fails if the partition is negative or above [`MAX_PARTITION`](Self::MAX_PARTITION).
+    /// The group of a partition. Fails if the partition is negative or above
+    /// [`MAX_PARTITION`](Self::MAX_PARTITION).
     pub const fn new(kind: GroupKind, object: i32, partition: i64) -> Result<Self, IdError> {
         if partition < 0 || partition > Self::MAX_PARTITION as i64 {
             return Err(IdError::PartitionOutOfRange(partition));

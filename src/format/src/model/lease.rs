@@ -12,8 +12,8 @@ use crate::model::time::{ClusterTime, DurationExt, as_millis};
 
 /// The right of one node to serve a partition until the expiration.
 ///
-/// This form owns its names. A batch stores leases as [rows](crate::model::row::Row), and yields them as [`LeaseRef`].
-/// `leasehold decode` prints this form and `leasehold encode` reads it.
+/// This form owns its names. A batch stores leases as [rows](crate::model::row::Row), and yields
+/// them as [`LeaseRef`]. `leasehold decode` prints this form and `leasehold encode` reads it.
 ///
 /// # Examples
 ///
@@ -80,8 +80,8 @@ impl Lease {
 
 /// A complete lease that borrows its names, usually from a [`LeaseBatch`](crate::LeaseBatch).
 ///
-/// It has the fields of a [`Lease`], and is serialized in the same way. Creating, copying and dropping it is cheaper, because
-/// no references are counted.
+/// It has the fields of a [`Lease`], and is serialized in the same way. Creating, copying and
+/// dropping it is cheaper, because no references are counted.
 ///
 /// # Examples
 ///
@@ -93,7 +93,10 @@ impl Lease {
 /// # let start = HybridTimestamp::new(1_700_000_000_000, 0)?;
 /// # let lease = Lease::new("table/1/0".parse()?, &holder, start, start.plus_millis(5_000));
 /// # let batch = LeaseBatch::from_leases([&lease])?;
-/// let leases = batch.leases().map(|lease| LeaseRef { proposed_candidate: Some("node2"), ..lease });
+/// let leases = batch.leases().map(|lease| LeaseRef {
+///     proposed_candidate: Some("node2"),
+///     ..lease
+/// });
 /// let changed = LeaseBatch::from_leases(leases)?;
 /// assert!(changed.leases().all(|lease| lease.proposed_candidate == Some("node2")));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -285,7 +288,8 @@ pub struct LeaseId {
     pub start: HybridTimestamp,
 }
 
-/// Driver → node: the node is to get the next leases of some groups. Repeated until it answers [`Ready`].
+/// Driver → node: the node is to get the next leases of some groups. Repeated until it answers
+/// [`Ready`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct Prepare {
@@ -295,7 +299,8 @@ pub struct Prepare {
     pub sent: HybridTimestamp,
 }
 
-/// Node → driver: the node has caught up, and accepts the leases that follow these. That gives it no right to serve.
+/// Node → driver: the node has caught up, and accepts the leases that follow these. That gives it
+/// no right to serve.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct Ready {
@@ -305,8 +310,8 @@ pub struct Ready {
     pub leases: Arc<[LeaseId]>,
 }
 
-/// Node → all drivers, at least every second. From it, a driver detects that the node's clock is wrong, or that
-/// offers or renewals do not arrive.
+/// Node → all drivers, at least every second. From it, a driver detects that the node's clock is
+/// wrong, or that offers or renewals do not arrive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct NodeReport {
@@ -314,8 +319,8 @@ pub struct NodeReport {
     pub node: NodeId,
     /// Time of sending on the node's clock.
     pub sent: HybridTimestamp,
-    /// Latest time of a driver's clock in an offer or stored batch that has reached the node. As it
-    /// is in the past, a clock that shows less is slow.
+    /// Latest time of a driver's clock in an offer or stored batch that has reached the node. As
+    /// it is in the past, a clock that shows less is slow.
     pub last_driver_time: Option<HybridTimestamp>,
     /// Time of sending, on the driver's clock, of the latest offer that has reached the node.
     pub last_offer_time: Option<HybridTimestamp>,
@@ -325,8 +330,8 @@ pub struct NodeReport {
     pub is_leaving: bool,
     /// A recent time in which the node's process did not run.
     pub pause: Option<Pause>,
-    /// **Done**: the node will never again act under a lease whose expiration is at most this time. That stays true, so a
-    /// late or repeated report is harmless.
+    /// **Done**: the node will never again act under a lease whose expiration is at most this
+    /// time. That stays true, so a late or repeated report is harmless.
     pub done_until: Option<HybridTimestamp>,
 }
 
@@ -348,20 +353,22 @@ pub struct Pause {
 pub struct AppliedLeases {
     /// Time of the newest batch. The node ignores batches with an earlier time.
     pub batch_time: Option<HybridTimestamp>,
-    /// The common expiration of the newest batch, or the latest expiration of the node's own leases if that is later. The
-    /// second case occurs while most leases of the cluster are ending, because their earlier expiration is then the common
-    /// one.
+    /// The common expiration of the newest batch, or the latest expiration of the node's own
+    /// leases if that is later. The second case occurs while most leases of the cluster are
+    /// ending, because their earlier expiration is then the common one.
     pub expiration: Option<HybridTimestamp>,
-    /// Until this time the node may have served under leases that are not in the newest batch, such as leases that the store
-    /// has lost.
+    /// Until this time the node may have served under leases that are not in the newest batch,
+    /// such as leases that the store has lost.
     pub held_until: Option<HybridTimestamp>,
 }
 
 impl AppliedLeases {
-    /// Until when the node can serve without a newer batch. `stored` is the common expiration of the stored batch.
+    /// Until when the node can serve without a newer batch. `stored` is the common expiration of
+    /// the stored batch.
     ///
-    /// A batch without accepted leases has the expiration of its offers, which can be minutes ahead. So a batch with another
-    /// expiration than the stored one counts for at most one lease interval.
+    /// A batch without accepted leases has the expiration of its offers, which can be minutes
+    /// ahead. So a batch with another expiration than the stored one counts for at most one lease
+    /// interval.
     pub fn valid_until(
         &self,
         stored: HybridTimestamp,
@@ -382,7 +389,8 @@ impl AppliedLeases {
 pub struct StopProlongation {
     /// The group.
     pub group: GroupId,
-    /// Start of the lease, so that a late request does not end a later one. Exchange versions below 2 have none.
+    /// Start of the lease, so that a late request does not end a later one. Exchange versions
+    /// below 2 have none.
     pub start: Option<HybridTimestamp>,
     /// The sender, which must be the leaseholder.
     pub holder: NodeId,
@@ -391,7 +399,8 @@ pub struct StopProlongation {
 }
 
 impl StopProlongation {
-    /// The request of a holder that does not serve a stale lease. It names itself as the candidate, which no other request does.
+    /// The request of a holder that does not serve a stale lease. It names itself as the candidate,
+    /// which no other request does.
     pub fn of_stale(lease: LeaseId, holder: &Incarnation) -> Self {
         Self {
             group: lease.group,
@@ -427,8 +436,8 @@ pub struct LoadReport {
     pub node: Incarnation,
     /// Number of the window, which ends at `(window + 1) * WINDOW`.
     pub window: u64,
-    /// Number of the report, counted from 1 in each incarnation. The latest report replaces earlier
-    /// ones.
+    /// Number of the report, counted from 1 in each incarnation. The latest report replaces
+    /// earlier ones.
     pub sequence: u64,
     /// The groups with requests, ascending, and the total cost of each group's requests.
     pub costs: Arc<[(GroupId, u64)]>,

@@ -1,7 +1,9 @@
-//! [`Pages`]: the storage of a [`GroupMap`](super::group_map::GroupMap) or [`GroupSet`](super::group_set::GroupSet).
+//! [`Pages`]: the storage of a [`GroupMap`](super::group_map::GroupMap) or
+//! [`GroupSet`](super::group_set::GroupSet).
 //!
-//! Groups are mostly visited in ascending order, and the partitions of a table together. So up to 64 neighbouring partitions
-//! share a page, and the page that was used last is found without a search.
+//! Groups are mostly visited in ascending order, and the partitions of a table together. So up to
+//! 64 neighbouring partitions share a page, and the page that was used last is found without a
+//! search.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -116,7 +118,8 @@ impl<T> Pages<T> {
         self.pages.get_mut(position)
     }
 
-    /// The page to which a group belongs. A new page gets its entries from `new`, which is passed those of another page.
+    /// The page to which a group belongs. A new page gets its entries from `new`, which is passed
+    /// those of another page.
     #[inline]
     pub(super) fn get_or_add(
         &mut self,

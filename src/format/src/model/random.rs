@@ -18,7 +18,8 @@ impl SplitMix64 {
         mix(self.0)
     }
 
-    /// Mixes a name into a seed. Must be the same in every release: it decides where replicas and leases go.
+    /// Mixes a name into a seed. Must be the same in every release: it decides where replicas and
+    /// leases go.
     pub fn hash(seed: u64, name: &str) -> u64 {
         name.bytes()
             .fold(seed, |state, byte| Self(state ^ u64::from(byte)).next())

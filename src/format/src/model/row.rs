@@ -210,7 +210,8 @@ impl Row {
         common: HybridTimestamp,
     ) -> LeaseRef<'_> {
         let (holder_id, holder_name) = dictionary.node(self.holder());
-        // A branch on whether there is a candidate would often be mispredicted. So a name is read in any case.
+        // A branch on whether there is a candidate would often be mispredicted. So a name is read
+        // in any case.
         let has_candidate = self.candidate().is_some();
         let (_, candidate, _) = self.raw_fields();
         let name = dictionary.name(select_unpredictable(has_candidate, candidate, 0));

@@ -8,13 +8,15 @@ use crate::model::ids::NodeId;
 use crate::model::lease::LeaseRef;
 use crate::model::row::Row;
 
-/// Number of entries of each cache. It is a prime, because addresses are multiples of a power of two.
+/// Number of entries of each cache. It is a prime, because addresses are multiples of a power of
+/// two.
 const CACHE_SLOTS: usize = 509;
 
 /// Does what [`Row::of`] does, with caches in front of the dictionary.
 ///
-/// Leases usually share their names, so most names are recognized by their address, without hashing or comparing their
-/// bytes. That is correct because all names stay borrowed for `'a`, so no address is used again for another name.
+/// Leases usually share their names, so most names are recognized by their address, without hashing
+/// or comparing their bytes. That is correct because all names stay borrowed for `'a`, so no
+/// address is used again for another name.
 pub(crate) struct RowBuilder<'a> {
     dictionary: DictionaryBuilder,
     /// Recent holders with their node indexes, each at its id modulo [`CACHE_SLOTS`].

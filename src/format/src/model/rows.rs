@@ -12,7 +12,8 @@ use crate::model::hlc::HybridTimestamp;
 use crate::model::ids::GroupId;
 use crate::model::row::Row;
 
-/// Maximum number of rows in a chunk. An edit copies the rows of one chunk, and a reference to each of the others.
+/// Maximum number of rows in a chunk. An edit copies the rows of one chunk, and a reference to each
+/// of the others.
 const MAX_CHUNK: usize = if cfg!(test) { 8 } else { 1_024 };
 
 /// An edit joins a chunk with fewer rows to the next one.
@@ -29,8 +30,8 @@ pub struct Rows {
     len: usize,
     /// Whether the chunks are exactly the parts of one vector.
     is_undivided: bool,
-    /// Where the last search has ended: index of the chunk × [`MAX_CHUNK`] + index in the chunk. Most searches are for
-    /// ascending groups. It is only a hint.
+    /// Where the last search has ended: index of the chunk × [`MAX_CHUNK`] + index in the chunk.
+    /// Most searches are for ascending groups. It is only a hint.
     recent: AtomicUsize,
     /// The summary of the rows. It is computed on first use, and an edit then updates it.
     summary: OnceLock<Summary>,
@@ -149,7 +150,8 @@ impl Rows {
             .then(|| self.chunks.first().map_or(&[][..], |chunk| &chunk.vector))
     }
 
-    /// The rows in one piece. They are copied if the batch was changed after it was built or decoded.
+    /// The rows in one piece. They are copied if the batch was changed after it was built or
+    /// decoded.
     pub fn contiguous(&self) -> Cow<'_, [Row]> {
         self.as_slice().map_or_else(
             || {
@@ -173,7 +175,8 @@ impl Rows {
             && let Some(rows) = chunk.rows().get(recent % MAX_CHUNK..)
             && let Some(first) = rows.first()
         {
-            // Guesses that no partition in between is missing, or that the group is the first one of the next table.
+            // Guesses that no partition in between is missing, or that the group is the first one
+            // of the next table.
             let distance = group.packed().wrapping_sub(first.group().packed());
             let steps = if distance < MAX_CHUNK as u64 {
                 distance as usize
@@ -221,7 +224,8 @@ impl Rows {
         }
     }
 
-    /// The rows after some were replaced or added (`Some`) or removed (`None`). `edits` must ascend by group.
+    /// The rows after some were replaced or added (`Some`) or removed (`None`). `edits` must ascend
+    /// by group.
     pub(crate) fn edited(&self, edits: &[(GroupId, Option<Row>)]) -> Self {
         let mut edited = Self::default();
         edited.chunks.reserve(self.chunks.len() + 1);
@@ -248,8 +252,9 @@ impl Rows {
         edited
     }
 
-    /// The rows that differ between two batches, ascending by group. Rows of the same group are a pair, which is left out if
-    /// `is_same` is true for it. Does not read the chunks that both share.
+    /// The rows that differ between two batches, ascending by group. Rows of the same group are a
+    /// pair, which is left out if `is_same` is true for it. Does not read the chunks that both
+    /// share.
     #[doc(hidden)]
     pub fn differences<'a>(
         &'a self,
@@ -372,7 +377,8 @@ fn merge(mut rows: &[Row], edits: &[(GroupId, Option<Row>)], out: &mut Vec<Row>)
 impl Index<usize> for Rows {
     type Output = Row;
 
-    /// The row at a position. Panics if the position is not below the number of rows, as a slice does.
+    /// The row at a position. Panics if the position is not below the number of rows, as a slice
+    /// does.
     #[inline]
     fn index(&self, position: usize) -> &Row {
         match self.as_slice() {
@@ -439,14 +445,17 @@ impl<'a> Iterator for Iter<'a> {
 
 impl ExactSizeIterator for Iter<'_> {}
 
-/// What drivers, nodes and observers need to know of each new batch, so that they don't read all its rows.
+/// What drivers, nodes and observers need to know of each new batch, so that they don't read all
+/// its rows.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Summary {
-    /// The counts of each node, by its index in the dictionary. Nodes without leases may be missing at the end.
+    /// The counts of each node, by its index in the dictionary. Nodes without leases may be
+    /// missing at the end.
     pub holders: Vec<HolderCounts>,
     /// The accepted leases with an own expiration, ascending by group.
     pub with_own_expiration: Arc<Rows>,
-    /// The number of accepted leases with an own expiration, by the index of the holder and the expiration. No number is 0.
+    /// The number of accepted leases with an own expiration, by the index of the holder and the
+    /// expiration. No number is 0.
     pub own_expirations: BTreeMap<(u32, HybridTimestamp), usize>,
 }
 

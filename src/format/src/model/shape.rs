@@ -1,4 +1,5 @@
-//! [`Shape`]: generated batches with the features of real ones, to find where a format is slow or large.
+//! [`Shape`]: generated batches with the features of real ones, to find where a format is slow or
+//! large.
 
 use std::collections::BTreeMap;
 
@@ -86,7 +87,8 @@ pub enum Logicals {
 }
 
 impl Shape {
-    /// 1,000 tables of 25 partitions on three nodes, at most an hour old, without any other feature.
+    /// 1,000 tables of 25 partitions on three nodes, at most an hour old, without any other
+    /// feature.
     pub const PLAIN: Self = Self {
         tables: 1000,
         partitions: 25,
@@ -103,7 +105,8 @@ impl Shape {
         gaps: 0,
     };
 
-    /// Like the dumps of Apache Ignite 3 after the restart of a node. Its driver reads the hybrid clock for each lease.
+    /// Like the dumps of Apache Ignite 3 after the restart of a node. Its driver reads the hybrid
+    /// clock for each lease.
     pub const IGNITE: Self = Self {
         starts: Starts::AfterRestart(200),
         start_logicals: Logicals::PerMillisecond,

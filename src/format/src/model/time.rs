@@ -1,4 +1,5 @@
-//! The times of the three clocks of a process, and the limits of time that nodes, drivers and stores share.
+//! The times of the three clocks of a process, and the limits of time that nodes, drivers and
+//! stores share.
 //!
 //! | type | clock | purpose |
 //! |---|---|---|
@@ -61,8 +62,9 @@ pub const MAX_LEASE_INTERVAL: Duration = Duration::from_secs(120);
 /// The maximum clock skew of a cluster that does not set one.
 pub const DEFAULT_MAX_SKEW: Duration = Duration::from_millis(500);
 
-/// Scales a fixed time of the protocol to the lease interval. The time is unchanged for leases of at least [`SHORT_LEASE`],
-/// and shorter in proportion below. The result is rounded up to a microsecond.
+/// Scales a fixed time of the protocol to the lease interval. The time is unchanged for leases of
+/// at least [`SHORT_LEASE`], and shorter in proportion below. The result is rounded up to a
+/// microsecond.
 #[inline]
 pub fn scaled(time: Duration, lease_interval: Duration) -> Duration {
     if lease_interval >= SHORT_LEASE {
@@ -78,8 +80,9 @@ macro_rules! time_of_clock {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         ///
-        /// It has a resolution of one microsecond. Its arithmetic saturates, so a time from another process can't cause a
-        /// panic. As with `Instant`, subtracting a later time gives a duration of zero.
+        /// It has a resolution of one microsecond. Its arithmetic saturates, so a time from another
+        /// process can't cause a panic. As with `Instant`, subtracting a later time gives a
+        /// duration of zero.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
         pub struct $name(u64);
 
@@ -128,7 +131,8 @@ macro_rules! time_of_clock {
                 Self::from_millis(self.0.div_ceil(MICROS_PER_MILLI))
             }
 
-            /// Rounds down to a multiple of `step` since the origin. The step must be at least a microsecond.
+            /// Rounds down to a multiple of `step` since the origin. The step must be at least a
+            /// microsecond.
             #[must_use]
             #[inline]
             pub fn floor_to(self, step: Duration) -> Self {
@@ -207,21 +211,22 @@ macro_rules! time_of_clock {
 }
 
 time_of_clock! {
-    /// A time on the monotonic clock of one process. That clock never goes back, and its origin has no meaning.
+    /// A time on the monotonic clock of one process. That clock never goes back, and its origin has
+    /// no meaning.
     LocalTime
 }
 
 time_of_clock! {
-    /// A time on the wall clock of one machine, whose origin is the Unix epoch. That clock can be wrong, and can be set
-    /// forwards and backwards.
+    /// A time on the wall clock of one machine, whose origin is the Unix epoch. That clock can be
+    /// wrong, and can be set forwards and backwards.
     WallTime
 }
 
 time_of_clock! {
     /// A time on the clock on which leases start and expire. Its origin is the Unix epoch.
     ///
-    /// A driver derives cluster time from its wall clock, and a node estimates it from a driver's heartbeats. The readings of
-    /// two correct processes differ by at most the maximum skew.
+    /// A driver derives cluster time from its wall clock, and a node estimates it from a driver's
+    /// heartbeats. The readings of two correct processes differ by at most the maximum skew.
     ClusterTime
 }
 
@@ -232,13 +237,15 @@ impl WallTime {
         ClusterTime(self.0)
     }
 
-    /// This time minus the local time at the same moment. The offset changes when the wall clock is set.
+    /// This time minus the local time at the same moment. The offset changes when the wall clock is
+    /// set.
     #[inline]
     pub fn offset_from(self, local: LocalTime) -> SignedDuration {
         SignedDuration::between(local.0, self.0)
     }
 
-    /// The wall clock at a local time, given the [offset](Self::offset_from) between the two clocks.
+    /// The wall clock at a local time, given the [offset](Self::offset_from) between the two
+    /// clocks.
     #[inline]
     pub const fn from_offset(local: LocalTime, offset: SignedDuration) -> Self {
         Self(local.0.saturating_add_signed(offset.0))
@@ -259,8 +266,8 @@ impl ClusterTime {
     }
 }
 
-/// A length of time that can be negative, such as the offset between two clocks. It has a resolution of one microsecond, and
-/// its arithmetic saturates.
+/// A length of time that can be negative, such as the offset between two clocks. It has a
+/// resolution of one microsecond, and its arithmetic saturates.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct SignedDuration(i64);
 
@@ -393,7 +400,8 @@ pub trait DurationExt {
     #[must_use]
     fn next_multiple_of(self, step: Self) -> Self;
 
-    /// Multiplies by a count that need not fit into a `u32`. The result has whole microseconds, and saturates.
+    /// Multiplies by a count that need not fit into a `u32`. The result has whole microseconds, and
+    /// saturates.
     #[must_use]
     fn times(self, count: u64) -> Self;
 }
@@ -444,7 +452,8 @@ impl DurationExt for Duration {
     }
 }
 
-/// Defines a module for `#[serde(with = "…")]`. Times don't implement `Serialize`, so that each field has to name its unit.
+/// Defines a module for `#[serde(with = "…")]`. Times don't implement `Serialize`, so that each
+/// field has to name its unit.
 macro_rules! serde_unit {
     ($(#[$doc:meta])* $module:ident, $to:ident, $from:ident) => {
         $(#[$doc])*
@@ -506,12 +515,14 @@ macro_rules! serde_unit {
 }
 
 serde_unit! {
-    /// Serializes a field as whole milliseconds: `#[serde(rename = "wait_ms", with = "as_millis")]`.
+    /// Serializes a field as whole milliseconds: `#[serde(rename = "wait_ms", with =
+    /// "as_millis")]`.
     as_millis, millis, from_millis
 }
 
 serde_unit! {
-    /// Serializes a field as whole microseconds: `#[serde(rename = "wait_us", with = "as_micros")]`.
+    /// Serializes a field as whole microseconds: `#[serde(rename = "wait_us", with =
+    /// "as_micros")]`.
     as_micros, micros, from_micros
 }
 

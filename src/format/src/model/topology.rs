@@ -13,7 +13,8 @@ use crate::model::ids::{Incarnation, NodeId, NodeName};
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
     nodes: BTreeMap<NodeName, NodeId>,
-    /// The ids of the nodes that are up, for fast searches. A driver needs several for each lease that it decides about.
+    /// The ids of the nodes that are up, for fast searches. A driver needs several for each lease
+    /// that it decides about.
     ids: FxHashMap<NodeName, NodeId>,
     names: FxHashMap<NodeId, NodeName>,
     /// Nodes that are not up, because they have announced their end.
@@ -97,7 +98,8 @@ impl Topology {
         })
     }
 
-    /// The names and ids of the nodes, sorted by name. Unlike [`nodes`](Self::nodes), it clones no name.
+    /// The names and ids of the nodes, sorted by name. Unlike [`nodes`](Self::nodes), it clones no
+    /// name.
     #[inline]
     pub fn iter(&self) -> impl Iterator<Item = (&NodeName, NodeId)> {
         self.nodes.iter().map(|(name, id)| (name, *id))

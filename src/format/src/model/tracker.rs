@@ -93,9 +93,9 @@ pub fn primary(
     }
 }
 
-/// Returns the node to send a group's requests to at a time: the holder until the expiration, then the successor that the
-/// lease names. Without one it is still the holder, or the node that is offered the next lease. `None` if the group has no
-/// lease.
+/// Returns the node to send a group's requests to at a time: the holder until the expiration, then
+/// the successor that the lease names. Without one it is still the holder, or the node that is
+/// offered the next lease. `None` if the group has no lease.
 ///
 /// Unlike [`primary`] this promises nothing: the node itself decides whether it serves.
 pub fn route(batch: &LeaseBatch, group: GroupId, at: HybridTimestamp) -> Option<&NodeName> {

@@ -94,12 +94,14 @@ impl fmt::Display for Workload {
     }
 }
 
-/// We searched for this seed, and chose the names, ages and candidates of [`Workload::Reference`], so that the batch
-/// has exactly the two sizes in IGNITE-23496. The equal sizes are therefore no evidence that our formats are Ignite's.
-/// That evidence is in the test vectors, which Ignite's code wrote.
+/// We searched for this seed, and chose the names, ages and candidates of [`Workload::Reference`],
+/// so that the batch has exactly the two sizes in IGNITE-23496. The equal sizes are therefore no
+/// evidence that our formats are Ignite's. That evidence is in the test vectors, which Ignite's
+/// code wrote.
 const FITTED_SEED: u64 = 35_750;
 
-/// The times at which [`Workload::Reference`] and the other batches are taken, milliseconds since 1970.
+/// The times at which [`Workload::Reference`] and the other batches are taken, milliseconds
+/// since 1970.
 const REFERENCE_NOW: u64 = 1_729_500_000_000;
 const NOW: u64 = 1_774_000_000_000;
 
@@ -119,8 +121,8 @@ pub struct WorkloadConfig {
     pub partitions: u32,
     /// Number of nodes.
     pub nodes: u32,
-    /// Whether the batch has the node names and the candidates of [`Workload::Reference`]. All its tables then have the
-    /// same age. Otherwise they were created at random times.
+    /// Whether the batch has the node names and the candidates of [`Workload::Reference`]. All its
+    /// tables then have the same age. Otherwise they were created at random times.
     pub is_like_reference: bool,
     /// Age of the oldest leases, milliseconds.
     pub age: u64,
@@ -241,7 +243,8 @@ impl WorkloadConfig {
         let holder = random.next() % u64::from(self.nodes);
         let has_candidate = random.next() & 1 == 1;
         let candidate = random.next() % u64::from(self.nodes);
-        // The fitted batch counts the age of a lease up to its expiration, so its leases start within the last lease interval.
+        // The fitted batch counts the age of a lease up to its expiration, so its leases start
+        // within the last lease interval.
         let first_start = if self.age > LEASE_INTERVAL {
             REFERENCE_NOW - self.age
         } else {
@@ -256,7 +259,8 @@ impl WorkloadConfig {
     }
 }
 
-/// A generated lease before churn and failover change it. Nodes are indexes, and the start is in milliseconds.
+/// A generated lease before churn and failover change it. Nodes are indexes, and the start is in
+/// milliseconds.
 struct Grant {
     holder: u64,
     start: u64,

@@ -1,4 +1,5 @@
-//! Generates batches with missing partitions, zones, negative ids, limits of all ranges, and changes.
+//! Generates batches with missing partitions, zones, negative ids, limits of all ranges, and
+//! changes.
 
 use std::collections::BTreeMap;
 

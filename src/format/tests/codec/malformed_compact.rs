@@ -1,5 +1,5 @@
-//! Malformed batches in the compact formats are rejected with the offset and the field of the error.
-//! Harmless redundancy is accepted.
+//! Malformed batches in the compact formats are rejected with the offset and the field of the
+//! error. Harmless redundancy is accepted.
 
 use leasehold_format::codec;
 use leasehold_test_util::vectors::malformed;

@@ -1,4 +1,5 @@
-//! Batches are encoded and decoded as in the vectors, which the code of Apache Ignite 3 has written.
+//! Batches are encoded and decoded as in the vectors, which the code of Apache Ignite 3 has
+//! written.
 
 use leasehold_format::codec::{self, EncodeError, Format, breakdown};
 use leasehold_format::model::batch::LeaseBatch;

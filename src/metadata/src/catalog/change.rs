@@ -1,4 +1,5 @@
-//! [`CatalogChange`]: the differences between two versions of the cluster record, for logs and observers.
+//! [`CatalogChange`]: the differences between two versions of the cluster record, for logs and
+//! observers.
 
 use leasehold_format::model::ids::NodeName;
 use serde_json::{Map, Value};

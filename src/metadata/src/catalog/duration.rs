@@ -30,7 +30,8 @@ pub fn parse_millis(text: &str) -> Result<Duration, SettingError> {
     }
 }
 
-/// Parses a duration and rounds it down to a microsecond. It is limited, so that sums of such times don't overflow.
+/// Parses a duration and rounds it down to a microsecond. It is limited, so that sums of such times
+/// don't overflow.
 pub(crate) fn parse_micros(text: &str) -> Result<Duration, SettingError> {
     match parse_duration(text)? {
         time if time <= MAX_DURATION => Ok(time.floor_micros()),

@@ -1,4 +1,5 @@
-//! [`IgniteCluster`]: what an import knows of a cluster of Apache Ignite 3 besides its leases, replicas and settings.
+//! [`IgniteCluster`]: what an import knows of a cluster of Apache Ignite 3 besides its leases,
+//! replicas and settings.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,8 +8,9 @@ use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::{DurationExt, as_millis};
 use serde::{Deserialize, Serialize};
 
-/// A Raft follower begins an election if its timer expires after this time without a leader. This and the
-/// next two are defaults of `NodeOptions` and `RaftOptions`, which Ignite's configuration can't change.
+/// A Raft follower begins an election if its timer expires after this time without a leader. This
+/// and the next two are defaults of `NodeOptions` and `RaftOptions`, which Ignite's configuration
+/// can't change.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_200);
 
 /// The timer repeats after a random time from the election time-out up to this one.
@@ -23,7 +25,8 @@ pub(super) const MEDIAN_ELECTION: Duration = Duration::from_millis(1_500);
 /// The longest `detection` of a simulation.
 const MAX_SIMULATED: Duration = Duration::from_secs(600);
 
-/// What Ignite's REST API shows of a cluster. The default stands for a cluster of which this is not known.
+/// What Ignite's REST API shows of a cluster. The default stands for a cluster of which this is not
+/// known.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct IgniteCluster {
     /// The name of each zone, by its id.
@@ -74,8 +77,8 @@ impl Default for IgniteTimers {
 }
 
 impl IgniteTimers {
-    /// The median time in which the membership protocol removes a dead node: the wait for the next ping,
-    /// its time-out, and the time for which the node is suspected.
+    /// The median time in which the membership protocol removes a dead node: the wait for the next
+    /// ping, its time-out, and the time for which the node is suspected.
     pub fn detection(&self, nodes: u32) -> Duration {
         (self.ping_interval.times(self.half_intervals(nodes)) / 2).floor_millis()
     }
@@ -86,11 +89,12 @@ impl IgniteTimers {
         3 + 2 * u64::from(self.suspicion_multiplier) * bits
     }
 
-    /// The shortest and the longest time from a crash until the node has left the topology. A median that
-    /// differs from [`detection`](Self::detection) stands for another ping interval.
+    /// The shortest and the longest time from a crash until the node has left the topology. A
+    /// median that differs from [`detection`](Self::detection) stands for another ping interval.
     ///
-    /// In each interval each node pings one other node, in a shuffled order (ScaleCube's `FailureDetectorImpl`). The
-    /// longest time has the wait for the first ping that 95 % of crashes do not exceed.
+    /// In each interval each node pings one other node, in a shuffled order (ScaleCube's
+    /// `FailureDetectorImpl`). The longest time has the wait for the first ping that 95 % of
+    /// crashes do not exceed.
     pub fn detection_range(&self, nodes: u32, median: Duration) -> [Duration; 2] {
         let ping = Duration::from_millis(2 * median.millis() / self.half_intervals(nodes));
         let pings = match nodes {
@@ -105,9 +109,9 @@ impl IgniteTimers {
         ]
     }
 
-    /// The shortest and the longest time from a planned stop until the node has left the topology. If the
-    /// node leads the membership group, an election timer must expire, and a request to the old leader must time out and be
-    /// repeated.
+    /// The shortest and the longest time from a planned stop until the node has left the topology.
+    /// If the node leads the membership group, an election timer must expire, and a request to the
+    /// old leader must time out and be repeated.
     pub fn stop_range(&self) -> [Duration; 2] {
         let retry = self.raft_response_timeout + self.raft_retry_delay;
         [
@@ -116,15 +120,16 @@ impl IgniteTimers {
         ]
     }
 
-    /// The longest time from the end of a pause until the node answers: a heartbeat names the new leader of
-    /// its group, and a request is repeated.
+    /// The longest time from the end of a pause until the node answers: a heartbeat names the new
+    /// leader of its group, and a request is repeated.
     pub fn resume(&self) -> Duration {
         (RAFT_HEARTBEAT + self.raft_retry_delay).min(MAX_SIMULATED)
     }
 }
 
-/// The shortest and the longest time of an election with this median. The leader fails just before a
-/// heartbeat, or the timers of all followers expire just before the time-out. A split vote is not included.
+/// The shortest and the longest time of an election with this median. The leader fails just before
+/// a heartbeat, or the timers of all followers expire just before the time-out. A split vote is not
+/// included.
 pub fn election_range(median: Duration) -> [Duration; 2] {
     [
         ELECTION_TIMEOUT - RAFT_HEARTBEAT,

@@ -46,7 +46,8 @@ pub enum MemberState {
     Removing,
     /// It is not part of the cluster. A process with its name is refused.
     Removed,
-    /// It is down or stopping, or its service is down. Its replicas are on other nodes until it can serve again. It may still hold leases.
+    /// It is down or stopping, or its service is down. Its replicas are on other nodes until it can
+    /// serve again. It may still hold leases.
     Replaced,
     /// It was down for `replace-after`, and holds no lease. It joins again if it returns.
     Forgotten,
@@ -88,7 +89,8 @@ struct Entry {
     /// How often the node has joined.
     joins: u32,
     presence: Presence,
-    /// For how long the node has been down while a driver was active. It lags behind that driver's count.
+    /// For how long the node has been down while a driver was active. It lags behind that driver's
+    /// count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "down_ms", with = "as_millis")]
     down: Option<Duration>,
@@ -152,7 +154,8 @@ impl MemberStates {
         Some(self.nodes.get(name)?.effective_state())
     }
 
-    /// The state of a node. An unknown node becomes a member as soon as it connects, so it counts as one.
+    /// The state of a node. An unknown node becomes a member as soon as it connects, so it counts
+    /// as one.
     #[inline]
     pub fn of(&self, name: &str) -> MemberState {
         self.get(name).unwrap_or_default()
@@ -291,7 +294,8 @@ impl MemberStates {
         }
     }
 
-    /// Forgets a node that holds no lease. If `max_forgotten` others are forgotten already, their entries are deleted.
+    /// Forgets a node that holds no lease. If `max_forgotten` others are forgotten already, their
+    /// entries are deleted.
     pub fn forget(&mut self, name: &NodeName, max_forgotten: usize) {
         if self.with_state(MemberState::Forgotten).count() >= max_forgotten {
             self.nodes.retain(|_, member| !member.is_forgotten());
@@ -308,8 +312,8 @@ impl MemberStates {
         self.nodes.entry(name.clone()).or_default().state = state;
     }
 
-    /// Adds the joins that only another version has, because those nodes may hold leases. If both versions have the same
-    /// commands, also adds its completed removals.
+    /// Adds the joins that only another version has, because those nodes may hold leases. If both
+    /// versions have the same commands, also adds its completed removals.
     pub(super) fn merge(&mut self, other: &Self, has_same_commands: bool) {
         use MemberState::{Joining, Member, Removed, Removing};
 

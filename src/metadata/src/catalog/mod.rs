@@ -1,7 +1,8 @@
 //! What all drivers of a cluster share: tables, members, replicas and settings.
 //!
-//! The store keeps them in one [`ClusterRecord`]. A [`Catalog`] is one version of it, and [`Catalog::apply`] gives the next.
-//! Only drivers store that, by compare-and-set (`record_sync.rs` of the driver), in the simulator as in a process.
+//! The store keeps them in one [`ClusterRecord`]. A [`Catalog`] is one version of it, and
+//! [`Catalog::apply`] gives the next. Only drivers store that, by compare-and-set (`record_sync.rs`
+//! of the driver), in the simulator as in a process.
 
 pub mod change;
 pub mod command;
@@ -38,7 +39,8 @@ use crate::catalog::storage_policy::RetentionConfig;
 use crate::catalog::tables::Tables;
 use crate::catalog::timings::{Waits, earlier_generation_wait};
 
-/// A record with what follows from it: its encoding, its parsed settings, and the replicas of its groups.
+/// A record with what follows from it: its encoding, its parsed settings, and the replicas of its
+/// groups.
 #[derive(PartialEq, Debug)]
 pub struct Catalog {
     record: ClusterRecord,
@@ -53,7 +55,8 @@ impl Catalog {
     /// The record is not validated, so use [`decode`](Self::decode) for one from outside.
     ///
     /// # Panics
-    /// If its settings can't be parsed. Those of a decoded record or a valid configuration always can.
+    /// If its settings can't be parsed. Those of a decoded record or a valid configuration always
+    /// can.
     #[expect(
         clippy::expect_used,
         reason = "settings are parsed before they enter a record"
@@ -99,7 +102,8 @@ impl Catalog {
     /// The catalog of another version. It shares the computed replicas, if these are the same.
     #[must_use]
     pub fn with_record(&self, record: ClusterRecord) -> Self {
-        // Most versions differ only in their members or tables, and parsing the settings takes longer than comparing them.
+        // Most versions differ only in their members or tables, and parsing the settings takes
+        // longer than comparing them.
         let mut next = if record.settings == self.record.settings {
             Self::with_settings(record, self.settings)
         } else {
@@ -126,7 +130,8 @@ impl Catalog {
         &self.settings
     }
 
-    /// How long the next active driver waits for the leases of an earlier generation. `None` if one has done so.
+    /// How long the next active driver waits for the leases of an earlier generation. `None` if one
+    /// has done so.
     pub fn earlier_generation_wait(&self) -> Option<Duration> {
         let timings = self.settings.timings;
         let wait = earlier_generation_wait(self.record.earlier_lease?, timings.max_skew);
@@ -212,7 +217,8 @@ impl Catalog {
         }
     }
 
-    /// The tables and zones by their number of voting replicas, which is that of their first partition.
+    /// The tables and zones by their number of voting replicas, which is that of their first
+    /// partition.
     pub fn objects_by_replicas(&self) -> BTreeMap<usize, Vec<(GroupKind, i32)>> {
         let mut objects = BTreeMap::<_, Vec<_>>::new();
         for ((kind, id), _) in self.tables().iter() {
@@ -324,7 +330,8 @@ impl Catalog {
         }
     }
 
-    /// Checks that each group of a running node that is to be removed will have a replica that can take its lease.
+    /// Checks that each group of a running node that is to be removed will have a replica that can
+    /// take its lease.
     fn check_removal(
         &self,
         name: &NodeName,

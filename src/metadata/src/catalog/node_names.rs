@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use leasehold_format::model::ids::NodeName;
 use thiserror::Error;
 
-/// The names of this number of simulated nodes. The first have the `given` names, and the others are numbered, such as `node4`.
+/// The names of this number of simulated nodes. The first have the `given` names, and the others
+/// are numbered, such as `node4`.
 pub fn numbered_nodes(given: &[NodeName], count: u32) -> Vec<NodeName> {
     let taken: BTreeSet<_> = given.iter().collect();
     let numbered = (given.len() + 1..).map(|number| NodeName::from(format!("node{number}")));

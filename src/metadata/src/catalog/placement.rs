@@ -1,4 +1,5 @@
-//! [`Placement`]: the replicas of each group, as a function of the seed, the nodes and their availability zones.
+//! [`Placement`]: the replicas of each group, as a function of the seed, the nodes and their
+//! availability zones.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -10,17 +11,19 @@ use leasehold_format::model::topology::{AssignedReplica, Assignment};
 /// Groups of one slot have the same replicas.
 const SLOTS: u64 = 16_384;
 
-/// Number of slots that are allocated together. A small cluster uses few slots, and each change of its record needs new ones.
+/// Number of slots that are allocated together. A small cluster uses few slots, and each change of
+/// its record needs new ones.
 const SLOTS_PER_PAGE: usize = 64;
 
 /// The replicas of consecutive slots. Each is computed on first use.
 type SlotPage = [OnceLock<Arc<[AssignedReplica]>>; SLOTS_PER_PAGE];
 
-/// Rendezvous hashing (Thaler and Ravishankar, 1998): each slot ranks the nodes by a hash, and takes the first ones. So the
-/// result does not depend on the order in which nodes came and went, and only the replicas of a removed or added node move.
+/// Rendezvous hashing (Thaler and Ravishankar, 1998): each slot ranks the nodes by a hash, and
+/// takes the first ones. So the result does not depend on the order in which nodes came and went,
+/// and only the replicas of a removed or added node move.
 ///
-/// With availability zones, the second node of a zone ranks after the first ones of all zones, and so on. A node without a zone is
-/// a zone of its own.
+/// With availability zones, the second node of a zone ranks after the first ones of all zones, and
+/// so on. A node without a zone is a zone of its own.
 #[derive(Debug)]
 pub(super) struct Placement {
     seed: u64,
@@ -82,7 +85,8 @@ impl Placement {
         })
     }
 
-    /// The indexes of the nodes of a slot. Each round takes the best remaining node of each availability zone.
+    /// The indexes of the nodes of a slot. Each round takes the best remaining node of each
+    /// availability zone.
     fn choose_nodes(&self, slot: u64) -> Vec<usize> {
         let rank = |hash: &u64| SplitMix64::new(hash ^ slot).next();
         let mut remaining: Vec<_> = self.hashes.iter().map(rank).map(Some).collect();
@@ -111,8 +115,8 @@ impl Placement {
         chosen
     }
 
-    /// Fits replicas that were placed otherwise to a change of the nodes. A new node replaces one if the hash chooses it, and so
-    /// does a node of an availability zone that has fewer replicas.
+    /// Fits replicas that were placed otherwise to a change of the nodes. A new node replaces one
+    /// if the hash chooses it, and so does a node of an availability zone that has fewer replicas.
     pub(crate) fn refit(&self, group: GroupId, set: &mut Arc<[AssignedReplica]>, before: &Self) {
         let hashed = self.replicas(group);
         let is_in = |placement: &Self, replica: &AssignedReplica| {

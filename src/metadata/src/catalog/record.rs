@@ -46,13 +46,15 @@ pub struct ClusterRecord {
     pub tables: Tables,
     /// The nodes.
     pub members: MemberStates,
-    /// While nodes may hold leases of an earlier generation: the longest lease interval that those can have. The
-    /// active driver lowers it while it waits for them, so that the next one waits only for the rest, and then removes it.
+    /// While nodes may hold leases of an earlier generation: the longest lease interval that those
+    /// can have. The active driver lowers it while it waits for them, so that the next one waits
+    /// only for the rest, and then removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "earlier_lease_ms", with = "as_millis")]
     pub earlier_lease: Option<Duration>,
     /// Longer timings whose leases may still be valid. The key `lease/waits` has them too, but it
-    /// can be deleted with the leases. The active driver removes them when the leases have expired.
+    /// can be deleted with the leases. The active driver removes them when the leases have
+    /// expired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_timings: Option<ReplacedTimings>,
     /// Whether this is a restored copy with a new id, on which no real driver has started yet.
@@ -66,7 +68,8 @@ pub struct ClusterRecord {
     /// The groups whose replicas are not placed by hash, because they were imported or moved.
     #[serde(serialize_with = "pack", deserialize_with = "unpack")]
     pub pinned: Arc<Assignments>,
-    /// The latest versions, oldest first. Each command makes one; a node that joins or leaves does not.
+    /// The latest versions, oldest first. Each command makes one; a node that joins or leaves does
+    /// not.
     pub history: VecDeque<RecordVersion>,
 }
 
@@ -116,7 +119,8 @@ impl ClusterRecord {
     }
 
     /// Makes this the record of a cluster that is brought back at a time. The cluster has had no
-    /// lease interval above `longest_lease` since this record was stored. Without it, any valid one is assumed.
+    /// lease interval above `longest_lease` since this record was stored. Without it, any valid one
+    /// is assumed.
     pub fn begin_generation(&mut self, time: WallTime, longest_lease: Option<Duration>) {
         self.identity.generation = time
             .millis()
@@ -147,8 +151,9 @@ impl ClusterRecord {
         }
     }
 
-    /// Whether real nodes may hold leases of this cluster. A simulation must then not change its store: the next driver would take a
-    /// wait that has passed in simulated time for one that has passed for those nodes.
+    /// Whether real nodes may hold leases of this cluster. A simulation must then not change its
+    /// store: the next driver would take a wait that has passed in simulated time for one that has
+    /// passed for those nodes.
     pub fn may_have_real_leases(&self) -> bool {
         let has_real_nodes = self.kind == ClusterKind::Real && !self.members.names().is_empty();
         let has_earlier_generation = self.identity.is_initialized() && self.earlier_lease.is_some();
@@ -235,8 +240,9 @@ impl ClusterRecord {
 
     /// What the store must have if it has `stored`, and a driver has seen this record there.
     ///
-    /// If the store has lost commands and accepted others since, the lost ones stay lost. Their table ids and their nodes
-    /// are kept in any case. A later generation takes nothing from an earlier one.
+    /// If the store has lost commands and accepted others since, the lost ones stay lost. Their
+    /// table ids and their nodes are kept in any case. A later generation takes nothing from an
+    /// earlier one.
     #[must_use]
     pub fn merge(&self, stored: &Self) -> Self {
         match self.identity.generation.cmp(&stored.identity.generation) {
@@ -259,7 +265,8 @@ impl ClusterRecord {
         merged
     }
 
-    /// Replaces the members, and fits the pinned replicas to them. A group that loses all of these is placed by hash again.
+    /// Replaces the members, and fits the pinned replicas to them. A group that loses all of these
+    /// is placed by hash again.
     pub(super) fn set_members(&mut self, members: MemberStates) {
         if self.pinned.is_empty() || self.members == members {
             self.members = members;

@@ -1,10 +1,10 @@
 //! [`Model`]: whose placement driver is simulated, and the [`Rules`] by which that driver works.
 //!
-//! The driver reads rules, not the model. The differences of the simulated world and of forecasts are `WorldRules` in
-//! `leasehold-scenario` and `ForecastRules` in `leasehold-sim`.
+//! The driver reads rules, not the model. The differences of the simulated world and of forecasts
+//! are `WorldRules` in `leasehold-scenario` and `ForecastRules` in `leasehold-sim`.
 //!
-//! The rules of Apache Ignite 3.1.0 are those of its classes
-//! `LeaseUpdater`, `LeaseNegotiator` and `LeaseTracker`. docs/PLANNING.md compares them with measurements.
+//! The rules of Apache Ignite 3.1.0 are those of its classes `LeaseUpdater`, `LeaseNegotiator` and
+//! `LeaseTracker`. docs/PLANNING.md compares them with measurements.
 
 use std::time::Duration;
 
@@ -37,40 +37,47 @@ pub enum Model {
 /// The behaviour in which the drivers of the models differ.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rules {
-    /// A holder answers at once only while more than the maximum skew is left on its lease. Later requests wait for
-    /// the renewal, which counts as not served.
+    /// A holder answers at once only while more than the maximum skew is left on its lease. Later
+    /// requests wait for the renewal, which counts as not served.
     pub stops_serving_early: bool,
-    /// Grants and acceptances are written only at ticks. A denial is written at once, and renews no lease.
+    /// Grants and acceptances are written only at ticks. A denial is written at once, and renews
+    /// no lease.
     pub writes_only_at_ticks: bool,
     /// A lease can be prolonged until its expiration plus the maximum skew.
     pub prolongs_within_skew: bool,
-    /// The driver spreads new leases over the nodes. Otherwise it tries the previous holder, or the same node for all
-    /// groups, and that node names the leader.
+    /// The driver spreads new leases over the nodes. Otherwise it tries the previous holder, or
+    /// the same node for all groups, and that node names the leader.
     pub spreads_offers: bool,
-    /// The replicas of a group are in as many availability zones as possible. Otherwise the zones have no effect.
+    /// The replicas of a group are in as many availability zones as possible. Otherwise the zones
+    /// have no effect.
     pub spreads_replicas: bool,
-    /// Unanswered offers are repeated, and their number is limited. Otherwise an offer is sent once, and its node
-    /// keeps it during an election. If it is lost, the group waits for the acceptance limit.
+    /// Unanswered offers are repeated, and their number is limited. Otherwise an offer is sent
+    /// once, and its node keeps it during an election. If it is lost, the group waits for the
+    /// acceptance limit.
     pub repeats_offers: bool,
-    /// The driver avoids nodes that were absent, are unreachable or have a wrong clock. Otherwise only the topology
-    /// counts.
+    /// The driver avoids nodes that were absent, are unreachable or have a wrong clock. Otherwise
+    /// only the topology counts.
     pub tracks_node_health: bool,
-    /// The driver waits for leases that the store may have lost. Otherwise a store that loses writes is not simulated.
+    /// The driver waits for leases that the store may have lost. Otherwise a store that loses
+    /// writes is not simulated.
     pub waits_for_lost_leases: bool,
-    /// Successors are prepared, and holders report Done. A node that is stopped serves until its leases expire, a holder
-    /// that resigns may name its successor, and leases move for drains and even shares. Otherwise a node that is stopped
-    /// leaves the topology at once, and each new lease is negotiated, in messages of its own.
+    /// Successors are prepared, and holders report Done. A node that is stopped serves until its
+    /// leases expire, a holder that resigns may name its successor, and leases move for drains and
+    /// even shares. Otherwise a node that is stopped leaves the topology at once, and each new
+    /// lease is negotiated, in messages of its own.
     pub hands_over_leases: bool,
-    /// The leader of the store is the driver. A takeover simulates the store's election: it does not take the
-    /// store's latency, a single driver does not wait for it, and the new driver ticks at once.
+    /// The leader of the store is the driver. A takeover simulates the store's election: it does
+    /// not take the store's latency, a single driver does not wait for it, and the new driver
+    /// ticks at once.
     pub store_elects_driver: bool,
-    /// The tick and the takeover time are shortened to fit a short lease interval, and timings that leave no time for
-    /// a takeover are refused.
+    /// The tick and the takeover time are shortened to fit a short lease interval, and timings
+    /// that leave no time for a takeover are refused.
     pub restricts_timings: bool,
-    /// A write contains the previous batch as its condition, and each tick during a pending write sends another one.
+    /// A write contains the previous batch as its condition, and each tick during a pending write
+    /// sends another one.
     pub sends_previous_batch: bool,
-    /// Nodes read wrong holders from a batch with more than 8 node ids under at most 8 names (IGNITE-28013). Simulated
-    /// nodes do not, so reports [count these batches](Self::misreads).
+    /// Nodes read wrong holders from a batch with more than 8 node ids under at most 8 names
+    /// (IGNITE-28013). Simulated nodes do not, so reports [count these batches](Self::misreads).
     pub misreads_many_ids: bool,
 }
 
@@ -116,7 +123,8 @@ impl Rules {
         }
     }
 
-    /// The time from which a lease can't be prolonged. The ledger applies it, and the checker verifies it.
+    /// The time from which a lease can't be prolonged. The ledger applies it, and the checker
+    /// verifies it.
     #[inline]
     pub fn prolongable_until(
         self,

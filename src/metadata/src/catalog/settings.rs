@@ -1,4 +1,5 @@
-//! [`ClusterSettings`]: what all drivers of a cluster follow, and [`StoredSettings`], their stored form.
+//! [`ClusterSettings`]: what all drivers of a cluster follow, and [`StoredSettings`], their stored
+//! form.
 
 use std::time::Duration;
 
@@ -54,7 +55,8 @@ impl ClusterSettings {
             .collect()
     }
 
-    /// Interval between the heartbeats of a connection. A node confirms each renewal well before the previous one expires.
+    /// Interval between the heartbeats of a connection. A node confirms each renewal well before
+    /// the previous one expires.
     pub fn connection_heartbeat(&self) -> Duration {
         let interval = (self.failures.detection / 4).min(self.timings.lease_interval / 4);
         interval
@@ -108,7 +110,8 @@ pub struct StoredSettings {
     /// The lowest `max-skew` so far. Successive leases are at least this far apart.
     #[serde(rename = "lowest_max_skew_ms", with = "as_millis")]
     pub lowest_max_skew: Duration,
-    /// Cluster time at which the stored scenario of `leasehold run` has started. It is zero without one.
+    /// Cluster time at which the stored scenario of `leasehold run` has started. It is zero
+    /// without one.
     #[serde(with = "as_micros")]
     pub operations_from: ClusterTime,
 }
@@ -154,21 +157,21 @@ settings! {
     pub struct StoreSettings in "store" {
         /// Format of new batches: naive, compact or columnar.
         ///
-        /// `compact` uses the oldest of its variants that can store the batch. A variant can also be
-        /// named: `compact-v1-tables-only`, `compact-v1` or `compact-v2`.
+        /// `compact` uses the oldest of its variants that can store the batch. A variant can also
+        /// be named: `compact-v1-tables-only`, `compact-v1` or `compact-v2`.
         #[serde(with = "format")]
         format: Format = Format::Compact => key("format", Plain, Cluster);
         /// With full, each batch is stored whole. With delta, most are stored as their changes.
         layout: Layout = Layout::Full => key("layout", Plain, Cluster);
-        /// With --layout delta, store a snapshot instead of every Kth delta. Successive renewals that change
-        /// nothing else count as one delta.
+        /// With --layout delta, store a snapshot instead of every Kth delta. Successive renewals
+        /// that change nothing else count as one delta.
         snapshot_every: u32 = StorageFormat::default().snapshot_every
             => key("snapshot-every", Number, Cluster);
         /// How long old batches are kept, in cluster time.
         #[serde(with = "text")]
         retain: Duration = Duration::from_secs(10 * 60) => key("retain", Time, Cluster);
-        /// How long size records are kept before they are merged, in cluster time. They are kept at least as long
-        /// as their batches.
+        /// How long size records are kept before they are merged, in cluster time. They are kept at
+        /// least as long as their batches.
         #[serde(with = "text")]
         retain_sizes: Duration = Duration::from_secs(24 * 60 * 60) => key("retain-sizes", Time, Cluster);
     }
@@ -260,12 +263,13 @@ settings! {
     /// Times that follow a failure.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Failures in "failures" {
-        /// How long a node must be silent before the driver considers it down. With --model ignite-3, the default
-        /// depends on --nodes and is at least 23s.
+        /// How long a node must be silent before the driver considers it down. With --model
+        /// ignite-3, the default depends on --nodes and is at least 23s.
         #[millis = "detection_ms"]
         detection: Duration = Duration::from_secs(1) => key("detection", Millis, Cluster).range(0, 600_000);
-        /// How long a node may be down before other nodes get its replicas. The cluster then forgets the node. The
-        /// value `never` turns this off, and is the only value for --model ignite-3.
+        /// How long a node may be down before other nodes get its replicas. The cluster then
+        /// forgets the node. The value `never` turns this off, and is the only value for --model
+        /// ignite-3.
         #[millis = "replace_after_ms"]
         replace_after: Option<Duration> = Some(Duration::from_secs(300))
             => key("replace-after", MillisOrNever, Cluster).range(1_000, 86_400_000);
@@ -282,11 +286,13 @@ settings! {
 }
 
 settings! {
-    /// Configuration of balancing. All numbers but `cooldown` apply only to balancing by load. "Load" is the cost of requests in a window of 10 seconds.
+    /// Configuration of balancing. All numbers but `cooldown` apply only to balancing by load.
+    /// "Load" is the cost of requests in a window of 10 seconds.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct BalanceConfig in "balance" {
-        /// How leases are balanced between the nodes. With count, all nodes get about the same number of leases.
-        /// With load, they get about the same cost of requests. With off, leases are not balanced.
+        /// How leases are balanced between the nodes. With count, all nodes get about the same
+        /// number of leases. With load, they get about the same cost of requests. With off, leases
+        /// are not balanced.
         by: BalancePolicy = BalancePolicy::default()
             => key("balance", Plain, Cluster);
         /// Maximum number of leases that begin to move per tick, 1 to 10,000.
@@ -295,12 +301,14 @@ settings! {
         begin_percent: u32 = 10 => key("balance-begin-percent", Number, Cluster);
         /// Leases stop moving when no node's load is more than this percentage above the average.
         end_percent: u32 = 3 => key("balance-end-percent", Number, Cluster);
-        /// A lease that is younger than this does not move for load, and is the last to move for count.
+        /// A lease that is younger than this does not move for load, and is the last to move for
+        /// count.
         #[millis = "cooldown_ms"]
         cooldown: Duration = Duration::from_secs(60) => key("balance-cooldown", Millis, Cluster);
         /// No lease moves while the average load is below this cost: differences may be random.
         min_load: u64 = 1_000 => key("balance-min-load", Number, Cluster);
-        /// No lease moves for balance while store calls take longer than this: its partition would wait as long.
+        /// No lease moves for balance while store calls take longer than this: its partition would
+        /// wait as long.
         #[millis = "max_latency_ms"]
         max_latency: Duration = Duration::from_millis(200) => key("balance-max-latency", Millis, Cluster).range(1, 600_000);
     }

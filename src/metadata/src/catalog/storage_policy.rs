@@ -12,7 +12,8 @@ use crate::catalog::limits::FixedLimits;
 pub struct StorageFormat {
     /// Format of whole batches.
     pub format: Format,
-    /// A batch is stored whole if it would be the delta with this number. With 1 there are no deltas.
+    /// A batch is stored whole if it would be the delta with this number. With 1 there are no
+    /// deltas.
     pub snapshot_every: u32,
 }
 
@@ -42,7 +43,8 @@ impl StorageFormat {
 pub struct RetentionConfig {
     /// Batches that a later one has replaced.
     pub batches: Duration,
-    /// Single size records, before they are merged. They are kept at least as long as their batches.
+    /// Single size records, before they are merged. They are kept at least as long as their
+    /// batches.
     pub sizes: Duration,
     /// Interval at which expired history is deleted.
     pub cleanup_interval: Duration,

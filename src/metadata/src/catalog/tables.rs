@@ -47,12 +47,13 @@ struct StoredTables {
     last_id: i32,
 }
 
-/// Each command stores the whole record, and a cluster can have thousands of ranges. So only the first range of
-/// each kind has the names of its fields. The others take an eighth of that.
+/// Each command stores the whole record, and a cluster can have thousands of ranges. So only the
+/// first range of each kind has the names of its fields. The others take an eighth of that.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 enum StoredRange {
-    /// Of the kind of the previous range: the number of unused ids since that range, the number of ids, and the partitions.
+    /// Of the kind of the previous range: the number of unused ids since that range, the number of
+    /// ids, and the partitions.
     Short(u32, u32, u32),
     Named(IdRange),
 }

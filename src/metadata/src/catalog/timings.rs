@@ -27,15 +27,16 @@ settings! {
     /// use leasehold::Timings;
     ///
     /// // Leases of 2 s, for clocks that differ by at most 100 ms.
-    /// let timings = Timings::default().with_lease_interval(Duration::from_secs(2), Duration::from_millis(100));
+    /// let timings = Timings::default()
+    ///     .with_lease_interval(Duration::from_secs(2), Duration::from_millis(100));
     /// timings.validate()?;
     /// assert_eq!(timings.renewal_interval(), Duration::from_secs(1));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Timings in "timings" {
-        /// Lifetime of a lease, renewed at half this interval. To renew the leases every second, use 2s together with
-        /// --max-skew 150ms.
+        /// Lifetime of a lease, renewed at half this interval. To renew the leases every second,
+        /// use 2s together with --max-skew 150ms.
         #[millis = "lease_interval_ms"]
         lease_interval: Duration = Duration::from_secs(5) => key("lease-interval", Millis, Cluster);
         /// Interval at which the driver checks all leases.
@@ -67,7 +68,8 @@ impl Timings {
         scaled(time, self.lease_interval).ceil_millis()
     }
 
-    /// The driver prolongs leases that expire within this time: half the lease interval, rounded down to a millisecond.
+    /// The driver prolongs leases that expire within this time: half the lease interval, rounded
+    /// down to a millisecond.
     #[inline]
     pub fn due_within(&self) -> Duration {
         (self.lease_interval / 2).floor_millis()
@@ -80,7 +82,8 @@ impl Timings {
         wait.next_multiple_of(self.tick)
     }
 
-    /// Longest time between two heartbeats of the active driver. Without other drivers, those in its renewals suffice.
+    /// Longest time between two heartbeats of the active driver. Without other drivers, those in
+    /// its renewals suffice.
     #[inline]
     pub fn heartbeat_interval(&self, has_other_drivers: bool) -> Duration {
         if has_other_drivers {
@@ -90,9 +93,9 @@ impl Timings {
         }
     }
 
-    /// Sets the lease interval and the maximum clock skew. Shortens ticks, heartbeats and the takeover
-    /// time if they are too long for that interval. The result is valid if the interval is at least
-    /// [`min_lease_interval`](Self::min_lease_interval).
+    /// Sets the lease interval and the maximum clock skew. Shortens ticks, heartbeats and the
+    /// takeover time if they are too long for that interval. The result is valid if the interval is
+    /// at least [`min_lease_interval`](Self::min_lease_interval).
     #[must_use]
     pub fn with_lease_interval(self, lease_interval: Duration, max_skew: Duration) -> Self {
         let max_tick = (lease_interval / 10).floor_millis();
@@ -131,17 +134,18 @@ impl Timings {
         }
     }
 
-    /// **The margin of a renewal**: the time from when it is stored until the first holder may stop serving.
-    /// Negative if it is too late.
+    /// **The margin of a renewal**: the time from when it is stored until the first holder may stop
+    /// serving. Negative if it is too late.
     ///
-    /// `until_expiration` is the time from storing to the old expiration. A holder's clock may be ahead by the maximum
-    /// skew, and the holder may stop `early_stop` before that.
+    /// `until_expiration` is the time from storing to the old expiration. A holder's clock may be
+    /// ahead by the maximum skew, and the holder may stop `early_stop` before that.
     #[doc(hidden)]
     pub fn margin(&self, until_expiration: SignedDuration, early_stop: Duration) -> SignedDuration {
         until_expiration - self.max_skew - early_stop
     }
 
-    /// A node is unreachable if none of its reports has arrived for this long. Nodes send one at least every second.
+    /// A node is unreachable if none of its reports has arrived for this long. Nodes send one at
+    /// least every second.
     #[inline]
     pub fn unreachable_after(&self) -> Duration {
         self.lease_interval.max(self.scaled(Duration::from_secs(5)))
@@ -158,8 +162,8 @@ impl Timings {
         self.validate_with(true)
     }
 
-    /// Checks the constraints. Without `is_restricted`, accepts timings with which a late tick or a takeover costs the
-    /// leases.
+    /// Checks the constraints. Without `is_restricted`, accepts timings with which a late tick or a
+    /// takeover costs the leases.
     #[doc(hidden)]
     pub fn validate_with(&self, is_restricted: bool) -> Result<(), TimingsError> {
         let Self {
@@ -231,7 +235,8 @@ impl Timings {
             ),
         )?;
         let half = (interval / 2).floor_millis();
-        // A node accepts a lease when the previous one has expired on every clock, and its own clock may be slow.
+        // A node accepts a lease when the previous one has expired on every clock, and its own
+        // clock may be slow.
         check(
             acceptance_limit > skew.saturating_mul(2) || skew >= half,
             format!(
@@ -240,7 +245,8 @@ impl Timings {
                 text(skew.saturating_mul(2))
             ),
         )?;
-        // A lease is published after two writes, and a store that renews in time can take almost half an interval for each.
+        // A lease is published after two writes, and a store that renews in time can take almost
+        // half an interval for each.
         check(
             acceptance_limit >= interval || !is_restricted,
             format!(
@@ -261,7 +267,8 @@ impl Timings {
                 format!("takeover must be at most {}", text(longest)),
             )?;
         }
-        // The other timings follow these two, so a formula would name values that the user has not set.
+        // The other timings follow these two, so a formula would name values that the user has not
+        // set.
         let given_skew = format!("max-skew = {}", text(skew));
         let check = |is_valid, formula| {
             let error = match Self::min_lease_interval(skew) {
@@ -347,7 +354,8 @@ impl Waits {
 
     /// After this time, each lease that was stored before it has expired on every clock.
     ///
-    /// The skew counts twice: the clock that set the expiration may be ahead, and the holder's clock may be behind.
+    /// The skew counts twice: the clock that set the expiration may be ahead, and the holder's
+    /// clock may be behind.
     #[inline]
     pub fn expiry(self) -> Duration {
         let time = self.lease_interval + 2 * self.max_skew;
@@ -390,8 +398,8 @@ impl ReplacedTimings {
     }
 }
 
-/// The time after which the leases of an earlier generation have expired on every clock. `lease` is their longest
-/// lease interval. Their maximum skew is not known, but was below a quarter of that.
+/// The time after which the leases of an earlier generation have expired on every clock. `lease` is
+/// their longest lease interval. Their maximum skew is not known, but was below a quarter of that.
 ///
 /// The quarter can be rounded down, because that skew was a whole number of milliseconds. The extra
 /// millisecond makes up for clock readings that are rounded down.
@@ -399,11 +407,12 @@ pub fn earlier_generation_wait(lease: Duration, max_skew: Duration) -> Duration 
     lease + (lease / 4).floor_millis() + 2 * max_skew + MILLISECOND
 }
 
-/// The lease interval for which [`earlier_generation_wait`] is the rest of a wait that has lasted for `waited`, or
-/// slightly more. `lease` is the interval with which that wait began.
+/// The lease interval for which [`earlier_generation_wait`] is the rest of a wait that has lasted
+/// for `waited`, or slightly more. `lease` is the interval with which that wait began.
 ///
-/// The wait contains five quarters of the interval, so only four fifths of `waited` are subtracted. The fifth is rounded down to
-/// a millisecond, so that the result can be stored exactly and the rest of the wait is never too short.
+/// The wait contains five quarters of the interval, so only four fifths of `waited` are subtracted.
+/// The fifth is rounded down to a millisecond, so that the result can be stored exactly and the
+/// rest of the wait is never too short.
 pub fn earlier_lease_left(lease: Duration, waited: Duration) -> Duration {
     lease.saturating_sub((waited / 5).floor_millis() * 4)
 }

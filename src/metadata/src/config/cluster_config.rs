@@ -18,19 +18,21 @@ use crate::config::sections::{ClusterShape, Exchange};
 use crate::settings;
 
 settings! {
-    /// All that `leasehold init` and `leasehold driver` can be given: the size of a cluster, the [`ClusterSettings`] that its
-    /// drivers share, and the exchange of one process. A scenario adds a simulated world to it.
+    /// All that `leasehold init` and `leasehold driver` can be given: the size of a cluster, the
+    /// [`ClusterSettings`] that its drivers share, and the exchange of one process. A scenario adds
+    /// a simulated world to it.
     #[derive(Clone, PartialEq, Debug)]
     pub struct ClusterConfig in "" {
-        /// Rules of the simulated driver: leasehold or ignite-3. Each model has its own defaults. `plan --model
-        /// ignite-3,leasehold` shows both side by side.
+        /// Rules of the simulated driver: leasehold or ignite-3. Each model has its own defaults.
+        /// `plan --model ignite-3,leasehold` shows both side by side.
         model: Model = Model::default() => key("model", Plain, Cluster);
         /// Seed of the random numbers.
         seed: u64 = 1 => key("seed", Number, World);
         /// Names of the first nodes. The others are numbered.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         node_names: Vec<NodeName> = Vec::new() => key("node-names", Plain, World);
-        /// The nodes of each availability zone. The replicas of a partition are in as many different zones as possible.
+        /// The nodes of each availability zone. The replicas of a partition are in as many
+        /// different zones as possible.
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
         availability_zones: BTreeMap<AvailabilityZone, Vec<NodeName>> = BTreeMap::new()
             => key("availability-zones", Plain, World);

@@ -46,8 +46,8 @@ struct Entry {
 }
 
 impl Settings {
-    /// Sets a value, as it is written in a file or on the command line. Its type is checked when it is applied; use
-    /// [`Key::check`] for an earlier error.
+    /// Sets a value, as it is written in a file or on the command line. Its type is checked when it
+    /// is applied; use [`Key::check`] for an earlier error.
     pub fn set(&mut self, name: &str, value: impl Into<Value>, origin: Origin) {
         let value = value.into();
         self.0.insert(name.to_owned(), Entry { value, origin });
@@ -138,8 +138,8 @@ impl Settings {
         self.add_layer(&layer)
     }
 
-    /// Adds a layer that overrides these settings. A stored default is dropped if the layer changes that default: by
-    /// another model, format, number of nodes or lease interval.
+    /// Adds a layer that overrides these settings. A stored default is dropped if the layer changes
+    /// that default: by another model, format, number of nodes or lease interval.
     ///
     /// # Errors
     /// If a value has the wrong type.
@@ -164,7 +164,8 @@ impl Settings {
         Ok(())
     }
 
-    /// The configuration with these settings, and the defaults of its model for all others. It is not validated.
+    /// The configuration with these settings, and the defaults of its model for all others. It is
+    /// not validated.
     ///
     /// # Errors
     /// If a value has the wrong type.
@@ -205,7 +206,8 @@ impl Settings {
         serde_json::from_value(fields).map_err(|error| SettingError(error.to_string()))
     }
 
-    /// Lowers the values that are too high for the nodes, the zones or the timings of a later layer.
+    /// Lowers the values that are too high for the nodes, the zones or the timings of a later
+    /// layer.
     fn fit_to_later_layers(&self, config: &mut ClusterConfig) {
         let ClusterConfig {
             model,
@@ -248,8 +250,8 @@ impl Settings {
         }
     }
 
-    /// The time of a setting. If a later layer has set a short lease interval, it is at most the `usual` time of
-    /// that setting, scaled to the interval.
+    /// The time of a setting. If a later layer has set a short lease interval, it is at most the
+    /// `usual` time of that setting, scaled to the interval.
     pub fn fit_to_short_leases(
         &self,
         name: &str,

@@ -1,7 +1,8 @@
 //! The settings with which a cluster is created or started.
 //!
-//! [`Settings`] collects values from flags, files and the stored cluster, and makes a [`ClusterConfig`] of them. [`stored`]
-//! converts between those values and a cluster record. A setting is declared with the [`settings!`](crate::settings) macro.
+//! [`Settings`] collects values from flags, files and the stored cluster, and makes a
+//! [`ClusterConfig`] of them. [`stored`] converts between those values and a cluster record. A
+//! setting is declared with the [`settings!`](crate::settings) macro.
 
 mod cluster_config;
 mod layers;

@@ -1,4 +1,5 @@
-//! The sections of a configuration that the drivers don't share: the size of a cluster, and the exchange of a process.
+//! The sections of a configuration that the drivers don't share: the size of a cluster, and the
+//! exchange of a process.
 
 use std::time::Duration;
 
@@ -20,13 +21,14 @@ settings! {
         tables: u32 = 1000 => key("tables", Number, Shape).range(0, 10_000_000);
         /// Partitions per table.
         partitions: u32 = 25 => key("partitions", Number, Shape).range(1, 1_000_000);
-        /// Number of distribution zones. The tables of a distribution zone share its leases. With this flag and
-        /// --model ignite-3, --tables counts only the tables that have their own leases, and is 0 by default.
+        /// Number of distribution zones. The tables of a distribution zone share its leases. With
+        /// this flag and --model ignite-3, --tables counts only the tables that have their own
+        /// leases, and is 0 by default.
         zones: u32 = 0 => key("zones", Number, Shape).range(0, 10_000_000);
         /// Partitions per distribution zone.
         zone_partitions: u32 = 25 => key("zone-partitions", Number, Shape).range(1, 1_000_000);
-        /// Number of nodes. For `init` and `driver`, this only limits the number of replicas, because any number of
-        /// real nodes can join.
+        /// Number of nodes. For `init` and `driver`, this only limits the number of replicas,
+        /// because any number of real nodes can join.
         nodes: u32 = 3 => key("nodes", Number, Shape).range(1, 1_000);
         /// Replicas per partition. A partition can't have more replicas than there are nodes.
         replicas: u32 = 3 => key("replicas", Number, Shape).range(1, 1_000);

@@ -70,8 +70,9 @@ pub fn to_layer(record: &ClusterRecord) -> Settings {
     layer
 }
 
-/// The settings with which a stored cluster continues. Only a flag or `--config` shortens a retention, or sets one where
-/// none is stored. A scenario does not: `check --save` writes a retention that was only assumed or drawn.
+/// The settings with which a stored cluster continues. Only a flag or `--config` shortens a
+/// retention, or sets one where none is stored. A scenario does not: `check --save` writes a
+/// retention that was only assumed or drawn.
 ///
 /// # Errors
 /// If a value has the wrong type.

@@ -90,8 +90,8 @@ impl ClusterConfig {
         self.cluster.drivers > 1 && self.model.rules().restricts_timings
     }
 
-    /// This configuration with a lease interval and a maximum skew, and with other times that suit them. `None` if
-    /// the two don't work together.
+    /// This configuration with a lease interval and a maximum skew, and with other times that suit
+    /// them. `None` if the two don't work together.
     fn with_timings(
         &self,
         interval: Duration,
@@ -138,8 +138,8 @@ impl Settings {
     /// Checks all times of these settings.
     ///
     /// # Errors
-    /// If a value has the wrong type, or the times are not valid. The error then lists flags, and if necessary lines for a
-    /// settings file, with which all times are valid.
+    /// If a value has the wrong type, or the times are not valid. The error then lists flags, and
+    /// if necessary lines for a settings file, with which all times are valid.
     pub fn check_timings(&self, surroundings: Surroundings) -> Result<(), SettingError> {
         let config = self.to_config()?;
         let Err(SettingError(mut text)) = config.validate_timings(surroundings) else {
@@ -161,8 +161,8 @@ impl Settings {
     }
 }
 
-/// Searches for the changes that make invalid times valid. It tries each proposal on the settings, because the times that the
-/// user has not set follow the others.
+/// Searches for the changes that make invalid times valid. It tries each proposal on the settings,
+/// because the times that the user has not set follow the others.
 struct Advisor<'a> {
     settings: &'a Settings,
     /// The invalid configuration of `settings`.
@@ -171,8 +171,8 @@ struct Advisor<'a> {
 }
 
 impl Advisor<'_> {
-    /// One proposal if the lease interval and the maximum skew work together. Otherwise one with a lower skew, and one with a longer
-    /// interval, as far as they exist.
+    /// One proposal if the lease interval and the maximum skew work together. Otherwise one with a
+    /// lower skew, and one with a longer interval, as far as they exist.
     fn alternatives(&self) -> Vec<Vec<Change>> {
         let timings = &self.config.timings;
         let shortest = if self.config.model.rules().restricts_timings {

@@ -1,4 +1,5 @@
-//! [`Diagnosis`]: why groups were lost, and the steps of the timeline that show it. It has no say in when they were lost.
+//! [`Diagnosis`]: why groups were lost, and the steps of the timeline that show it. It has no say
+//! in when they were lost.
 
 use leasehold_format::model::ids::Incarnation;
 use leasehold_format::model::time::ClusterTime;
@@ -110,8 +111,8 @@ impl Evidence {
         }
     }
 
-    /// If no batch was stored when the renewal was due, the cause is whatever has kept the driver from that for the longest
-    /// time. Otherwise the cause is the holder.
+    /// If no batch was stored when the renewal was due, the cause is whatever has kept the driver
+    /// from that for the longest time. Otherwise the cause is the holder.
     fn diagnose_lapse(&self, lapse: &Lapse, from: ClusterTime, now: ClusterTime) -> Diagnosis {
         let mut steps = vec![self.step(
             lapse.renewed_at,

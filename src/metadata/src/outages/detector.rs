@@ -1,7 +1,8 @@
 //! [`OutageDetector`]: turns the observations of a driver into the start and the end of gaps.
 //!
-//! Groups are lost at one of the [symptoms](Symptom), and served when they have a valid lease again, or are dropped. Groups
-//! that never had a lease are in no outage, unless their driver fails before they get one.
+//! Groups are lost at one of the [symptoms](Symptom), and served when they have a valid lease
+//! again, or are dropped. Groups that never had a lease are in no outage, unless their driver fails
+//! before they get one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,8 +25,9 @@ use crate::outages::log::{OutageLog, StoredOutages};
 use crate::outages::outage::OutageRecord;
 use crate::outages::recovery::OpenOutage;
 
-/// What a node reports counts only if it is at least this long after its last outage. Its clock can differ
-/// from the driver's, and the batch that has ended the outage needs time to reach it. It shrinks with short leases.
+/// What a node reports counts only if it is at least this long after its last outage. Its clock can
+/// differ from the driver's, and the batch that has ended the outage needs time to reach it. It
+/// shrinks with short leases.
 const MIN_REPORTED: Duration = Duration::from_millis(500);
 
 /// Finds outages in stored batches and in the observations of a driver.
@@ -41,14 +43,17 @@ pub struct OutageDetector {
     open: BTreeMap<SpanId, OpenOutage>,
     /// If the store has lost the last renewals: the latest expiration that a node has reported.
     lost_until: Option<ClusterTime>,
-    /// The groups whose accepted lease the store has lost. Their holders stop serving at the next batch.
+    /// The groups whose accepted lease the store has lost. Their holders stop serving at the next
+    /// batch.
     undone: Vec<GroupId>,
-    /// The latest end of an outage that another driver has recorded. What nodes report about earlier times is ignored.
+    /// The latest end of an outage that another driver has recorded. What nodes report about
+    /// earlier times is ignored.
     recorded_until: ClusterTime,
 }
 
 impl OutageDetector {
-    /// A detector for a driver. It records observations at once, and outages after [`activate`](Self::activate).
+    /// A detector for a driver. It records observations at once, and outages after
+    /// [`activate`](Self::activate).
     pub fn new(timings: Timings) -> Self {
         Self {
             evidence: Evidence::new(timings),
@@ -127,7 +132,8 @@ impl OutageDetector {
         self.recheck();
     }
 
-    /// Records the begin of a term. Expired leases may be stale now, so their renewal ends no outage before the holder reports.
+    /// Records the begin of a term. Expired leases may be stale now, so their renewal ends no
+    /// outage before the holder reports.
     pub fn record_term(&mut self, now: ClusterTime) {
         for (holder, expiration) in latest_expirations(self.leases.batch()) {
             if expiration <= now && self.evidence.node(holder).reported_at.is_some() {
@@ -159,7 +165,8 @@ impl OutageDetector {
         }
     }
 
-    /// Checks all open outages at the next [`update`](Self::update), because assignments or nodes have changed.
+    /// Checks all open outages at the next [`update`](Self::update), because assignments or nodes
+    /// have changed.
     pub fn recheck(&mut self) {
         for outage in self.open.values_mut() {
             outage.is_idle = false;
@@ -191,7 +198,8 @@ impl OutageDetector {
         let valid_until = report.leases.valid_until(stored, timings.lease_interval);
         let expired_for =
             valid_until.and_then(|until| (time + early_stop).checked_duration_since(until.time()));
-        // Leases that no batch has renewed expire first on the clock that is ahead. That is no fault of its node.
+        // Leases that no batch has renewed expire first on the clock that is ahead. That is no
+        // fault of its node.
         let ahead = if valid_until >= Some(stored) {
             timings.max_skew
         } else {
@@ -250,8 +258,9 @@ impl OutageDetector {
         }
     }
 
-    /// Finds the holders that are still in the topology, but have stopped confirming renewals. The driver prolongs their
-    /// leases if no other replica can take them, so these don't expire in the store.
+    /// Finds the holders that are still in the topology, but have stopped confirming renewals. The
+    /// driver prolongs their leases if no other replica can take them, so these don't expire in the
+    /// store.
     fn find_silent(&mut self, now: ClusterTime, groups: Groups<'_>) {
         if !self.evidence.rules.tracks_node_health {
             return;
@@ -265,7 +274,8 @@ impl OutageDetector {
         }
     }
 
-    /// A node and its groups that count as served and whose lease matches; `None` if there are none. Reads all leases.
+    /// A node and its groups that count as served and whose lease matches; `None` if there are
+    /// none. Reads all leases.
     fn served_by(
         &self,
         id: NodeId,
@@ -284,14 +294,16 @@ impl OutageDetector {
 
     // Changes of the driver's role
 
-    /// The driver has become active. It keeps its own outages if it was not [deactivated](Self::deactivate) since the last call.
+    /// The driver has become active. It keeps its own outages if it was not
+    /// [deactivated](Self::deactivate) since the last call.
     pub fn activate(&mut self, stored: StoredOutages, now: ClusterTime) {
         self.evidence.activated_at = Some(now);
         self.recorded_until = stored.progress.end;
         self.reconcile(stored, now);
     }
 
-    /// Takes the stored outages. Those that the store has lost are written again, and unknown open ones are continued.
+    /// Takes the stored outages. Those that the store has lost are written again, and unknown open
+    /// ones are continued.
     pub fn reconcile(&mut self, stored: StoredOutages, now: ClusterTime) {
         // A group that several outages list can only be waiting in the newest.
         for record in self.log.reconcile(stored).into_iter().rev() {
@@ -311,8 +323,8 @@ impl OutageDetector {
         self.leases.on_gaps_changed();
     }
 
-    /// Takes leases that do not follow the previous ones: those that the driver has read from the store. `written_at` is the
-    /// time of their batch, if the store has it.
+    /// Takes leases that do not follow the previous ones: those that the driver has read from the
+    /// store. `written_at` is the time of their batch, if the store has it.
     pub fn load(&mut self, batch: &LeaseBatch, written_at: Option<ClusterTime>, now: ClusterTime) {
         let is_undone = |old: &&Row| {
             batch
@@ -342,9 +354,9 @@ impl OutageDetector {
         self.recheck();
     }
 
-    /// Opens an outage of the groups whose new lease the previous driver has not published. That driver may have ended
-    /// before it stored their outage, or while their move was still on time. Call it after the first [`load`](Self::load)
-    /// of an active driver.
+    /// Opens an outage of the groups whose new lease the previous driver has not published. That
+    /// driver may have ended before it stored their outage, or while their move was still on time.
+    /// Call it after the first [`load`](Self::load) of an active driver.
     pub fn record_inherited_outage(&mut self, assignments: &Assignments, now: ClusterTime) {
         // The store may have lost the batch that has published these leases.
         if self.lost_until.is_some() || self.evidence.has_just_lost_writes(now) {
@@ -360,7 +372,8 @@ impl OutageDetector {
             }
         }
         let has_offers = !groups.is_empty();
-        // A lease is removed if no replica is up. Its group then moves to an outage of its own, which takes a second write.
+        // A lease is removed if no replica is up. Its group then moves to an outage of its own,
+        // which takes a second write.
         let may_lack_outage = if batch.is_empty() {
             self.open.is_empty() && self.evidence.reported_expiration().is_some()
         } else {
@@ -376,16 +389,17 @@ impl OutageDetector {
         self.lost(&groups, from, Symptom::Inherited { has_offers }, now);
     }
 
-    /// Records that the store has no batch at all, not even an empty one. If a node has reported leases, the store has lost them.
-    /// Call it after [`load`](Self::load).
+    /// Records that the store has no batch at all, not even an empty one. If a node has reported
+    /// leases, the store has lost them. Call it after [`load`](Self::load).
     pub fn record_missing_batch(&mut self) {
         if self.evidence.has_reported_leases() {
             self.lost_until = self.evidence.reported_expiration();
         }
     }
 
-    /// Records that the cluster had an earlier generation. If the store has none of its leases, all groups are in an outage, also
-    /// if no node has reported such a lease yet. Call it after [`load`](Self::load).
+    /// Records that the cluster had an earlier generation. If the store has none of its leases, all
+    /// groups are in an outage, also if no node has reported such a lease yet. Call it after
+    /// [`load`](Self::load).
     pub fn record_earlier_generation(&mut self, now: ClusterTime) {
         if self.leases.batch().is_empty() {
             self.lost_until = self.evidence.reported_expiration().or(Some(now));
@@ -410,7 +424,8 @@ impl OutageDetector {
         }
         self.find_expired(now, groups);
         if let Some(until) = self.leases.lost_renewal_before(written_at, &self.evidence) {
-            // The nodes now drop the leases of the lost batches. These can include tables that this driver has never granted.
+            // The nodes now drop the leases of the lost batches. These can include tables that this
+            // driver has never granted.
             let is_valid = |row: &Row| {
                 row.is_accepted() && row.expiration(batch.common_expiration()).time() > now
             };
@@ -447,7 +462,8 @@ impl OutageDetector {
         self.gaps.forget_old(now);
     }
 
-    /// If the nodes hold leases that the store has lost, all groups are lost when these expire, or at the next batch.
+    /// If the nodes hold leases that the store has lost, all groups are lost when these expire, or
+    /// at the next batch.
     fn end_lost_leases(&mut self, now: ClusterTime, groups: Groups<'_>) {
         if let Some(until) = self.lost_until.take() {
             let all: Vec<_> = groups.assignments.keys().copied().collect();
@@ -467,7 +483,8 @@ impl OutageDetector {
     }
 
     fn on_lapse(&mut self, lapse: &Lapse, held: &[GroupId], now: ClusterTime) {
-        // A node can get leases after its crash, until that is detected. Other nodes have served those groups meanwhile.
+        // A node can get leases after its crash, until that is detected. Other nodes have served
+        // those groups meanwhile.
         let rows = held
             .iter()
             .filter_map(|group| self.leases.batch().get(*group));
@@ -478,8 +495,8 @@ impl OutageDetector {
         self.lost(held, from, Symptom::Lapsed(lapse), now);
     }
 
-    /// Ends the gaps of the groups that have a valid lease `now`, and publishes all changes. A report can show that
-    /// the gaps have ended earlier, at `served_at`.
+    /// Ends the gaps of the groups that have a valid lease `now`, and publishes all changes. A
+    /// report can show that the gaps have ended earlier, at `served_at`.
     fn find_served(&mut self, served_at: ClusterTime, now: ClusterTime, groups: Groups<'_>) {
         if self.open.is_empty() {
             return;
@@ -506,7 +523,8 @@ impl OutageDetector {
         self.publish(now);
     }
 
-    /// Gives the groups without a replica an outage of their own, if their node also had groups that can fail over.
+    /// Gives the groups without a replica an outage of their own, if their node also had groups
+    /// that can fail over.
     fn split_stranded(&mut self, groups: Groups<'_>) {
         let mut split = Vec::new();
         for (id, outage) in &self.open {
@@ -521,7 +539,8 @@ impl OutageDetector {
         self.open.extend(split);
     }
 
-    /// The outage of leases that have expired so long ago that an active driver would have reported it. The caller numbers it.
+    /// The outage of leases that have expired so long ago that an active driver would have reported
+    /// it. The caller numbers it.
     pub fn preview(
         timings: Timings,
         rules: Rules,

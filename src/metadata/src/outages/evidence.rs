@@ -51,7 +51,8 @@ pub(super) struct NodeEvidence {
     heard_at: Option<ClusterTime>,
     /// Time between its last two reports.
     pub report_interval: Duration,
-    /// How old its last report has lately been when the next one arrived. It follows a rise at once, and a fall slowly.
+    /// How old its last report has lately been when the next one arrived. It follows a rise at
+    /// once, and a fall slowly.
     usual_report_age: Duration,
     /// The newest batch that the node has reported.
     pub applied: Option<AppliedBatch>,
@@ -74,20 +75,25 @@ pub(super) struct NodeEvidence {
     pub wrong_clock_at: Option<ClusterTime>,
     /// When the driver last found it stalled.
     pub stalled_at: Option<ClusterTime>,
-    /// Whether its leases count as expired until its next report, even if the stored ones are valid.
+    /// Whether its leases count as expired until its next report, even if the stored ones are
+    /// valid.
     pub has_missed_renewal: bool,
-    /// When its leases may have become stale. Its first reports can arrive before its requests for new ones.
+    /// When its leases may have become stale. Its first reports can arrive before its requests for
+    /// new ones.
     pub stale_at: ClusterTime,
-    /// The end of the last pause that was handled. A node repeats a pause in its reports for some seconds.
+    /// The end of the last pause that was handled. A node repeats a pause in its reports for some
+    /// seconds.
     pub paused_until: ClusterTime,
     /// Its Done: it has outlived the leases that expire until this time.
     pub done_until: Option<ClusterTime>,
-    /// When a batch last gave it leases of groups in an outage. Its reports lack them until that batch has arrived.
+    /// When a batch last gave it leases of groups in an outage. Its reports lack them until that
+    /// batch has arrived.
     pub served_again_at: ClusterTime,
 }
 
 impl NodeEvidence {
-    /// Whether the node has failed or restarted since its last report, or its next report is overdue.
+    /// Whether the node has failed or restarted since its last report, or its next report is
+    /// overdue.
     pub(super) fn has_stopped_reporting(&self, now: ClusterTime) -> bool {
         let is_gone =
             self.replaced_at.is_some() || (!self.is_leaving && self.left_at > self.reported_at);
@@ -100,8 +106,8 @@ impl NodeEvidence {
         self.left_at.filter(|time| !self.is_up || *time >= since)
     }
 
-    /// When the node fell silent, if it came back too shortly before `time` to say why. A node reports that its machine was
-    /// frozen only after it has measured the time again.
+    /// When the node fell silent, if it came back too shortly before `time` to say why. A node
+    /// reports that its machine was frozen only after it has measured the time again.
     pub(super) fn unexplained_silence(&self, time: ClusterTime) -> Option<ClusterTime> {
         let has_just_returned =
             self.is_up && !self.is_leaving && time < self.joined_at + MAX_REPORT_INTERVAL / 2;
@@ -109,7 +115,8 @@ impl NodeEvidence {
             .filter(|since| has_just_returned && self.paused_until <= *since)
     }
 
-    /// When the service of a node that has stayed in the topology went down, if it was down at any time since `since`.
+    /// When the service of a node that has stayed in the topology went down, if it was down at any
+    /// time since `since`.
     pub(super) fn service_failure(&self, since: ClusterTime) -> Option<ClusterTime> {
         let down = self.service_down?;
         let is_recent = down.to.is_none_or(|to| to >= since);
@@ -130,7 +137,8 @@ pub(super) struct ServiceDowntime {
 pub(super) struct AppliedBatch {
     pub time: ClusterTime,
     pub expiration: ClusterTime,
-    /// The time of the earliest reported batch from which each later one was written before the leases had expired.
+    /// The time of the earliest reported batch from which each later one was written before the
+    /// leases had expired.
     pub renewed_since: ClusterTime,
 }
 
@@ -178,15 +186,16 @@ impl Evidence {
         self.nodes.entry(id).or_default()
     }
 
-    /// The last batch that each node has reported, unless its expiration is that of offers, which is far in the future.
+    /// The last batch that each node has reported, unless its expiration is that of offers, which
+    /// is far in the future.
     pub(super) fn reported_renewals(&self) -> impl Iterator<Item = AppliedBatch> {
         let max_validity = 2 * self.timings.lease_interval;
         let applied = self.nodes.values().filter_map(|node| node.applied);
         applied.filter(move |batch| batch.expiration < batch.time + max_validity)
     }
 
-    /// Whether the reports show that the cluster has had leases. A batch alone does not show that, because a driver sends the
-    /// nodes an empty one before it has stored any.
+    /// Whether the reports show that the cluster has had leases. A batch alone does not show that,
+    /// because a driver sends the nodes an empty one before it has stored any.
     pub(super) fn has_reported_leases(&self) -> bool {
         self.nodes.values().any(|node| node.knows_leases)
     }
@@ -199,8 +208,9 @@ impl Evidence {
             .max()
     }
 
-    /// The nodes that are up, and have sent no report for so long that they count as unreachable. With each, the time from which it
-    /// has no confirmed lease. Nodes with a missed renewal are left out.
+    /// The nodes that are up, and have sent no report for so long that they count as unreachable.
+    /// With each, the time from which it has no confirmed lease. Nodes with a missed renewal are
+    /// left out.
     pub(super) fn silent_nodes(&self, now: ClusterTime) -> Vec<(NodeId, ClusterTime)> {
         let max_silence = self.timings.unreachable_after() + MAX_REPORT_INTERVAL;
         inject!(SilentTooEarly, let max_silence = MAX_REPORT_INTERVAL);
@@ -218,7 +228,8 @@ impl Evidence {
         silent.collect()
     }
 
-    /// Records a report that was sent at `sent`. Returns the time of the previous one, or `None` if this one is older.
+    /// Records a report that was sent at `sent`. Returns the time of the previous one, or `None` if
+    /// this one is older.
     pub(super) fn record_report(
         &mut self,
         report: &NodeReport,
@@ -239,7 +250,8 @@ impl Evidence {
         Some(previous)
     }
 
-    /// Records the batch that a node has applied. That needs no clock, so it is known before the node's first report counts.
+    /// Records the batch that a node has applied. That needs no clock, so it is known before the
+    /// node's first report counts.
     pub fn record_applied(&mut self, node: NodeId, leases: &AppliedLeases, now: ClusterTime) {
         let node = self.node_mut(node);
         node.heard_at = Some(now);
@@ -346,7 +358,8 @@ impl Evidence {
         periods.filter(move |(_, _, to)| *to > since)
     }
 
-    /// Whether the store has refused a write since a time, or has not answered for a lease interval.
+    /// Whether the store has refused a write since a time, or has not answered for a lease
+    /// interval.
     pub(super) fn is_store_unavailable(&self, since: ClusterTime, now: ClusterTime) -> bool {
         self.states(since, now).any(|(state, from, to)| {
             let is_long = to - from > self.timings.lease_interval;
@@ -354,7 +367,8 @@ impl Evidence {
         })
     }
 
-    /// Whether the driver was unable to renew leases for a quarter of the time in which their renewal was due.
+    /// Whether the driver was unable to renew leases for a quarter of the time in which their
+    /// renewal was due.
     pub(super) fn was_driver_hindered(&self, expiration: ClusterTime, now: ClusterTime) -> bool {
         let hindered = self.time_since_due(expiration, now, |state| state != DriverState::Working);
         4 * hindered >= self.timings.due_within()
@@ -365,7 +379,8 @@ impl Evidence {
         expiration - self.timings.due_within()
     }
 
-    /// How long the driver was in the matching states since the renewal of leases with this expiration was due.
+    /// How long the driver was in the matching states since the renewal of leases with this
+    /// expiration was due.
     pub(super) fn time_since_due(
         &self,
         expiration: ClusterTime,

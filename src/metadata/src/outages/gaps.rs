@@ -1,7 +1,8 @@
 //! [`Gaps`]: the times in which each group was not served, and the outages that these gaps form.
 //!
-//! A group is either served or in a gap, and only [`lost`](Gaps::lost) and [`served`](Gaps::served) change that. Their callers
-//! pass estimated times, which can be late, repeated or out of order. Two rules hold whatever they pass:
+//! A group is either served or in a gap, and only [`lost`](Gaps::lost) and [`served`](Gaps::served)
+//! change that. Their callers pass estimated times, which can be late, repeated or out of order.
+//! Two rules hold whatever they pass:
 //!
 //! * A gap starts no earlier than the group's previous gap has ended, so no time counts twice.
 //! * An outage lasts from the first start of its gaps to their last end.
@@ -41,7 +42,8 @@ pub(super) struct Span {
     pub groups: Arc<GroupSet>,
     /// The groups that are still not served.
     pub waiting: GroupSet,
-    /// The last end of a gap that one of its groups had in another span. `from` never moves before it.
+    /// The last end of a gap that one of its groups had in another span. `from` never moves before
+    /// it.
     not_before: ClusterTime,
 }
 
@@ -81,8 +83,8 @@ impl Gaps {
 
     /// Starts a gap for each of the groups that is served, and returns the spans of these gaps.
     ///
-    /// A gap joins the first of the `similar` spans that it can join without making that span overlap an earlier gap of one of
-    /// its groups. Otherwise it gets a new span.
+    /// A gap joins the first of the `similar` spans that it can join without making that span
+    /// overlap an earlier gap of one of its groups. Otherwise it gets a new span.
     pub(super) fn lost(
         &mut self,
         groups: &[GroupId],
@@ -135,7 +137,8 @@ impl Gaps {
         }
     }
 
-    /// Continues an outage that another driver has stored. Its groups are lost, unless they wait in another span.
+    /// Continues an outage that another driver has stored. Its groups are lost, unless they wait in
+    /// another span.
     pub(super) fn resume(&mut self, groups: Arc<GroupSet>, from: ClusterTime) -> SpanId {
         let lost: Vec<_> = groups
             .iter()
@@ -150,7 +153,8 @@ impl Gaps {
         id
     }
 
-    /// Moves some waiting groups of a span to a new span, and returns the new one. Does nothing if either would be empty.
+    /// Moves some waiting groups of a span to a new span, and returns the new one. Does nothing if
+    /// either would be empty.
     pub(super) fn split(&mut self, id: SpanId, groups: &[GroupId]) -> Option<SpanId> {
         let old = self.open.get_mut(&id)?;
         let start_of = |group| match self.last.get(&group) {
@@ -179,7 +183,8 @@ impl Gaps {
         Some(new)
     }
 
-    /// Removes a span in which no group waits. The log lists all its groups until its end, so their next gaps start after that.
+    /// Removes a span in which no group waits. The log lists all its groups until its end, so their
+    /// next gaps start after that.
     pub(super) fn close(&mut self, id: SpanId) {
         let Some(span) = self.open.remove(&id) else {
             return;
@@ -192,7 +197,8 @@ impl Gaps {
         }
     }
 
-    /// Frees the memory of gaps that have ended long ago. It reads the gaps only once in [`REMEMBERED_FOR`].
+    /// Frees the memory of gaps that have ended long ago. It reads the gaps only once in
+    /// [`REMEMBERED_FOR`].
     pub(super) fn forget_old(&mut self, now: ClusterTime) {
         if now < self.swept_at + REMEMBERED_FOR {
             return;

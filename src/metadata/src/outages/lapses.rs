@@ -1,4 +1,5 @@
-//! [`WatchedLeases`]: finds the stored leases that have ended, and estimates when their holders stopped serving.
+//! [`WatchedLeases`]: finds the stored leases that have ended, and estimates when their holders
+//! stopped serving.
 //!
 //! A renewal of unchanged leases takes constant time.
 
@@ -62,13 +63,15 @@ impl Lapse {
         evidence.writes_lost_at >= Some(self.renewed_at)
     }
 
-    /// Whether the driver and the store have worked. Otherwise missing reports say nothing about the holder.
+    /// Whether the driver and the store have worked. Otherwise missing reports say nothing about
+    /// the holder.
     pub(super) fn concerns_holder(&self, evidence: &Evidence, now: ClusterTime) -> bool {
         !self.follows_lost_writes(evidence)
             && (self.is_left_out || !evidence.was_driver_hindered(self.expiration, now))
     }
 
-    /// The last report of a holder that was to lose the lease, unless that report shows that the holder has outlived the lease.
+    /// The last report of a holder that was to lose the lease, unless that report shows that the
+    /// holder has outlived the lease.
     fn last_sign_of_life(&self, evidence: &Evidence) -> Option<ClusterTime> {
         let node = evidence.node(self.holder.id);
         let is_ending = self.is_moved || !node.is_up || node.absence(self.renewed_at).is_some();
@@ -77,7 +80,8 @@ impl Lapse {
             .filter(|time| is_ending && !is_done && *time < self.at)
     }
 
-    /// Whether the holder's next report may still be on its way. That report would show that it has served until the end.
+    /// Whether the holder's next report may still be on its way. That report would show that it has
+    /// served until the end.
     pub(super) fn awaits_report(&self, evidence: &Evidence, now: ClusterTime) -> bool {
         let node = evidence.node(self.holder.id);
         let is_recent = |time: ClusterTime| now < time + node.report_interval + MAX_REPORT_INTERVAL;
@@ -179,8 +183,8 @@ impl WatchedLeases {
         }
     }
 
-    /// The expiration of a lease. Its holder knows a later one if it has batches that this driver has not seen stored,
-    /// and that were written in time to renew the lease.
+    /// The expiration of a lease. Its holder knows a later one if it has batches that this driver
+    /// has not seen stored, and that were written in time to renew the lease.
     pub(super) fn expiration(&self, row: &Row, evidence: &Evidence) -> ClusterTime {
         if let Some(stale) = self.stale.get(&row.group()) {
             return stale.reported_at;
@@ -195,7 +199,8 @@ impl WatchedLeases {
         }
     }
 
-    /// The expiration of a renewal that nodes have got between this batch and the next stored one. The store has lost that renewal.
+    /// The expiration of a renewal that nodes have got between this batch and the next stored one.
+    /// The store has lost that renewal.
     pub(super) fn lost_renewal_before(
         &self,
         next_written_at: ClusterTime,

@@ -1,8 +1,8 @@
 //! [`OutageLog`]: numbers the outages, and decides which of them to write to the store.
 //!
-//! The stored log has a version. Each write names the version that it follows, and raises it. So a delayed write changes
-//! nothing, and a store that has lost writes has another version than the driver expects. The driver then
-//! [reconciles](OutageLog::reconcile) the store with its memory.
+//! The stored log has a version. Each write names the version that it follows, and raises it. So a
+//! delayed write changes nothing, and a store that has lost writes has another version than the
+//! driver expects. The driver then [reconciles](OutageLog::reconcile) the store with its memory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use crate::outages::outage::{MAX_PLANNED_MOVE, OutageProgress, OutageRecord, Ste
 /// Maximum number of ended outages that wait to be stored. The oldest one is dropped.
 const MAX_UNSTORED: usize = 1_024;
 
-/// Number of ended outages that stay in memory after they were stored, in case the store loses them.
+/// Number of ended outages that stay in memory after they were stored, in case the store loses
+/// them.
 const MAX_REMEMBERED: usize = 16;
 
 /// What a driver needs of the stored outages.
@@ -65,7 +66,8 @@ impl Entry {
 }
 
 impl OutageLog {
-    /// Takes the present state of an outage, and gives it a number if it has none. A planned move is left out until it is late.
+    /// Takes the present state of an outage, and gives it a number if it has none. A planned move
+    /// is left out until it is late.
     pub(super) fn put(&mut self, record: &mut OutageRecord, now: ClusterTime) {
         let is_planned = record.is_planned();
         let outage = &mut record.outage;
@@ -103,7 +105,8 @@ impl OutageLog {
         }
     }
 
-    /// Takes what the store has, and schedules the writes that it has lost. Returns the open outages that are not in memory.
+    /// Takes what the store has, and schedules the writes that it has lost. Returns the open
+    /// outages that are not in memory.
     pub(super) fn reconcile(&mut self, stored: StoredOutages) -> Vec<OutageRecord> {
         let StoredOutages { progress, mut open } = stored;
         self.stored_version = progress.version;
@@ -128,7 +131,8 @@ impl OutageLog {
         std::mem::take(&mut self.open_changes)
     }
 
-    /// The write of the oldest outage that the store lacks. Call it only while no such write is pending.
+    /// The write of the oldest outage that the store lacks. Call it only while no such write is
+    /// pending.
     pub fn next_write(&mut self, time: ClusterTime) -> Option<OutageWrite> {
         let entry = self
             .entries
@@ -142,7 +146,8 @@ impl OutageLog {
         })
     }
 
-    /// Records that a write is stored. Returns whether it has stored the end of its outage for the first time.
+    /// Records that a write is stored. Returns whether it has stored the end of its outage for the
+    /// first time.
     pub fn on_stored(&mut self, write: &OutageWrite) -> bool {
         self.stored_version = write.progress.version;
         let entry = self.entries.get_mut(&write.record.outage.number);
@@ -164,7 +169,8 @@ impl OutageLog {
         is_new_end
     }
 
-    /// The version that the stored log should have. `None` if no outage is in memory, so that none could be stored again.
+    /// The version that the stored log should have. `None` if no outage is in memory, so that none
+    /// could be stored again.
     pub fn expected_version(&self) -> Option<u64> {
         (!self.entries.is_empty()).then_some(self.stored_version)
     }
@@ -178,7 +184,8 @@ impl OutageLog {
     }
 }
 
-/// The number of steps that are worth a write. An acceptance is not, because the next batch changes the outage anyway.
+/// The number of steps that are worth a write. An acceptance is not, because the next batch changes
+/// the outage anyway.
 fn step_count(record: &OutageRecord) -> usize {
     let steps = record.timeline.iter();
     steps.filter(|step| step.step != StepKind::Accepted).count()

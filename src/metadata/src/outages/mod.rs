@@ -1,14 +1,19 @@
 //! Outages: when partitions were not served, which ones, and why.
 //!
-//! The active driver records them from what it can observe: the stored leases, the reports of nodes, and the replies of
-//! the store. An import records them from the batches of a dump, with the same code.
+//! The active driver records them from what it can observe: the stored leases, the reports of
+//! nodes, and the replies of the store. An import records them from the batches of a dump, with the
+//! same code.
 //!
 //! [`OutageDetector`] connects these parts:
 //!
-//! * [`Evidence`] keeps the observations, and `lapses` finds the stored leases that are no longer served.
-//! * `gaps` has one state for each partition. The times and the partitions of each outage follow from these states.
-//! * `causes` and `recovery` give an outage its cause and its timeline. They never change its start or its end.
-//! * [`OutageLog`] numbers the outages, and keeps the [stored ones](crate::records::outages) in line with its memory.
+//! * [`Evidence`] keeps the observations, and `lapses` finds the stored leases that are no longer
+//!   served.
+//! * `gaps` has one state for each partition. The times and the partitions of each outage follow
+//!   from these states.
+//! * `causes` and `recovery` give an outage its cause and its timeline. They never change its start
+//!   or its end.
+//! * [`OutageLog`] numbers the outages, and keeps the [stored ones](crate::records::outages) in
+//!   line with its memory.
 //!
 //! All times are whole milliseconds, so that an outage is the same in memory and in the store.
 

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 /// A planned move of leases is an outage only if it takes longer than this.
 pub const MAX_PLANNED_MOVE: Duration = Duration::from_secs(1);
 
-/// A time during which partitions that had been served were not served. An outage has one cause. Times are cluster
-/// time in milliseconds since the Unix epoch.
+/// A time during which partitions that had been served were not served. An outage has one cause.
+/// Times are cluster time in milliseconds since the Unix epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
 pub struct Outage {
@@ -56,8 +56,8 @@ impl OutageCause {
 
 macro_rules! causes {
     ($($(#[doc = $doc:literal])+ $variant:ident $name:literal,)*) => {
-        /// Why partitions were not served. If one problem began an outage and a second problem made it last long,
-        /// the second problem counts as the cause.
+        /// Why partitions were not served. If one problem began an outage and a second problem made
+        /// it last long, the second problem counts as the cause.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
         #[serde(rename_all = "kebab-case")]
         #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
@@ -88,9 +88,11 @@ causes! {
     NodeStopped "node-stopped",
     /// The process of a leaseholder did not run for some time. It kept its leases.
     NodePaused "node-paused",
-    /// A leaseholder was up, but renewals did not reach it in time, or its reports did not reach the driver.
+    /// A leaseholder was up, but renewals did not reach it in time, or its reports did not reach
+    /// the driver.
     NodeStalled "node-stalled",
-    /// The service next to a leaseholder failed its health checks. Its leases moved when they had expired.
+    /// The service next to a leaseholder failed its health checks. Its leases moved when they had
+    /// expired.
     ServiceDown "service-down",
     /// The clock of a leaseholder differed from that of the driver by more than the maximum skew.
     WrongClock "wrong-clock",
@@ -98,7 +100,8 @@ causes! {
     StoreSlow "store-slow",
     /// The store refused the renewal, or did not answer for a whole lease interval.
     StoreUnavailable "store-unavailable",
-    /// The store lost leases that it had acknowledged: it was restored from a backup, or keys were deleted.
+    /// The store lost leases that it had acknowledged: it was restored from a backup, or keys were
+    /// deleted.
     StoreLostWrites "store-lost-writes",
     /// No driver renewed the leases: none was active, or the active one was paused.
     NoDriver "no-driver",

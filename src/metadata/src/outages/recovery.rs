@@ -62,7 +62,8 @@ impl OpenOutage {
         }
     }
 
-    /// Continues a stored outage. If it was stored while no driver was active, its cause is found now.
+    /// Continues a stored outage. If it was stored while no driver was active, its cause is found
+    /// now.
     pub(super) fn resume(record: OutageRecord, evidence: &Evidence, now: ClusterTime) -> Self {
         let mut outage = Self::new(record);
         let record = &mut outage.record;
@@ -316,8 +317,8 @@ impl OpenOutage {
     }
 }
 
-/// The longest time between the lapses of a lost node that count as one outage. Its first leases can
-/// expire at once, and the others can still be renewed before the driver notices the loss.
+/// The longest time between the lapses of a lost node that count as one outage. Its first leases
+/// can expire at once, and the others can still be renewed before the driver notices the loss.
 fn max_spread_of_lapses(evidence: &Evidence) -> Duration {
     2 * evidence.timings.lease_interval
 }

@@ -1,7 +1,7 @@
 //! How many partitions a cluster can have, with its settings and its store.
 //!
-//! A change that exceeds a limit is refused before it is stored. The limits are estimates, so a driver also handles a batch
-//! that is too large all the same (`writer.rs` of the driver).
+//! A change that exceeds a limit is refused before it is stored. The limits are estimates, so a
+//! driver also handles a batch that is too large all the same (`writer.rs` of the driver).
 
 use leasehold_format::codec::{Format, naive_row_size, naive_size};
 use leasehold_format::model::batch::LeaseBatch;
@@ -17,8 +17,9 @@ use crate::catalog::record::ClusterKind;
 use crate::catalog::storage_policy::StorageFormat;
 use crate::counted::count;
 
-/// The partitions that a driver process may have for each millisecond of the lease interval. Some of its steps handle all
-/// partitions at once, for example when a node joins or a table is dropped, and a renewal must wait for such a step.
+/// The partitions that a driver process may have for each millisecond of the lease interval. Some
+/// of its steps handle all partitions at once, for example when a node joins or a table is dropped,
+/// and a renewal must wait for such a step.
 const MAX_GROUPS_PER_MS: u64 = 125;
 
 /// Maximum size of the node names of all leases of a batch together, megabytes.
@@ -34,8 +35,8 @@ const MAX_NAME_MEGABYTES: u64 = 256;
 )]
 pub struct NamesTooLong(u64);
 
-/// Checks a batch from another system. Most formats store a name once, but `naive` and lists of leases repeat it for each
-/// lease, so a small file could fill the memory.
+/// Checks a batch from another system. Most formats store a name once, but `naive` and lists of
+/// leases repeat it for each lease, so a small file could fill the memory.
 ///
 /// # Errors
 /// If the repeated names take more than 256 MB.
@@ -47,14 +48,16 @@ pub fn check_name_bytes(batch: &LeaseBatch) -> Result<(), NamesTooLong> {
     }
 }
 
-/// The partitions that a driver process may have with any lease interval. A longer interval does not make the time-outs of
-/// connections and standbys longer.
+/// The partitions that a driver process may have with any lease interval. A longer interval does
+/// not make the time-outs of connections and standbys longer.
 const MAX_GROUPS_OF_PROCESS: u64 = 2_000_000;
 
-/// The size that a batch of a driver process may have for each millisecond of the lease interval, bytes.
+/// The size that a batch of a driver process may have for each millisecond of the lease interval,
+/// bytes.
 const MAX_BYTES_PER_MS: u64 = 8_000;
 
-/// The size of the conditions, the size record and the other small parts of a batch's transaction, bytes.
+/// The size of the conditions, the size record and the other small parts of a batch's transaction,
+/// bytes.
 const TRANSACTION_BYTES: u64 = 2_000;
 
 /// The size of the operation with which a snapshot deletes a delta, bytes.
@@ -63,8 +66,9 @@ const DELETION_BYTES: u64 = 64;
 /// The size of a node in the dictionary of a batch, without its name, bytes.
 const NODE_BYTES: u64 = 20;
 
-/// Checks that the store and a driver can handle a cluster. `old` is its record before the change, if it has one. A cluster that
-/// is above a limit already can still start, and can be changed in any way that does not make that worse. May block.
+/// Checks that the store and a driver can handle a cluster. `old` is its record before the change,
+/// if it has one. A cluster that is above a limit already can still start, and can be changed in
+/// any way that does not make that worse. May block.
 ///
 /// # Errors
 /// With the lowest limit that is exceeded, and how to raise it.
@@ -75,7 +79,8 @@ pub fn check_capacity(
 ) -> Result<(), SettingError> {
     let limit_of = |catalog: &Catalog| {
         let storage = catalog.settings().store.storage_format();
-        // Asking etcd for its quota takes a request, and only whole batches have a limit that depends on it.
+        // Asking etcd for its quota takes a request, and only whole batches have a limit that
+        // depends on it.
         let usage = match storage.snapshot_every {
             1 => store.quota_usage(),
             _ => None,
@@ -111,8 +116,8 @@ pub fn check_capacity(
     )))
 }
 
-/// The most partitions that [`check_capacity`] allows a driver process, if it uses this format and its store has these
-/// limits in bytes.
+/// The most partitions that [`check_capacity`] allows a driver process, if it uses this format and
+/// its store has these limits in bytes.
 pub fn max_groups_of_driver(
     catalog: &Catalog,
     storage: StorageFormat,
@@ -219,7 +224,8 @@ fn lowest_limit(deployment: &Deployment, catalog: &Catalog) -> Limit {
 
 /// The number of leases whose whole batch fits into a transaction of this size.
 ///
-/// The sizes are those after a long run, when the leases have different starts. docs/BENCHMARKS.md has the measurements.
+/// The sizes are those after a long run, when the leases have different starts. docs/BENCHMARKS.md
+/// has the measurements.
 fn groups_in(transaction_bytes: u64, storage: StorageFormat, catalog: &Catalog) -> u64 {
     let names = catalog.nodes().iter().map(|name| name.len());
     let longest_name = names.max().unwrap_or(0);

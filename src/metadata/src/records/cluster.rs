@@ -22,8 +22,9 @@ pub fn read_catalog(store: &dyn Metastorage) -> Result<Option<Catalog>, ReadErro
     Ok(catalog.transpose().map_err(RecordError::Cluster)?)
 }
 
-/// Stores a record if the store has the expected one, or none. Returns [`StoreReply::Committed`], or [`StoreReply::Record`]
-/// with what it has instead. Compares values, because a restored store uses revisions again. May block.
+/// Stores a record if the store has the expected one, or none. Returns [`StoreReply::Committed`],
+/// or [`StoreReply::Record`] with what it has instead. Compares values, because a restored store
+/// uses revisions again. May block.
 ///
 /// # Errors
 /// If the store fails.

@@ -1,11 +1,12 @@
 //! The safety rule of the store: the conditions under which a driver's write is committed.
 //!
-//! Only the driver that has last written the epoch can write. It can't overwrite a batch that it has not read, or continue
-//! one that the store has lost. Once a batch is stored, its conditions are false, so repeating its request stores nothing.
-//! But if the store loses a batch or a takeover, a late copy of that request can be stored again.
+//! Only the driver that has last written the epoch can write. It can't overwrite a batch that it
+//! has not read, or continue one that the store has lost. Once a batch is stored, its conditions
+//! are false, so repeating its request stores nothing. But if the store loses a batch or a
+//! takeover, a late copy of that request can be stored again.
 //!
-//! Each time in this file is a timestamp of cluster time, from the hybrid clock of the driver that made the write. It only
-//! identifies that write, and is never compared with a clock.
+//! Each time in this file is a timestamp of cluster time, from the hybrid clock of the driver that
+//! made the write. It only identifies that write, and is never compared with a clock.
 
 use leasehold_injected_bugs::inject;
 use leasehold_metastorage::store::{Condition, Revision};
@@ -18,7 +19,8 @@ use crate::records::request::{BatchWrite, Epoch, RecordKind};
 /// Number of conditions that a batch can have, for reserving memory.
 const MAX_CONDITIONS: usize = 7;
 
-/// The conditions of a takeover: the standby has seen the last epoch and, if one is given, the last heartbeat.
+/// The conditions of a takeover: the standby has seen the last epoch and, if one is given, the last
+/// heartbeat.
 pub(super) fn takeover_conditions(epoch: Revision, heartbeat: Option<Revision>) -> Vec<Condition> {
     let mut conditions = vec![Condition::ModRevision(EPOCH_KEY.into(), epoch)];
     inject!(HeartbeatIgnored, return conditions);
@@ -39,7 +41,8 @@ pub(super) fn epoch_conditions(epoch: Epoch) -> Vec<Condition> {
     conditions
 }
 
-/// The conditions of a batch: the driver has the epoch, and the store has exactly the state that the batch continues.
+/// The conditions of a batch: the driver has the epoch, and the store has exactly the state that
+/// the batch continues.
 pub(super) fn batch_conditions(write: &BatchWrite) -> Vec<Condition> {
     let mut conditions = epoch_conditions(write.epoch);
     inject!(NoEpochCondition, conditions.clear());
@@ -60,8 +63,9 @@ pub(super) fn batch_conditions(write: &BatchWrite) -> Vec<Condition> {
     // and no later delta.
     conditions.push(Condition::Absent(delta_key(last_delta + 1)));
 
-    // Each batch is stored with a record of its size in bytes, whose key has the time of the batch. A restored store uses revisions again, but
-    // that key belongs to one batch only. The driver knows the previous time from the reply to one of its writes.
+    // Each batch is stored with a record of its size in bytes, whose key has the time of the batch.
+    // A restored store uses revisions again, but that key belongs to one batch only. The driver
+    // knows the previous time from the reply to one of its writes.
     if let Some(time) = write.previous_time {
         conditions.push(Condition::ModRevision(
             size_key(time),

@@ -1,7 +1,8 @@
 //! Copies a cluster into a store that chooses its own revisions, as etcd does.
 //!
-//! Deltas and size records depend on their revisions. So the leases become one snapshot, and the rows are merged into their buckets.
-//! The cluster record is written last: until then, drivers wait.
+//! Deltas and size records depend on their revisions. So the leases become one snapshot, and the
+//! rows are merged into their buckets. The cluster record is written last: until then, drivers
+//! wait.
 
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metastorage::store::{
@@ -25,8 +26,8 @@ const MAX_KEYS: usize = 100;
 /// Size of the values at which a transaction is complete. etcd allows 1.5 MiB.
 const MAX_BYTES: usize = 256 << 10;
 
-/// Checks that a store is not inside or around the prefix of another cluster. Backups and deletions of the outer cluster would
-/// include the keys of the inner one. May block.
+/// Checks that a store is not inside or around the prefix of another cluster. Backups and deletions
+/// of the outer cluster would include the keys of the inner one. May block.
 ///
 /// # Errors
 /// If it is, or if the store fails.
@@ -37,11 +38,13 @@ pub fn check_not_nested(store: &dyn Metastorage) -> Result<(), PrefixError> {
     }
 }
 
-/// Repeats [`check_not_nested`] after the first write to an empty prefix, and takes that write back if the prefix is nested. Of two
-/// processes that write to nested prefixes at once, at least one sees the key of the other. May block.
+/// Repeats [`check_not_nested`] after the first write to an empty prefix, and takes that write back
+/// if the prefix is nested. Of two processes that write to nested prefixes at once, at least one
+/// sees the key of the other. May block.
 ///
 /// # Errors
-/// If the prefix is nested, or the store fails. After such a failure the write may remain, so the error is an unknown outcome.
+/// If the prefix is nested, or the store fails. After such a failure the write may remain, so the
+/// error is an unknown outcome.
 pub fn confirm_not_nested(
     store: &dyn Metastorage,
     key: &[u8],

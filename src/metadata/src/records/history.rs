@@ -17,7 +17,8 @@ use leasehold_format::model::time::DurationExt;
 pub(crate) struct HistoryChecker {
     max_skew: Duration,
     last: LeaseBatch,
-    /// Whether a denied lease of `last` has the common expiration, so that a renewal would prolong it.
+    /// Whether a denied lease of `last` has the common expiration, so that a renewal would prolong
+    /// it.
     is_common_denied: bool,
     ended_leases: GroupMap<EndedLeases>,
     /// The latest stored Done of each node.
@@ -55,8 +56,9 @@ impl HistoryChecker {
         self.done_until.extend(done_until);
     }
 
-    /// Checks the next batch against all previous ones. Returns descriptions of the broken rules. `is_done_known` is false
-    /// if a compaction may have deleted the Done that was stored with the batch.
+    /// Checks the next batch against all previous ones. Returns descriptions of the broken rules.
+    /// `is_done_known` is false if a compaction may have deleted the Done that was stored with the
+    /// batch.
     pub(crate) fn check(&mut self, batch: &LeaseBatch, is_done_known: bool) -> Vec<String> {
         let mut violations = Vec::new();
         let last = std::mem::replace(&mut self.last, batch.clone());

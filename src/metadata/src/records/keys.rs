@@ -27,7 +27,8 @@ pub const DELTA_PREFIX: &[u8] = b"lease/delta/";
 pub const HEARTBEAT_KEY: &[u8] = b"lease/beat";
 /// Key of the epoch.
 pub const EPOCH_KEY: &[u8] = b"lease/epoch";
-/// Key of the number of nodes that the active driver reaches. It is written only while these are too few.
+/// Key of the number of nodes that the active driver reaches. It is written only while these are
+/// too few.
 pub const REACH_KEY: &[u8] = b"lease/reach";
 /// Key of the Done of the nodes whose leases the batch of the same revision replaces early.
 pub const DONE_KEY: &[u8] = b"lease/done";
@@ -79,7 +80,8 @@ fn time_key(prefix: &[u8], time: HybridTimestamp) -> Vec<u8> {
     numbered_key(prefix, time.packed(), 16)
 }
 
-/// A prefix and a hexadecimal number of at least `min_digits` digits. Each renewal needs several, and `format!` is slower.
+/// A prefix and a hexadecimal number of at least `min_digits` digits. Each renewal needs several,
+/// and `format!` is slower.
 fn numbered_key(prefix: &[u8], number: u64, min_digits: u32) -> Vec<u8> {
     let digits = (u64::BITS - number.leading_zeros())
         .div_ceil(4)
@@ -202,7 +204,8 @@ pub(super) fn find_damage(entry: &Entry) -> Option<RecordError> {
     }
 }
 
-/// Returns the value of [`DONE_KEY`]: for each node its id and a packed timestamp, 24 bytes, big-endian.
+/// Returns the value of [`DONE_KEY`]: for each node its id and a packed timestamp, 24 bytes,
+/// big-endian.
 pub(crate) fn encode_done(done_until: &BTreeMap<NodeId, HybridTimestamp>) -> Bytes {
     let words = done_until.iter().flat_map(|(node, until)| {
         let (high, low) = node.halves();

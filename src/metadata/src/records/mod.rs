@@ -19,8 +19,8 @@
 //! | `scenario/definition`, `scenario/progress` | the scenario of `leasehold run`, and its position; see [`scenario`] |
 //!
 //! The stored leases are the snapshot with all deltas applied, which are numbered from 1 without a
-//! gap. A new snapshot deletes the deltas before it. A delta that only renews replaces the last one if
-//! that also only renews, so a quiet cluster overwrites one key and needs no snapshot.
+//! gap. A new snapshot deletes the deltas before it. A delta that only renews replaces the last one
+//! if that also only renews, so a quiet cluster overwrites one key and needs no snapshot.
 //!
 //! Each value has a [`checksum`]. A driver treats a damaged value like a missing one.
 //!

@@ -1,9 +1,9 @@
 //! Stored outages: their keys and values, and the queries on them.
 //!
-//! A value is the length of a JSON document, the [`OutageRecord`] as that document, the length of the partitions' bitmaps,
-//! and these bitmaps as an LZ4 block. A bitmap has one bit for each of up to 256 consecutive packed group ids. Before it
-//! are the difference of its first id from that of the previous bitmap, and its length. All numbers are varints.
-//! A checksum follows.
+//! A value is the length of a JSON document, the [`OutageRecord`] as that document, the length of
+//! the partitions' bitmaps, and these bitmaps as an LZ4 block. A bitmap has one bit for each of up
+//! to 256 consecutive packed group ids. Before it are the difference of its first id from that of
+//! the previous bitmap, and its length. All numbers are varints. A checksum follows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -195,14 +195,16 @@ pub fn write_all(
     prune(store, FixedLimits::default().kept_outages).map(drop)
 }
 
-/// The version of the log according to its key `outage/last`. It is 0 if that key is missing or damaged.
+/// The version of the log according to its key `outage/last`. It is 0 if that key is missing or
+/// damaged.
 fn version_of(last: Option<&Entry>) -> u64 {
     last.and_then(|entry| decode_progress(entry).ok())
         .map_or(0, |progress| progress.version)
 }
 
-/// Stores an outage if the conditions hold and the log has the version that the write follows. With another version, the
-/// reply has the stored outages. An outage that is stored as ended is not changed.
+/// Stores an outage if the conditions hold and the log has the version that the write follows. With
+/// another version, the reply has the stored outages. An outage that is stored as ended is not
+/// changed.
 pub(super) fn write(
     store: &dyn Metastorage,
     conditions: &[Condition],
@@ -248,8 +250,8 @@ pub(super) fn write(
     ))
 }
 
-/// Stores an open outage in place of a simulated driver. The version of the log stays, so that no driver notices the write.
-/// It does nothing if a driver writes at the same moment. May block.
+/// Stores an open outage in place of a simulated driver. The version of the log stays, so that no
+/// driver notices the write. It does nothing if a driver writes at the same moment. May block.
 ///
 /// # Errors
 /// If the store can't be read or written.
@@ -281,7 +283,8 @@ pub(super) fn read_if_changed(
     Ok(Some(read_stored(store)?.into()))
 }
 
-/// Deletes the oldest ended outages above the limits of their number and their size. Returns the store's revision.
+/// Deletes the oldest ended outages above the limits of their number and their size. Returns the
+/// store's revision.
 pub(super) fn prune(store: &dyn Metastorage, kept: usize) -> Result<u64, StoreError> {
     let (mut count, mut bytes, mut surplus) = (0, 0, Vec::new());
     scan_ended::<StoreError>(store, |entry| {
@@ -325,7 +328,8 @@ pub(super) fn read_operations() -> [Op; 2] {
     [LAST_KEY, OPEN_PREFIX].map(|prefix| Op::GetPrefix(prefix.into()))
 }
 
-/// Decodes what a driver needs of the outages. It skips damaged values: these must not keep it from renewing leases.
+/// Decodes what a driver needs of the outages. It skips damaged values: these must not keep it from
+/// renewing leases.
 pub(super) fn decode_stored(
     store: &dyn Metastorage,
     entries: &[Option<Entry>],
@@ -346,7 +350,8 @@ pub(super) fn decode_stored(
     Ok(stored)
 }
 
-/// The progress according to the stored outages. An outage with a number that is in use would not be stored.
+/// The progress according to the stored outages. An outage with a number that is in use would not
+/// be stored.
 fn rebuild_progress(
     store: &dyn Metastorage,
     open: &[OutageRecord],
@@ -421,9 +426,11 @@ impl OutageFilter {
 pub struct OutageList {
     /// The outages, ordered by their start.
     pub outages: Vec<Outage>,
-    /// Number of older outages that were deleted or are damaged. At most 10,000 outages or 16 MiB are kept.
+    /// Number of older outages that were deleted or are damaged. At most 10,000 outages or 16 MiB
+    /// are kept.
     pub deleted: u64,
-    /// Why the store can't be read. The list then has only the open outages that the instance knows.
+    /// Why the store can't be read. The list then has only the open outages that the instance
+    /// knows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// For an imported cluster: which of its outages the import could not find.
@@ -431,7 +438,8 @@ pub struct OutageList {
     pub note: Option<String>,
 }
 
-/// Reads the selected outages. `unstored` are open outages that may be newer than the stored ones. May block.
+/// Reads the selected outages. `unstored` are open outages that may be newer than the stored ones.
+/// May block.
 ///
 /// # Errors
 /// If the store can't be read. Damaged outages are left out.
@@ -559,7 +567,8 @@ mod tests {
         }
     }
 
-    /// Sends the write that raises the log to `version`. Returns whether the reply says that it is stored.
+    /// Sends the write that raises the log to `version`. Returns whether the reply says that it is
+    /// stored.
     fn is_stored(store: &MemoryStore, version: u64, number: u64, to_ms: Option<u64>) -> bool {
         let request = OutageWrite {
             previous_version: version - 1,

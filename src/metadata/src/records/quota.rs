@@ -1,7 +1,7 @@
 //! Keeps a store below its quota, at which it would refuse renewals.
 //!
-//! History is usually compacted by age. If it grows fast, or is kept for long, the quota comes first. So the usage is checked
-//! once a minute, and before each change of the cluster record.
+//! History is usually compacted by age. If it grows fast, or is kept for long, the quota comes
+//! first. So the usage is checked once a minute, and before each change of the cluster record.
 
 use leasehold_metastorage::store::{
     Metastorage, QuotaUsage, Reason, ReasonKind, Revision, StoreError,
@@ -9,8 +9,8 @@ use leasehold_metastorage::store::{
 
 use crate::records::keys::HEARTBEAT_KEY;
 
-/// The revision up to which history must be compacted whatever its age, if the store needs that. Only the revisions since
-/// the last heartbeat stay, which watchers may not have received yet.
+/// The revision up to which history must be compacted whatever its age, if the store needs that.
+/// Only the revisions since the last heartbeat stay, which watchers may not have received yet.
 pub(super) fn revision_to_compact(
     store: &dyn Metastorage,
     usage: Option<QuotaUsage>,
@@ -25,8 +25,8 @@ pub(super) fn revision_to_compact(
 /// Compacts the history if that is needed before a new cluster record is stored.
 ///
 /// # Errors
-/// [`StoreError::Full`] if the record creates tables and the store has too little space for them. Any error of
-/// reading the heartbeat.
+/// [`StoreError::Full`] if the record creates tables and the store has too little space for them.
+/// Any error of reading the heartbeat.
 pub(super) fn prepare_swap(
     store: &dyn Metastorage,
     creates_tables: bool,

@@ -80,7 +80,8 @@ impl StoredState {
         Some((self.revision, batch.lease(row)))
     }
 
-    /// Applies the next delta, or a renewal that replaces the last one, and returns the changed leases.
+    /// Applies the next delta, or a renewal that replaces the last one, and returns the changed
+    /// leases.
     ///
     /// # Errors
     /// If the value is not valid or does not follow this state, which is unchanged then.
@@ -140,7 +141,8 @@ pub fn decode_batch(snapshot: &Entry) -> Result<Decoded, RecordError> {
         .map_err(|error| RecordError::unsupported("batch", revision, error))
 }
 
-/// Whether the unknown version in byte 4 of a snapshot or a delta is damage: the checksum is that of a known version.
+/// Whether the unknown version in byte 4 of a snapshot or a delta is damage: the checksum is that
+/// of a known version.
 fn has_damaged_version(entry: &Entry, is_valid: fn(&[u8]) -> bool) -> bool {
     let mut value = entry.value.to_vec();
     (0..=u8::MAX).any(|version| {
@@ -151,7 +153,8 @@ fn has_damaged_version(entry: &Entry, is_valid: fn(&[u8]) -> bool) -> bool {
     })
 }
 
-/// Reads the time of the last heartbeat, now or at a revision. If that is lost, returns the time of the last batch. May block.
+/// Reads the time of the last heartbeat, now or at a revision. If that is lost, returns the time of
+/// the last batch. May block.
 ///
 /// # Errors
 /// If the store can't be read.

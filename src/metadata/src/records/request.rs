@@ -32,8 +32,8 @@ pub enum StoreRequest {
     TakeEpoch {
         /// The epoch to replace; 0 if there is none yet. It must be unchanged.
         expected_epoch: Revision,
-        /// Revision of the last heartbeat that this driver has seen. No later one may be stored. `None` to replace a
-        /// driver that sends heartbeats.
+        /// Revision of the last heartbeat that this driver has seen. No later one may be stored.
+        /// `None` to replace a driver that sends heartbeats.
         heartbeat: Option<Revision>,
         /// Identifies the takeover.
         id: TakeoverId,
@@ -44,15 +44,17 @@ pub enum StoreRequest {
         epoch: Epoch,
         /// All batches up to this time are stored.
         time: HybridTimestamp,
-        /// Number of nodes that the driver reaches, if some group has no replica on them that serves. 0 if the store answers
-        /// too late.
+        /// Number of nodes that the driver reaches, if some group has no replica on them that
+        /// serves. 0 if the store answers too late.
         reached_nodes: Option<u32>,
     },
     /// Store a batch of leases.
     Write(Box<BatchWrite>),
-    /// A write that changes nothing. A standby measures with it whether the store accepts writes, and how fast.
+    /// A write that changes nothing. A standby measures with it whether the store accepts writes,
+    /// and how fast.
     Probe,
-    /// Delete the snapshot and the deltas, if some of them are missing or damaged. The epoch must be unchanged.
+    /// Delete the snapshot and the deltas, if some of them are missing or damaged. The epoch must
+    /// be unchanged.
     DeleteRemains(Epoch),
     /// Store an outage that has begun, changed or ended.
     WriteOutage {
@@ -78,7 +80,8 @@ pub enum StoreRequest {
         pack_before: ClusterTime,
         /// Rows of this time and later are not merged. It is not after `pack_before`.
         merge_before: ClusterTime,
-        /// How many rows are packed and merged at a time. Boxed, because every event of a simulation is as large as a request.
+        /// How many rows are packed and merged at a time. Boxed, because every event of a
+        /// simulation is as large as a request.
         limits: Box<FixedLimits>,
     },
 }
@@ -115,7 +118,8 @@ pub struct RecordSwap {
     pub expected: Option<Bytes>,
     /// The new record.
     pub new: Arc<Catalog>,
-    /// The record that a command has changed. `None` for a change that the driver needs itself, which is never refused.
+    /// The record that a command has changed. `None` for a change that the driver needs itself,
+    /// which is never refused.
     pub before_command: Option<Arc<Catalog>>,
 }
 
@@ -127,8 +131,8 @@ impl RecordSwap {
     }
 }
 
-/// The write of the key `lease/epoch` by which a driver became active. A restored store uses revisions again, so
-/// the revision alone does not identify it.
+/// The write of the key `lease/epoch` by which a driver became active. A restored store uses
+/// revisions again, so the revision alone does not identify it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Epoch {
     /// Revision of the write; 0 if the key does not exist.
@@ -154,7 +158,8 @@ pub struct BatchWrite {
     pub epoch: Epoch,
     /// Revision of the previous batch; 0 if there is none.
     pub previous_revision: Revision,
-    /// Time of the previous batch, if it was written in this epoch. A restore that loses an earlier one loses the epoch too.
+    /// Time of the previous batch, if it was written in this epoch. A restore that loses an
+    /// earlier one loses the epoch too.
     pub previous_time: Option<HybridTimestamp>,
     /// The stored leases that the new batch is made of.
     pub delta_log: DeltaLog,
@@ -222,7 +227,8 @@ pub struct WriteCause {
     pub granted: u32,
     /// Number of leases that their holders have accepted.
     pub published: u32,
-    /// Number of new leases that go to prepared successors. They are granted and published at once.
+    /// Number of new leases that go to prepared successors. They are granted and published at
+    /// once.
     pub handed_over: u32,
     /// Number of leases that are no longer prolonged.
     pub denied: u32,
@@ -232,7 +238,8 @@ pub struct WriteCause {
     pub for_tables: u32,
     /// Whether an administrator requested a snapshot.
     pub snapshot: bool,
-    /// Whether the batch is written only to store new waits, or so that the nodes confirm it: see `lost`.
+    /// Whether the batch is written only to store new waits, or so that the nodes confirm it: see
+    /// `lost`.
     pub confirmation: bool,
 }
 
@@ -304,7 +311,8 @@ pub enum StoreReply {
     Expired(Option<Revision>),
     /// The stored cluster record: the result of reading it, or of a swap that has not changed it.
     Record(Option<Bytes>),
-    /// The stored outages, if the outage log has another version than the request expects. Nothing was changed.
+    /// The stored outages, if the outage log has another version than the request expects. Nothing
+    /// was changed.
     Outages(Option<Box<StoredOutages>>),
     /// Result of a read.
     Read(Box<StoreContents>),
@@ -312,9 +320,11 @@ pub enum StoreReply {
     Unknown(String),
     /// Nothing was changed, for a reason that may pass: the store is full or can't be reached.
     Unavailable(String),
-    /// Nothing was changed, because the stored leases are of another release, or the store can't deliver them intact.
+    /// Nothing was changed, because the stored leases are of another release, or the store can't
+    /// deliver them intact.
     Unreadable(String),
-    /// Nothing was changed, because the format can't represent the batch, or the batch or the cluster is too large.
+    /// Nothing was changed, because the format can't represent the batch, or the batch or the
+    /// cluster is too large.
     Unencodable(String),
 }
 
@@ -323,7 +333,8 @@ pub enum StoreReply {
 pub struct StoreContents {
     /// The epoch.
     pub epoch: Epoch,
-    /// Which key of the leases is missing or damaged, if one is. The other fields are then those of a store without leases.
+    /// Which key of the leases is missing or damaged, if one is. The other fields are then those
+    /// of a store without leases.
     pub loss: Option<String>,
     /// Which other value is damaged, if one is. It counts as missing.
     pub damage: Option<String>,
@@ -331,11 +342,13 @@ pub struct StoreContents {
     pub waits: Option<Waits>,
     /// The outages. Only the reply to [`StoreRequest::Read`] has them.
     pub outages: StoredOutages,
-    /// The cluster record. Only that reply has it, so that a driver begins its term with the present one.
+    /// The cluster record. Only that reply has it, so that a driver begins its term with the
+    /// present one.
     pub record: Option<Bytes>,
     /// Revision of the last batch; 0 if there is none yet.
     pub revision: Revision,
-    /// Time of the last batch, if it was written in this epoch. Only the reply to [`StoreRequest::Write`] has it.
+    /// Time of the last batch, if it was written in this epoch. Only the reply to
+    /// [`StoreRequest::Write`] has it.
     pub batch_time: Option<HybridTimestamp>,
     /// The stored leases, and the position of the next delta.
     pub delta_log: DeltaLog,

@@ -14,8 +14,9 @@ use crate::records::{quota, sizes};
 /// The longest time for which a cluster without an active driver keeps others from compacting.
 const MAX_RETAINED: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// The revision to compact if this cluster needs no batch that was replaced before a time.
-/// It is earlier if another cluster in the store keeps more history, and later if the store is short of space.
+/// The revision to compact if this cluster needs no batch that was replaced before a time. It is
+/// earlier if another cluster in the store keeps more history, and later if the store is short of
+/// space.
 pub(super) fn find_expired(
     store: &dyn Metastorage,
     before: ClusterTime,
@@ -47,8 +48,9 @@ pub(crate) fn expired_revision(
     }
 }
 
-/// Announces the history that this cluster needs: that from `expired` on, or all since its creation. Returns the oldest
-/// revision that any cluster needs, or `None` while the cluster record is lost.
+/// Announces the history that this cluster needs: that from `expired` on, or all since its
+/// creation. Returns the oldest revision that any cluster needs, or `None` while the cluster record
+/// is lost.
 fn retain_history(
     store: &dyn Metastorage,
     expired: Option<Revision>,

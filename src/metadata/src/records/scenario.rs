@@ -1,6 +1,7 @@
 //! The keys in which `leasehold run` keeps its scenario. Their values are JSON with a checksum.
 //!
-//! They belong to the simulator and not to the cluster, so no driver reads them, and no size record counts them.
+//! They belong to the simulator and not to the cluster, so no driver reads them, and no size record
+//! counts them.
 
 use leasehold_metastorage::store::{Entry, Metastorage, Op, Reason, ReasonKind, StoreError};
 use serde::Serialize;

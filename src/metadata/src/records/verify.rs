@@ -124,9 +124,9 @@ impl Verifier<'_> {
         self.check_values(first, 0..=compacted, None)
     }
 
-    /// Reads cluster record, epoch, heartbeat, snapshot and deltas as they were at a revision. Checks those that
-    /// were written in the range `written`, and returns the valid batches among them. `damaged` is
-    /// the revision of unreadable values, if known.
+    /// Reads cluster record, epoch, heartbeat, snapshot and deltas as they were at a revision.
+    /// Checks those that were written in the range `written`, and returns the valid batches among
+    /// them. `damaged` is the revision of unreadable values, if known.
     fn check_values(
         &mut self,
         at: Option<Revision>,
@@ -213,7 +213,8 @@ impl Verifier<'_> {
         }
     }
 
-    /// Checks the changes of one revision, and that a batch and its size record were written together.
+    /// Checks the changes of one revision, and that a batch and its size record were written
+    /// together.
     fn check_event(&mut self, event: &WatchEvent) {
         let revision = Some(event.revision);
         let mut size_record = None;
@@ -380,7 +381,8 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// Checks all size records, most of which are older than the history, and the buckets of merged ones.
+    /// Checks all size records, most of which are older than the history, and the buckets of merged
+    /// ones.
     fn check_sizes(&mut self, mut batches: Vec<CheckedBatch>) -> Result<(), StoreError> {
         let mut merged_until = None;
         self.check_each(SIZE_BUCKET_PREFIX, |verifier, entry| {

@@ -26,7 +26,8 @@ pub struct WatchedRevision {
     pub is_new_epoch: bool,
     /// Time of a new heartbeat, on the active driver's clock.
     pub heartbeat: Option<HybridTimestamp>,
-    /// Number of nodes that the active driver reaches, if its heartbeat says that these are too few.
+    /// Number of nodes that the active driver reaches, if its heartbeat says that these are too
+    /// few.
     pub reached_nodes: Option<u32>,
     /// The stored waits, if the watch has seen them and they are readable.
     pub waits: Option<Waits>,
@@ -142,7 +143,8 @@ impl WatchDecoder {
         Ok(decoded)
     }
 
-    /// Puts the stored leases into an event. If keys are missing or damaged, the event has no leases: a driver replaces them.
+    /// Puts the stored leases into an event. If keys are missing or damaged, the event has no
+    /// leases: a driver replaces them.
     fn read_again(
         &mut self,
         store: &dyn Metastorage,

@@ -30,8 +30,8 @@ use crate::records::request::{
 use crate::records::retention::find_expired;
 use crate::records::sizes::{self, SizeRecord};
 
-/// Executes a driver's request. `encoded` is the
-/// record of a batch write, if the caller has encoded it already, to measure the time or to add to its size record. May block.
+/// Executes a driver's request. `encoded` is the record of a batch write, if the caller has encoded
+/// it already, to measure the time or to add to its size record. May block.
 pub fn execute_request(
     store: &dyn Metastorage,
     request: StoreRequest,
@@ -209,13 +209,15 @@ fn probe(store: &dyn Metastorage) -> Result<StoreReply, StoreError> {
     let outcome = store.invoke(Transaction {
         conditions: Vec::new(),
         success: vec![Op::Delete(PROBE_KEY.into())],
-        // This branch is never taken. But a full etcd accepts deletions, and refuses a transaction with a put in either branch.
+        // This branch is never taken. But a full etcd accepts deletions, and refuses a transaction
+        // with a put in either branch.
         failure: vec![Op::Put(PROBE_KEY.into(), Vec::new().into())],
     })?;
     Ok(StoreReply::Committed(outcome.revision))
 }
 
-/// Deletes the snapshot and the deltas if some of them are missing or damaged. A repeated request deletes no new leases.
+/// Deletes the snapshot and the deltas if some of them are missing or damaged. A repeated request
+/// deletes no new leases.
 fn delete_remains(store: &dyn Metastorage, epoch: Epoch) -> Result<StoreReply, StoreError> {
     let entries = read_entries(store, None)?;
     let is_incomplete = StoredState::from_entries(&entries).is_err_and(|error| error.is_loss())
@@ -265,7 +267,8 @@ fn write_batch(
             let reason = describe_too_large(write, &encoded, limit, hint);
             Ok(StoreReply::Unencodable(reason))
         }
-        // A snapshot deletes each delta with an operation of its own, and their number is limited too.
+        // A snapshot deletes each delta with an operation of its own, and their number is limited
+        // too.
         Err(error @ StoreError::Invalid(_)) => Ok(StoreReply::Unencodable(error.to_string())),
         Err(error) => Err(error),
     }
@@ -313,8 +316,8 @@ fn done_and_waits(write: &BatchWrite) -> Vec<(&'static [u8], Bytes)> {
     values
 }
 
-/// The time of the batch that was stored at a revision in place of `write`. `None` if it is older than the epoch, or its size
-/// row is not the last one.
+/// The time of the batch that was stored at a revision in place of `write`. `None` if it is older
+/// than the epoch, or its size row is not the last one.
 fn read_batch_time(
     store: &dyn Metastorage,
     write: &BatchWrite,
@@ -349,7 +352,8 @@ fn replace_record(store: &dyn Metastorage, swap: RecordSwap) -> Result<StoreRepl
     {
         return Ok(StoreReply::Unencodable(error.to_string()));
     }
-    // A transaction has the old record and the new one. The last third is kept for other changes, such as new nodes.
+    // A transaction has the old record and the new one. The last third is kept for other changes,
+    // such as new nodes.
     let max_record_bytes = store.max_write_bytes() / 3;
     if swap.creates_tables() && swap.new.encoded().len() as u64 > max_record_bytes {
         return Ok(StoreReply::Unencodable(format!(
@@ -384,7 +388,8 @@ pub struct EncodedBatch {
     record_kind: RecordKind,
     /// Format of the record; for a delta, the format of snapshots.
     format: Format,
-    /// The leases that are stored after the write. The revision of a new snapshot is not known yet.
+    /// The leases that are stored after the write. The revision of a new snapshot is not known
+    /// yet.
     delta_log: DeltaLog,
 }
 
@@ -459,7 +464,8 @@ fn describe_too_large(
     limit: u64,
     hint: &str,
 ) -> String {
-    // The row in `encoded` also counts bytes of earlier transactions, to which this limit does not apply.
+    // The row in `encoded` also counts bytes of earlier transactions, to which this limit does not
+    // apply.
     let row = SizeRecord::of(write, encoded.format, encoded.bytes());
     let mut text = format!(
         "the {} batch of {} bytes, {} leases, is above the store's limit of {limit} bytes a \

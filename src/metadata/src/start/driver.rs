@@ -11,8 +11,9 @@ use crate::start::environment::Environment;
 use crate::start::error::{Refusal, StartError};
 use crate::start::plan::{RECORD_REPAIR_TIME, Start, Started, StoredRecord};
 
-/// Stores the given settings in the cluster that a driver is about to run. With `cluster_id`, the store must have that
-/// cluster. `is_shared` says whether other drivers may run on the store. May block.
+/// Stores the given settings in the cluster that a driver is about to run. With `cluster_id`, the
+/// store must have that cluster. `is_shared` says whether other drivers may run on the store. May
+/// block.
 ///
 /// # Errors
 /// If the store fails or has no such cluster, or if the settings are invalid or have another size.
@@ -37,7 +38,8 @@ pub fn start_driver(
 /// Plans what [`start_driver`] does, and stores nothing. May block.
 ///
 /// # Errors
-/// If the store can't be read or has no such cluster, or if the settings are invalid or have another size.
+/// If the store can't be read or has no such cluster, or if the settings are invalid or have
+/// another size.
 pub fn plan_driver(
     store: &dyn Metastorage,
     given: &Settings,

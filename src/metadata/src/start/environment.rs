@@ -5,7 +5,8 @@ use std::time::Duration;
 use leasehold_format::model::identity::ClusterId;
 use leasehold_format::model::time::WallTime;
 
-/// What the rules of a start need from the machine. The daemon has the real one, and tests have their own.
+/// What the rules of a start need from the machine. The daemon has the real one, and tests have
+/// their own.
 pub trait Environment {
     /// The wall clock.
     fn wall_clock(&self) -> WallTime;

@@ -34,7 +34,8 @@ pub struct InitRequest {
     pub cluster_id: Option<ClusterId>,
     /// Confirms that no driver of that cluster runs. Required with `cluster_id`.
     pub old_drivers_stopped: bool,
-    /// With `cluster_id`: the longest lease interval that the lost cluster has had, milliseconds. By default the longest valid one.
+    /// With `cluster_id`: the longest lease interval that the lost cluster has had, milliseconds.
+    /// By default the longest valid one.
     #[serde(rename = "longest_lease_ms", with = "as_millis")]
     #[cfg_attr(feature = "schemars", schemars(with = "Option<u64>"))]
     pub longest_lease: Option<Duration>,
@@ -52,7 +53,8 @@ pub struct Initialized {
     pub generation: u64,
     /// Number of partitions.
     pub groups: u64,
-    /// After `cluster_id`: how long the first driver waits for the leases of the previous generation, milliseconds.
+    /// After `cluster_id`: how long the first driver waits for the leases of the previous
+    /// generation, milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
     /// Number of replicas of each partition.
@@ -102,11 +104,12 @@ impl InitRequest {
     }
 }
 
-/// Executes a request: stores the record in one conditional write. `is_shared` says whether drivers may run on the store.
-/// May block.
+/// Executes a request: stores the record in one conditional write. `is_shared` says whether drivers
+/// may run on the store. May block.
 ///
 /// # Errors
-/// If the settings are invalid, the store fails, or it has data that the request does not allow to change.
+/// If the settings are invalid, the store fails, or it has data that the request does not allow to
+/// change.
 pub fn initialize(
     store: &dyn Metastorage,
     is_shared: bool,

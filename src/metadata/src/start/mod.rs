@@ -7,8 +7,8 @@
 //! | `run` | [`Start::plan_simulation`] |
 //! | `restore` | [`RestorePlan::new`] |
 //!
-//! Each of them first reads the store and plans the new cluster record, and then stores that record in one conditional write.
-//! So a command that is refused changes nothing.
+//! Each of them first reads the store and plans the new cluster record, and then stores that record
+//! in one conditional write. So a command that is refused changes nothing.
 
 mod driver;
 mod environment;

@@ -25,10 +25,12 @@ use crate::start::environment::Environment;
 use crate::start::error::StartError;
 use crate::start::resize::resize;
 
-/// The time in which running drivers store a lost record again. A process waits that long before it changes a shared store.
+/// The time in which running drivers store a lost record again. A process waits that long before it
+/// changes a shared store.
 pub(super) const RECORD_REPAIR_TIME: Duration = Duration::from_secs(2);
 
-/// A driver can't see that its store has become an older one, so it would not wait for the longer leases.
+/// A driver can't see that its store has become an older one, so it would not wait for the longer
+/// leases.
 const LONGER_LEASES_NOTE: &str = "leases can now last longer. If you restore a backup of etcd or a copy of the\n\
     data directory from before now, run `leasehold init --cluster-id` on it before\n\
     you start a driver. `leasehold restore` needs no such step";
@@ -43,7 +45,8 @@ pub struct Start {
     pub config: ClusterConfig,
     /// What changes in the stored cluster, for the user.
     pub notes: Vec<String>,
-    /// The record to store, without its new version. It has no scenario, unless the caller sets `operations_from`.
+    /// The record to store, without its new version. It has no scenario, unless the caller sets
+    /// `operations_from`.
     pub record: ClusterRecord,
     /// The cluster time at which a simulation continues.
     pub time: ClusterTime,
@@ -69,8 +72,9 @@ impl Start {
     /// Plans the start of a simulated cluster, which is created if the store has none. May block.
     ///
     /// # Errors
-    /// If the store can't be read, the settings are invalid, or real nodes may hold leases of the stored cluster. Unless
-    /// `may_resize`, also if the settings have another size than that cluster.
+    /// If the store can't be read, the settings are invalid, or real nodes may hold leases of the
+    /// stored cluster. Unless `may_resize`, also if the settings have another size than that
+    /// cluster.
     pub fn plan_simulation(
         store: &dyn Metastorage,
         given: &Settings,
@@ -165,8 +169,9 @@ impl Start {
         })
     }
 
-    /// Takes note of a cluster time that an earlier simulation has reached. This one does not
-    /// start before it. If no driver has stored a time yet, it starts there, and not at the time of the wall clock.
+    /// Takes note of a cluster time that an earlier simulation has reached. This one does not start
+    /// before it. If no driver has stored a time yet, it starts there, and not at the time of the
+    /// wall clock.
     pub fn continue_from(&mut self, time: ClusterTime) {
         self.time = match self.leases.time {
             Some(_) => self.time.max(time),
@@ -180,7 +185,8 @@ impl Start {
         self.leases.state.is_some() && old != Some(&self.record)
     }
 
-    /// The revision up to which the stored history has expired with the settings of this start. May block.
+    /// The revision up to which the stored history has expired with the settings of this start. May
+    /// block.
     ///
     /// # Errors
     /// If the store can't be read.
@@ -192,10 +198,12 @@ impl Start {
         expired_revision(store, self.time.floor_millis() - retention.batches)
     }
 
-    /// Stores the record. Returns `None` if another process has changed it since this start was planned. May block.
+    /// Stores the record. Returns `None` if another process has changed it since this start was
+    /// planned. May block.
     ///
     /// # Errors
-    /// If the record is too large, the store fails, or a cluster was meanwhile created in a nested prefix.
+    /// If the record is too large, the store fails, or a cluster was meanwhile created in a nested
+    /// prefix.
     pub fn commit(
         self,
         store: &dyn Metastorage,
@@ -250,8 +258,8 @@ fn valid_config(
     Ok(config)
 }
 
-/// The given settings without those that don't apply to a stored cluster. Its nodes keep their names, and any number of real
-/// nodes can join it.
+/// The given settings without those that don't apply to a stored cluster. Its nodes keep their
+/// names, and any number of real nodes can join it.
 fn without_nodes(given: &Settings, kind: ClusterKind) -> Settings {
     let mut given = given.clone();
     given.remove("node-names");
@@ -273,7 +281,8 @@ fn settings_of(record: &ClusterRecord, kind: ClusterKind) -> Settings {
     settings
 }
 
-/// Changes a record from its stored settings to `settings`, which have the `given` ones on top. Returns notes for the user.
+/// Changes a record from its stored settings to `settings`, which have the `given` ones on top.
+/// Returns notes for the user.
 fn change_record(
     record: &mut ClusterRecord,
     stored_settings: &Settings,
@@ -319,7 +328,8 @@ fn change_record(
     Ok(notes)
 }
 
-/// The notes that only the operator of real processes gets when a stored cluster continues with this configuration.
+/// The notes that only the operator of real processes gets when a stored cluster continues with
+/// this configuration.
 fn describe_real_changes(old: &Catalog, config: &ClusterConfig) -> Vec<String> {
     let mut notes = Vec::new();
     if old.record().settings.operations_from != ClusterTime::ZERO {

@@ -10,11 +10,12 @@ use crate::catalog::tables::Objects;
 use crate::config::{ClusterConfig, Settings};
 use crate::counted::counted;
 
-/// Changes a record to the size that the user has `given`. `before` has its stored settings, `after` all settings of this
-/// start. Returns the changes, such as `drops 980 tables with 24,500 partitions`.
+/// Changes a record to the size that the user has `given`. `before` has its stored settings,
+/// `after` all settings of this start. Returns the changes, such as
+/// `drops 980 tables with 24,500 partitions`.
 ///
-/// A value fits if it is that of the first start or the present one. Otherwise the first tables are kept, and new ones get
-/// new ids.
+/// A value fits if it is that of the first start or the present one. Otherwise the first tables are
+/// kept, and new ones get new ids.
 pub(super) fn resize(
     record: &mut ClusterRecord,
     before: &ClusterConfig,
@@ -97,7 +98,8 @@ pub(super) fn resize(
     }
 }
 
-/// Describes what `from` has and `to` has not: whole tables or zones, and partitions of those that both have.
+/// Describes what `from` has and `to` has not: whole tables or zones, and partitions of those that
+/// both have.
 fn describe_missing(verb: &str, kind: GroupKind, from: &Objects, to: &Objects) -> Vec<String> {
     let (mut objects, mut partitions, mut others) = (0, 0, 0);
     for (key, count) in from.iter().filter(|((own_kind, _), _)| *own_kind == kind) {

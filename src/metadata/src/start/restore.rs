@@ -44,11 +44,11 @@ pub struct RestorePlan {
 }
 
 impl RestorePlan {
-    /// Decides the identity of the restored cluster. A simulated or imported one keeps its record. For a cluster of real
-    /// processes, `confirm` is called with its id.
+    /// Decides the identity of the restored cluster. A simulated or imported one keeps its record.
+    /// For a cluster of real processes, `confirm` is called with its id.
     ///
-    /// `longest_lease` is the longest lease interval that the cluster has had since the backup. Without it, the new
-    /// generation waits for the longest valid one.
+    /// `longest_lease` is the longest lease interval that the cluster has had since the backup.
+    /// Without it, the new generation waits for the longest valid one.
     ///
     /// # Errors
     /// If `longest_lease` is below the lease interval of the backup, or if `confirm` fails.
@@ -88,7 +88,8 @@ impl RestorePlan {
         })
     }
 
-    /// The id and the generation that a cluster of real processes gets. `None` for any other cluster.
+    /// The id and the generation that a cluster of real processes gets. `None` for any other
+    /// cluster.
     pub fn real_identity(&self) -> Option<ClusterIdentity> {
         Some(self.changed.as_ref()?.record().identity)
     }
@@ -98,7 +99,8 @@ impl RestorePlan {
         self.changed.as_ref().unwrap_or(&self.backup)
     }
 
-    /// Replaces the record in a store that has the contents of the backup, and that no other process uses yet. May block.
+    /// Replaces the record in a store that has the contents of the backup, and that no other
+    /// process uses yet. May block.
     ///
     /// # Errors
     /// If the store fails.

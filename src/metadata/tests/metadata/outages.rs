@@ -1,4 +1,5 @@
-//! The outage detector, with batches and reports that the tests write by hand. Times are milliseconds.
+//! The outage detector, with batches and reports that the tests write by hand. Times are
+//! milliseconds.
 
 use std::collections::BTreeMap;
 
@@ -79,7 +80,8 @@ impl Driver {
         self.call(|detector, groups| detector.on_batch(&batch, time_ms(now), time_ms(now), groups));
     }
 
-    /// From `written_at` until `until`, a node reports twice a second that it has the renewal of `written_at`.
+    /// From `written_at` until `until`, a node reports twice a second that it has the renewal of
+    /// `written_at`.
     fn report(&mut self, sender: u64, written_at: u64, until: u64) {
         for now in (written_at..=until).step_by(500) {
             let report = NodeReport {

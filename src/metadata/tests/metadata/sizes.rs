@@ -302,7 +302,8 @@ fn repeated_and_concurrent_merges_count_each_row_once() {
 fn merge_does_not_read_the_keys_before_the_last_bucket() {
     let store = renewals(60, MINUTE);
     merge(&store, START + 30 * MINUTE);
-    // No driver writes this row. It stands for the deleted keys, which a store would have to pass over.
+    // No driver writes this row. It stands for the deleted keys, which a store would have to pass
+    // over.
     put(&store, &size_key(ts(START)), renewal(START).encode());
     merge(&store, START + 40 * MINUTE);
     let times: Vec<_> = single_rows(&store).iter().map(|row| row.time).collect();

@@ -8,8 +8,8 @@ use crate::store::Revision;
 
 /// Why a store rejected a request.
 ///
-/// The variant says what has become of the request, and its [`Reason`] says why. The message is complete: it includes that
-/// of the [`source`](Error::source), so print it alone.
+/// The variant says what has become of the request, and its [`Reason`] says why. The message is
+/// complete: it includes that of the [`source`](Error::source), so print it alone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreError {
@@ -141,7 +141,8 @@ pub enum ReasonKind {
     Injected,
 }
 
-/// What has caused a [`StoreError`]: a kind, a message for people, and the underlying error if there is one.
+/// What has caused a [`StoreError`]: a kind, a message for people, and the underlying error if
+/// there is one.
 ///
 /// Two reasons are equal if their kinds and messages are.
 #[derive(Debug, Clone)]
@@ -161,7 +162,8 @@ impl Reason {
         }
     }
 
-    /// Adds the underlying error. The message does not change, so it must describe that error already.
+    /// Adds the underlying error. The message does not change, so it must describe that error
+    /// already.
     #[must_use]
     pub fn with_source(mut self, source: impl Error + Send + Sync + 'static) -> Self {
         self.source = Some(Arc::new(source));

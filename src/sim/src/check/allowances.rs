@@ -31,14 +31,17 @@ impl Allowance {
 pub(crate) struct Allowances {
     /// Applies to all partitions.
     pub cluster: Allowance,
-    /// By the index of a node. Each applies to the partitions that the node serves or has a replica of.
+    /// By the index of a node. Each applies to the partitions that the node serves or has a
+    /// replica of.
     pub nodes: Vec<Allowance>,
-    /// Until this time, the cluster may be recovering from a fault. A further fault then overlaps with it.
+    /// Until this time, the cluster may be recovering from a fault. A further fault then overlaps
+    /// with it.
     pub recovering_until: ClusterTime,
     /// If all faults of that recovery hit one node, the index of that node. Otherwise `None`.
     recovering_node: Option<usize>,
-    /// Until this time, the first grants, a takeover or a repeated write may be using up the time that is left between a
-    /// renewal and the expiration. Any further fault may then interrupt partitions.
+    /// Until this time, the first grants, a takeover or a repeated write may be using up the time
+    /// that is left between a renewal and the expiration. Any further fault may then interrupt
+    /// partitions.
     pub takeover_until: ClusterTime,
 }
 
@@ -72,9 +75,10 @@ impl Allowances {
 
     /// Opens the allowance for a fault of a node, or of the cluster if `node` is `None`.
     ///
-    /// If faults overlap, the outage may last for the budget of a slow recovery. They overlap while a partial fault lasts: one
-    /// that does more than keep a process down. They also overlap if the cluster is still recovering, and `node` differs from
-    /// the node of that recovery. All faults of drivers and of the store count as those of one node, `None`.
+    /// If faults overlap, the outage may last for the budget of a slow recovery. They overlap while
+    /// a partial fault lasts: one that does more than keep a process down. They also overlap if the
+    /// cluster is still recovering, and `node` differs from the node of that recovery. All faults
+    /// of drivers and of the store count as those of one node, `None`.
     pub(crate) fn open(
         &mut self,
         now: ClusterTime,
@@ -101,7 +105,8 @@ impl Allowances {
 
         let of_node = node.and_then(|index| self.nodes.get_mut(index));
         let allowance = of_node.unwrap_or(&mut self.cluster);
-        // An outage can start only until the last lease has expired whose renewal the fault has prevented.
+        // An outage can start only until the last lease has expired whose renewal the fault has
+        // prevented.
         allowance.extend(
             now + tolerance.budget.min(budgets.last_expiry),
             tolerance.effect,
@@ -109,7 +114,8 @@ impl Allowances {
         allowance.extend(until, Effect::Delays);
     }
 
-    /// Prolongs the allowances that are still open, because longer timings may be in force from now on.
+    /// Prolongs the allowances that are still open, because longer timings may be in force from now
+    /// on.
     pub(crate) fn prolong(&mut self, now: ClusterTime, budgets: &Budgets) {
         for allowance in self.nodes.iter_mut().chain([&mut self.cluster]) {
             prolong_if_open(&mut allowance.interrupts_until, now, budgets.last_expiry);

@@ -1,7 +1,8 @@
-//! [`BatchLog`]: the checker's own list of the stored batches, and the check of each size record and each snapshot.
+//! [`BatchLog`]: the checker's own list of the stored batches, and the check of each size record
+//! and each snapshot.
 //!
-//! Bytes are counted in the store's watch, changes by comparing two batches, and the naive size by encoding the batch. So
-//! nothing here uses the code that computes a size record.
+//! Bytes are counted in the store's watch, changes by comparing two batches, and the naive size by
+//! encoding the batch. So nothing here uses the code that computes a size record.
 
 use leasehold_driver::messages::DriverEvent;
 use leasehold_format::codec::record::decode_record;
@@ -60,21 +61,25 @@ pub(crate) struct BatchLog {
     pending: Option<PendingWrite>,
     /// Bytes of keys and values that no size record includes yet.
     unrecorded_bytes: u64,
-    /// Whether the next size record may include more bytes, because the watch has begun after the previous one.
+    /// Whether the next size record may include more bytes, because the watch has begun after the
+    /// previous one.
     has_missed_writes: bool,
-    /// The last batch with new rows, and its naive size. That size does not depend on the expiration.
+    /// The last batch with new rows, and its naive size. That size does not depend on the
+    /// expiration.
     encoded: Option<(LeaseBatch, u64)>,
     /// Number of batches that had new rows.
     edited_batches: u64,
     /// The groups that have ever had a lease.
     known_groups: GroupSet,
-    /// The edits that the active driver must have counted. It counts anew when it reads the leases.
+    /// The edits that the active driver must have counted. It counts anew when it reads the
+    /// leases.
     counted_edits: usize,
     /// Number of snapshots that drivers may still request, because they have seen keys deleted.
     snapshot_requests: u64,
     has_lost_values: bool,
     was_truncated: bool,
-    /// Whether the store has refused a batch for its size. A driver then chooses other forms than those of the settings.
+    /// Whether the store has refused a batch for its size. A driver then chooses other forms than
+    /// those of the settings.
     has_fallback: bool,
 }
 
@@ -104,7 +109,8 @@ impl BatchLog {
         &self.batches
     }
 
-    /// Takes the batch of the scenario's initial state, which was stored before the checker existed.
+    /// Takes the batch of the scenario's initial state, which was stored before the checker
+    /// existed.
     pub(crate) fn add_initial(
         &mut self,
         cluster: &Cluster,
@@ -170,7 +176,8 @@ impl BatchLog {
         self.counted_edits = 0;
     }
 
-    /// Counts the bytes of a revision. If it has a batch, checks that batch and adds it to the list.
+    /// Counts the bytes of a revision. If it has a batch, checks that batch and adds it to the
+    /// list.
     pub(crate) fn on_revision(
         &mut self,
         cluster: &Cluster,
@@ -261,8 +268,8 @@ impl BatchLog {
         self.pending = None;
     }
 
-    /// The length of a batch that is encoded in the naive format. `None` if it has leases of zones, which that format can't
-    /// store, and for most batches of a large cluster.
+    /// The length of a batch that is encoded in the naive format. `None` if it has leases of zones,
+    /// which that format can't store, and for most batches of a large cluster.
     fn naive_bytes(&mut self, batch: &LeaseBatch) -> Option<u64> {
         if let Some((encoded, bytes)) = &self.encoded
             && encoded.shares_rows_with(batch)
@@ -283,8 +290,8 @@ impl BatchLog {
         let found = self.differences(write);
         let revision = row.revision;
         compare(revision, "changed", found.changed, row.changed)?;
-        // Whether an offer is still that of a new table depends on what its driver has seen. After lost writes, a driver
-        // can't know which groups have had a lease.
+        // Whether an offer is still that of a new table depends on what its driver has seen. After
+        // lost writes, a driver can't know which groups have had a lease.
         let at_least = if self.has_lost_values || self.was_truncated {
             0
         } else {
@@ -397,8 +404,8 @@ impl BatchLog {
         check_failed(Invariant::SnapshotsWhenDue, None, reason, stored)
     }
 
-    /// Checks the format of a whole batch, and that there was a reason for it. As a delta, it would have raised the number
-    /// of edits since the last snapshot to `edits`.
+    /// Checks the format of a whole batch, and that there was a reason for it. As a delta, it would
+    /// have raised the number of edits since the last snapshot to `edits`.
     fn check_whole(
         &mut self,
         cluster: &Cluster,

@@ -10,7 +10,8 @@ use crate::cluster::process::report_interval;
 /// Number of heartbeat intervals after which a silent connection must be replaced.
 const IDLE_HEARTBEATS: u32 = 20;
 
-/// Time without a message after which a node must count as unreachable, unless a lease interval is longer.
+/// Time without a message after which a node must count as unreachable, unless a lease interval is
+/// longer.
 const UNREACHABLE: Duration = Duration::from_secs(5);
 
 /// The budgets of a cluster. docs/SIMULATION.md has their default values.
@@ -20,46 +21,55 @@ pub struct Budgets {
     pub request: Duration,
     /// From the expiration of a lease that ends as planned until its successor serves.
     pub handover: Duration,
-    /// The time to grant a lease that has to be offered: that of a new table, or one without a prepared successor.
+    /// The time to grant a lease that has to be offered: that of a new table, or one without a
+    /// prepared successor.
     pub grant: Duration,
-    /// The budget after a node has started or left as planned. A lease that was being offered may have to be offered again.
+    /// The budget after a node has started or left as planned. A lease that was being offered may
+    /// have to be offered again.
     pub membership_change: Duration,
     /// For how long a node may stop serving after a step of its wall clock.
     pub clock_step: Duration,
-    /// From the end of a link's fault until a connection that it has broken is replaced, and the standbys know that.
+    /// From the end of a link's fault until a connection that it has broken is replaced, and the
+    /// standbys know that.
     pub reconnect: Duration,
     /// From the end of a fault until the last lease has expired whose renewal it has prevented.
     pub last_expiry: Duration,
-    /// For how long a partition may be unserved after the crash of its server: until the crash is detected, the lease has
-    /// expired on every clock, and the successor serves.
+    /// For how long a partition may be unserved after the crash of its server: until the crash is
+    /// detected, the lease has expired on every clock, and the successor serves.
     pub crash: Duration,
     /// The wait for leases that the store may have lost.
     pub lost_leases: Duration,
-    /// The budget after a fault that stops a driver or the store or makes the store lose writes, and after the pause of a
-    /// node.
+    /// The budget after a fault that stops a driver or the store or makes the store lose writes,
+    /// and after the pause of a node.
     pub recovery: Duration,
-    /// The budget after a fault that only time-outs show, such as that of a link, and after faults that overlap.
+    /// The budget after a fault that only time-outs show, such as that of a link, and after faults
+    /// that overlap.
     pub slow_recovery: Duration,
     /// From the start or the crash of a node until a driver knows of it.
     pub detection: Duration,
-    /// The time without a report after which a driver must take a node that is still connected for unreachable.
+    /// The time without a report after which a driver must take a node that is still connected for
+    /// unreachable.
     pub silence: Duration,
-    /// By how much the times that a driver derives from reports and from replies of the store can differ from true time.
+    /// By how much the times that a driver derives from reports and from replies of the store can
+    /// differ from true time.
     pub observation: Duration,
     /// Whether the store and the network are fast enough to renew leases before they expire.
     pub can_renew: bool,
-    /// Whether the store and the network are fast enough to renew leases in time although a takeover happens in between.
+    /// Whether the store and the network are fast enough to renew leases in time although a
+    /// takeover happens in between.
     pub can_renew_in_takeover: bool,
-    /// Whether the latency of the store and the network varies so little that heartbeats are never missed.
+    /// Whether the latency of the store and the network varies so little that heartbeats are never
+    /// missed.
     pub is_latency_steady: bool,
 }
 
-/// The time from the crash of the store's leader until the other nodes serve again. `None` unless the store runs on the nodes,
-/// and the leases can still be prolonged after its election.
+/// The time from the crash of the store's leader until the other nodes serve again. `None` unless
+/// the store runs on the nodes, and the leases can still be prolonged after its election.
 pub(crate) fn election_budget(scenario: &Scenario) -> Option<Duration> {
     let timings = &scenario.timings;
     let network = &scenario.network;
-    // A standby acts at its ticks. Then it takes the epoch, reads the leases and renews them. The messages are those of two watches.
+    // A standby acts at its ticks. Then it takes the epoch, reads the leases and renews them. The
+    // messages are those of two watches.
     let budget = timings.takeover
         + timings.tick
         + 4 * network.max_request()
@@ -82,14 +92,15 @@ impl Budgets {
         Self::new(scenario, groups, Duration::ZERO, Duration::ZERO)
     }
 
-    /// For how long a partition may be unserved while a disturbance that costs no lease repeats with this period. A crash is
-    /// followed by one wait for lost leases and by a grant. The start of that wait and each of the two writes of the grant may
-    /// be delayed by a period.
+    /// For how long a partition may be unserved while a disturbance that costs no lease repeats
+    /// with this period. A crash is followed by one wait for lost leases and by a grant. The start
+    /// of that wait and each of the two writes of the grant may be delayed by a period.
     pub(crate) fn under_disturbance(&self, period: Duration) -> Duration {
         self.crash + self.lost_leases + self.grant + period.times(3)
     }
 
-    /// The budgets while either the timings of `self` or the longer timings of `longer` may be in force.
+    /// The budgets while either the timings of `self` or the longer timings of `longer` may be in
+    /// force.
     pub(crate) fn or_longer(self, longer: Self) -> Self {
         Self {
             handover: self.handover.max(longer.handover),
@@ -101,7 +112,8 @@ impl Budgets {
         }
     }
 
-    /// The budgets for a number of groups, if faults add these delays to each request of the store and to each message.
+    /// The budgets for a number of groups, if faults add these delays to each request of the store
+    /// and to each message.
     pub(crate) fn new(
         scenario: &Scenario,
         groups: u64,
@@ -125,7 +137,8 @@ impl Budgets {
         let message = network.max_delay + link_delay;
         let request = 2 * message + network.store_max() + store_delay;
 
-        // A write may wait for the one before it. The messages are Done, the batch, and the error of two clock estimates.
+        // A write may wait for the one before it. The messages are Done, the batch, and the error
+        // of two clock estimates.
         let write = 2 * request + 4 * message + ROUNDING;
         // One round of offers: from the grant until the holder serves.
         let mut round = skew + 2 * tick + catch_up + 2 * flush + 2 * write;
@@ -135,7 +148,8 @@ impl Budgets {
         let preparation = 2 * tick + catch_up + write;
         let mut membership = Duration::ZERO;
         if world.nodes_watch_store {
-            // Nodes that watch the store also elect leaders, redirect offers, and have a membership service.
+            // Nodes that watch the store also elect leaders, redirect offers, and have a membership
+            // service.
             round += failures.election;
             rounds += 1;
             membership = failures.join;
@@ -145,8 +159,8 @@ impl Budgets {
         let handover = if is_prepared { write } else { grant + skew };
         let crash = detection + heartbeat + lease + skew + tick + handover;
 
-        // The worst restart: a request is repeated, and two drivers take over. The second one waits for lost leases, and
-        // then repeats the offers of that time.
+        // The worst restart: a request is repeated, and two drivers take over. The second one waits
+        // for lost leases, and then repeats the offers of that time.
         let lost_leases = lease + 2 * skew;
         let restart = lease / 2 + 2 * (takeover + request) + lost_leases + round + grant;
         let recovery = restart.max(crash) + membership;
@@ -173,7 +187,8 @@ impl Budgets {
         } else {
             Duration::ZERO
         };
-        // The driver dies before a renewal, or after storing one that it has not sent. A standby acts only at its ticks.
+        // The driver dies before a renewal, or after storing one that it has not sent. A standby
+        // acts only at its ticks.
         let replacement =
             takeover + late_tick + (early_stop + 2 * write).max(tick + request + write);
         let report = if world.nodes_watch_store {

@@ -1,11 +1,13 @@
-//! [`ClientCheck`]: take request guards at the nodes, and write with their tokens to a fenced register for each group.
+//! [`ClientCheck`]: take request guards at the nodes, and write with their tokens to a fenced
+//! register for each group.
 //!
-//! A client could keep any guard until its deadline. So a guard counts as valid until then, in true time, unless its node ends,
-//! or reports Done while no request runs.
+//! A client could keep any guard until its deadline. So a guard counts as valid until then, in true
+//! time, unless its node ends, or reports Done while no request runs.
 //!
-//! An event of one node changes only what that node serves. So that node is asked first, and the previous servers about the
-//! groups that it serves. All nodes are also asked regularly about a few groups, whether they hold them or not. For these groups,
-//! the guards must also agree with a node's list of its leases, and the answer of `primary` with the stored lease.
+//! An event of one node changes only what that node serves. So that node is asked first, and the
+//! previous servers about the groups that it serves. All nodes are also asked regularly about a few
+//! groups, whether they hold them or not. For these groups, the guards must also agree with a
+//! node's list of its leases, and the answer of `primary` with the stored lease.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -42,7 +44,8 @@ pub(crate) struct ClientCheck {
     node_views: BTreeMap<usize, NodeView>,
     /// All groups that have ever had a lease.
     groups: GroupSet,
-    /// The last changes and the last batch whose groups were added to `groups`. Many nodes receive the same ones.
+    /// The last changes and the last batch whose groups were added to `groups`. Many nodes receive
+    /// the same ones.
     added_changes: LeaseChanges,
     added_batch: LeaseBatch,
     scope: CheckedGroups,
@@ -53,14 +56,16 @@ pub(crate) struct ClientCheck {
     /// Number of samples so far.
     samples: usize,
     registers: GroupMap<Register>,
-    /// Whether the event is the periodic one, after which the cluster knows which groups are served.
+    /// Whether the event is the periodic one, after which the cluster knows which groups are
+    /// served.
     is_sample: bool,
     /// Whether cluster time may fall behind true time, because a driver is frozen, or because
     /// drivers have only wrong clocks to go by.
     pub may_time_lag: bool,
 }
 
-/// The simulated storage of a group. It refuses a write with a token below the highest one that it has seen.
+/// The simulated storage of a group. It refuses a write with a token below the highest one that it
+/// has seen.
 #[derive(Clone, Copy, Debug)]
 struct Register {
     /// The highest token, with the latest deadline and expiration of its guards.
@@ -70,8 +75,8 @@ struct Register {
     node_id: NodeId,
     /// True time of the last write.
     written_at: ClusterTime,
-    /// End of the longest request under the highest token, or the deadline of its guard if that is earlier. Done does not
-    /// end such a request.
+    /// End of the longest request under the highest token, or the deadline of its guard if that is
+    /// earlier. Done does not end such a request.
     kept_until: ClusterTime,
 }
 
@@ -86,7 +91,8 @@ struct NodeView {
     lag: Option<Duration>,
     /// Group, token and end of each long request that the node has started.
     requests: Vec<(GroupId, HybridTimestamp, ClusterTime)>,
-    /// The tokens of the node's leases that had expired when a term changed. The store may have lost a successor of such a lease.
+    /// The tokens of the node's leases that had expired when a term changed. The store may have
+    /// lost a successor of such a lease.
     stale_tokens: GroupMap<HybridTimestamp>,
 }
 
@@ -148,7 +154,8 @@ impl ClientCheck {
         }
     }
 
-    /// Records the leases that a node must not serve again, because they have expired before its new term.
+    /// Records the leases that a node must not serve again, because they have expired before its
+    /// new term.
     pub(crate) fn on_term_changed(&mut self, cluster: &Cluster, index: usize) {
         let Some(view) = self
             .node_views
@@ -237,7 +244,8 @@ impl ClientCheck {
                 let Some(guard) = cluster.request(node, group) else {
                     continue;
                 };
-                // In a large cluster the register does not have the latest deadline of the previous server.
+                // In a large cluster the register does not have the latest deadline of the previous
+                // server.
                 let previous = self
                     .registers
                     .get(&group)
@@ -275,7 +283,8 @@ impl ClientCheck {
         Ok(())
     }
 
-    /// Checks that one node lists and counts the groups for which it gives guards. Each call takes the next node.
+    /// Checks that one node lists and counts the groups for which it gives guards. Each call takes
+    /// the next node.
     fn check_list(&mut self, cluster: &mut Cluster, groups: &[GroupId]) -> CheckResult {
         self.samples += 1;
         let index = self.samples % cluster.nodes().len();
@@ -315,7 +324,8 @@ impl ClientCheck {
         sample
     }
 
-    /// Writes to a group's register with a guard of the node with this index. The client keeps the guard until a time.
+    /// Writes to a group's register with a guard of the node with this index. The client keeps the
+    /// guard until a time.
     pub(crate) fn write(
         &mut self,
         cluster: &Cluster,
@@ -379,7 +389,8 @@ impl ClientCheck {
         })
     }
 
-    /// Checks a write with another token or of another node than the last one: the last guard has ended, and the token is later.
+    /// Checks a write with another token or of another node than the last one: the last guard has
+    /// ended, and the token is later.
     fn check_succession(
         &self,
         cluster: &Cluster,
@@ -401,7 +412,8 @@ impl ClientCheck {
         let is_running =
             cluster.nodes().get(old.node).and_then(|node| node.id()) == Some(old.node_id);
         let is_old_guard_valid = is_running && now + ROUNDING < valid_until;
-        // A token is the start of its lease, and no clock is behind true time. So it must not be before the last write.
+        // A token is the start of its lease, and no clock is behind true time. So it must not be
+        // before the last write.
         let is_early = !self.may_time_lag && guard.token.time() < old.written_at.floor_millis();
         let (invariant, when, time) = match is_old_guard_valid {
             true if old.node_id != new.node_id => {
@@ -434,7 +446,8 @@ impl ClientCheck {
         )
     }
 
-    /// Checks that a node's time has not gone back since its last guard, by more than it can measure.
+    /// Checks that a node's time has not gone back since its last guard, by more than it can
+    /// measure.
     fn check_lag(&mut self, cluster: &Cluster, index: usize, guard: Guard) -> CheckResult {
         let timings = &cluster.first_scenario().timings;
         // Cluster time stands still for a node that is frozen together with its driver.
@@ -506,8 +519,8 @@ impl ClientCheck {
         check_failed(Invariant::FinalDone, group, first, second)
     }
 
-    /// Checks that a node has received the lease of a guard, that the lease is not stale, and that the guard does not outlast it on the
-    /// slowest clock.
+    /// Checks that a node has received the lease of a guard, that the lease is not stale, and that
+    /// the guard does not outlast it on the slowest clock.
     fn check_right(
         &self,
         cluster: &Cluster,
@@ -570,7 +583,8 @@ impl ClientCheck {
     }
 }
 
-/// Checks that `primary` names the holder of a stored lease exactly if that lease is valid on a clock that is ahead by the skew.
+/// Checks that `primary` names the holder of a stored lease exactly if that lease is valid on a
+/// clock that is ahead by the skew.
 fn check_primary(cluster: &Cluster, groups: &[GroupId], counts: &CheckCounts) -> CheckResult {
     let Some(stored) = cluster.watched_batch() else {
         return Ok(());
@@ -604,7 +618,8 @@ fn check_primary(cluster: &Cluster, groups: &[GroupId], counts: &CheckCounts) ->
     Ok(())
 }
 
-/// Checks that the clock of a node that serves a group has reached the lease's start, and that requests find the node.
+/// Checks that the clock of a node that serves a group has reached the lease's start, and that
+/// requests find the node.
 fn check_start_and_route(
     replica: &Replica,
     group: GroupId,

@@ -151,7 +151,8 @@ pub(crate) fn check_physical_time(
             format!("wrote a batch of {}", format_time(write.time)),
         );
     }
-    // The nodes follow the sender's clock, and the next driver waits only for leases of normal length.
+    // The nodes follow the sender's clock, and the next driver waits only for leases of normal
+    // length.
     if let Some(clock) = sender_clock
         && cluster.drivers().len() > 1
         && cluster.scenario().rules().waits_for_lost_leases

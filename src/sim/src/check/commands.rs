@@ -1,4 +1,5 @@
-//! [`CommandCheck`]: each stored cluster record follows from the previous one by one command, or restores a later one.
+//! [`CommandCheck`]: each stored cluster record follows from the previous one by one command, or
+//! restores a later one.
 //!
 //! The check keeps its own tree of versions, from the order in which the store has had them.
 
@@ -43,8 +44,8 @@ pub(crate) struct CommandCheck {
     generation: u64,
     /// The last table id of the stored record.
     last_table: i32,
-    /// The nodes that were replaced or forgotten in the last stored record that listed them. A single write can forget
-    /// a replaced node and drop its entry.
+    /// The nodes that were replaced or forgotten in the last stored record that listed them. A
+    /// single write can forget a replaced node and drop its entry.
     absent: BTreeSet<NodeName>,
     /// Whether the store is executing a swap of the record.
     is_swap: bool,
@@ -163,7 +164,8 @@ impl CommandCheck {
         }
     }
 
-    /// Checks that no driver goes back to an earlier version, and that without faults all get the stored one.
+    /// Checks that no driver goes back to an earlier version, and that without faults all get the
+    /// stored one.
     fn check_drivers(&mut self, cluster: &Cluster, fault_model: &FaultModel) -> CheckResult {
         let mut differing = None;
         for (index, driver) in cluster.drivers().iter().enumerate() {
@@ -293,7 +295,8 @@ impl CommandCheck {
         }
     }
 
-    /// At its limit the record drops the entries of forgotten nodes, and with them what commands have set.
+    /// At its limit the record drops the entries of forgotten nodes, and with them what commands
+    /// have set.
     fn follow_forgotten_nodes(&mut self, record: &ClusterRecord) {
         if self.absent.len() >= record.limits.forgotten_nodes
             && let Some((_, effects)) = self.versions.get_mut(&record.version())
@@ -321,7 +324,8 @@ impl CommandCheck {
         Ok(())
     }
 
-    /// Checks that a failed command was not stored, unless its error tells the user that it may have been.
+    /// Checks that a failed command was not stored, unless its error tells the user that it may
+    /// have been.
     pub(crate) fn on_failed(&mut self, id: CommandId, error: &AdminError) -> CheckResult {
         if matches!(error, AdminError::OutcomeUnknown(_)) {
             return Ok(());

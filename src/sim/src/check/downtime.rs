@@ -1,7 +1,9 @@
-//! [`DowntimeCheck`]: a node is replaced and forgotten when it has been down for `replace-after`, not earlier and not later.
+//! [`DowntimeCheck`]: a node is replaced and forgotten when it has been down for `replace-after`,
+//! not earlier and not later.
 //!
-//! Drivers count the downtime only while they are active, and can't tell a node that is down from one that is cut off. So
-//! the check follows two bounds for each node: what drivers must have counted, and what they can have counted.
+//! Drivers count the downtime only while they are active, and can't tell a node that is down from
+//! one that is cut off. So the check follows two bounds for each node: what drivers must have
+//! counted, and what they can have counted.
 
 use std::time::Duration;
 
@@ -21,7 +23,8 @@ const STORED_STEP: Duration = Duration::from_secs(10);
 /// A driver may wait this long for further nodes, after the first one has connected.
 const RECONNECT: Duration = Duration::from_secs(10);
 
-/// The part of the invariant `replicas-kept` that concerns nodes which are down. All times are true time.
+/// The part of the invariant `replicas-kept` that concerns nodes which are down. All times are true
+/// time.
 #[derive(Debug, Default)]
 pub(crate) struct DowntimeCheck {
     /// By the index of a node.
@@ -35,7 +38,8 @@ pub(crate) struct DowntimeCheck {
 struct Downtime {
     /// The time that the drivers must have counted.
     at_least: Duration,
-    /// The time that they can have counted. It is 0 if the active driver must know that the node is up.
+    /// The time that they can have counted. It is 0 if the active driver must know that the node
+    /// is up.
     at_most: Duration,
     /// The highest `at_most` so far. A restore can bring it back.
     highest: Duration,
@@ -45,7 +49,8 @@ struct Downtime {
     up_at: ClusterTime,
     /// Since when the active driver must know that the node or its service is down.
     known_down_since: Option<ClusterTime>,
-    /// Whether it has announced its end, or its service has been down, since it was last known to be up.
+    /// Whether it has announced its end, or its service has been down, since it was last known to
+    /// be up.
     is_stopping: bool,
     has_ever_stopped: bool,
 }
@@ -60,7 +65,8 @@ impl DowntimeCheck {
         }
     }
 
-    /// Adds the time since the last call. Call it at the periodic event, and whenever a fault may have started or ended.
+    /// Adds the time since the last call. Call it at the periodic event, and whenever a fault may
+    /// have started or ended.
     pub(crate) fn update(&mut self, cluster: &Cluster, fault_model: &FaultModel) {
         let now = cluster.now();
         let elapsed = now - std::mem::replace(&mut self.updated_at, now).max(cluster.started_at());
@@ -186,14 +192,16 @@ impl DowntimeCheck {
         Ok(())
     }
 
-    /// Whether a node may be replaced at once: it may be down, and a stop may leave some group without a replica.
+    /// Whether a node may be replaced at once: it may be down, and a stop may leave some group
+    /// without a replica.
     fn is_needed_for_stop(
         &self,
         cluster: &Cluster,
         catalog: &Catalog,
         downtime: &Downtime,
     ) -> bool {
-        // The other nodes that are down are replaced too, but only if a group could otherwise get all its replicas on them.
+        // The other nodes that are down are replaced too, but only if a group could otherwise get
+        // all its replicas on them.
         let members = catalog
             .nodes()
             .iter()
@@ -270,7 +278,8 @@ impl DowntimeCheck {
 }
 
 impl Downtime {
-    /// The part of `at_least` that must be in the cluster record, from where the next driver continues.
+    /// The part of `at_least` that must be in the cluster record, from where the next driver
+    /// continues.
     fn stored_at_least(&self, cluster: &Cluster, fault_model: &FaultModel) -> Duration {
         let limit = replace_after(cluster).unwrap_or_default();
         let step = STORED_STEP
@@ -295,7 +304,8 @@ fn failed(node: &NodeProcess, bound: &str, downtime: Duration, what: String) -> 
     check_failed(Invariant::ReplicasKept, None, first, what)
 }
 
-/// Whether a node in this state may hold leases. The checker has its own list, so that it notices a mistake in the driver's.
+/// Whether a node in this state may hold leases. The checker has its own list, so that it notices a
+/// mistake in the driver's.
 pub(super) fn may_hold_leases(state: MemberState) -> bool {
     match state {
         MemberState::Member

@@ -1,6 +1,8 @@
-//! The table of the availability check: for each kind of [`FaultEvent`], its budget, and whether it may interrupt a partition.
+//! The table of the availability check: for each kind of [`FaultEvent`], its budget, and whether it
+//! may interrupt a partition.
 //!
-//! `budgets.rs` has the formula of each budget. docs/SIMULATION.md shows this table with the default values.
+//! `budgets.rs` has the formula of each budget. docs/SIMULATION.md shows this table with the
+//! default values.
 
 use std::time::Duration;
 
@@ -14,23 +16,28 @@ pub(crate) enum FaultEvent {
     NodeCrashedOrPaused,
     /// The pause of a node ends, or a fault that has made it unreliable or blocked ends or changes.
     NodeResumed,
-    /// Any other change of a node: it starts, stops as planned, or its service fails or recovers. If the node watches the store,
-    /// also the start of a fault of that link, which may interrupt for as long as it lasts.
+    /// Any other change of a node: it starts, stops as planned, or its service fails or recovers.
+    /// If the node watches the store, also the start of a fault of that link, which may interrupt
+    /// for as long as it lasts.
     OtherNodeChange,
-    /// An [`OtherNodeChange`](Self::OtherNodeChange) while no node has worked. A driver without nodes has not become active.
+    /// An [`OtherNodeChange`](Self::OtherNodeChange) while no node has worked. A driver without
+    /// nodes has not become active.
     FirstNodeStarted,
-    /// The error of a node's wall clock changes. The step itself may interrupt for [`Budgets::clock_step`].
+    /// The error of a node's wall clock changes. The step itself may interrupt for
+    /// [`Budgets::clock_step`].
     NodeClockChanged,
-    /// A fault of the link between a node and the active driver starts or ends, or a node continues after a pause in which
-    /// one of its links had a fault.
+    /// A fault of the link between a node and the active driver starts or ends, or a node continues
+    /// after a pause in which one of its links had a fault.
     ActiveLinkChanged,
     /// A fault of the link between a node and a standby starts or ends.
     StandbyLinkChanged,
     /// The active driver fails or recovers.
     ActiveDriverHealthChanged,
-    /// The active driver dies while a standby works, the store is fast, and no other fault is in effect.
+    /// The active driver dies while a standby works, the store is fast, and no other fault is in
+    /// effect.
     ActiveDriverReplaceable,
-    /// The writes of the active driver are blocked or its read is corrupted, or a fault makes a takeover necessary.
+    /// The writes of the active driver are blocked or its read is corrupted, or a fault makes a
+    /// takeover necessary.
     ActiveDriverImpaired,
     /// A standby fails or recovers, or the watch of any driver does.
     StandbyOrWatchChanged,
@@ -40,22 +47,27 @@ pub(crate) enum FaultEvent {
     StandbyImpaired,
     /// The store is down or too slow for renewals, or no driver works.
     StoreOrDriversDown,
-    /// The latency of the store changes, also because it goes down, or a release without handovers starts or ends.
+    /// The latency of the store changes, also because it goes down, or a release without handovers
+    /// starts or ends.
     LatencyChanged,
     /// The store loses leases: by a restore, or because their keys are deleted or damaged.
     WritesLost,
-    /// A value is deleted or damaged that a running driver stores again: the cluster record, its heartbeat or its waits.
+    /// A value is deleted or damaged that a running driver stores again: the cluster record, its
+    /// heartbeat or its waits.
     BookkeepingLost,
-    /// A write has to be repeated, also after a loss of the epoch, and the store is so fast that the leases outlast that.
+    /// A write has to be repeated, also after a loss of the epoch, and the store is so fast that
+    /// the leases outlast that.
     WriteRepeated,
     /// A write has to be repeated on a slower store.
     WriteRepeatedSlowly,
 }
 
-/// What a fault may do to a partition. While a takeover is in progress, any fault may interrupt: see `Allowances::open`.
+/// What a fault may do to a partition. While a takeover is in progress, any fault may interrupt:
+/// see `Allowances::open`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Effect {
-    /// It may interrupt a partition that is served. The fault of a node may interrupt only the partitions that it serves.
+    /// It may interrupt a partition that is served. The fault of a node may interrupt only the
+    /// partitions that it serves.
     Interrupts,
     /// It may only delay a partition that is waiting for a lease anyway.
     Delays,
@@ -64,7 +76,8 @@ pub(crate) enum Effect {
 /// What the check tolerates after a [`FaultEvent`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Tolerance {
-    /// The time after which each partition must be served again. If faults overlap, it is [`Budgets::slow_recovery`] instead.
+    /// The time after which each partition must be served again. If faults overlap, it is
+    /// [`Budgets::slow_recovery`] instead.
     pub budget: Duration,
     pub effect: Effect,
 }

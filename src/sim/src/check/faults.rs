@@ -45,7 +45,8 @@ pub(crate) struct Faults {
 pub(crate) struct DriverFaults {
     /// The worse of the health of the process and that of its link to the store.
     pub health: Health,
-    /// Whether the driver's watch is cut or late. The driver then misses new tables, and the reports of other drivers.
+    /// Whether the driver's watch is cut or late. The driver then misses new tables, and the
+    /// reports of other drivers.
     pub is_watch_late: bool,
 }
 
@@ -63,7 +64,8 @@ pub(crate) struct NodeFaults {
     pub is_leaving: bool,
     /// The error that a fault adds to the node's wall clock.
     pub clock_error: SignedDuration,
-    /// Whether the node's clock is ahead by more than the skew, or has an injected error that not all nodes have.
+    /// Whether the node's clock is ahead by more than the skew, or has an injected error that not
+    /// all nodes have.
     pub has_wrong_clock: bool,
 }
 
@@ -83,7 +85,8 @@ impl NodeFaults {
 }
 
 impl Faults {
-    /// The faults that are in effect in a cluster now. `longest` has the longest timings that may be in force.
+    /// The faults that are in effect in a cluster now. `longest` has the longest timings that may
+    /// be in force.
     pub(crate) fn of(cluster: &Cluster, longest: &Timings) -> Self {
         let now = cluster.now();
         let scenario = cluster.first_scenario();
@@ -91,14 +94,15 @@ impl Faults {
         let network = cluster.network();
         let store = cluster.store_process();
         let max_delay = scenario.timings.tick.min(scenario.failures.detection) / 8;
-        // The delay from which a link counts as blocked. A driver with a shorter delay still sends some leases before they
-        // expire.
+        // The delay from which a link counts as blocked. A driver with a shorter delay still sends
+        // some leases before they expire.
         let blocking_delay = |from| match from {
             Process::Driver(_) => longest.lease_interval,
             _ => (longest.lease_interval / 2).floor_millis() + longest.tick,
         };
         let mut link_delay = Duration::ZERO;
-        // The health of a link. `is_stream` is true for a connection, which keeps the order of its messages.
+        // The health of a link. `is_stream` is true for a connection, which keeps the order of its
+        // messages.
         let mut link = |from, to, is_stream: bool| {
             let (mut health, mut delay, mut jitter) = (Working, Duration::ZERO, Duration::ZERO);
             for kind in network
@@ -220,8 +224,8 @@ impl Faults {
         self.drivers.iter().any(|driver| driver.health == Working)
     }
 
-    /// Whether a **partial** fault lasts: one that does not simply keep a process down, such as a lossy link or blocked
-    /// writes.
+    /// Whether a **partial** fault lasts: one that does not simply keep a process down, such as a
+    /// lossy link or blocked writes.
     pub(crate) fn has_partial_faults(&self) -> bool {
         let is_partial = |health| matches!(health, Unreliable | Blocked);
         self.drivers
@@ -233,9 +237,11 @@ impl Faults {
                 .any(|node| is_partial(node.health) || !node.links.is_empty())
     }
 
-    /// Whether a working driver reaches one of these replicas, and no driver that does not may be active instead.
+    /// Whether a working driver reaches one of these replicas, and no driver that does not may be
+    /// active instead.
     ///
-    /// Only one driver is active. If the drivers reach different nodes, some groups can be left without a server.
+    /// Only one driver is active. If the drivers reach different nodes, some groups can be left
+    /// without a server.
     pub(crate) fn can_serve(&self, replicas: &[usize]) -> bool {
         let reaches = |driver| {
             replicas

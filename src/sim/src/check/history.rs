@@ -1,4 +1,5 @@
-//! [`HistoryCheck`]: the store keeps its history for the retention time and not much longer, and `verify` judges it rightly.
+//! [`HistoryCheck`]: the store keeps its history for the retention time and not much longer, and
+//! `verify` judges it rightly.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ use crate::transcript::format_clock;
 pub(crate) struct HistoryCheck {
     /// The highest revision so far.
     highest_revision: Revision,
-    /// Up to this revision, a driver's request may be about a revision that the store has lost and used again.
+    /// Up to this revision, a driver's request may be about a revision that the store has lost and
+    /// used again.
     reused_until: Revision,
     /// When a pack of size records was last written.
     packed_at: ClusterTime,
@@ -80,7 +82,8 @@ impl HistoryCheck {
         self.losses.retain(|loss| loss.revision <= kept);
     }
 
-    /// Checks that a driver's compaction up to a revision deletes no batch that was replaced within the retention time.
+    /// Checks that a driver's compaction up to a revision deletes no batch that was replaced within
+    /// the retention time.
     pub(crate) fn on_compact(
         &self,
         cluster: &Cluster,
@@ -122,7 +125,8 @@ impl HistoryCheck {
             return Ok(());
         };
         let is_compacted = store.compacted_revision()? + 1 >= batch.revision;
-        // A driver finds the revision in a size record. If that one is damaged, it waits for the next cleanup.
+        // A driver finds the revision in a size record. If that one is damaged, it waits for the
+        // next cleanup.
         if is_compacted
             || batch.time + retain < since + clock_error(cluster, fault_model)
             || later
@@ -135,7 +139,8 @@ impl HistoryCheck {
         retention_failed(batch, "the history before it is still not compacted")
     }
 
-    /// Runs the queries of `sizes` and `verify`, and checks which size records are packed and merged.
+    /// Runs the queries of `sizes` and `verify`, and checks which size records are packed and
+    /// merged.
     pub(crate) fn audit(
         &self,
         cluster: &Cluster,
@@ -162,7 +167,8 @@ impl HistoryCheck {
         self.check_verify(cluster, store, single.len() as u64)
     }
 
-    /// Checks that each cleanup packs and merges some size records, as long as any are due. `single` are not merged.
+    /// Checks that each cleanup packs and merges some size records, as long as any are due.
+    /// `single` are not merged.
     fn check_merged(
         &self,
         cluster: &Cluster,

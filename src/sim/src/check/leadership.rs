@@ -17,7 +17,8 @@ use crate::transcript::{format_clock, format_time};
 /// A request that only the active driver may make, or that makes a driver active.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum DriverRequest {
-    /// A takeover. It has the revision of the last heartbeat if it replaces a driver because that driver is silent.
+    /// A takeover. It has the revision of the last heartbeat if it replaces a driver because that
+    /// driver is silent.
     Takeover(Option<Revision>),
     Heartbeat(HybridTimestamp),
     Batch(HybridTimestamp),
@@ -50,7 +51,8 @@ pub(crate) struct LeadershipCheck {
     written_at: Option<ClusterTime>,
     /// The latest time in a heartbeat of this epoch.
     heartbeat: Option<HybridTimestamp>,
-    /// The latest time of a batch of each driver. After a restore, a copy of a lost batch can be stored again.
+    /// The latest time of a batch of each driver. After a restore, a copy of a lost batch can be
+    /// stored again.
     batches: BTreeMap<usize, HybridTimestamp>,
     /// The highest revision so far.
     highest_revision: Revision,

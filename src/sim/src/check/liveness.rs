@@ -1,8 +1,10 @@
-//! [`LivenessCheck`]: a disturbance that repeats for ever, but costs no lease, must not block other work.
+//! [`LivenessCheck`]: a disturbance that repeats for ever, but costs no lease, must not block other
+//! work.
 //!
-//! `FaultModel` gives each fault a new budget, so it demands nothing while a fault keeps returning. This check ignores the
-//! repetitions. As long as the leases are renewed in time, a failover, a drain and a new table must finish within one budget.
-//! The idea is that of the liveness mode of TigerBeetle's simulator.
+//! `FaultModel` gives each fault a new budget, so it demands nothing while a fault keeps returning.
+//! This check ignores the repetitions. As long as the leases are renewed in time, a failover, a
+//! drain and a new table must finish within one budget. The idea is that of the liveness mode of
+//! TigerBeetle's simulator.
 
 use std::time::Duration;
 
@@ -24,9 +26,11 @@ use crate::transcript::format_clock;
 pub(crate) struct LivenessCheck {
     /// The longest period of the disturbances that repeat. `None` if there are none.
     period: Option<Duration>,
-    /// Since when the leases have been renewed in time, and nothing but the disturbance has happened.
+    /// Since when the leases have been renewed in time, and nothing but the disturbance has
+    /// happened.
     steady_since: ClusterTime,
-    /// Whether a disturbance hits drivers or their links, so that any number of takeovers may be needed.
+    /// Whether a disturbance hits drivers or their links, so that any number of takeovers may be
+    /// needed.
     are_drivers_disturbed: bool,
     /// Whether a driver has become active since the last event that can explain that.
     has_takeover: bool,
@@ -34,7 +38,8 @@ pub(crate) struct LivenessCheck {
     nodes: Vec<NodeFaults>,
 }
 
-/// Whether an operation keeps disturbing the work of the drivers with the store, without ending a driver or losing a write.
+/// Whether an operation keeps disturbing the work of the drivers with the store, without ending a
+/// driver or losing a write.
 fn is_repeated_disturbance(operation: &Operation) -> bool {
     let is_store = |end: &Option<String>| end.as_deref() == Some("store");
     let disturbs_store = match operation.action {
@@ -78,8 +83,8 @@ impl LivenessCheck {
                 };
                 self.restart_at(now + length);
             }
-            // A driver that becomes active must wait for lost leases. But a disturbance of the store itself is no reason to
-            // replace the driver again and again.
+            // A driver that becomes active must wait for lost leases. But a disturbance of the
+            // store itself is no reason to replace the driver again and again.
             ClusterEvent::Driver(_, DriverEvent::Active { .. })
                 if self.are_drivers_disturbed || !self.has_takeover =>
             {

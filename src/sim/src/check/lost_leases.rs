@@ -25,7 +25,8 @@ use crate::check::violation::{CheckCounts, CheckResult, Invariant, check_failed}
 use crate::cluster::Cluster;
 use crate::transcript::format_clock;
 
-/// Drivers store the progress of the wait for an earlier generation in steps of at most this length.
+/// Drivers store the progress of the wait for an earlier generation in steps of at most this
+/// length.
 const STORED_STEP: Duration = Duration::from_secs(2);
 
 /// All times are true time, unless their type or their comment names another clock.
@@ -185,8 +186,8 @@ impl WaitCheck {
         }
     }
 
-    /// Checks that the cluster record has the progress of the wait for an earlier generation, so that the next driver does not
-    /// begin it again. Call it at the periodic event.
+    /// Checks that the cluster record has the progress of the wait for an earlier generation, so
+    /// that the next driver does not begin it again. Call it at the periodic event.
     pub(crate) fn check_progress(
         cluster: &Cluster,
         stored: &ClusterRecord,
@@ -197,7 +198,8 @@ impl WaitCheck {
         else {
             return Ok(());
         };
-        // The whole wait is a quarter longer than the leases, because their maximum skew is not known.
+        // The whole wait is a quarter longer than the leases, because their maximum skew is not
+        // known.
         let stored_progress = cluster.longest_lease().saturating_sub(earlier_lease) * 5 / 4;
         // The wait ends with the usual one for lost leases, which each driver makes in full.
         if earlier_lease <= fault_model.timings.lease_interval

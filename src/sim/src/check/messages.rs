@@ -25,8 +25,8 @@ const TOPOLOGY_RETENTION: Duration = Duration::from_secs(600);
 /// How long an offer is kept after its expiration. The clock of its node may be behind.
 const OFFER_RETENTION: Duration = Duration::from_secs(60);
 
-/// Number of acceptances and of Ready messages that are kept for each group: those with the latest starts. More than one is
-/// needed, because a restored store brings earlier leases back.
+/// Number of acceptances and of Ready messages that are kept for each group: those with the latest
+/// starts. More than one is needed, because a restored store brings earlier leases back.
 const MAX_ANSWERS: usize = 64;
 
 /// The messages that have reached each process.
@@ -38,11 +38,12 @@ pub(crate) struct MessageLog {
     offers: BTreeMap<(usize, GroupId), Vec<LeaseGranted>>,
     /// For each group, the start and the holder of the latest accepted leases, ascending.
     accepted: GroupMap<Vec<(HybridTimestamp, NodeId)>>,
-    /// For each group: the starts of the latest leases for which a successor was ready, each with that successor.
-    /// Ascending.
+    /// For each group: the starts of the latest leases for which a successor was ready, each with
+    /// that successor. Ascending.
     ready: GroupMap<Vec<(HybridTimestamp, NodeId)>>,
     done_until: BTreeMap<NodeId, HybridTimestamp>,
-    /// The requests not to prolong a lease: group, holder and start. Without a start, one applies to any lease.
+    /// The requests not to prolong a lease: group, holder and start. Without a start, one applies
+    /// to any lease.
     stops: BTreeSet<(GroupId, NodeId, Option<HybridTimestamp>)>,
     /// The nodes that have ever been draining.
     drained: BTreeSet<NodeName>,
@@ -213,8 +214,8 @@ impl MessageLog {
             let first = "the node received no offer of this lease".to_owned();
             return fail(Invariant::AnsweredAcceptance, first);
         };
-        // `previous` is not the predecessor of this lease if a later lease was offered since, or if the
-        // offer was repeated and `previous` is this lease itself or a later one.
+        // `previous` is not the predecessor of this lease if a later lease was offered since, or if
+        // the offer was repeated and `previous` is this lease itself or a later one.
         let is_latest = offers.iter().all(|other| other.start <= offer.start);
         let previous = previous.filter(|lease| is_latest && lease.start < answer.start);
         let expiration = previous.map(|lease| lease.expiration);

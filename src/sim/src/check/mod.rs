@@ -1,7 +1,8 @@
 //! [`Checker`]: checks the invariants at every event of a simulation.
 //!
-//! The checker trusts neither drivers nor nodes. It sends requests as a client does, reads each batch back from the store, records
-//! the messages that reach each process, and compares clocks with true time.
+//! The checker trusts neither drivers nor nodes. It sends requests as a client does, reads each
+//! batch back from the store, records the messages that reach each process, and compares clocks
+//! with true time.
 //!
 //! | module | checks |
 //! |---|---|
@@ -94,7 +95,8 @@ use crate::cluster::Cluster;
 use crate::cluster::event::{ClusterEvent, Event};
 use crate::observer::Observer;
 
-/// Simulated time of the first [audit](Checker::audit). An audit reads the whole store, so each one doubles that time.
+/// Simulated time of the first [audit](Checker::audit). An audit reads the whole store, so each one
+/// doubles that time.
 const FIRST_AUDIT: Duration = Duration::from_secs(120);
 
 /// What a run has not checked, although a user would expect it.
@@ -265,8 +267,8 @@ impl Checker {
         });
     }
 
-    /// Reads the store as `sizes`, `outages` and `verify` do, and checks the results. The checker does that by itself at growing
-    /// intervals. Call it once more at the end of a run.
+    /// Reads the store as `sizes`, `outages` and `verify` do, and checks the results. The checker
+    /// does that by itself at growing intervals. Call it once more at the end of a run.
     pub fn audit(&mut self, cluster: &Cluster, store: &dyn Metastorage) {
         let result = self.history.audit(
             cluster,
@@ -295,7 +297,8 @@ impl Checker {
         self.served_count.check(cluster, fault_model, &self.counts)
     }
 
-    /// Checks the outages that the event has ended. At the periodic event, also checks those that still last.
+    /// Checks the outages that the event has ended. At the periodic event, also checks those that
+    /// still last.
     fn check_availability(&mut self, cluster: &Cluster, is_sample: bool) -> CheckResult {
         self.availability.check_ended(cluster, &self.fault_model)?;
         if is_sample {

@@ -1,7 +1,8 @@
-//! [`OutageLogCheck`]: compares the stored outages with the times in which partitions were really not served.
+//! [`OutageLogCheck`]: compares the stored outages with the times in which partitions were really
+//! not served.
 //!
-//! A driver knows only the stored leases and the reports that reach it. So the limits depend on whether a fault has disturbed
-//! these. docs/SIMULATION.md states them for users.
+//! A driver knows only the stored leases and the reports that reach it. So the limits depend on
+//! whether a fault has disturbed these. docs/SIMULATION.md states them for users.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -47,7 +48,8 @@ pub(crate) struct OutageLogCheck {
     pending: Option<Arc<OutageRecord>>,
     /// Each version of each outage that the store has written, by the outage's number.
     written: BTreeMap<u64, Vec<WrittenOutage>>,
-    /// When a driver has last become active, or the store has lost writes. Outages before that may be lost.
+    /// When a driver has last become active, or the store has lost writes. Outages before that may
+    /// be lost.
     recorded_since: ClusterTime,
     /// When a partition has last got a server, or was dropped.
     served_at: ClusterTime,
@@ -59,9 +61,11 @@ pub(crate) struct OutageLogCheck {
     truncations: Vec<ClusterTime>,
     /// When a driver has last missed the reply to a batch.
     unanswered_write_at: ClusterTime,
-    /// Whether a fault may have left the store without leases, and no partition has got a server since.
+    /// Whether a fault may have left the store without leases, and no partition has got a server
+    /// since.
     may_lack_leases: bool,
-    /// Whether the active driver has begun on such a store, and may take the cluster for a new one.
+    /// Whether the active driver has begun on such a store, and may take the cluster for a new
+    /// one.
     may_seem_new: bool,
     /// Whether a fault has deleted or damaged stored outages.
     is_damaged: bool,
@@ -158,7 +162,8 @@ impl OutageLogCheck {
                     };
                     self.periods.get_or_default(start.group).push(period);
                     let spans_takeover = period.from <= self.recorded_since;
-                    // Nodes of Ignite don't answer during an election, although their leases are valid.
+                    // Nodes of Ignite don't answer during an election, although their leases are
+                    // valid.
                     let is_election =
                         spans_takeover && cluster.scenario().world_rules().store_runs_on_nodes;
                     if start.last_server.is_some()
@@ -191,7 +196,8 @@ impl OutageLogCheck {
         }
     }
 
-    /// Whether the start of an outage with a single cause is stored already. Its end must then be right too.
+    /// Whether the start of an outage with a single cause is stored already. Its end must then be
+    /// right too.
     fn was_noticed(&self, group: GroupId, period: Period, fault_model: &FaultModel) -> bool {
         let has_same_start = |written: &WrittenOutage| {
             Period::of(&written.record, period.to)
@@ -220,8 +226,8 @@ impl OutageLogCheck {
         self.has_single_cause(period, fault_model) && fault_model.was_undisturbed(period.from)
     }
 
-    /// By how much the recorded times of an outage can differ from the true ones. For example, a node with a slow link takes
-    /// the driver's clock to be ahead by up to half a lease interval.
+    /// By how much the recorded times of an outage can differ from the true ones. For example, a
+    /// node with a slow link takes the driver's clock to be ahead by up to half a lease interval.
     fn max_shift(&self, period: Period, fault_model: &FaultModel) -> Duration {
         let observation = fault_model.budgets.observation;
         if self.is_exact(period, fault_model) {
@@ -234,9 +240,11 @@ impl OutageLogCheck {
     /// Whether a driver could not know that partitions were served:
     ///
     /// * their leases were expired on its clock for no longer than clocks may differ;
-    /// * or the reports of nodes have been disturbed for so long that the confirmed leases may have expired;
+    /// * or the reports of nodes have been disturbed for so long that the confirmed leases may have
+    ///   expired;
     /// * or another driver may have renewed them, whose takeover the store has lost;
-    /// * or nodes that watch the store have got a renewal whose reply was lost, and have not reported that yet.
+    /// * or nodes that watch the store have got a renewal whose reply was lost, and have not
+    ///   reported that yet.
     fn is_unverifiable(
         &self,
         cluster: &Cluster,
@@ -268,7 +276,8 @@ impl OutageLogCheck {
             || self.truncations.iter().any(is_near)
     }
 
-    /// Records whether the reports of nodes are disturbed. Call it at the periodic event, and whenever a fault may have started.
+    /// Records whether the reports of nodes are disturbed. Call it at the periodic event, and
+    /// whenever a fault may have started.
     pub(crate) fn follow_faults(&mut self, now: ClusterTime, fault_model: &FaultModel) {
         if !fault_model.are_reports_disturbed() {
             return;
@@ -342,7 +351,8 @@ impl OutageLogCheck {
         self.check_ended(cluster, &record, fault_model)
     }
 
-    /// Checks that each partition of an ended outage was not served, and that the outage is not longer than the true one.
+    /// Checks that each partition of an ended outage was not served, and that the outage is not
+    /// longer than the true one.
     fn check_ended(
         &self,
         cluster: &Cluster,
@@ -431,7 +441,8 @@ impl OutageLogCheck {
         }
     }
 
-    /// Checks that the true outages are stored, and that the stored ones end, when the driver has had the time for that.
+    /// Checks that the true outages are stored, and that the stored ones end, when the driver has
+    /// had the time for that.
     pub(crate) fn check_complete(
         &mut self,
         cluster: &Cluster,
@@ -490,7 +501,8 @@ impl OutageLogCheck {
         self.written.values().filter_map(|versions| versions.last())
     }
 
-    /// Checks that `outages` lists what was written, except the oldest outages above the limit, and that none stays open.
+    /// Checks that `outages` lists what was written, except the oldest outages above the limit, and
+    /// that none stays open.
     pub(crate) fn audit(
         &self,
         cluster: &Cluster,
@@ -515,7 +527,8 @@ impl OutageLogCheck {
                 .undisturbed_since()
                 .is_some_and(|since| cluster.now() > since.max(at) + fault_model.budgets.recovery)
         };
-        // Number of newer outages that have ended, and of those that have ended without a fault since.
+        // Number of newer outages that have ended, and of those that have ended without a fault
+        // since.
         let mut newer = 0;
         let mut newer_undisturbed = 0;
         for WrittenOutage { record, at, .. } in self.latest().rev() {
@@ -568,7 +581,8 @@ impl OutageLogCheck {
     }
 }
 
-/// For how long a driver can take a partition for served while faults keep the reports of its holder away.
+/// For how long a driver can take a partition for served while faults keep the reports of its
+/// holder away.
 fn max_unnoticed(fault_model: &FaultModel) -> Duration {
     let budgets = &fault_model.budgets;
     budgets.silence + budgets.last_expiry + 2 * budgets.observation

@@ -1,4 +1,5 @@
-//! [`QuietCheck`]: once the faults explain nothing more, drains end, and the cluster changes nothing without a reason.
+//! [`QuietCheck`]: once the faults explain nothing more, drains end, and the cluster changes
+//! nothing without a reason.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -233,7 +234,8 @@ impl QuietCheck {
         Ok(())
     }
 
-    /// Checks that a draining or stopping node serves only groups that no other node can take, and that shares become even.
+    /// Checks that a draining or stopping node serves only groups that no other node can take, and
+    /// that shares become even.
     pub(crate) fn check_moves(
         &mut self,
         cluster: &Cluster,

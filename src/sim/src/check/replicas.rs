@@ -1,6 +1,7 @@
 //! [`ReplicaCheck`]: the replicas are on the nodes that run.
 //!
-//! The check of availability takes the replicas from the record. This one checks the record against the processes.
+//! The check of availability takes the replicas from the record. This one checks the record against
+//! the processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +27,8 @@ pub(crate) struct ReplicaCheck {
     /// Since when no operation has run, and no fault has begun, lasted or ended.
     unchanged_since: ClusterTime,
     faults: Faults,
-    /// The last start of a driver, or the end of the last fault. A driver may not know of an earlier stop of a node.
+    /// The last start of a driver, or the end of the last fault. A driver may not know of an
+    /// earlier stop of a node.
     connected_since: ClusterTime,
     checked_at: ClusterTime,
     pub downtimes: DowntimeCheck,
@@ -91,8 +93,8 @@ impl ReplicaCheck {
         Ok(())
     }
 
-    /// Checks that each group has all its replicas, on members in as many availability zones as possible. Only the replicas
-    /// of an imported cluster may be elsewhere.
+    /// Checks that each group has all its replicas, on members in as many availability zones as
+    /// possible. Only the replicas of an imported cluster may be elsewhere.
     fn check_spread(&mut self, cluster: &Cluster) -> CheckResult {
         let scenario = cluster.scenario();
         let catalog = cluster.catalog();
@@ -210,7 +212,8 @@ impl ReplicaCheck {
                 .leaving_since
                 .is_some_and(|at| at > self.connected_since + budgets.slow_recovery);
             let what = match cluster.catalog().nodes().binary_search(&node.name).is_ok() {
-                // A node that has missed the end of a generation replaces its connection with the time-out of that generation.
+                // A node that has missed the end of a generation replaces its connection with the
+                // time-out of that generation.
                 false if works(node) && fault_model.were_reports_reliable(now) => {
                     "runs, and has no replicas"
                 }

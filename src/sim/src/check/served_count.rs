@@ -1,4 +1,5 @@
-//! [`ServedCountCheck`]: the number of served partitions in a driver's status follows what the nodes serve.
+//! [`ServedCountCheck`]: the number of served partitions in a driver's status follows what the
+//! nodes serve.
 
 use leasehold_format::model::time::ClusterTime;
 use leasehold_scenario::Process;
@@ -18,7 +19,8 @@ pub(crate) struct ServedCountCheck {
     changed_at: ClusterTime,
     /// When a process has last started or stopped.
     restarted_at: ClusterTime,
-    /// When the count was last acceptable. A lease can expire on the clock of the driver a little earlier than on its holder's.
+    /// When the count was last acceptable. A lease can expire on the clock of the driver a little
+    /// earlier than on its holder's.
     agreed_at: ClusterTime,
 }
 
@@ -33,8 +35,8 @@ impl ServedCountCheck {
         }
     }
 
-    /// Without faults, the count must be exact as soon as the reports have arrived. With faults it may be lower, but it
-    /// must not be higher for longer than the reported leases last.
+    /// Without faults, the count must be exact as soon as the reports have arrived. With faults it
+    /// may be lower, but it must not be higher for longer than the reported leases last.
     pub(crate) fn check(
         &mut self,
         cluster: &Cluster,
@@ -58,7 +60,8 @@ impl ServedCountCheck {
         else {
             return Ok(());
         };
-        // A paused node runs for a moment to announce its stop, and that report counts like any other.
+        // A paused node runs for a moment to announce its stop, and that report counts like any
+        // other.
         let announced_at = cluster
             .nodes()
             .iter()
@@ -99,7 +102,8 @@ impl ServedCountCheck {
     }
 }
 
-/// Whether a node has a lease of a dropped table. Nodes don't know the tables, so they count it until it expires.
+/// Whether a node has a lease of a dropped table. Nodes don't know the tables, so they count it
+/// until it expires.
 fn has_leases_of_dropped_tables(cluster: &Cluster) -> bool {
     let mut replicas = cluster
         .nodes()

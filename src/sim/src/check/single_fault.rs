@@ -1,4 +1,5 @@
-//! [`SingleFaultCheck`]: a fault that is alone in a healthy cluster has tighter limits than those of `fault_table.rs`.
+//! [`SingleFaultCheck`]: a fault that is alone in a healthy cluster has tighter limits than those
+//! of `fault_table.rs`.
 //!
 //! | fault | limit |
 //! |---|---|
@@ -25,7 +26,8 @@ use crate::transcript::format_clock;
 pub(crate) struct SingleFaultCheck {
     /// The last fault, unless something else has happened since.
     fault: Option<SingleFault>,
-    /// When something else has last happened: another operation, or a change of the nodes or the settings.
+    /// When something else has last happened: another operation, or a change of the nodes or the
+    /// settings.
     changed_at: ClusterTime,
 }
 
@@ -137,7 +139,8 @@ impl SingleFaultCheck {
         });
     }
 
-    /// Whether all processes work with the same timings, and earlier faults have no effect any more.
+    /// Whether all processes work with the same timings, and earlier faults have no effect any
+    /// more.
     fn is_healthy(&self, cluster: &Cluster, fault_model: &FaultModel) -> bool {
         let now = cluster.now();
         let faults = &fault_model.faults;

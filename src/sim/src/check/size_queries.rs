@@ -1,7 +1,7 @@
 //! Checks the answers of `sizes` against the checker's own list of batches.
 //!
-//! The store has single rows, packs and merged buckets, and adds them up step by step. The sums here are taken directly
-//! from the list, by the definitions of the fields.
+//! The store has single rows, packs and merged buckets, and adds them up step by step. The sums
+//! here are taken directly from the list, by the definitions of the fields.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ use crate::transcript::format_clock;
 /// Number of buckets or pages into which a query divides its range.
 const PARTS: usize = 5;
 
-/// Checks the rows and the sums of all time, and of a part of it. `batches` are those with an intact size record, ascending by
-/// time. Returns how many of them are merged.
+/// Checks the rows and the sums of all time, and of a part of it. `batches` are those with an
+/// intact size record, ascending by time. Returns how many of them are merged.
 pub(crate) fn check(
     store: &dyn Metastorage,
     batches: &[&LoggedBatch],
@@ -204,7 +204,8 @@ fn form_of(batch: &LoggedBatch) -> &'static str {
     }
 }
 
-/// The size of all batches in one format. Those that were not stored in it are assumed to save as much as the others.
+/// The size of all batches in one format. Those that were not stored in it are assumed to save as
+/// much as the others.
 fn size_in_form(batches: &[&LoggedBatch], form: &str) -> Value {
     let stored = select(batches, |batch| form_of(batch) == form);
     let bytes = u128::from(sum(&stored, |batch| {

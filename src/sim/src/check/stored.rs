@@ -35,12 +35,12 @@ use crate::cluster::event::WatchedBatch;
 /// average.
 const LEASES_PER_WRITE: u64 = 32;
 
-/// Number of earlier batches kept even if no crash can bring them back. Drivers may still send their
-/// leases to nodes.
+/// Number of earlier batches kept even if no crash can bring them back. Drivers may still send
+/// their leases to nodes.
 const MAX_DURABLE_BATCHES: usize = 256;
 
-/// If a batch has more than [`MAX_EXHAUSTIVE_LEASES`], the leases that nodes receive are checked only
-/// at revisions divisible by this number.
+/// If a batch has more than [`MAX_EXHAUSTIVE_LEASES`], the leases that nodes receive are checked
+/// only at revisions divisible by this number.
 const REVISION_INTERVAL: Revision = 16;
 
 /// The leases that the store must contain, and the history of each group.
@@ -63,12 +63,14 @@ pub(crate) struct StoreModel {
     lost_until: ClusterTime,
     /// Whether a crash may undo a deletion of keys, or keys are missing.
     is_incomplete: bool,
-    /// Whether the store was restored to a state with missing keys. Only the next write shows which batch that is.
+    /// Whether the store was restored to a state with missing keys. Only the next write shows
+    /// which batch that is.
     is_latest_unknown: bool,
-    /// The last delta that was stored while keys were missing, as its driver wrote it. The watch may fail to read it.
+    /// The last delta that was stored while keys were missing, as its driver wrote it. The watch
+    /// may fail to read it.
     unread: Option<StoredBatch>,
-    /// For each driver, the newest batch that it has sent to the store: the true time of sending, and the time in the
-    /// batch.
+    /// For each driver, the newest batch that it has sent to the store: the true time of sending,
+    /// and the time in the batch.
     sent: BTreeMap<usize, (ClusterTime, HybridTimestamp, LeaseBatch)>,
 }
 
@@ -78,7 +80,8 @@ struct StoredBatch {
     snapshot_revision: Revision,
     delta_index: u64,
     batch: LeaseBatch,
-    /// The history of the changed groups before this batch. If a crash undoes the write, that history is restored.
+    /// The history of the changed groups before this batch. If a crash undoes the write, that
+    /// history is restored.
     previous_history: Vec<(GroupId, Option<GroupHistory>)>,
 }
 
@@ -109,7 +112,8 @@ impl StoreModel {
         }
     }
 
-    /// Handles a loss of writes. The model continues from what is left in the store, as the drivers do.
+    /// Handles a loss of writes. The model continues from what is left in the store, as the drivers
+    /// do.
     pub(crate) fn on_writes_lost(
         &mut self,
         cluster: &Cluster,
@@ -134,7 +138,8 @@ impl StoreModel {
         self.is_latest_unknown |= last < self.latest.revision;
         // A restore can bring back damaged leases that a driver had deleted.
         self.is_latest_unknown |= self.latest.revision == 0;
-        // If keys are missing, the active driver may not have noticed. It can continue as long as its last delta exists.
+        // If keys are missing, the active driver may not have noticed. It can continue as long as
+        // its last delta exists.
         if let Some(state) = if_intact(records::read(store, None))? {
             let StoredState {
                 revision,
@@ -147,8 +152,9 @@ impl StoreModel {
         Ok(())
     }
 
-    /// The last lease of a group that was accepted and has ended. `None` if the store may have lost the grant of the lease that
-    /// starts at `next_start`: that one followed other leases than the stored ones.
+    /// The last lease of a group that was accepted and has ended. `None` if the store may have lost
+    /// the grant of the lease that starts at `next_start`: that one followed other leases than the
+    /// stored ones.
     pub(crate) fn last_accepted_lease(
         &self,
         group: GroupId,
@@ -234,7 +240,8 @@ impl StoreModel {
         }
         let snapshot = self.latest.snapshot_revision;
         let deltas = self.latest.delta_index;
-        // A renewal can replace the last delta, so the number of deltas does not identify the state.
+        // A renewal can replace the last delta, so the number of deltas does not identify the
+        // state.
         let last = self.latest.revision;
         let previous = write.previous_revision;
         if (

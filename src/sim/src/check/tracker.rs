@@ -1,6 +1,8 @@
-//! [`TrackerLog`]: checks that each node reports a lease as elected once, after the end of the previous one.
+//! [`TrackerLog`]: checks that each node reports a lease as elected once, after the end of the
+//! previous one.
 //!
-//! Nodes that have applied the same changes have the same history. They share it, and it is checked once for all of them.
+//! Nodes that have applied the same changes have the same history. They share it, and it is checked
+//! once for all of them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,7 +21,8 @@ use crate::check::violation::{CheckCounts, CheckFailure, CheckResult, Invariant}
 use crate::cluster::Cluster;
 use crate::transcript::format_time;
 
-/// Number of checked steps that are kept for nodes that lag. A node that lags further gets a history of its own.
+/// Number of checked steps that are kept for nodes that lag. A node that lags further gets a
+/// history of its own.
 const MAX_STEPS: usize = 16;
 
 /// The lease of the last event of each group. It is accepted if that event was ELECTED.
@@ -113,7 +116,8 @@ impl TrackerLog {
         Ok(())
     }
 
-    /// Returns the history after some events. Fails with the first one that is out of order, and the one before it.
+    /// Returns the history after some events. Fails with the first one that is out of order, and
+    /// the one before it.
     fn check_order(
         &self,
         history: &History,

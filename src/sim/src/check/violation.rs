@@ -148,7 +148,8 @@ invariants! {
 }
 
 impl Invariant {
-    /// Why these rules do not keep the invariant; `None` if they do. All rules keep those of safety for the faults that they simulate.
+    /// Why these rules do not keep the invariant; `None` if they do. All rules keep those of safety
+    /// for the faults that they simulate.
     pub const fn exemption(self, rules: Rules) -> Option<&'static str> {
         match self {
             Self::DrainsEnd | Self::EvenShares | Self::FinalDone | Self::RequestedDenial
@@ -220,7 +221,8 @@ pub(crate) struct CheckFailure {
     pub second: String,
 }
 
-/// Simulated faults don't affect the checker's own requests to the store, so an error of the store fails the run.
+/// Simulated faults don't affect the checker's own requests to the store, so an error of the store
+/// fails the run.
 impl From<StoreError> for CheckFailure {
     fn from(error: StoreError) -> Self {
         ReadError::Store(error).into()
@@ -238,7 +240,8 @@ impl From<ReadError> for CheckFailure {
     }
 }
 
-/// Returns `None` for values that are damaged or incomplete, as they can be after an injected fault.
+/// Returns `None` for values that are damaged or incomplete, as they can be after an injected
+/// fault.
 pub(crate) fn if_intact<T>(result: Result<T, ReadError>) -> Result<Option<T>, StoreError> {
     match result {
         Ok(value) => Ok(Some(value)),

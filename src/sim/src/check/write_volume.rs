@@ -1,6 +1,7 @@
 //! [`WriteVolumeCheck`]: without faults, drivers don't keep writing what the store has already.
 //!
-//! Such writes leave each size record exact, and only make the stored volume larger than it must be.
+//! Such writes leave each size record exact, and only make the stored volume larger than it must
+//! be.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ use crate::check::fault_model::FaultModel;
 use crate::check::violation::{CheckResult, Invariant, check_failed};
 use crate::cluster::Cluster;
 
-/// Number of such writes that may follow each other. A driver repeats a request if its reply is late.
+/// Number of such writes that may follow each other. A driver repeats a request if its reply is
+/// late.
 const MAX_IN_A_ROW: u32 = 5;
 
 /// The part of the invariant `quiet` that concerns the stored volume.

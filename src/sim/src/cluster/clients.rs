@@ -1,4 +1,5 @@
-//! Simulated clients. They request keys from leaseholders, some tables and keys more often than others.
+//! Simulated clients. They request keys from leaseholders, some tables and keys more often than
+//! others.
 //!
 //! Requests don't change leases, unless the scenario balances leases by load.
 
@@ -69,15 +70,16 @@ impl Clients {
         }
     }
 
-    /// Starts a new load window if the current one has ended. Returns the number of the ended window.
+    /// Starts a new load window if the current one has ended. Returns the number of the ended
+    /// window.
     pub(crate) fn close_window(&mut self, now: ClusterTime) -> Option<u64> {
         let window = window_at(now);
         let previous = std::mem::replace(&mut self.window, window);
         (previous != window).then_some(previous)
     }
 
-    /// Draws the requests that are due since the last call. After a gap, for example while the daemon was
-    /// suspended, only those of the last second.
+    /// Draws the requests that are due since the last call. After a gap, for example while the
+    /// daemon was suspended, only those of the last second.
     pub(crate) fn draw_requests(&mut self, ctx: &Context, objects: &Tables) -> Vec<Request> {
         self.hotspots.retain(|hotspot| hotspot.until > ctx.now);
         let load = &ctx.scenario.load;
@@ -129,7 +131,8 @@ impl Clients {
         })
     }
 
-    /// Directs a percentage of requests to some of a node's groups for the duration of an operation.
+    /// Directs a percentage of requests to some of a node's groups for the duration of an
+    /// operation.
     pub(crate) fn add_hotspot(
         &mut self,
         now: ClusterTime,
@@ -154,14 +157,15 @@ fn key_text(number: u64) -> Vec<u8> {
     format!("user{number:012}").into_bytes()
 }
 
-/// Draws a number below `count` with a Zipf distribution. `seed` decides which numbers are frequent.
+/// Draws a number below `count` with a Zipf distribution. `seed` decides which numbers are
+/// frequent.
 fn sample_zipf(rng: &mut ChaCha8Rng, count: u64, skew: f64, seed: u64) -> Option<u64> {
     let rank = Zipf::new(count as f64, skew).ok()?.sample(rng) as u64;
     Some(permute_rank(rank, count, seed))
 }
 
-/// Maps ranks one-to-one to numbers below `count`, neighbours far apart. It steps by a prime that is larger than
-/// any count.
+/// Maps ranks one-to-one to numbers below `count`, neighbours far apart. It steps by a prime that
+/// is larger than any count.
 fn permute_rank(rank: u64, count: u64, seed: u64) -> u64 {
     const STEP: u128 = 0x9E37_79B1_85EB_CA87;
     let first = SplitMix64::new(seed).below(count);

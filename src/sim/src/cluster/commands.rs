@@ -1,4 +1,5 @@
-//! The administrator of a simulated cluster: sends commands to drivers, and starts and stops nodes as the record says.
+//! The administrator of a simulated cluster: sends commands to drivers, and starts and stops nodes
+//! as the record says.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -160,7 +161,8 @@ impl Cluster {
         else {
             return;
         };
-        // A replaced driver can believe that it is active, for example after a pause. Its older record does not count.
+        // A replaced driver can believe that it is active, for example after a pause. Its older
+        // record does not count.
         let is_of_active_driver = self.drivers.iter().any(|other| {
             other.is_active()
                 && !other.mailbox.is_paused()

@@ -1,7 +1,8 @@
-//! Simulated connections between a [`Driver`](leasehold_driver::Driver) and a [`Node`](leasehold_node::Node).
+//! Simulated connections between a [`Driver`](leasehold_driver::Driver) and a
+//! [`Node`](leasehold_node::Node).
 //!
-//! A connection delivers packets in order until it is closed. Each direction takes a bounded number of bytes
-//! at a time.
+//! A connection delivers packets in order until it is closed. Each direction takes a bounded number
+//! of bytes at a time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -42,7 +43,8 @@ struct Channel {
     in_flight: usize,
     /// Packets that wait until the link works.
     waiting: VecDeque<Vec<u8>>,
-    /// Whether the sender has had no room while the link was blocked. It continues when the next packet arrives.
+    /// Whether the sender has had no room while the link was blocked. It continues when the next
+    /// packet arrives.
     was_full_while_blocked: bool,
     /// Whether the receiver has closed the connection.
     is_closed: bool,
@@ -146,7 +148,8 @@ impl Connections {
         }
     }
 
-    /// Takes note that bytes have arrived at one end. Returns the other end if it had to wait for that.
+    /// Takes note that bytes have arrived at one end. Returns the other end if it had to wait for
+    /// that.
     pub(crate) fn on_arrived(
         &mut self,
         ctx: &Context,
@@ -261,7 +264,8 @@ impl Connection {
         }
     }
 
-    /// Puts a packet on the network. If the link is blocked, the packet waits, and the result is false.
+    /// Puts a packet on the network. If the link is blocked, the packet waits, and the result is
+    /// false.
     fn transmit(
         &mut self,
         ctx: &mut Context,

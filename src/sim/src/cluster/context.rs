@@ -13,7 +13,8 @@ use crate::cluster::queue::{EventQueue, TraceHash};
 
 /// The scenario, cluster time, the random generator, the event queue, the trace and the outputs.
 ///
-/// A trace depends on the order of random draws and of queued events: components must not change it.
+/// A trace depends on the order of random draws and of queued events: components must not change
+/// it.
 pub(crate) struct Context {
     pub scenario: Scenario,
     /// The scenario at the start, without the later changes of its settings.
@@ -30,7 +31,8 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// The context of a cluster that starts at a time. `salt` is mixed into the seed of the scenario.
+    /// The context of a cluster that starts at a time. `salt` is mixed into the seed of the
+    /// scenario.
     pub(crate) fn new(scenario: Scenario, started_at: ClusterTime, salt: u64) -> Self {
         let seed = scenario.seed ^ salt.rotate_left(32);
         Self {
@@ -50,7 +52,8 @@ impl Context {
         self.queue.push(at, event);
     }
 
-    /// Queues an event of a connection. Most events are of this kind, and they are cheaper to pass than an [`Event`].
+    /// Queues an event of a connection. Most events are of this kind, and they are cheaper to pass
+    /// than an [`Event`].
     pub(crate) fn schedule_on_connection(&mut self, at: ClusterTime, event: ConnectionEvent) {
         self.queue.push(at, Event::Connection(event));
     }

@@ -32,8 +32,8 @@ use crate::cluster::serving::{Guard, ServingStart, UnservedPeriod};
 
 /// An event in the queue. `index` is that of a node or driver, from 0.
 ///
-/// An event for a process carries the `id` of a node, the `generation` of a driver or the `incarnation` of the
-/// store. If the process has restarted since, the event is dropped.
+/// An event for a process carries the `id` of a node, the `generation` of a driver or the
+/// `incarnation` of the store. If the process has restarted since, the event is dropped.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)] // Fields have the same meaning in all variants.
 pub enum Event {
@@ -105,7 +105,8 @@ pub enum Event {
     NodeUp(usize),
     /// A node crashes.
     NodeDown(usize),
-    /// A node announces its stop. It comes back after the downtime, with another release if one is given.
+    /// A node announces its stop. It comes back after the downtime, with another release if one is
+    /// given.
     NodeLeaves {
         index: usize,
         downtime: Duration,
@@ -158,8 +159,8 @@ impl Event {
         }
     }
 
-    /// Whether the event may change which groups any node serves. This includes a periodic event, for leases that
-    /// expire.
+    /// Whether the event may change which groups any node serves. This includes a periodic event,
+    /// for leases that expire.
     pub(crate) fn may_change_serving(&self) -> bool {
         matches!(
             self,
@@ -357,7 +358,8 @@ fn digest_node_input(input: &replica::Input, hash: &mut TraceHash) {
     });
 }
 
-/// An event of a connection between a driver and a node. `at` is the process at the end where it happens.
+/// An event of a connection between a driver and a node. `at` is the process at the end where it
+/// happens.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)] // Fields have the same meaning in all variants.
 pub enum ConnectionEvent {
@@ -442,8 +444,8 @@ pub enum ClusterOutput {
     Store(StoreCall),
     /// Simulate a crash of the store that loses all later revisions.
     StoreCrashed(Revision),
-    /// Write the current leases to the store as a concurrent writer would. The drawn number decides whether
-    /// one lease is denied and whether the write is a delta.
+    /// Write the current leases to the store as a concurrent writer would. The drawn number decides
+    /// whether one lease is denied and whether the write is a delta.
     ConcurrentWrite(u64),
     /// Compact the store's history up to this revision.
     Compact(Revision),
@@ -482,9 +484,11 @@ pub enum ClusterEvent {
     DriverClock(usize, ClockState),
     /// The driver with this index adds this offset to its machine's clock from now on.
     DriverClockMoved(usize, SignedDuration),
-    /// The leases that the node with this index applies next are the first of another driver or another term.
+    /// The leases that the node with this index applies next are the first of another driver or
+    /// another term.
     TermChanged(usize),
-    /// The node with this index and id has applied leases, with these changes since the last ones that it had.
+    /// The node with this index and id has applied leases, with these changes since the last ones
+    /// that it had.
     LeasesApplied(usize, NodeId, Arc<LeaseUpdate>, LeaseChanges),
     /// The node with this index has received an offer over a connection.
     OfferReceived(usize, LeaseGranted),
@@ -526,8 +530,8 @@ pub enum ClusterEvent {
     Disconnected(NodeName, CloseReason),
     /// A message was lost.
     MessageLost(Process, Process),
-    /// The watch of a process could not resume after a compaction, so the process read the stored leases
-    /// again.
+    /// The watch of a process could not resume after a compaction, so the process read the stored
+    /// leases again.
     WatchResynced(Process),
 }
 

@@ -39,8 +39,9 @@ impl Leaders {
 
     /// The leader of a group; `None` during an election and if all replicas are away.
     ///
-    /// A leader stays until it is away or another node takes the leadership. Any replica that is up can win the election.
-    /// `away_since` returns since when a node is down or about to stop; `None` if it is up.
+    /// A leader stays until it is away or another node takes the leadership. Any replica that is up
+    /// can win the election. `away_since` returns since when a node is down or about to stop;
+    /// `None` if it is up.
     pub(crate) fn get(
         &mut self,
         ctx: &Context,

@@ -19,7 +19,8 @@ impl Cluster {
             return;
         }
         if self.ctx.scenario.world_rules().elects_any_replica {
-            // A leader is elected when it is looked up, which must happen while this node is still down.
+            // A leader is elected when it is looked up, which must happen while this node is still
+            // down.
             for group in self.catalog.groups().collect::<Vec<_>>() {
                 self.leader(group);
             }
@@ -94,8 +95,8 @@ impl Cluster {
         }
     }
 
-    /// A graceful restart, with another release if one is given. The node leaves the topology, and stops when it is done with
-    /// its leases. If the model has no handover, it stops at once.
+    /// A graceful restart, with another release if one is given. The node leaves the topology, and
+    /// stops when it is done with its leases. If the model has no handover, it stops at once.
     pub(super) fn shut_down_node(
         &mut self,
         index: usize,
@@ -175,8 +176,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Removes nodes from the topology that have been unreachable for too long. They join again, under the
-    /// same id, when they can be reached.
+    /// Removes nodes from the topology that have been unreachable for too long. They join again,
+    /// under the same id, when they can be reached.
     pub(super) fn check_membership(&mut self) {
         for index in 0..self.nodes.len() {
             let node = &mut self.nodes[index];
@@ -246,7 +247,8 @@ impl Cluster {
         self.ctx.schedule(up_at, Event::DriverUp(index));
     }
 
-    /// Stops a driver and the node that it runs on, if there is one. Starts them again after the downtime.
+    /// Stops a driver and the node that it runs on, if there is one. Starts them again after the
+    /// downtime.
     pub(super) fn restart_driver_with_host(&mut self, index: usize, downtime: Duration) {
         match self.voters.host_of(index) {
             Some(node) => self.restart_node(node, Duration::ZERO, downtime),
@@ -254,10 +256,11 @@ impl Cluster {
         }
     }
 
-    /// Schedules a restart of the nodes and then of the drivers, one after the other, with another release.
+    /// Schedules a restart of the nodes and then of the drivers, one after the other, with another
+    /// release.
     ///
-    /// Each waits until the previous process works again, and each driver also until another one could take
-    /// over. Returns when the last process works again.
+    /// Each waits until the previous process works again, and each driver also until another one
+    /// could take over. Returns when the last process works again.
     pub(super) fn rolling_upgrade(
         &mut self,
         operation: &Operation,

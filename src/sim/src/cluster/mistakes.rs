@@ -1,6 +1,7 @@
 //! Operations that simulate the mistakes and repairs of operators.
 //!
-//! A process that does not belong to the cluster runs the real code, but only for its handshakes, and these take no time.
+//! A process that does not belong to the cluster runs the real code, but only for its handshakes,
+//! and these take no time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,8 +48,8 @@ impl Cluster {
         }
     }
 
-    /// Stops all drivers and deletes the leases and the record. They start again with a new generation of the first record, as after
-    /// `restore --longest-lease`.
+    /// Stops all drivers and deletes the leases and the record. They start again with a new
+    /// generation of the first record, as after `restore --longest-lease`.
     pub(super) fn recreate_cluster(&mut self, downtime: Duration) {
         if !self.store.accepts_writes(self.ctx.now) {
             return;
@@ -67,7 +68,8 @@ impl Cluster {
     }
 }
 
-/// Connects a node to a driver of the generation before the node's, or else of another cluster. Returns whether it stays connected.
+/// Connects a node to a driver of the generation before the node's, or else of another cluster.
+/// Returns whether it stays connected.
 pub(super) fn follows_stray_driver(
     ctx: &Context,
     own: &Catalog,

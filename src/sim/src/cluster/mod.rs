@@ -1,7 +1,9 @@
-//! A simulated cluster: drivers, nodes, a store process, the network between them, and their clocks.
+//! A simulated cluster: drivers, nodes, a store process, the network between them, and their
+//! clocks.
 //!
-//! The cluster is deterministic and does no I/O. Time comes from an event queue, random numbers from a seed. Its
-//! caller, the simulator or the daemon, has the stored data and runs the event loop:
+//! The cluster is deterministic and does no I/O. Time comes from an event queue, random numbers
+//! from a seed. Its caller, the simulator or the daemon, has the stored data and runs the event
+//! loop:
 //!
 //! ```text
 //!   next_event ─► handle ─► ClusterOutput::Store ─► metastorage ─► complete_store_call
@@ -9,19 +11,22 @@
 //!                                                        └───────► schedule_watch_event
 //! ```
 //!
-//! [`Cluster`] gives each event to the component that it is for, and routes what the component returns:
+//! [`Cluster`] gives each event to the component that it is for, and routes what the component
+//! returns:
 //!
 //! * [`process`]: drivers, nodes and the store process, with their clocks and pauses;
 //! * `network`: link faults, delays of messages, ordered streams from the store;
-//! * `connections`: connections between drivers and nodes that get their leases from a driver, not from the store;
+//! * `connections`: connections between drivers and nodes that get their leases from a driver, not
+//!   from the store;
 //! * `leaders`: the leaders of the groups;
 //! * `voters`: the nodes that run the store and the drivers, as in Ignite;
 //! * `clients`: requests to the leaseholders.
 //!
-//! The components share a `Context`. They own the rest of the state and don't use [`Cluster`], whose methods are
-//! here and in seven more files: `routing` (messages between components), `lifecycle` (start, stop, membership),
-//! [`operations`] (faults), `schedule` (their times), `mistakes` (of operators), `commands` (to drivers) and `packets` (the ends of connections). A [`Scenario`] describes a cluster
-//! and its operations.
+//! The components share a `Context`. They own the rest of the state and don't use [`Cluster`],
+//! whose methods are here and in seven more files: `routing` (messages between components),
+//! `lifecycle` (start, stop, membership), [`operations`] (faults), `schedule` (their times),
+//! `mistakes` (of operators), `commands` (to drivers) and `packets` (the ends of connections). A
+//! [`Scenario`] describes a cluster and its operations.
 
 #![deny(clippy::disallowed_types)]
 
@@ -83,7 +88,8 @@ use crate::cluster::process::{
 use crate::cluster::serving::{Guard, ServingState};
 use crate::cluster::voters::Voters;
 
-/// Mixed into the seed of a new cluster. Any value would work, but another one would change the events of every seed.
+/// Mixed into the seed of a new cluster. Any value would work, but another one would change the
+/// events of every seed.
 const NEW_CLUSTER_SALT: u64 = 1_774_000_000_000_000;
 
 /// Maximum number of events of one [`Cluster::step_until`].
@@ -94,10 +100,12 @@ pub struct Cluster {
     ctx: Context,
     /// Generator for node reports, so that they don't change other draws.
     report_rng: ChaCha8Rng,
-    /// Generator for the delays of reads of the cluster record, so that they don't change other draws.
+    /// Generator for the delays of reads of the cluster record, so that they don't change other
+    /// draws.
     poll_rng: ChaCha8Rng,
-    /// Generator for the random targets of operations. Each operation seeds it with its position, so that it picks the same
-    /// targets in a continued run. `None` in a checked simulation, which is never continued.
+    /// Generator for the random targets of operations. Each operation seeds it with its position,
+    /// so that it picks the same targets in a continued run. `None` in a checked simulation, which
+    /// is never continued.
     target_rng: Option<ChaCha8Rng>,
     network: Network,
     store: StoreProcess,
@@ -108,7 +116,8 @@ pub struct Cluster {
     clients: Clients,
     /// The record at the start. A driver has it until it has read the stored one.
     first_catalog: Arc<Catalog>,
-    /// The record of the driver that has last become active or stored a batch, and the index of that driver.
+    /// The record of the driver that has last become active or stored a batch, and the index of
+    /// that driver.
     catalog: Arc<Catalog>,
     writing_driver: usize,
     /// The longest lease interval so far. The operator knows it.
@@ -130,14 +139,15 @@ pub struct Cluster {
     healed_at: Option<ClusterTime>,
     /// Whether any driver has become active since the start.
     had_active_driver: bool,
-    /// The state of the scenario's operations. Its time, its position and `had_active_driver` stay those of the start.
+    /// The state of the scenario's operations. Its time, its position and `had_active_driver` stay
+    /// those of the start.
     progress: Progress,
     /// Number of changes of `progress`.
     progress_changes: u64,
 }
 
-// The caller takes and handles events in a loop, and carries out the outputs. It reports the results with
-// `complete_store_call` and `schedule_watch_event`.
+// The caller takes and handles events in a loop, and carries out the outputs. It reports the
+// results with `complete_store_call` and `schedule_watch_event`.
 #[doc(hidden)]
 impl Cluster {
     /// Starts the cluster of a valid scenario.
@@ -155,8 +165,9 @@ impl Cluster {
         }
     }
 
-    /// Starts a cluster from what is stored, at the time and the position of `progress`. That progress must belong to the
-    /// scenario. The holders of `leases` keep their ids. `is_resumed` says whether the cluster has run before.
+    /// Starts a cluster from what is stored, at the time and the position of `progress`. That
+    /// progress must belong to the scenario. The holders of `leases` keep their ids. `is_resumed`
+    /// says whether the cluster has run before.
     pub fn restore(
         catalog: Arc<Catalog>,
         scenario: Scenario,
@@ -165,16 +176,16 @@ impl Cluster {
         is_resumed: bool,
     ) -> Self {
         let started_at = progress.time;
-        // A new cluster draws the same numbers whenever it starts, so that its run can be repeated. A resumed cluster must
-        // not draw the ids of its earlier run again.
+        // A new cluster draws the same numbers whenever it starts, so that its run can be repeated.
+        // A resumed cluster must not draw the ids of its earlier run again.
         let salt = if is_resumed {
             started_at.micros()
         } else {
             NEW_CLUSTER_SALT
         };
         let mut ctx = Context::new(scenario, started_at, salt);
-        // A continued run starts all processes again. That is no event of the simulated world, so it
-        // must not let leases expire: the store and the network have no delays until a driver is
+        // A continued run starts all processes again. That is no event of the simulated world, so
+        // it must not let leases expire: the store and the network have no delays until a driver is
         // active, and the first driver does not wait for its predecessor.
         if is_resumed {
             ctx.scenario.network.remove_delays();
@@ -276,14 +287,15 @@ impl Cluster {
         self.ctx.queue.next_at()
     }
 
-    /// Cluster time when the next event is taken. It is later than [`next_at`](Self::next_at) if that has passed.
+    /// Cluster time when the next event is taken. It is later than [`next_at`](Self::next_at) if
+    /// that has passed.
     pub(crate) fn next_event_time(&self) -> ClusterTime {
         self.next_at().map_or(self.now(), |at| at.max(self.now()))
     }
 
     /// Takes the next event, and moves cluster time to it. The caller passes the event to
-    /// [`handle`](Self::handle). `None` if there is nothing to handle: the event waits until its process
-    /// resumes, or it was for a process that has restarted since.
+    /// [`handle`](Self::handle). `None` if there is nothing to handle: the event waits until its
+    /// process resumes, or it was for a process that has restarted since.
     pub(crate) fn next_event(&mut self) -> Option<Event> {
         let (at, event) = self.ctx.queue.pop()?;
         self.ctx.now = self.ctx.now.max(at);
@@ -296,7 +308,8 @@ impl Cluster {
         }
     }
 
-    /// Whether an event from the queue is handled at once. Events are expensive to copy, so this usual case only borrows them.
+    /// Whether an event from the queue is handled at once. Events are expensive to copy, so this
+    /// usual case only borrows them.
     #[inline(always)]
     fn is_deliverable(&mut self, event: &Event) -> bool {
         !matches!(event, Event::Resumed(_))
@@ -304,8 +317,8 @@ impl Cluster {
             && self.is_current(event)
     }
 
-    /// Takes an event that is not deliverable. It waits if its process is paused, and is dropped if that has restarted. At the end
-    /// of a pause, returns the next event that has waited.
+    /// Takes an event that is not deliverable. It waits if its process is paused, and is dropped if
+    /// that has restarted. At the end of a pause, returns the next event that has waited.
     fn defer_or_resume(&mut self, event: Event) -> Option<Event> {
         if let Event::Resumed(process) = event {
             return self.resume(process).filter(|event| self.is_current(event));
@@ -329,10 +342,12 @@ impl Cluster {
         std::mem::take(&mut self.ctx.outputs)
     }
 
-    /// Takes and handles the next event, and those that are due by a time, until one has an output that needs an
-    /// action. The number of events is limited, so that the caller can do other work in between.
+    /// Takes and handles the next event, and those that are due by a time, until one has an output
+    /// that needs an action. The number of events is limited, so that the caller can do other work
+    /// in between.
     ///
-    /// These events are not added to the [hash of the trace](Self::trace_hash), which only a checked simulation reports.
+    /// These events are not added to the [hash of the trace](Self::trace_hash), which only a
+    /// checked simulation reports.
     pub fn step_until(&mut self, time: ClusterTime) -> Vec<ClusterOutput> {
         for _ in 0..MAX_EVENTS_PER_STEP {
             let previous = self.ctx.outputs.len();
@@ -358,9 +373,9 @@ impl Cluster {
         std::mem::take(&mut self.ctx.outputs)
     }
 
-    /// Takes note of the leases that were stored before the start. If one has expired, no node has served its group
-    /// since then. If its holder is not in the cluster any more, none does from now on. Time before `count_from` does
-    /// not count.
+    /// Takes note of the leases that were stored before the start. If one has expired, no node has
+    /// served its group since then. If its holder is not in the cluster any more, none does from
+    /// now on. Time before `count_from` does not count.
     pub fn on_stored_leases(&mut self, batch: &LeaseBatch, count_from: ClusterTime) {
         let common = batch.common_expiration();
         let is_up = |node: &DictionaryNode| {
@@ -385,7 +400,8 @@ impl Cluster {
         }
     }
 
-    /// Takes the stored leases of the scenario's initial state. Nodes that watch the store have them at once.
+    /// Takes the stored leases of the scenario's initial state. Nodes that watch the store have
+    /// them at once.
     pub(crate) fn on_initial_leases(&mut self, event: &WatchedRevision) {
         let Some(batch) = self.store.on_watch(event) else {
             return;
@@ -406,8 +422,8 @@ impl Cluster {
         self.ctx.now = self.ctx.now.max(time);
     }
 
-    /// Takes the reply to an executed [`StoreCall`](event::StoreCall). `duration` is the time that it took.
-    /// Returns when the reply is sent and watchers may see the change.
+    /// Takes the reply to an executed [`StoreCall`](event::StoreCall). `duration` is the time that
+    /// it took. Returns when the reply is sent and watchers may see the change.
     pub fn complete_store_call(
         &mut self,
         duration: Duration,
@@ -417,8 +433,8 @@ impl Cluster {
         self.store.complete(&mut self.ctx, duration, call, reply)
     }
 
-    /// Takes note that a writer outside of the cluster has stored a revision. `duration` is the time that this
-    /// took. Returns when watchers may see the change.
+    /// Takes note that a writer outside of the cluster has stored a revision. `duration` is the
+    /// time that this took. Returns when watchers may see the change.
     pub(crate) fn complete_concurrent_write(
         &mut self,
         duration: Duration,
@@ -435,7 +451,8 @@ impl Cluster {
     fn on_event(&mut self, event: Event) {
         let may_change_serving = event.may_change_serving();
         let first_output = self.ctx.outputs.len();
-        // The first takeover of a continued run is no event of the scenario, so it triggers no operation.
+        // The first takeover of a continued run is no event of the scenario, so it triggers no
+        // operation.
         let may_trigger = self.had_active_driver || !self.progress.had_active_driver;
         match event {
             Event::Driver { index, input, .. } => {
@@ -626,7 +643,8 @@ impl Cluster {
         }
     }
 
-    /// The next event that a paused process has held back, if the pause has ended. Schedules the one after it.
+    /// The next event that a paused process has held back, if the pause has ended. Schedules the
+    /// one after it.
     fn resume(&mut self, process: Process) -> Option<Event> {
         let now = self.ctx.now;
         let event = self.mailbox(process)?.resume(now);
@@ -749,8 +767,8 @@ impl Cluster {
         &self.serving
     }
 
-    /// The nodes and drivers that are up: as the active driver sees them if nodes have connections, otherwise as the
-    /// membership service does.
+    /// The nodes and drivers that are up: as the active driver sees them if nodes have connections,
+    /// otherwise as the membership service does.
     pub(crate) fn topology(&self) -> &Topology {
         let driver = self
             .main_driver()
@@ -829,8 +847,8 @@ impl Cluster {
         self.store.injected_delay(self.now())
     }
 
-    /// Whether an accepted lease ends as planned: it was denied, its holder is stopped, its replica has moved, or its
-    /// group was dropped.
+    /// Whether an accepted lease ends as planned: it was denied, its holder is stopped, its replica
+    /// has moved, or its group was dropped.
     pub fn is_planned_end(&self, lease: &Lease) -> bool {
         let holder = self.node(&lease.holder_name);
         !lease.prolongable
@@ -866,7 +884,8 @@ impl Cluster {
         &self.store
     }
 
-    /// Sends a short request for a group to the node with this index. It has no effect on later events.
+    /// Sends a short request for a group to the node with this index. It has no effect on later
+    /// events.
     pub(crate) fn request(&mut self, node: usize, group: GroupId) -> Option<Guard> {
         self.nodes
             .get_mut(node)?

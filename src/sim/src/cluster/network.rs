@@ -117,7 +117,8 @@ pub struct MessageCounts {
     pub lost: u64,
     /// Messages that arrived twice.
     pub duplicated: u64,
-    /// Events of ordered streams: revisions, progress, topologies, assignments. Counted per receiver.
+    /// Events of ordered streams: revisions, progress, topologies, assignments. Counted per
+    /// receiver.
     pub streamed: u64,
 }
 
@@ -213,8 +214,8 @@ impl Network {
         }
     }
 
-    /// Delay of an event on a link. If thousands start at the same time, groups of them share a delay, which
-    /// keeps the event queue small.
+    /// Delay of an event on a link. If thousands start at the same time, groups of them share a
+    /// delay, which keeps the event queue small.
     pub(crate) fn shared_delay(
         &mut self,
         ctx: &mut Context,
@@ -234,8 +235,8 @@ impl Network {
         burst.delay
     }
 
-    /// Streams an event from the store to a process. It waits if the store is down or the link is cut.
-    /// `revision` is that of a watched change.
+    /// Streams an event from the store to a process. It waits if the store is down or the link is
+    /// cut. `revision` is that of a watched change.
     pub(crate) fn stream(
         &mut self,
         ctx: &mut Context,
@@ -268,8 +269,8 @@ impl Network {
 
     /// Sends the waiting events of all streams whose link works again.
     ///
-    /// A receiver that missed revisions up to `compacted` can't resume its watch. Instead it gets `reread`:
-    /// the event with what is stored now.
+    /// A receiver that missed revisions up to `compacted` can't resume its watch. Instead it gets
+    /// `reread`: the event with what is stored now.
     pub(crate) fn resume_streams(
         &mut self,
         ctx: &mut Context,
@@ -301,7 +302,8 @@ impl Network {
         }
     }
 
-    /// Drops the watch events that have not arrived: a restored store sends nothing of what it has lost.
+    /// Drops the watch events that have not arrived: a restored store sends nothing of what it has
+    /// lost.
     pub(crate) fn drop_watch_events(&mut self, ctx: &mut Context) {
         ctx.queue.remove(is_watch_event);
         for stream in self.streams.values_mut() {

@@ -1,4 +1,5 @@
-//! What the operations of a scenario do, the end of all faults, and admin commands. `schedule.rs` decides when they run.
+//! What the operations of a scenario do, the end of all faults, and admin commands. `schedule.rs`
+//! decides when they run.
 
 use std::fmt;
 use std::time::Duration;
@@ -419,8 +420,8 @@ impl Cluster {
         }
     }
 
-    /// Lets a node give up some of the groups that it serves. Half of them name a random replica as the next
-    /// holder.
+    /// Lets a node give up some of the groups that it serves. Half of them name a random replica as
+    /// the next holder.
     fn resign(&mut self, index: usize, count: usize) {
         let Some((replica, physical)) = self.nodes[index].replica(self.ctx.now) else {
             return;
@@ -471,7 +472,8 @@ impl Cluster {
         self.heal_drivers();
     }
 
-    /// Draws the process that crashes for good when the faults end, in one of `odds` runs. It is never the only one.
+    /// Draws the process that crashes for good when the faults end, in one of `odds` runs. It is
+    /// never the only one.
     fn draw_lost(&mut self, count: usize, odds: usize) -> Option<usize> {
         let may_crash = self.ctx.scenario.crash_at_heal && count > 1;
         let drawn = may_crash.then(|| self.ctx.rng.random_range(0..odds * count));
@@ -503,7 +505,8 @@ impl Cluster {
         }
     }
 
-    /// Ends the faults of the drivers, and starts those that are down. One may stay down, or does so with its node.
+    /// Ends the faults of the drivers, and starts those that are down. One may stay down, or does
+    /// so with its node.
     fn heal_drivers(&mut self) {
         let count = self.drivers.len();
         let lost = self
@@ -543,8 +546,8 @@ impl fmt::Display for ClusterRequest {
 
 #[doc(hidden)]
 impl Cluster {
-    /// Executes a request at a time, but not after the next event. Returns the outputs that result at once. One of these or
-    /// of the later ones is its [`ClusterEvent::Answered`].
+    /// Executes a request at a time, but not after the next event. Returns the outputs that result
+    /// at once. One of these or of the later ones is its [`ClusterEvent::Answered`].
     pub fn execute(
         &mut self,
         at: ClusterTime,

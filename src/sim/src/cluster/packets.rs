@@ -1,4 +1,5 @@
-//! Carries packets between the drivers and nodes that have connections, as sockets do between processes.
+//! Carries packets between the drivers and nodes that have connections, as sockets do between
+//! processes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -99,8 +100,8 @@ impl Cluster {
             .set_driver_timer(&mut self.ctx, id, next_at);
     }
 
-    /// Calls a method of a node with its local time, and carries out what follows. Does nothing for a node that is down or
-    /// watches the store.
+    /// Calls a method of a node with its local time, and carries out what follows. Does nothing for
+    /// a node that is down or watches the store.
     pub(super) fn step_connected_node(
         &mut self,
         index: usize,
@@ -221,7 +222,8 @@ impl Cluster {
     }
 }
 
-/// Ends a node that has left. Returns its last packets for each driver in one piece, as a socket usually delivers them.
+/// Ends a node that has left. Returns its last packets for each driver in one piece, as a socket
+/// usually delivers them.
 fn last_bytes(
     node: &mut Node,
     drivers: usize,

@@ -1,4 +1,5 @@
-//! Routes what processes send to each other: outputs of drivers and of nodes that watch the store, stored leases.
+//! Routes what processes send to each other: outputs of drivers and of nodes that watch the store,
+//! stored leases.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -134,7 +135,8 @@ impl Cluster {
         }
     }
 
-    /// Offers leases to a node, each in a message of its own, if the node is up and watches the store.
+    /// Offers leases to a node, each in a message of its own, if the node is up and watches the
+    /// store.
     fn offer_leases(&mut self, driver: usize, id: NodeId, offers: Vec<LeaseGranted>) {
         let is_receiver = |node: &NodeProcess| node.id() == Some(id) && !node.uses_push();
         let Some(index) = self.nodes.iter().position(is_receiver) else {
@@ -150,7 +152,8 @@ impl Cluster {
         }
     }
 
-    /// Gives a node an offer when the group has a leader again, or when no election is left to wait for.
+    /// Gives a node an offer when the group has a leader again, or when no election is left to wait
+    /// for.
     pub(super) fn keep_offer_during_election(
         &mut self,
         index: usize,
@@ -221,8 +224,8 @@ impl Cluster {
         }
     }
 
-    /// Sends a message from a node to every driver that considers itself active. Reports also go to the other
-    /// voters: the next driver needs them to know when the node of this one has failed.
+    /// Sends a message from a node to every driver that considers itself active. Reports also go to
+    /// the other voters: the next driver needs them to know when the node of this one has failed.
     pub(super) fn send_to_drivers(&mut self, node: usize, input: Input) {
         for (index, driver) in self.drivers.iter().enumerate() {
             let is_voter = driver.running.is_some() && self.voters.host_of(index).is_some();
@@ -235,8 +238,8 @@ impl Cluster {
         }
     }
 
-    /// Streams an event from the store or the membership service to a process. `revision` is that of a
-    /// watched change.
+    /// Streams an event from the store or the membership service to a process. `revision` is that
+    /// of a watched change.
     fn stream(&mut self, to: Process, revision: Option<Revision>, event: Event) {
         let is_store_up = self.store.is_up();
         self.network
@@ -327,7 +330,8 @@ impl Cluster {
         }
     }
 
-    /// Sends the requests of clients to the leaseholders. Nodes report their load when a window has ended.
+    /// Sends the requests of clients to the leaseholders. Nodes report their load when a window has
+    /// ended.
     pub(super) fn on_client_requests(&mut self) {
         self.clients.schedule_requests(&mut self.ctx);
         if let Some(window) = self.clients.close_window(self.ctx.now) {

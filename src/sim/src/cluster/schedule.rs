@@ -1,4 +1,5 @@
-//! When the operations of a scenario run, and the [`Progress`] from which a later run continues them.
+//! When the operations of a scenario run, and the [`Progress`] from which a later run continues
+//! them.
 
 use std::time::Duration;
 
@@ -199,7 +200,8 @@ impl Cluster {
         }
     }
 
-    /// A number that increases whenever the [`progress`](Self::progress) changes by more than its time and its position.
+    /// A number that increases whenever the [`progress`](Self::progress) changes by more than its
+    /// time and its position.
     pub const fn progress_changes(&self) -> u64 {
         self.progress_changes
     }

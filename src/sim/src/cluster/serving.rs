@@ -25,25 +25,28 @@ pub struct Guard {
 
 /// The groups that no node serves.
 ///
-/// A node serves a group while its process runs, it has received the accepted lease, and its clock shows less
-/// than the lease's expiration. So a group is unserved from the moment at which its last server stops, not only
-/// after the expiration of the lease.
+/// A node serves a group while its process runs, it has received the accepted lease, and its clock
+/// shows less than the lease's expiration. So a group is unserved from the moment at which its last
+/// server stops, not only after the expiration of the lease.
 #[derive(Debug, Default)]
 pub struct ServingState {
     /// What each node could serve at the last update.
     nodes: Vec<KnownLeases>,
     unserved: GroupMap<Unserved>,
-    /// Groups that had a valid lease when the cluster was started, by the expiration of that lease.
+    /// Groups that had a valid lease when the cluster was started, by the expiration of that
+    /// lease.
     resumed: BTreeMap<ClusterTime, Vec<GroupId>>,
     /// Number of unserved groups that a node has served before.
     interrupted: usize,
-    /// Number of times that a lease has expired on the clock of a running holder that expected its renewal.
+    /// Number of times that a lease has expired on the clock of a running holder that expected its
+    /// renewal.
     expiries: u64,
     /// Cluster time at which all groups were served for the first time.
     first_all_served_at: Option<ClusterTime>,
     /// Cluster time of the last update.
     updated_at: ClusterTime,
-    /// The present outage, if there is one. `longest` does not include groups that are still unserved.
+    /// The present outage, if there is one. `longest` does not include groups that are still
+    /// unserved.
     outage: Option<UnservedPeriod>,
     /// Groups that were unserved during the present outage.
     affected: GroupSet,
@@ -80,7 +83,8 @@ pub struct ServingStart {
     pub group: GroupId,
     /// Time without a server.
     pub unserved_for: Duration,
-    /// Whether a node has served the group before. Otherwise the time begins when the group was created.
+    /// Whether a node has served the group before. Otherwise the time begins when the group was
+    /// created.
     pub was_served: bool,
     /// As in [`Unserved`].
     pub last_server: Option<LastServer>,
@@ -215,9 +219,9 @@ impl KnownLeases {
         self.applied = node.applied;
     }
 
-    /// Takes the present leases of the node. Appends the groups that it has stopped serving, each with the cluster time of
-    /// that, and those that it may have begun to serve. Returns the number of leases that have expired on a running node although
-    /// `expects_renewal`.
+    /// Takes the present leases of the node. Appends the groups that it has stopped serving, each
+    /// with the cluster time of that, and those that it may have begun to serve. Returns the number
+    /// of leases that have expired on a running node although `expects_renewal`.
     fn update(
         &mut self,
         (last_update, now): (ClusterTime, ClusterTime),
@@ -246,7 +250,8 @@ impl KnownLeases {
         for (row, expiration) in self.expiring(|expiration| {
             before < expiration && (same.is_none() || expiration <= physical)
         }) {
-            // A node that has ended has no clock any more, so its last time counts, which may have changed by the skew.
+            // A node that has ended has no clock any more, so its last time counts, which may have
+            // changed by the skew.
             let time = node.map_or(self.clock + (now - self.at) + max_skew, |node| node.clock);
             let is_planned =
                 expiration <= time && !(row.is_prolongable() && expects_renewal(row.group()));
@@ -286,7 +291,8 @@ impl KnownLeases {
                 .map(|lease| (lease.group, now, server(false))),
         );
         started.extend(new.iter().filter(is_valid).map(|lease| lease.group));
-        // Leases can become valid again: by a late renewal, which is not among the changes, or by a clock that was set back.
+        // Leases can become valid again: by a late renewal, which is not among the changes, or by a
+        // clock that was set back.
         let has_expired = |expiration: ClusterTime| expiration <= before.max(physical);
         let old = &self.batch;
         let common = self.batch.common_expiration();
@@ -389,7 +395,8 @@ impl ServingState {
         ends.max().filter(|end| *end <= now)
     }
 
-    /// Number of times that a running node has stopped serving a group because no renewal had arrived.
+    /// Number of times that a running node has stopped serving a group because no renewal had
+    /// arrived.
     pub(crate) fn expiries(&self) -> u64 {
         self.expiries
     }
@@ -432,7 +439,8 @@ impl ServingState {
         });
     }
 
-    /// Adds a group to the present outage. It was unserved from `since` on, for at least `duration`.
+    /// Adds a group to the present outage. It was unserved from `since` on, for at least
+    /// `duration`.
     fn add_to_outage(&mut self, group: GroupId, since: ClusterTime, duration: Duration) {
         let outage = self.outage.get_or_insert(UnservedPeriod {
             from: since,
@@ -466,8 +474,8 @@ impl ServingState {
         self.add_to_outage(group, since, Duration::ZERO);
     }
 
-    /// Takes note that a group has a valid lease from before the cluster was started. If no node has served the group
-    /// when that lease expires, the time since the start is an outage.
+    /// Takes note that a group has a valid lease from before the cluster was started. If no node
+    /// has served the group when that lease expires, the time since the start is an outage.
     pub(crate) fn expect_served_before(&mut self, group: GroupId, expiration: ClusterTime) {
         self.resumed.entry(expiration).or_default().push(group);
     }
@@ -490,10 +498,10 @@ impl ServingState {
         }
     }
 
-    /// Compares the present leases of some nodes with those of their last update. `nodes` has their indexes, and `None` for a
-    /// node that can't serve. Returns the groups that are served again, or for the first time, and the outage that this has
-    /// ended. `exists` is whether a group exists. `expects_renewal` is false if the lease of the node with this index ends as
-    /// planned.
+    /// Compares the present leases of some nodes with those of their last update. `nodes` has their
+    /// indexes, and `None` for a node that can't serve. Returns the groups that are served again,
+    /// or for the first time, and the outage that this has ended. `exists` is whether a group
+    /// exists. `expects_renewal` is false if the lease of the node with this index ends as planned.
     pub(crate) fn update<'a>(
         &mut self,
         now: ClusterTime,
@@ -536,7 +544,8 @@ impl ServingState {
         (starts, self.end_outage(now))
     }
 
-    /// Applies first all ends, then all starts: a lease may have been replaced since the last update.
+    /// Applies first all ends, then all starts: a lease may have been replaced since the last
+    /// update.
     fn apply(
         &mut self,
         now: ClusterTime,
@@ -629,8 +638,8 @@ mod tests {
             }
         }
 
-        /// Updates the state. Returns the number of groups that are served again, and how long the longest of
-        /// them was not served, in seconds.
+        /// Updates the state. Returns the number of groups that are served again, and how long the
+        /// longest of them was not served, in seconds.
         fn update(&mut self, seconds: u32, is_up: [bool; 2]) -> (usize, f64) {
             let now = self.start + seconds * SECOND;
             let changes = LeaseChanges::default();

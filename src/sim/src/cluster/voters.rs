@@ -1,4 +1,5 @@
-//! [`Voters`]: the nodes that run the store and the drivers, in a model in which these are no processes of their own.
+//! [`Voters`]: the nodes that run the store and the drivers, in a model in which these are no
+//! processes of their own.
 
 use leasehold_metastorage::store::Revision;
 use leasehold_scenario::{ProcessNames, Scenario};
@@ -52,7 +53,8 @@ impl Voters {
         }));
     }
 
-    /// Whether the node of the leader has stopped or is paused, and no other leader was elected since.
+    /// Whether the node of the leader has stopped or is paused, and no other leader was elected
+    /// since.
     pub(crate) fn is_leader_away(&self, drivers: &[SimulatedDriver]) -> bool {
         self.leader.is_some_and(
             |ElectedDriver {

@@ -1,4 +1,5 @@
-//! `BatchSizes`: the size of a batch in one format, while its leases get older and the cluster gets more tables.
+//! `BatchSizes`: the size of a batch in one format, while its leases get older and the cluster gets
+//! more tables.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,7 +31,8 @@ const MAX_AGE_BYTES: u32 = 7;
 pub(super) struct BatchSizes {
     /// The whole batch, without the ages of its leases.
     fixed_bytes: f64,
-    /// The ages of the leases, ascending. Empty unless the format is compact: only that stores them.
+    /// The ages of the leases, ascending. Empty unless the format is compact: only that stores
+    /// them.
     ages: Vec<Duration>,
     /// What a further table adds to a whole batch, without the ages of its leases.
     pub table_bytes: f64,
@@ -78,7 +80,8 @@ impl BatchSizes {
         })
     }
 
-    /// The size of a whole batch after some seconds, during which tables were added at a constant rate.
+    /// The size of a whole batch after some seconds, during which tables were added at a constant
+    /// rate.
     pub(super) fn snapshot_bytes(&self, seconds: f64, added_tables: f64) -> f64 {
         let mean_age_bytes: f64 = (0..MAX_AGE_BYTES)
             .map(|bytes| {
@@ -104,7 +107,8 @@ impl BatchSizes {
     }
 }
 
-/// Size of a delta that only renews, half a day after the last change of a lease. It contains that time.
+/// Size of a delta that only renews, half a day after the last change of a lease. It contains that
+/// time.
 pub fn renewal_delta_bytes(leases: &LeaseBatch) -> Option<usize> {
     let log = DeltaLog::new(1, leases.clone());
     let mut renewed = log.batch().clone();
@@ -120,7 +124,8 @@ pub(super) struct GrownLeases {
 }
 
 impl GrownLeases {
-    /// With a rate, the tables are created at regular intervals, and get their leases at the next tick.
+    /// With a rate, the tables are created at regular intervals, and get their leases at the next
+    /// tick.
     pub(super) fn new(batch: &LeaseBatch, tables_per_day: Option<f64>, tick: Duration) -> Self {
         let all = batch.rows().contiguous();
         let objects: Vec<_> = all

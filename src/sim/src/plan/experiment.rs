@@ -1,4 +1,5 @@
-//! `Experiment`: one fault in a cluster with fixed timers, and its [`Impact`] at each moment between two renewals.
+//! `Experiment`: one fault in a cluster with fixed timers, and its [`Impact`] at each moment
+//! between two renewals.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -20,7 +21,8 @@ const STOP_DOWNTIME: Duration = Duration::from_secs(86_400);
 /// Each round of the search for the worst moment divides its time into this many steps.
 const STEPS_PER_ROUND: u32 = 16;
 
-/// A run is repeated with other seeds until this many leases have moved. One of them then needs a redirected offer.
+/// A run is repeated with other seeds until this many leases have moved. One of them then needs a
+/// redirected offer.
 const MIN_MOVED_LEASES: usize = 12;
 
 /// The parts of one partition's time without a server, in their order. They add up to that time.
@@ -33,7 +35,8 @@ pub struct OutageTerms {
     /// Until the lease has expired.
     #[serde(with = "as_micros")]
     pub rest_of_lease: Duration,
-    /// Until it has expired on every clock. Includes the time by which a running holder stops too early.
+    /// Until it has expired on every clock. Includes the time by which a running holder stops too
+    /// early.
     #[serde(with = "as_micros")]
     pub skew: Duration,
     /// Until a node serves the partition: ticks, offers and writes.
@@ -60,7 +63,8 @@ pub struct Impact {
     /// Time from the failure until all partitions were served again. `None` if some are lost.
     #[serde(rename = "all_back_us", with = "as_micros")]
     pub all_back: Option<Duration>,
-    /// Time from the failure until all partitions of the [largest table or zone](Trial::largest_object) were served again.
+    /// Time from the failure until all partitions of the [largest table or
+    /// zone](Trial::largest_object) were served again.
     #[serde(rename = "largest_back_us", with = "as_micros")]
     pub largest_back: Option<Duration>,
 }
@@ -74,7 +78,8 @@ pub(super) struct Impacts {
     pub without_failover: Option<Impact>,
 }
 
-/// The cost of a fault at one moment. Samples are compared field by field, and the greater one is worse.
+/// The cost of a fault at one moment. Samples are compared field by field, and the greater one is
+/// worse.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct MomentSample {
     unserved: Duration,
@@ -83,7 +88,8 @@ struct MomentSample {
     moment: Duration,
 }
 
-/// The partitions whose outages count, if the fault hits the node of the active driver. Its election delays all.
+/// The partitions whose outages count, if the fault hits the node of the active driver. Its
+/// election delays all.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Counted {
     All,
@@ -147,8 +153,8 @@ impl Experiment {
 
     /// The best and the worst time after a renewal, to the millisecond.
     ///
-    /// The outage is a sawtooth function of this time: it jumps up where the failure begins to affect another renewal.
-    /// So both moments are next to the worst one of a coarse grid.
+    /// The outage is a sawtooth function of this time: it jumps up where the failure begins to
+    /// affect another renewal. So both moments are next to the worst one of a coarse grid.
     pub(crate) fn find_moments(&self) -> Result<(Duration, Duration), SimulationError> {
         let reduced = self.reduced();
         let interval = self.trial.renewal_interval();
@@ -231,8 +237,8 @@ impl Experiment {
 
     /// The part of `replace-after` that need not be simulated.
     ///
-    /// Once the cluster has recovered from the fault, it only renews leases until the failed nodes are replaced. Leaving
-    /// out whole renewals changes nothing but the length of that wait.
+    /// Once the cluster has recovered from the fault, it only renews leases until the failed nodes
+    /// are replaced. Leaving out whole renewals changes nothing but the length of that wait.
     fn skippable_wait(&self) -> Duration {
         let scenario = &self.trial.scenario;
         let recovery = Budgets::of(scenario).recovery + self.duration.unwrap_or_default();
@@ -242,8 +248,9 @@ impl Experiment {
         idle - remainder(idle, scenario.timings.renewal_interval())
     }
 
-    /// Simulates the fault at the time `at` after the start. Returns the outages that have ended, and the groups that are
-    /// not served again. Failed nodes are replaced `skipped` early, and that time is added to the outages which end then.
+    /// Simulates the fault at the time `at` after the start. Returns the outages that have ended,
+    /// and the groups that are not served again. Failed nodes are replaced `skipped` early, and
+    /// that time is added to the outages which end then.
     fn simulate(
         &self,
         at: Duration,
@@ -377,7 +384,8 @@ impl Experiment {
         }
     }
 
-    /// Time from the crash or pause of a group's holder until the driver can give the group a server.
+    /// Time from the crash or pause of a group's holder until the driver can give the group a
+    /// server.
     fn detection(&self, group: GroupId) -> Duration {
         let scenario = &self.trial.scenario;
         // A driver allows a heartbeat to be late by its interval.

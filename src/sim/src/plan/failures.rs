@@ -1,4 +1,5 @@
-//! [`Failure`]: a crash, a pause or a planned stop, and for how long partitions are not served after it.
+//! [`Failure`]: a crash, a pause or a planned stop, and for how long partitions are not served
+//! after it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,7 +24,8 @@ pub const DRIVER_DOWNTIME: Duration = Duration::from_secs(10);
 pub enum Failure {
     /// These nodes crash at once. They stay down.
     Nodes { nodes: Vec<NodeName> },
-    /// The active driver, while another one is on standby. If it runs on a node, only the partitions of other nodes count.
+    /// The active driver, while another one is on standby. If it runs on a node, only the
+    /// partitions of other nodes count.
     DriverWithStandby,
     /// The only driver, with its node if it runs on one. It runs again after [`DRIVER_DOWNTIME`].
     OnlyDriver,
@@ -52,18 +54,21 @@ pub struct FailureCost {
     /// The failure.
     #[serde(flatten)]
     pub failure: Failure,
-    /// The outage of the partitions that can fail over. If none of these is affected, that of the others.
+    /// The outage of the partitions that can fail over. If none of these is affected, that of the
+    /// others.
     #[serde(flatten)]
     pub outage: OutageRange,
     /// The outage of those that can't fail over, if both kinds are affected.
     pub without_failover: Option<OutageRange>,
     /// The names of the tables and zones with partitions that can't fail over.
     pub objects_without_failover: Vec<String>,
-    /// Number of partitions that keep a voter, but no majority. It depends on the model whether they can fail over.
+    /// Number of partitions that keep a voter, but no majority. It depends on the model whether
+    /// they can fail over.
     pub without_majority: usize,
     /// Number of partitions whose voters are all down.
     pub without_replica: usize,
-    /// Whether the store can still write. The simulation stops it only if the majority is certainly lost.
+    /// Whether the store can still write. The simulation stops it only if the majority is
+    /// certainly lost.
     pub store_majority: StoreMajority,
 }
 

@@ -1,5 +1,5 @@
-//! [`Margin`]: the lowest [margin](leasehold_scenario::Scenario::margin) of a cluster without failures, the times
-//! that it results from, and the [`Verdict`] on it.
+//! [`Margin`]: the lowest [margin](leasehold_scenario::Scenario::margin) of a cluster without
+//! failures, the times that it results from, and the [`Verdict`] on it.
 //!
 //! A time-out is not among them, because a late reply still counts.
 
@@ -38,7 +38,8 @@ pub enum Verdict {
     Lapses,
     /// No lease lapses in that hour, but the slowest writes and messages leave no time to spare.
     MayLapse,
-    /// Leases are renewed in time, but could lapse if a write began a tick late and took twice as long.
+    /// Leases are renewed in time, but could lapse if a write began a tick late and took twice as
+    /// long.
     Tight,
     /// Leases are renewed in time even by such a write.
     Safe,
@@ -67,15 +68,16 @@ pub struct Margin {
     /// Longest time from the store to a holder. The margin must cover it.
     #[serde(rename = "delivery_us", with = "as_micros")]
     pub delivery: Duration,
-    /// The longest stall of driver or store that costs no lease, whenever it begins: the margin minus `delivery`.
+    /// The longest stall of driver or store that costs no lease, whenever it begins: the margin
+    /// minus `delivery`.
     #[serde(rename = "max_stall_us", with = "as_micros")]
     pub max_stall: Duration,
     /// Number of writes to the store in a day: renewals, and the heartbeats between them.
     pub writes_per_day: u64,
     /// Whether leases lapsed in a simulated hour.
     pub has_lapsed: bool,
-    /// Whether leases lapse if each write takes the store's p99. Failures are simulated with such writes, so their
-    /// outages can't be forecast then.
+    /// Whether leases lapse if each write takes the store's p99. Failures are simulated with such
+    /// writes, so their outages can't be forecast then.
     pub lapses_at_p99: bool,
     /// Percentage of that hour in which an average partition was not served.
     pub unserved_percent: f64,

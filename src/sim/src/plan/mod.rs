@@ -13,7 +13,8 @@
 //! | [`storage`] | what does each format store, and when is a limit exceeded? |
 //! | [`sweep`] | how do these figures change with one or two settings? |
 //!
-//! A lease **lapses** if its holder is up but stops serving, because no renewal has arrived in time.
+//! A lease **lapses** if its holder is up but stops serving, because no renewal has arrived in
+//! time.
 
 pub mod batch_sizes;
 pub mod experiment;

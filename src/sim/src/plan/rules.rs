@@ -2,22 +2,24 @@
 
 use leasehold_metadata::catalog::rules::Model;
 
-/// What forecasts assume about a model beyond what simulations show, and what they must say about their limits.
+/// What forecasts assume about a model beyond what simulations show, and what they must say about
+/// their limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ForecastRules {
-    /// Detection and elections take random times. Simulations use their medians, and forecasts their
-    /// [ranges](leasehold_metadata::catalog::ignite::IgniteTimers::detection_range).
+    /// Detection and elections take random times. Simulations use their medians, and forecasts
+    /// their [ranges](leasehold_metadata::catalog::ignite::IgniteTimers::detection_range).
     pub has_random_timers: bool,
     /// A group without a majority of its voters is not served.
     pub needs_group_majority: bool,
     /// The store also gets size records and heartbeats.
     pub stores_size_records: bool,
-    /// A real driver refuses a cluster with too many partitions, although a simulated driver does not.
+    /// A real driver refuses a cluster with too many partitions, although a simulated driver does
+    /// not.
     pub has_partition_limit: bool,
     /// What a reader of the simulated times must know, in lines of at most 80 columns.
     pub caveat: Option<&'static str>,
-    /// What real clusters did after failures, and simulations do not. Each is a line of at most 78 columns. The source is
-    /// `tests/data/ignite/cluster`.
+    /// What real clusters did after failures, and simulations do not. Each is a line of at most 78
+    /// columns. The source is `tests/data/ignite/cluster`.
     pub not_simulated: &'static [&'static str],
 }
 

@@ -1,7 +1,8 @@
-//! [`StorageForecast`]: the bytes that a cluster stores in each format, and when it exceeds a limit.
+//! [`StorageForecast`]: the bytes that a cluster stores in each format, and when it exceeds a
+//! limit.
 //!
-//! The compact formats store the age of each lease, which takes more bytes as it grows. So a cluster can exceed a limit
-//! without getting any new table.
+//! The compact formats store the age of each lease, which takes more bytes as it grows. So a
+//! cluster can exceed a limit without getting any new table.
 
 use leasehold_format::codec::Format;
 use leasehold_metadata::catalog::Catalog;
@@ -34,8 +35,8 @@ pub struct Capacity {
     pub max_request_bytes: Option<u64>,
     /// Maximum size of all keys and values with their history, bytes, if there is one.
     pub quota_bytes: Option<u64>,
-    /// Number of new tables or zones with leases of their own per day, more than 0. They are like the present ones, and
-    /// are created at regular intervals.
+    /// Number of new tables or zones with leases of their own per day, more than 0. They are like
+    /// the present ones, and are created at regular intervals.
     pub tables_per_day: Option<f64>,
 }
 
@@ -45,7 +46,8 @@ pub struct StorageForecast {
     /// The limits and the growth.
     #[serde(flatten)]
     pub capacity: Capacity,
-    /// Number of batches per day. New tables add some, and a store that is too slow for all renewals gets fewer.
+    /// Number of batches per day. New tables add some, and a store that is too slow for all
+    /// renewals gets fewer.
     pub batches_per_day: f64,
     /// Mean number of requests for one batch. A driver repeats a write while it is pending.
     pub requests_per_batch: f64,
@@ -53,7 +55,8 @@ pub struct StorageForecast {
     pub formats: Vec<FormatCost>,
 }
 
-/// What the cluster stores in one format and layout. As in `leasehold sizes`, this includes keys and bookkeeping.
+/// What the cluster stores in one format and layout. As in `leasehold sizes`, this includes keys
+/// and bookkeeping.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct FormatCost {
     /// Name of the format.
@@ -74,8 +77,8 @@ pub struct FormatCost {
     pub bytes_per_month: u64,
     /// In the last 24 hours of the [forecast](FORECAST_DAYS).
     pub bytes_per_day_after_year: u64,
-    /// The history of the retention time, with the snapshot that it begins with. It is that of tomorrow, or of the day on
-    /// which the history first has its full length.
+    /// The history of the retention time, with the snapshot that it begins with. It is that of
+    /// tomorrow, or of the day on which the history first has its full length.
     pub bytes_retained: u64,
     /// When a snapshot exceeds the maximum size of a request.
     pub request_limit: Option<Crossing>,
@@ -104,8 +107,8 @@ pub struct Crossing {
     pub kind: LimitKind,
     /// The limit, in bytes or partitions.
     pub limit: u64,
-    /// Number of tables and zones that exceeds it. `None` if the present ones do. Without a rate of new tables, their
-    /// leases have the size that they have at the end of the forecast.
+    /// Number of tables and zones that exceeds it. `None` if the present ones do. Without a rate
+    /// of new tables, their leases have the size that they have at the end of the forecast.
     pub tables: Option<u64>,
     /// Days until then. `None` if that depends on new tables, and their rate is unknown.
     pub after_days: Option<f64>,
@@ -135,7 +138,8 @@ impl StorageForecast {
         self.formats.iter().find(|cost| cost.is_chosen)
     }
 
-    /// The forecast for the usual formats, and for that of the cluster. `hour` is the result of [`Trial::simulate_hour`].
+    /// The forecast for the usual formats, and for that of the cluster. `hour` is the result of
+    /// [`Trial::simulate_hour`].
     ///
     /// # Errors
     /// If the simulation of the growth fails.
@@ -277,7 +281,8 @@ impl Estimator<'_> {
         })
     }
 
-    /// Finds when an amount exceeds a limit. The amount grows with the time, in seconds, and with the number of tables.
+    /// Finds when an amount exceeds a limit. The amount grows with the time, in seconds, and with
+    /// the number of tables.
     fn find_crossing(
         &self,
         volume: Volume<'_>,

@@ -73,7 +73,8 @@ pub struct Axis {
     pub values: Vec<Duration>,
 }
 
-/// Parses `NAME=FROM..TO[:STEPS]`. Each value is the same multiple of the one before, rounded to two digits.
+/// Parses `NAME=FROM..TO[:STEPS]`. Each value is the same multiple of the one before, rounded to
+/// two digits.
 impl FromStr for Axis {
     type Err = String;
 
@@ -185,8 +186,9 @@ impl Sweep {
         points
     }
 
-    /// Marks the sensible choices among the cells of all [`points`](Self::points): the shortest safe lease interval
-    /// of each column, which has the shortest outages. If the lease interval is fixed, all safe cells.
+    /// Marks the sensible choices among the cells of all [`points`](Self::points): the shortest
+    /// safe lease interval of each column, which has the shortest outages. If the lease interval is
+    /// fixed, all safe cells.
     pub fn recommend(&self, cells: &mut [Cell]) {
         let per_column = if self.rows.setting == Setting::LeaseInterval {
             1
@@ -221,13 +223,14 @@ pub struct Cell {
     pub margin: Option<SignedDuration>,
     /// See [`Margin::unserved_percent`].
     pub unserved_percent: Option<f64>,
-    /// Longest outage after a crash of the node with the most leases, of the partitions that can fail over.
-    /// `None` unless leases are renewed in time, and if the outage has no end.
+    /// Longest outage after a crash of the node with the most leases, of the partitions that can
+    /// fail over. `None` unless leases are renewed in time, and if the outage has no end.
     #[serde(rename = "node_outage_us", with = "as_micros")]
     pub node_outage: Option<Duration>,
     /// Number of partitions that `node_outage` leaves out, because they can't fail over.
     pub without_failover: Option<usize>,
-    /// All that is stored in the next 24 hours, bytes. `None` also if the format can't store the leases.
+    /// All that is stored in the next 24 hours, bytes. `None` also if the format can't store the
+    /// leases.
     pub bytes_per_day: Option<u64>,
     /// The first limit that is exceeded before the end of the forecast.
     pub exceeded_limit: Option<Crossing>,
@@ -271,7 +274,8 @@ impl Cell {
         Ok(cell)
     }
 
-    /// Whether the settings are valid, and leases are [renewed in time](Verdict::is_in_time) with them.
+    /// Whether the settings are valid, and leases are [renewed in time](Verdict::is_in_time) with
+    /// them.
     pub fn is_in_time(&self) -> bool {
         self.verdict.is_some_and(Verdict::is_in_time)
     }

@@ -1,4 +1,5 @@
-//! [`Tolerance`]: the smallest store latency, pause, delay, skew or loss at which a lease lapses, found by bisection.
+//! [`Tolerance`]: the smallest store latency, pause, delay, skew or loss at which a lease lapses,
+//! found by bisection.
 
 use std::time::Duration;
 

@@ -43,7 +43,8 @@ const REDUCED_PARTITIONS: u32 = 24;
 /// A cluster in which each partition has an accepted lease, with its store, network and clocks.
 #[derive(Clone, Debug)]
 pub struct Trial {
-    /// The settings. They have no operations or clients. Drivers run alone, unless a failure puts one on a node.
+    /// The settings. They have no operations or clients. Drivers run alone, unless a failure puts
+    /// one on a node.
     pub scenario: Scenario,
     /// Tables, replicas and leases. The batch is in the form that is stored.
     pub state: Arc<InitialState>,
@@ -54,7 +55,8 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// The cluster of a valid scenario. Tables without stored leases were created within the last `age`.
+    /// The cluster of a valid scenario. Tables without stored leases were created within the last
+    /// `age`.
     pub fn new(scenario: &Scenario, clock_skew: Option<Duration>, age: Duration) -> Self {
         Self {
             state: Arc::new(steady_state(scenario, age)),
@@ -106,8 +108,8 @@ impl Trial {
         )
     }
 
-    /// A small cluster with the same settings. All steady leases are renewed by one write, so the moment at which
-    /// they lapse does not depend on their number.
+    /// A small cluster with the same settings. All steady leases are renewed by one write, so the
+    /// moment at which they lapse does not depend on their number.
     pub(super) fn reduced(&self) -> Self {
         let mut scenario = self.scenario.clone();
         scenario.seed = Scenario::default().seed;
@@ -180,7 +182,8 @@ impl Trial {
                 && assignment.has_only_minority(is_up))
     }
 
-    /// The node whose failure moves the most leases, as a list for a failure. One without which the store stops comes last.
+    /// The node whose failure moves the most leases, as a list for a failure. One without which the
+    /// store stops comes last.
     pub fn busiest_node(&self) -> Vec<NodeName> {
         let mut counts = BTreeMap::<_, (usize, usize)>::new();
         for (group, holder) in self
@@ -202,8 +205,8 @@ impl Trial {
         busiest.map_or(Vec::new(), |(node, _)| node.to_vec())
     }
 
-    /// The table or zone with the most partitions, if possible one that can fail over. Of equal ones the last, which gets
-    /// its leases last.
+    /// The table or zone with the most partitions, if possible one that can fail over. Of equal
+    /// ones the last, which gets its leases last.
     pub fn largest_object(&self) -> Option<(GroupKind, i32)> {
         let largest = self
             .state
@@ -220,9 +223,10 @@ impl Trial {
         largest.map(|(object, _)| object)
     }
 
-    /// The number of nodes whose restart can lead to a batch that the real nodes of the model misread.
-    /// Each must get a lease while its old id still has one. 0 if the present batch is misread, and `None` if one restart
-    /// of each node is not enough, or if the cluster has too many names for that fault.
+    /// The number of nodes whose restart can lead to a batch that the real nodes of the model
+    /// misread. Each must get a lease while its old id still has one. 0 if the present batch is
+    /// misread, and `None` if one restart of each node is not enough, or if the cluster has too
+    /// many names for that fault.
     pub fn restarts_until_misread(&self) -> Option<u32> {
         let rules = self.scenario.rules();
         if rules.misreads(&self.state.leases) {
@@ -265,7 +269,8 @@ impl Trial {
         Ok(Simulation::new(scenario, MemoryStore::new_crashable()?)?)
     }
 
-    /// Simulates an hour without faults, with few leases and the whole distribution of the store's latency.
+    /// Simulates an hour without faults, with few leases and the whole distribution of the store's
+    /// latency.
     ///
     /// # Errors
     /// If the simulation fails.
@@ -327,7 +332,8 @@ pub(super) struct EndedOutage {
 pub(super) struct EndedOutages {
     /// The outage of each of them.
     pub groups: GroupMap<EndedOutage>,
-    /// Expirations of the accepted leases that were replaced, in that order, counted from the start.
+    /// Expirations of the accepted leases that were replaced, in that order, counted from the
+    /// start.
     pub expirations: Vec<(GroupId, Duration)>,
     /// When a driver last became active, counted from the start.
     pub driver_active_at: Duration,
@@ -393,7 +399,8 @@ impl Observer for EndedOutages {
     }
 }
 
-/// The state in which all handovers are complete. Stored leases keep their start, and their holder if it is a voter.
+/// The state in which all handovers are complete. Stored leases keep their start, and their holder
+/// if it is a voter.
 fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
     let names = scenario.process_names().nodes().to_vec();
     let mut random = SplitMix64::new(scenario.seed);
@@ -449,7 +456,8 @@ fn steady_state(scenario: &Scenario, age: Duration) -> InitialState {
     state
 }
 
-/// The holder of each group, as the driver of the model chooses it. A stored holder stays if it is a voter.
+/// The holder of each group, as the driver of the model chooses it. A stored holder stays if it is
+/// a voter.
 fn choose_holders<'a>(
     scenario: &Scenario,
     assignments: &'a Assignments,

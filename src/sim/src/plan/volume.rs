@@ -1,7 +1,8 @@
-//! `Volume`: an estimate of all keys and values that a cluster without failures writes, at any time from now on.
+//! `Volume`: an estimate of all keys and values that a cluster without failures writes, at any time
+//! from now on.
 //!
-//! It multiplies the numbers of writes with the sizes of their encodings. `tests/cli/stored_bytes.rs` compares the
-//! result with what `leasehold run` stores.
+//! It multiplies the numbers of writes with the sizes of their encodings.
+//! `tests/cli/stored_bytes.rs` compares the result with what `leasehold run` stores.
 
 use std::time::Duration;
 
@@ -30,8 +31,8 @@ const PACKS_PER_DAY: f64 = DAY_SECONDS * 1e3 / MERGED_BUCKET.as_millis() as f64;
 /// Typical size of the time and the revision of a size record in a pack, bytes.
 const PACKED_ROW_BYTES: f64 = 5.0;
 
-/// Typical size of the rest of a pack, bytes: its key, its header, and the values of the three size records that differ
-/// from the one before.
+/// Typical size of the rest of a pack, bytes: its key, its header, and the values of the three size
+/// records that differ from the one before.
 const PACK_BYTES: f64 = 110.0;
 
 /// Typical size of a bucket with its key, bytes.
@@ -42,13 +43,14 @@ const BUCKET_BYTES: f64 = 150.0;
 pub struct Written {
     /// Snapshots and deltas.
     pub records: f64,
-    /// Their keys, size records, heartbeats and the cluster record. 0 for Ignite, whose other data is not known.
+    /// Their keys, size records, heartbeats and the cluster record. 0 for Ignite, whose other data
+    /// is not known.
     pub bookkeeping: f64,
 }
 
 impl Written {
-    /// What a cluster with these leases writes in the next 24 hours, if it does not grow and its store keeps up with the
-    /// renewals. `None` if the format can't store the leases.
+    /// What a cluster with these leases writes in the next 24 hours, if it does not grow and its
+    /// store keeps up with the renewals. `None` if the format can't store the leases.
     pub fn in_next_day(
         scenario: &Scenario,
         leases: &LeaseBatch,
@@ -62,8 +64,9 @@ impl Written {
         )
     }
 
-    /// What a cluster with these leases writes from now until `period` has passed, with the assumptions of
-    /// [`in_next_day`](Self::in_next_day). `None` if the format can't store the leases.
+    /// What a cluster with these leases writes from now until `period` has passed, with the
+    /// assumptions of [`in_next_day`](Self::in_next_day). `None` if the format can't store the
+    /// leases.
     pub fn within(
         period: Duration,
         scenario: &Scenario,
@@ -97,7 +100,8 @@ pub(super) struct Growth {
     pub cluster_record: ClusterRecordSize,
 }
 
-/// The size of the cluster record with its key, bytes. It grows with its list of versions, until that list is full.
+/// The size of the cluster record with its key, bytes. It grows with its list of versions, until
+/// that list is full.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ClusterRecordSize {
     now: f64,
@@ -129,7 +133,8 @@ impl ClusterRecordSize {
     }
 }
 
-/// The writes of a cluster in one format and layout. Times are seconds from now, and sizes are bytes.
+/// The writes of a cluster in one format and layout. Times are seconds from now, and sizes are
+/// bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Volume<'a> {
     scenario: &'a Scenario,
@@ -139,7 +144,8 @@ pub(super) struct Volume<'a> {
     leases: f64,
     /// The size of a delta that only renews.
     delta_bytes: f64,
-    /// The size of the other keys and values in the transaction of a batch. 0 if the model has none.
+    /// The size of the other keys and values in the transaction of a batch. 0 if the model has
+    /// none.
     pub transaction_bytes: f64,
     /// The size of the value of a size record.
     size_record_bytes: f64,
@@ -229,7 +235,8 @@ impl<'a> Volume<'a> {
         self.written(from, time).total() + self.snapshot_bytes(from)
     }
 
-    /// The most that the store holds at a time: the history just before its next deletion, and the sizes of older batches.
+    /// The most that the store holds at a time: the history just before its next deletion, and the
+    /// sizes of older batches.
     pub(super) fn held_bytes(&self, time: f64) -> f64 {
         let cleanup_interval = self.scenario.limits.cleanup_interval.millis() as f64 / 1e3;
         let history = self.history_bytes(time, self.retain() + cleanup_interval);
@@ -258,7 +265,8 @@ impl<'a> Volume<'a> {
         }
         // Each new lease is in two deltas: it is granted, and then published.
         let changed_tables = 2.0 * self.growth.tables_per_day;
-        // The driver writes a snapshot if there are too many deltas, or if they have changed more leases than there are.
+        // The driver writes a snapshot if there are too many deltas, or if they have changed more
+        // leases than there are.
         let by_number = self.rates.distinct_batches / f64::from(self.storage.snapshot_every);
         let by_changes = changed_tables * self.growth.leases_per_table / self.leases(time).max(1.0);
         let snapshots = by_number.max(by_changes).min(self.rates.batches);
@@ -285,7 +293,8 @@ impl<'a> Volume<'a> {
         bytes
     }
 
-    /// The size of the packs of a day. A pack has the value of a size record only if it differs from the one before.
+    /// The size of the packs of a day. A pack has the value of a size record only if it differs
+    /// from the one before.
     fn packs_per_day(&self) -> f64 {
         PACKS_PER_DAY * PACK_BYTES
             + self.rates.batches * PACKED_ROW_BYTES

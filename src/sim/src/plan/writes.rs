@@ -17,8 +17,8 @@ use crate::{Observer, SimulationError};
 /// Seconds of a day.
 pub(super) const DAY_SECONDS: f64 = 86_400.0;
 
-/// Simulated tables are at most this many renewals apart. The half stands for a table that is created at any moment
-/// between two renewals.
+/// Simulated tables are at most this many renewals apart. The half stands for a table that is
+/// created at any moment between two renewals.
 const MAX_RENEWALS_PER_TABLE: f64 = 12.5;
 
 /// A simulation of growth creates at least this many tables.
@@ -32,7 +32,8 @@ const MIN_TICKS: u32 = 60;
 pub(super) struct WriteRates {
     /// All batches.
     pub batches: f64,
-    /// The batches that change a lease, and the first renewal after them. As deltas, they don't replace the previous delta.
+    /// The batches that change a lease, and the first renewal after them. As deltas, they don't
+    /// replace the previous delta.
     pub distinct_batches: f64,
     /// The heartbeats that are not part of a batch.
     pub heartbeats: f64,
@@ -71,7 +72,8 @@ impl WriteRates {
         rates
     }
 
-    /// The rates if the cluster gets new tables at regular intervals. `self` are its rates without them.
+    /// The rates if the cluster gets new tables at regular intervals. `self` are its rates without
+    /// them.
     pub(super) fn with_growth(
         self,
         trial: &Trial,

@@ -27,7 +27,8 @@ pub struct Bar {
     pub to: Duration,
     /// Its description.
     pub text: String,
-    /// The end of an outage's budget. `None` for other bars, and while faults leave no way to serve.
+    /// The end of an outage's budget. `None` for other bars, and while faults leave no way to
+    /// serve.
     #[serde(skip_serializing_if = "Option::is_none", with = "as_micros")]
     pub budget: Option<Duration>,
 }

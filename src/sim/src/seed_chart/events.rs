@@ -5,7 +5,8 @@ use std::time::Duration;
 /// Maximum size of the lines of a chart.
 const MAX_BYTES: usize = 2_000_000;
 
-/// Number of the last lines that are kept before all others. They lead to the violation, if there is one.
+/// Number of the last lines that are kept before all others. They lead to the violation, if there
+/// is one.
 const LAST_LINES: usize = 2_000;
 
 #[derive(Debug, Default)]
@@ -22,7 +23,8 @@ struct Line {
 }
 
 impl EventLines {
-    /// Adds a line. `quiet_for` is the time since the last fault or outage: the longer, the earlier the line is left out.
+    /// Adds a line. `quiet_for` is the time since the last fault or outage: the longer, the earlier
+    /// the line is left out.
     pub(super) fn push(&mut self, text: &str, quiet_for: Duration) {
         let text = text.trim_start().to_owned();
         self.bytes += text.len();

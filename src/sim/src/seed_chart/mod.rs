@@ -1,7 +1,7 @@
 //! [`SeedChart`]: one run as bars and events on a time axis. `check --html` draws it.
 //!
-//! A chart has a bounded size, however long the run is. It keeps the latest bars, and the events that follow faults and
-//! outages most closely.
+//! A chart has a bounded size, however long the run is. It keeps the latest bars, and the events
+//! that follow faults and outages most closely.
 
 mod bars;
 mod events;
@@ -43,8 +43,8 @@ pub struct SeedChart {
 }
 
 impl SeedChart {
-    /// Runs a scenario as [`run`](crate::campaign::run) does. `filter` selects the events, and the group whose leases and guards the chart has.
-    /// Returns `None` if `stop` has ended the run.
+    /// Runs a scenario as [`run`](crate::campaign::run) does. `filter` selects the events, and the
+    /// group whose leases and guards the chart has. Returns `None` if `stop` has ended the run.
     ///
     /// # Errors
     /// If the store can't be created.

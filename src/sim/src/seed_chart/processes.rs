@@ -109,8 +109,8 @@ pub(super) fn faults(cluster: &Cluster, process: Process) -> String {
     texts.join("; ")
 }
 
-/// The peers of a process, by the faults of its links to them. Each link appears in one lane: that of its node, or else that
-/// of its driver.
+/// The peers of a process, by the faults of its links to them. Each link appears in one lane: that
+/// of its node, or else that of its driver.
 fn link_faults(cluster: &Cluster, process: Process) -> BTreeMap<&'static str, Vec<Process>> {
     let is_peer = |peer: &Process| match (process, peer) {
         (Process::Driver(_), Process::Store) | (Process::Node(_), Process::Driver(_)) => true,

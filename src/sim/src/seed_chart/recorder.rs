@@ -44,7 +44,8 @@ pub(super) struct ChartRecorder<'a> {
     is_sample: bool,
     /// The stored lease of the group, and its start.
     lease: Option<(HybridTimestamp, Bar)>,
-    /// By how much the clock of the last writer was ahead of true time. The expiration of a lease is on that clock.
+    /// By how much the clock of the last writer was ahead of true time. The expiration of a lease
+    /// is on that clock.
     writer_ahead: SignedDuration,
     /// The latest guards of each node.
     guards: BTreeMap<usize, GuardBar>,
@@ -331,7 +332,8 @@ impl Observer for ChartRecorder<'_> {
             ClusterEvent::TimedRequests(node, guards) => {
                 self.keep_guards(cluster, *node, guards, None);
             }
-            // As for the checker, a guard ends with its node, and with a Done unless a request keeps it.
+            // As for the checker, a guard ends with its node, and with a Done unless a request
+            // keeps it.
             ClusterEvent::NodeDown(name) => {
                 if let Some(known) = cluster
                     .node(name)
@@ -413,7 +415,8 @@ impl OutageBar {
     }
 }
 
-/// Adds an outage that has lasted until now. A shared bar has the budget of the partition that has waited longest.
+/// Adds an outage that has lasted until now. A shared bar has the budget of the partition that has
+/// waited longest.
 fn add_outage(
     bars: &mut Vec<OutageBar>,
     cluster: &Cluster,

@@ -43,7 +43,8 @@ impl Observer for LoadLog {
 }
 
 impl LoadLog {
-    /// The highest load of a node divided by the average, for each window that ended in these seconds.
+    /// The highest load of a node divided by the average, for each window that ended in these
+    /// seconds.
     fn imbalance(&self, from: u64, to: u64) -> Vec<f64> {
         let windows = self.windows.range(from..to).map(|(_, loads)| {
             let max = *loads.iter().max().unwrap() as f64;

@@ -1,6 +1,5 @@
-//! Campaigns: many seeds of `sims/swarm.toml` with random faults.
-//! `LEASEHOLD_TEST_SEEDS=1000 cargo test --test cluster campaign -- --ignored` runs more seeds. To run many, use
-//! `leasehold check`.
+//! Campaigns: many seeds of `sims/swarm.toml` with random faults. `LEASEHOLD_TEST_SEEDS=1000 cargo
+//! test --test cluster campaign -- --ignored` runs more seeds. To run many, use `leasehold check`.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -54,7 +53,8 @@ fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
         summary.elapsed >= Duration::from_secs(seeds * 180),
         "three minutes each"
     );
-    // A disturbance that keeps repeating may interrupt at any time, so only the check of liveness judges such a seed.
+    // A disturbance that keeps repeating may interrupt at any time, so only the check of liveness
+    // judges such a seed.
     let mut time = summary.partition_time;
     let repeats = |operation: &Operation| {
         operation.every.is_some()
@@ -69,7 +69,8 @@ fn swarm_has_no_violation_and_the_same_traces_on_one_or_two_threads() {
     assert_eq!(run_campaign(&swarm, seeds, 2), summary);
 }
 
-/// With this seed, the damage hits one of the older rows. `damaged-size-record.toml` damages the last one.
+/// With this seed, the damage hits one of the older rows. `damaged-size-record.toml` damages the
+/// last one.
 #[test]
 fn damage_of_an_older_size_record_excuses_no_interruption() {
     let scenario = Scenario::parse(
@@ -187,7 +188,8 @@ fn faults_that_seeds_have_found_stay_mended() {
     assert_found_faults_stay_mended(0..1);
 }
 
-/// Any change of the messages shifts the delays that a seed draws, so the seed of a file may no longer reach its fault.
+/// Any change of the messages shifts the delays that a seed draws, so the seed of a file may no
+/// longer reach its fault.
 #[test]
 #[ignore = "slow"]
 fn faults_that_seeds_have_found_stay_mended_with_the_next_seeds() {

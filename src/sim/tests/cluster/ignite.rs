@@ -1,4 +1,5 @@
-//! The model `ignite-3`, compared with times that were measured on the placement driver of Apache Ignite 3.1.0.
+//! The model `ignite-3`, compared with times that were measured on the placement driver of Apache
+//! Ignite 3.1.0.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -109,7 +110,8 @@ fn translate(fault: &Value, scenario: &mut Scenario) -> Option<Vec<String>> {
             let until_offered_ms = 600 + (2 * scenario.network.store_latency).millis();
             format!("cut drivers to nodes for {until_offered_ms}ms")
         }
-        // Times count from the arrival of the assignments at the driver. Nodes answer when the groups have leaders.
+        // Times count from the arrival of the assignments at the driver. Nodes answer when the
+        // groups have leaders.
         "create-table-or-zone" => {
             let election_ms = number(&fault["leaders_after_ms"]).max(1);
             return Some(vec![
@@ -156,7 +158,8 @@ fn summarize(mut values: Vec<f64>) -> [f64; 3] {
     ]
 }
 
-/// Whether the forecast for a case agrees, and both results as cells of a table. `None` if it can't be simulated.
+/// Whether the forecast for a case agrees, and both results as cells of a table. `None` if it can't
+/// be simulated.
 fn compare(case: &Value, model: Model) -> Option<(bool, String)> {
     let (mut longest, mut percents) = (Vec::new(), Vec::new());
     for moment in case["ms_after_renewal"].as_array().unwrap() {

@@ -1,4 +1,5 @@
-//! The outages that drivers record, compared with the injected faults and with what the nodes served.
+//! The outages that drivers record, compared with the injected faults and with what the nodes
+//! served.
 
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use leasehold_sim::outages::OutageScore;
 
 use crate::recorded_run::{RecordedRun, run_scenario, run_with_operations, run_with_watchers};
 
-/// Asserts that a run has one outage, and that its cause, its partitions and its duration are the true ones.
+/// Asserts that a run has one outage, and that its cause, its partitions and its duration are the
+/// true ones.
 #[track_caller]
 fn assert_outage(run: &RecordedRun, cause: OutageCause) {
     let measures = &run.result.measures;
@@ -80,7 +82,8 @@ fn single_faults_are_listed_with_a_cause_that_fits() {
     assert_eq!((score.without_operation, score.spurious), (0, 0));
 }
 
-/// Over a slow network, nodes can report before their new leases arrive, or before the driver knows that these are stored.
+/// Over a slow network, nodes can report before their new leases arrive, or before the driver knows
+/// that these are stored.
 #[test]
 fn end_of_an_outage_is_no_further_outage() {
     for fault in ["stall-store", "pause-driver"] {
@@ -95,7 +98,8 @@ fn end_of_an_outage_is_no_further_outage() {
     }
 }
 
-/// The node with the fastest clock reports expired leases before they have expired on the driver's clock.
+/// The node with the fastest clock reports expired leases before they have expired on the driver's
+/// clock.
 #[test]
 fn no_node_is_blamed_for_leases_that_the_store_has_not_renewed() {
     let scenario = "duration = '1m30s'
@@ -106,7 +110,8 @@ fn no_node_is_blamed_for_leases_that_the_store_has_not_renewed() {
     assert_eq!((score.recorded, score.fitting()), (20, (20, 20)));
 }
 
-/// The batch that the node has applied last has no accepted lease, so its common expiration is two minutes ahead.
+/// The batch that the node has applied last has no accepted lease, so its common expiration is two
+/// minutes ahead.
 #[test]
 fn holder_that_never_receives_its_accepted_leases_is_stalled() {
     let scenario = "duration = '1m'
@@ -168,7 +173,8 @@ fn outage_of_a_crash_begins_with_the_crash_also_with_short_leases() {
     }
 }
 
-/// A node that is lost just before its pause ends can have two outages: the pause, and the move of its leases.
+/// A node that is lost just before its pause ends can have two outages: the pause, and the move of
+/// its leases.
 #[test]
 fn pause_below_a_second_is_listed_with_short_leases() {
     for pause_ms in [300, 400, 600, 900] {

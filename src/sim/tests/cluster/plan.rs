@@ -1,4 +1,5 @@
-//! Single figures of a forecast. `tests/cli/plan.rs` tests the whole command, which takes much longer.
+//! Single figures of a forecast. `tests/cli/plan.rs` tests the whole command, which takes much
+//! longer.
 
 use std::time::Duration;
 

@@ -33,7 +33,8 @@ pub(crate) struct EventLog {
     pub events: Vec<(f64, ClusterEvent)>,
     pub updates: Vec<(f64, LeaseUpdate)>,
     pub load_reports: Vec<(f64, LoadReport)>,
-    /// For each crash of the store: the last revision that was kept, and the last one before the crash.
+    /// For each crash of the store: the last revision that was kept, and the last one before the
+    /// crash.
     pub store_crashes: Vec<(Revision, Revision)>,
     pub decode_errors: usize,
     /// Largest difference between the clocks of two nodes.
@@ -89,8 +90,8 @@ pub(crate) fn run_unchecked(text: &str) -> RecordedRun {
     run_on(MemoryStore::new_crashable, text)
 }
 
-/// Runs a scenario that may violate an invariant, on any store. Unless it names a format or the model of Ignite, it has
-/// the format of a real cluster, so that its faults also hit deltas.
+/// Runs a scenario that may violate an invariant, on any store. Unless it names a format or the
+/// model of Ignite, it has the format of a real cluster, so that its faults also hit deltas.
 pub(crate) fn run_on(new_store: StoreFactory, text: &str) -> RecordedRun {
     let format = if text.contains("format") || text.contains("ignite-3") {
         ""
@@ -119,8 +120,8 @@ pub(crate) fn run_with_operations(operations: &[&str]) -> RecordedRun {
     run_cluster("", operations)
 }
 
-/// Runs [`CLUSTER`] with several operations in the model of Ignite, whose nodes watch the store. Failures are detected as
-/// fast as in ours.
+/// Runs [`CLUSTER`] with several operations in the model of Ignite, whose nodes watch the store.
+/// Failures are detected as fast as in ours.
 pub(crate) fn run_with_watchers(operations: &[&str]) -> RecordedRun {
     run_cluster(
         "model = 'ignite-3'\ndetection = '1s'\nelection = '500ms'\n",
@@ -211,8 +212,8 @@ impl RecordedRun {
             .count()
     }
 
-    /// Asserts that after 30 s leases of `node1` expired, and none of other nodes. Returns the leases
-    /// that were elected, and those that expired.
+    /// Asserts that after 30 s leases of `node1` expired, and none of other nodes. Returns the
+    /// leases that were elected, and those that expired.
     #[track_caller]
     pub(crate) fn assert_only_node1_expired(&self) -> (Vec<Lease>, Vec<Lease>) {
         let (elected, expired) = self.elections_after(30.0);
@@ -229,7 +230,8 @@ impl RecordedRun {
         assert_eq!(self.result.measures.unserved_at_end, 0);
     }
 
-    /// Asserts that all groups are served at the end, and that no outage was longer than `limit` seconds.
+    /// Asserts that all groups are served at the end, and that no outage was longer than `limit`
+    /// seconds.
     #[track_caller]
     pub(crate) fn assert_served_within(&self, limit: f64) {
         let measures = &self.result.measures;
@@ -238,8 +240,8 @@ impl RecordedRun {
         assert!(outage <= limit, "not served for {outage} s");
     }
 
-    /// Asserts that all groups have a lease at the end, and that none was without a lease for more than
-    /// `max_gap` seconds.
+    /// Asserts that all groups have a lease at the end, and that none was without a lease for more
+    /// than `max_gap` seconds.
     #[track_caller]
     pub(crate) fn assert_recovered(&self, max_gap: f64) {
         let measures = &self.result.measures;

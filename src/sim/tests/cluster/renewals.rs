@@ -99,7 +99,8 @@ fn size_records_tell_changes_of_tables_from_changes_of_holders() {
 
 #[test]
 fn new_cluster_grants_each_lease_once() {
-    // With a slow store the nodes connect before the driver reads it, so that it becomes active before its first tick.
+    // With a slow store the nodes connect before the driver reads it, so that it becomes active
+    // before its first tick.
     for latency_ms in [0, 1, 5, 20, 100] {
         for seed in 0..10 {
             let text = format!("seed = {seed}\nstore-latency = '{latency_ms}ms'\ntables = 2");

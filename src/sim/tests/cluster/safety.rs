@@ -10,7 +10,8 @@ use leasehold_sim::campaign::run;
 use leasehold_sim::check::{Invariant, Violation};
 use leasehold_sim::explanation::Explanation;
 
-/// These schedules are not safe. Each has a part of the message about the assumption that it breaks.
+/// These schedules are not safe. Each has a part of the message about the assumption that it
+/// breaks.
 const EXCLUDED: [(&str, &str); 8] = [
     ("deleted-heartbeat", SHORT_RESTORE),
     ("pause-is-no-heartbeat", SHORT_RESTORE),

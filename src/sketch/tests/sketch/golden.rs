@@ -1,5 +1,5 @@
-//! Snapshots of version 1 equal the golden files. A driver reads snapshots from nodes of other releases, so
-//! other bytes need a new version.
+//! Snapshots of version 1 equal the golden files. A driver reads snapshots from nodes of other
+//! releases, so other bytes need a new version.
 //!
 //! Quantiles drop random keys, so new files differ each time that they are written.
 
@@ -15,8 +15,8 @@ use leasehold_test_util::golden::{documented_bytes, golden_file};
 
 use crate::samples::{decode, encode, snapshot};
 
-/// One table of each kind: with more keys than fit into the memory limit, with a single key, and with too
-/// much weight for quantiles.
+/// One table of each kind: with more keys than fit into the memory limit, with a single key, and
+/// with too much weight for quantiles.
 fn sample(mode: StatisticsMode) -> Arc<KeySnapshot> {
     let mut statistics = KeyStatistics::new(mode, 20_000);
     for key in 0..500_u64 {

@@ -121,7 +121,8 @@ impl Requests {
             "{imbalance}"
         );
 
-        // An unsplittable key has a part of its own. The parts between two such keys are equally heavy.
+        // An unsplittable key has a part of its own. The parts between two such keys are equally
+        // heavy.
         let mut fixed = vec![0, PARTS];
         for heavy in &split.unsplittable {
             let begin = self.position(heavy.key.as_bytes());
@@ -311,7 +312,8 @@ fn assert_consistent(distribution: &WeightDistribution, parts: usize) {
     assert!(shares.values().sum::<f64>() < 1.0 + 1e-6, "{shares:?}");
 }
 
-/// Random keys rarely include a hot key together with its successor, so this test tries all combinations.
+/// Random keys rarely include a hot key together with its successor, so this test tries all
+/// combinations.
 #[test]
 fn all_samples_of_adjacent_keys_are_split_consistently() {
     let keys: [&[u8]; 7] = [b"", b"\0", b"a", b"b", b"b\0", b"b\0\0", b"ba"];

@@ -46,7 +46,8 @@ pub(crate) struct EtcdClient {
     request_limit: OnceLock<u64>,
     /// Number of probes for lost writes that were sent.
     sent_probes: AtomicU64,
-    /// The number of the last one with a reply. Locked while probes are sent, so that all pending writes share them.
+    /// The number of the last one with a reply. Locked while probes are sent, so that all pending
+    /// writes share them.
     answered_probe: tokio::sync::Mutex<u64>,
 }
 
@@ -83,7 +84,8 @@ impl EtcdClient {
         timeout(self.members.hedge_delay() * 4, probe).await.ok()?
     }
 
-    /// etcd's limit for requests when this client connected, bytes. `None` if etcd has not shown it.
+    /// etcd's limit for requests when this client connected, bytes. `None` if etcd has not shown
+    /// it.
     pub(crate) fn request_limit(&self) -> Option<u64> {
         self.request_limit.get().copied()
     }
@@ -115,8 +117,8 @@ impl EtcdClient {
         self.latest_revision.load(Ordering::Relaxed)
     }
 
-    /// Returns the store's revision when it sent a reply, and remembers the highest one. `before` is the
-    /// [`latest_revision`](Self::latest_revision) at the start of the request.
+    /// Returns the store's revision when it sent a reply, and remembers the highest one. `before`
+    /// is the [`latest_revision`](Self::latest_revision) at the start of the request.
     pub(crate) fn observe_revision(
         &self,
         before: Revision,

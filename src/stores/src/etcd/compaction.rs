@@ -1,10 +1,11 @@
 //! [`Compactor`]: compacts etcd's history in steps that its file has room for.
 //!
-//! etcd keeps the values of all users in the order of their revisions, and never changes a page in place. To delete one of our
-//! small old values, it copies the page with all neighbours, which may be large values of another application. The old page is
-//! free only after the commit. So one compaction can double the file, and etcd refuses all writes once that reaches the quota.
-//! In steps, each one reuses the pages that the previous one has freed. Some of them are too small for that, so the file still
-//! grows a little, and the steps pause if it gets close to the quota.
+//! etcd keeps the values of all users in the order of their revisions, and never changes a page in
+//! place. To delete one of our small old values, it copies the page with all neighbours, which may
+//! be large values of another application. The old page is free only after the commit. So one
+//! compaction can double the file, and etcd refuses all writes once that reaches the quota. In
+//! steps, each one reuses the pages that the previous one has freed. Some of them are too small for
+//! that, so the file still grows a little, and the steps pause if it gets close to the quota.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,11 +28,12 @@ const MAX_WAIT: Duration = Duration::from_secs(2);
 /// Interval at which paused steps read the size of the file.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The number of values that etcd is assumed to copy for each revision. A page has up to four large ones, and may be merged
-/// with the next page.
+/// The number of values that etcd is assumed to copy for each revision. A page has up to four large
+/// ones, and may be merged with the next page.
 const COPIES_PER_REVISION: u64 = 8;
 
-/// How much a step may copy in the worst case, however much room the file has. etcd takes no writes while it copies.
+/// How much a step may copy in the worst case, however much room the file has. etcd takes no writes
+/// while it copies.
 const MAX_COPY_BYTES: u64 = 128 << 20;
 
 /// etcd's default for `--max-request-bytes`.
@@ -45,7 +47,8 @@ pub(crate) struct Compactor {
 }
 
 impl Compactor {
-    /// Compacts the history of all users up to a revision. Without a known quota, that is a single step.
+    /// Compacts the history of all users up to a revision. Without a known quota, that is a single
+    /// step.
     pub(crate) async fn compact(
         &self,
         client: &Arc<EtcdClient>,
@@ -92,7 +95,8 @@ async fn compact_in_steps(
     let mut new_revisions = 0;
     let mut may_pause = true;
     while compacted < revision && file.needs_steps() {
-        // If the steps were slower than the writes of all users, the history itself would fill the file.
+        // If the steps were slower than the writes of all users, the history itself would fill the
+        // file.
         let step = (file.max_copy_bytes() / copied_per_revision)
             .max(2 * new_revisions)
             .max(1);
@@ -112,7 +116,8 @@ async fn compact_in_steps(
     compact_at_once(client, revision).await
 }
 
-/// Waits until the size of the file changes: it was defragmented, or new writes have used up its free pages.
+/// Waits until the size of the file changes: it was defragmented, or new writes have used up its
+/// free pages.
 async fn pause(
     client: &EtcdClient,
     paused: FileState,
@@ -132,7 +137,8 @@ async fn pause(
     }
 }
 
-/// Returns when the current member has freed the pages. The request is not hedged, because a second one would return at once.
+/// Returns when the current member has freed the pages. The request is not hedged, because a second
+/// one would return at once.
 async fn compact_and_wait(client: &EtcdClient, revision: Revision) -> Result<(), StoreError> {
     let member = client.members.get(client.members.current());
     let send = |connection| async move {
@@ -149,7 +155,8 @@ async fn compact_and_wait(client: &EtcdClient, revision: Revision) -> Result<(),
     }
 }
 
-/// Compacts all that is left in one step, and then lets members with a mostly free file be defragmented.
+/// Compacts all that is left in one step, and then lets members with a mostly free file be
+/// defragmented.
 async fn compact_at_once(client: &Arc<EtcdClient>, revision: Revision) -> Result<(), StoreError> {
     client.compact(revision).await?;
     let client = Arc::clone(client);
@@ -206,8 +213,8 @@ impl FileState {
         self.room_bytes.min(MAX_COPY_BYTES)
     }
 
-    /// Whether a copy of all pages would be more than half of what a step may copy. A file that has reached the quota needs no steps,
-    /// because writes have stopped already.
+    /// Whether a copy of all pages would be more than half of what a step may copy. A file that has
+    /// reached the quota needs no steps, because writes have stopped already.
     fn needs_steps(&self) -> bool {
         self.room_bytes > 0 && self.used_bytes > self.max_copy_bytes() / 2
     }

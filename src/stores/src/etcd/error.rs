@@ -7,8 +7,8 @@ use etcd_client::Error;
 use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tonic::{Code, ConnectError, Status};
 
-/// The error of a write that is probably lost. A request must fail with an error of the client library, so this one is
-/// wrapped in one. It becomes [`RequestError::LostWrite`].
+/// The error of a write that is probably lost. A request must fail with an error of the client
+/// library, so this one is wrapped in one. It becomes [`RequestError::LostWrite`].
 #[derive(Debug, thiserror::Error)]
 #[error("internal error: a write got no reply, but a later one did")]
 pub(crate) struct LostWrite;
@@ -29,7 +29,8 @@ pub enum RequestError {
     NotReady(Reason),
     /// The request was sent, but its outcome is unknown.
     UnknownOutcome(Reason),
-    /// A write got no reply, but a later one did. Its outcome is unknown, and the member is not at fault.
+    /// A write got no reply, but a later one did. Its outcome is unknown, and the member is not at
+    /// fault.
     LostWrite(Reason),
     /// The requested revision has been compacted.
     Compacted,
@@ -112,7 +113,8 @@ impl RequestError {
     }
 }
 
-/// Whether etcd has refused a request because its token is missing or outdated. It has then changed nothing.
+/// Whether etcd has refused a request because its token is missing or outdated. It has then changed
+/// nothing.
 pub(crate) fn needs_login(error: &Error) -> bool {
     let reasons = [
         "invalid auth token",

@@ -1,7 +1,8 @@
 //! [`Login`]: one token of etcd for all connections of a process.
 //!
-//! A login costs etcd a bcrypt hash, which can take longer than the delay after which a request is hedged. With a login
-//! for each connection, hedged requests would overload an etcd that has just started.
+//! A login costs etcd a bcrypt hash, which can take longer than the delay after which a request is
+//! hedged. With a login for each connection, hedged requests would overload an etcd that has just
+//! started.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -69,7 +70,8 @@ impl Login {
         })
     }
 
-    /// A client with its own connection, which it opens when it is first used. Each request has the newest token.
+    /// A client with its own connection, which it opens when it is first used. Each request has the
+    /// newest token.
     pub(crate) async fn client(self: &Arc<Self>, endpoint: &Endpoint) -> Result<Client, Error> {
         let login = Arc::clone(self);
         let channel = endpoint
@@ -123,8 +125,9 @@ impl Login {
         Ok(send(client.clone()).await?)
     }
 
-    /// Gets a new token for later requests if only those without one get replies. A token has an index of etcd's log, and
-    /// requests wait until a member has reached that. After a restore from a snapshot they would wait for good.
+    /// Gets a new token for later requests if only those without one get replies. A token has an
+    /// index of etcd's log, and requests wait until a member has reached that. After a restore from
+    /// a snapshot they would wait for good.
     async fn renew_after_silence(
         self: &Arc<Self>,
         client: &Client,

@@ -75,8 +75,8 @@ impl Member {
         Ok(self.lock().client.get_or_insert(client).clone())
     }
 
-    /// Replaces the shared client. After `None` the next request opens a new connection. Pending requests keep
-    /// the old one.
+    /// Replaces the shared client. After `None` the next request opens a new connection. Pending
+    /// requests keep the old one.
     pub(crate) fn set_client(&self, client: Option<Client>) {
         self.lock().client = client;
     }

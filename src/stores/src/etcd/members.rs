@@ -21,8 +21,8 @@ use crate::etcd_options::EtcdOptions;
 /// First and maximum delay before members that can't process requests are tried again.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The delay between attempts is the age of the request divided by this. An exponential back-off would add up to the
-/// length of an election to it, which is more than the leases have left.
+/// The delay between attempts is the age of the request divided by this. An exponential back-off
+/// would add up to the length of an election to it, which is more than the leases have left.
 const AGE_PER_DELAY: u32 = 16;
 /// Minimum of [`Members::hedge_delay`].
 const MIN_HEDGE_DELAY: Duration = Duration::from_millis(500);
@@ -32,7 +32,8 @@ const MIN_HEDGE_DELAY: Duration = Duration::from_millis(500);
 pub(crate) enum RetryPolicy {
     /// A read, or a write that changes nothing when it is repeated.
     Repeatable,
-    /// A repeatable request that must find out soon when etcd works again. It is hedged at short intervals.
+    /// A repeatable request that must find out soon when etcd works again. It is hedged at short
+    /// intervals.
     Probe,
     /// Any other write.
     NonRepeatable,
@@ -153,8 +154,8 @@ impl Members {
             if !is_repeated {
                 return member.call(&member.client().await?, send).await;
             }
-            // The shared connection is slow or dead. A new one replaces it only if it replies first:
-            // otherwise all further requests would wait for handshakes.
+            // The shared connection is slow or dead. A new one replaces it only if it replies
+            // first: otherwise all further requests would wait for handshakes.
             let client = member.connect().await?;
             let reply = member.call(&client, send).await;
             if !matches!(

@@ -1,6 +1,7 @@
 //! [`QuotaMonitor`]: how much of etcd's quota is used.
 //!
-//! The status of a member has the size of its database. Before etcd 3.6, only its metrics have the quota.
+//! The status of a member has the size of its database. Before etcd 3.6, only its metrics have the
+//! quota.
 
 use std::time::Duration;
 
@@ -28,7 +29,8 @@ const MAX_METRICS_BYTES: usize = 8 << 20;
 /// Time-out for reading the metrics.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Minimum time between two readings of the metrics, and between two warnings that etcd is filling up.
+/// Minimum time between two readings of the metrics, and between two warnings that etcd is filling
+/// up.
 const INTERVAL: Duration = Duration::from_secs(50);
 
 /// Reads the usage of one etcd, and warns if it is high or unknown.
@@ -69,7 +71,8 @@ impl QuotaMonitor {
             used_bytes: to_unsigned(status.raft_used_db_size()),
             quota_bytes,
         };
-        // etcd compares the quota with its file, which also has free pages and shrinks only by a defragmentation.
+        // etcd compares the quota with its file, which also has free pages and shrinks only by a
+        // defragmentation.
         let file_bytes = to_unsigned(status.db_size());
         let is_file_nearly_full = file_bytes > quota_bytes / 10 * 9;
         if (usage.needs_compaction() || is_file_nearly_full)

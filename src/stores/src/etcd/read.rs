@@ -88,7 +88,8 @@ impl EtcdClient {
         Ok(entries)
     }
 
-    /// Another prefix inside or around the own that has one of these keys, with the slash that follows it.
+    /// Another prefix inside or around the own that has one of these keys, with the slash that
+    /// follows it.
     pub(crate) async fn find_nested_prefix(
         &self,
         keys: &[&[u8]],

@@ -1,8 +1,9 @@
-//! [`RetentionKeys`]: how the clusters in one etcd keep each other from compacting history that they need.
+//! [`RetentionKeys`]: how the clusters in one etcd keep each other from compacting history that
+//! they need.
 //!
-//! A compaction applies to all prefixes. So each cluster has one key outside its prefix, where all others can find it. The value
-//! is the oldest revision that the cluster needs, as text. The key has a lease of etcd, so that it expires whatever the clocks of
-//! the clusters show.
+//! A compaction applies to all prefixes. So each cluster has one key outside its prefix, where all
+//! others can find it. The value is the oldest revision that the cluster needs, as text. The key
+//! has a lease of etcd, so that it expires whatever the clocks of the clusters show.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -35,7 +36,8 @@ impl RetentionKeys {
         }
     }
 
-    /// Stores that this cluster needs the history from a revision on. Returns the oldest revision that any cluster needs.
+    /// Stores that this cluster needs the history from a revision on. Returns the oldest revision
+    /// that any cluster needs.
     pub(crate) async fn retain(
         &self,
         client: &EtcdClient,

@@ -218,7 +218,8 @@ impl EventReceiver {
                         sleep(client.members.hedge_delay()).await;
                         self.open_stream().await
                     };
-                    // A new stream takes several round trips, so the reply of a slow member arrives first.
+                    // A new stream takes several round trips, so the reply of a slow member arrives
+                    // first.
                     tokio::select! {
                         biased;
                         message = stream.message() => message,

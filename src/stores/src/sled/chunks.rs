@@ -1,8 +1,9 @@
 //! [`ChunkedValue`]: a large value in rows of its own, arranged so that sled writes it only once.
 //!
-//! sled writes a whole page again when the page splits or merges, and after every tenth change. With chunks in
-//! consecutive rows, it would write a value more than five times. So empty rows, the **spacers**, lie between the chunks.
-//! They are inserted before a chunk and removed after it: pages split and merge only while they have no chunk.
+//! sled writes a whole page again when the page splits or merges, and after every tenth change.
+//! With chunks in consecutive rows, it would write a value more than five times. So empty rows, the
+//! **spacers**, lie between the chunks. They are inserted before a chunk and removed after it:
+//! pages split and merge only while they have no chunk.
 
 use std::ops::RangeInclusive;
 
@@ -14,18 +15,20 @@ use crate::sled::guarded::{GuardedDb, SledError};
 /// First byte of the row keys of chunks and spacers.
 pub(crate) const CHUNK_PREFIX: u8 = b'c';
 
-/// Size of each chunk of a value except the last, bytes. A page of more than 128 KiB, a quarter of a segment, would become
-/// a file that sled never deletes.
+/// Size of each chunk of a value except the last, bytes. A page of more than 128 KiB, a quarter of
+/// a segment, would become a file that sled never deletes.
 const CHUNK_BYTES: usize = 120 << 10;
 
-/// Number of spacers before the first chunk. A page has 8 or 9 rows after a split, so the page of that chunk has no rows
-/// of the previous value, which is deleted earlier.
+/// Number of spacers before the first chunk. A page has 8 or 9 rows after a split, so the page of
+/// that chunk has no rows of the previous value, which is deleted earlier.
 const LEADING_SPACERS: u32 = 9;
 
-/// Number of spacers after each chunk. A page has at most 19 rows, 16 and 3 of a merged page, so never two chunks.
+/// Number of spacers after each chunk. A page has at most 19 rows, 16 and 3 of a merged page, so
+/// never two chunks.
 const SPACERS_PER_CHUNK: u32 = 18;
 
-/// The key of a chunk or spacer: the prefix, the revision u64, the slot u32, and the number of the row u32.
+/// The key of a chunk or spacer: the prefix, the revision u64, the slot u32, and the number of the
+/// row u32.
 pub(crate) type ChunkRow = [u8; 17];
 
 /// The location of a value in rows of its own.
@@ -42,7 +45,8 @@ pub(crate) struct ChunkedValue {
 }
 
 impl ChunkedValue {
-    /// The location of a value within the limits of the store. `slot` must differ between the values of a revision.
+    /// The location of a value within the limits of the store. `slot` must differ between the
+    /// values of a revision.
     pub(crate) fn new(revision: Revision, slot: u32, value: &[u8]) -> Self {
         Self {
             revision,
@@ -75,7 +79,8 @@ impl ChunkedValue {
         for spacer in 0..LEADING_SPACERS {
             tree.insert(&self.row(spacer), &[])?;
         }
-        // Chunk by chunk, so that each segment has some. sled moves all pages out of a segment that is mostly free.
+        // Chunk by chunk, so that each segment has some. sled moves all pages out of a segment that
+        // is mostly free.
         for (number, chunk) in self.chunk_numbers().zip(value.chunks(CHUNK_BYTES)) {
             for spacer in number + 1..=number + SPACERS_PER_CHUNK {
                 tree.insert(&self.row(spacer), &[])?;
@@ -95,7 +100,8 @@ impl ChunkedValue {
             if is_missing {
                 break;
             }
-            // sled's cache evicts pages only after about 16,000 accesses. With one access for each chunk, it would hold 2 GB.
+            // sled's cache evicts pages only after about 16,000 accesses. With one access for each
+            // chunk, it would hold 2 GB.
             for spacer in number + 1..=number + SPACERS_PER_CHUNK {
                 tree.get(&self.row(spacer))?;
             }

@@ -9,7 +9,8 @@ use crate::sled::chunks::ChunkedValue;
 use crate::sled::overlay::Overlay;
 use crate::sled::rows::{self, COMPACTED_ROW, MAX_INLINE_BYTES, StoredValue};
 
-/// Size of the versions at which an import writes its commit, bytes. sled keeps unwritten data in memory.
+/// Size of the versions at which an import writes its commit, bytes. sled keeps unwritten data in
+/// memory.
 const IMPORT_COMMIT_BYTES: u64 = 256 << 10;
 
 /// Changes that become readable together.
@@ -17,7 +18,8 @@ const IMPORT_COMMIT_BYTES: u64 = 256 << 10;
 pub(crate) struct Commit {
     /// All rows except chunks and spacers.
     pub rows: Overlay,
-    /// The values that are stored in chunks. They must be in sled before the rows that refer to them.
+    /// The values that are stored in chunks. They must be in sled before the rows that refer to
+    /// them.
     pub large_values: Vec<(ChunkedValue, Bytes)>,
     /// The new versions.
     pub versions: Vec<KeyVersion<StoredValue>>,

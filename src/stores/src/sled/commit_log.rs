@@ -1,7 +1,7 @@
 //! [`CommitLog`]: a file that makes small commits durable until their rows are in sled.
 //!
-//! sled rewrites an index page of several kB whenever a page of rows splits. Most rows of small commits are compacted
-//! within minutes, so with this file they never reach sled.
+//! sled rewrites an index page of several kB whenever a page of rows splits. Most rows of small
+//! commits are compacted within minutes, so with this file they never reach sled.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -19,8 +19,8 @@ use crate::sled::rows;
 /// Name of the file. Its records have the checksums of rows with this name.
 const LOG_FILE: &str = "leasehold.log";
 
-/// The commits since rows last moved to sled. Each has its length u32, the revision and the compacted revision after
-/// it u64, its [rows](Overlay::encode), and a checksum.
+/// The commits since rows last moved to sled. Each has its length u32, the revision and the
+/// compacted revision after it u64, its [rows](Overlay::encode), and a checksum.
 #[derive(Debug)]
 pub(crate) struct CommitLog {
     file: File,
@@ -28,12 +28,15 @@ pub(crate) struct CommitLog {
 }
 
 impl CommitLog {
-    /// Opens or creates the file. Returns the rows of the commits after `position`, and advances it.
+    /// Opens or creates the file. Returns the rows of the commits after `position`, and advances
+    /// it.
     ///
-    /// The log ends at an invalid commit, which a crash may leave. If it was acknowledged, the revision file shows that.
+    /// The log ends at an invalid commit, which a crash may leave. If it was acknowledged, the
+    /// revision file shows that.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] if the file was deleted, or a newer commit follows an invalid one. No crash has these effects.
+    /// [`StoreError::Damaged`] if the file was deleted, or a newer commit follows an invalid one.
+    /// No crash has these effects.
     pub(crate) fn open(
         directory: &Path,
         position: &mut Position,
@@ -97,14 +100,16 @@ impl CommitLog {
         Ok((log, overlay))
     }
 
-    /// Cuts off what follows the last valid commit. Call it before the first [`append`](Self::append), but only if no
-    /// acknowledged commit is lost: a damaged log must stay as it is.
+    /// Cuts off what follows the last valid commit. Call it before the first
+    /// [`append`](Self::append), but only if no acknowledged commit is lost: a damaged log must
+    /// stay as it is.
     pub(crate) fn cut_invalid_end(&mut self) -> io::Result<()> {
         if self.file.metadata()?.len() == 0 {
             return Ok(());
         }
         self.file.set_len(self.bytes)?;
-        // The last commit becomes readable, although its process may have been killed before the sync.
+        // The last commit becomes readable, although its process may have been killed before the
+        // sync.
         self.file.sync_data()
     }
 

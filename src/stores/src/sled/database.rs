@@ -33,12 +33,13 @@ use crate::sled::space::SpaceChecker;
 /// Number of rows after which a deletion or the read of a range lets waiting commits run.
 const ROWS_PER_SLICE: usize = 2_048;
 
-/// Size of the rows and large values that are not durable in sled at which they are moved there and synced, bytes. It is
-/// far below the free space that a write needs.
+/// Size of the rows and large values that are not durable in sled at which they are moved there and
+/// synced, bytes. It is far below the free space that a write needs.
 const MAX_DEFERRED_BYTES: usize = 4 << 20;
 
-/// Maximum size of the rows of a commit that goes to the commit log, bytes. The packing of 10 minutes of size records must fit,
-/// because a larger commit moves all rows to sled, also those that it deletes.
+/// Maximum size of the rows of a commit that goes to the commit log, bytes. The packing of 10
+/// minutes of size records must fit, because a larger commit moves all rows to sled, also those
+/// that it deletes.
 const MAX_LOGGED_COMMIT_BYTES: usize = 64 << 10;
 
 /// Size of the commit log at which its rows move to sled, bytes. Commits wait for that.
@@ -54,18 +55,22 @@ pub(crate) struct Database {
     pub durable_revision: DurableRevision,
     /// The readable revisions. A revision is added once its transaction is on disk, or deferred.
     pub position: Monitor<Position>,
-    /// The changes of the last transaction. A watch that keeps up takes them from here, and need not read their rows.
+    /// The changes of the last transaction. A watch that keeps up takes them from here, and need
+    /// not read their rows.
     pub last_event: Mutex<Option<WatchEvent>>,
     pub health: Health,
-    /// The highest number of rows that one read, write or deletion has handled while commits had to wait.
+    /// The highest number of rows that one read, write or deletion has handled while commits had
+    /// to wait.
     pub max_slice_rows: AtomicUsize,
-    /// Held while a revision is written or a slice is deleted. It is fair, so a commit waits for at most one slice.
+    /// Held while a revision is written or a slice is deleted. It is fair, so a commit waits for
+    /// at most one slice.
     write_lock: FairMutex<Writer>,
     config: ::sled::Config,
     pub db: GuardedDb,
     /// The file that sled writes to, opened again to sync it.
     file: File,
-    /// The deferred or logged writes. Read-locked while rows are read, write-locked while rows are deleted or move to sled.
+    /// The deferred or logged writes. Read-locked while rows are read, write-locked while rows are
+    /// deleted or move to sled.
     overlay: RwLock<Overlay>,
     /// The directory, if it is a temporary one. The last field: it is deleted when dropped, and
     /// sled must be closed before.
@@ -82,7 +87,8 @@ struct Writer {
     large_value_bytes: usize,
     /// The sum of the [`rows::version_bytes`] of all versions, with the changes in the overlay.
     version_bytes: u64,
-    /// The `version_bytes` for which sled's file is known to have room: see [`Database::make_room`].
+    /// The `version_bytes` for which sled's file is known to have room: see
+    /// [`Database::make_room`].
     room_bytes: u64,
     latest: LatestVersions,
     superseded: SupersededCache,
@@ -114,8 +120,8 @@ impl Writer {
 }
 
 impl Database {
-    /// Takes over an open sled database, reads its position and completes interrupted operations. "Recovery" in
-    /// docs/STORE.md lists the steps, and the crash that each one repairs.
+    /// Takes over an open sled database, reads its position and completes interrupted operations.
+    /// "Recovery" in docs/STORE.md lists the steps, and the crash that each one repairs.
     pub(crate) fn recover(
         path: &Path,
         options: SledOptions,
@@ -183,7 +189,8 @@ impl Database {
         if database.marker.is_suspect() {
             position = database.remove_partial_write(position)?;
         }
-        // A write to sled begins with an empty log, or moves all of it. So it was complete if the log has more.
+        // A write to sled begins with an empty log, or moves all of it. So it was complete if the
+        // log has more.
         if logged.bytes() > 0 {
             position = logged_position;
         }
@@ -271,8 +278,9 @@ impl Database {
         key: &[u8],
         at: Option<Revision>,
     ) -> Result<Option<Entry>, StoreError> {
-        // Drivers read the cluster record twice a second. The writer's cache has it, but a read must not wait for a commit.
-        // At revision 0 the cache can have the versions of an import, which are not readable yet.
+        // Drivers read the cluster record twice a second. The writer's cache has it, but a read
+        // must not wait for a commit. At revision 0 the cache can have the versions of an import,
+        // which are not readable yet.
         if at.is_none()
             && self.position()?.revision > 0
             && let Some(writer) = self.write_lock.try_lock()
@@ -327,8 +335,8 @@ impl Database {
         Ok(entries)
     }
 
-    /// Runs a write. If the code of the store panics in it, memory and disk may differ. So the store rejects further
-    /// requests, and the panic continues.
+    /// Runs a write. If the code of the store panics in it, memory and disk may differ. So the
+    /// store rejects further requests, and the panic continues.
     pub(crate) fn run_write<T>(
         &self,
         write: impl FnOnce() -> Result<T, StoreError>,
@@ -385,7 +393,8 @@ impl Database {
         Ok(decision.outcome)
     }
 
-    /// Makes the history up to a revision unreadable. [`delete_slice`](Self::delete_slice) deletes it.
+    /// Makes the history up to a revision unreadable. [`delete_slice`](Self::delete_slice) deletes
+    /// it.
     pub(crate) fn compact(&self, revision: Revision) -> Result<(), StoreError> {
         let mut writer = self.lock_writer()?;
         if !self.position()?.needs_compaction(revision)? {
@@ -410,8 +419,9 @@ impl Database {
         Ok(self.lock_writer()?.space.is_short(&self.path))
     }
 
-    /// Compacts the history up to a revision, and lets later writes use its space although the disk is nearly full. sled reuses
-    /// that space, but does not return it to the disk. So this first stores how much the file has held.
+    /// Compacts the history up to a revision, and lets later writes use its space although the disk
+    /// is nearly full. sled reuses that space, but does not return it to the disk. So this first
+    /// stores how much the file has held.
     pub(crate) fn make_room(&self, revision: Revision) -> Result<(), StoreError> {
         let mut writer = self.lock_writer()?;
         writer.space.check_compaction(&self.path)?;
@@ -427,11 +437,11 @@ impl Database {
         self.compact(revision)
     }
 
-    /// Deletes the oldest compacted history: whole revisions, until [`ROWS_PER_SLICE`] rows are read or deleted. Returns
-    /// whether there is more.
+    /// Deletes the oldest compacted history: whole revisions, until [`ROWS_PER_SLICE`] rows are
+    /// read or deleted. Returns whether there is more.
     ///
-    /// Versions and events are deleted together, after their large values. So after a crash the deletion continues at the
-    /// first event.
+    /// Versions and events are deleted together, after their large values. So after a crash the
+    /// deletion continues at the first event.
     pub(crate) fn delete_slice(&self) -> Result<bool, StoreError> {
         let mut writer = self.lock_writer()?;
         let obsolete = self.read(|rows, position| {
@@ -460,7 +470,8 @@ impl Database {
 
     fn delete(&self, writer: &mut Writer, obsolete: ObsoleteRows) -> Result<(), StoreError> {
         if !obsolete.large_values.is_empty() {
-            // Wait for the reads that began before the compaction, because they may still need these values.
+            // Wait for the reads that began before the compaction, because they may still need
+            // these values.
             drop(self.overlay.write().map_err(|_| poisoned_error())?);
             // sled must have the compacted revision before it loses a value that was readable.
             let is_deferred =
@@ -564,9 +575,11 @@ impl Database {
         }
     }
 
-    /// Writes one batch: no part of the deferred writes is a valid state, as they lack the rows that are compacted.
+    /// Writes one batch: no part of the deferred writes is a valid state, as they lack the rows
+    /// that are compacted.
     fn write_deferred(&self, writer: &mut Writer) -> Result<(), StoreError> {
-        // After a failure the next start applies the redo file, which must not refer to lost values.
+        // After a failure the next start applies the redo file, which must not refer to lost
+        // values.
         if std::mem::take(&mut writer.large_value_bytes) > 0 && self.options.defer_sync {
             self.sync()?;
         }
@@ -621,8 +634,9 @@ impl Database {
     }
 
     fn record_write_error(&self, error: SledError) -> StoreError {
-        // The next start needs the marker and the redo file to repair a partial write, also after a crash of the machine.
-        // The disk has just failed, so each step is tried even if the previous step fails.
+        // The next start needs the marker and the redo file to repair a partial write, also after a
+        // crash of the machine. The disk has just failed, so each step is tried even if the
+        // previous step fails.
         let _ = self.marker.set_suspect(true);
         let _ = self.redo_file.sync();
         let _ = sync_directory(&self.path);
@@ -643,7 +657,8 @@ impl Database {
         let synced = self.file.sync_all();
         synced.map_err(|error| file_error("sync", &self.path, error))?;
         self.marker.set_suspect(false)?;
-        // Otherwise a crash could bring back the marker, and the redo file would be applied over later writes.
+        // Otherwise a crash could bring back the marker, and the redo file would be applied over
+        // later writes.
         sync_directory(&self.path)?;
         Ok(position)
     }
@@ -669,8 +684,8 @@ impl Database {
         }
     }
 
-    /// Deletes the events and versions after a revision. An interrupted deletion is repeated, because the marker is still
-    /// suspect.
+    /// Deletes the events and versions after a revision. An interrupted deletion is repeated,
+    /// because the marker is still suspect.
     fn delete_after(&self, position: Position) -> Result<(), StoreError> {
         let next = position.revision + 1;
         let versions = rows::version_prefix(&[])..rows::versions_end();

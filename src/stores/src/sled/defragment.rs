@@ -1,7 +1,8 @@
 //! Defragmentation, which returns the space of deleted history to the file system.
 //!
-//! sled reuses free segments, but shortens its file only by about as much as it writes. A quiet cluster writes little. So
-//! when a store is opened, a file that is mostly free is replaced with a new one that has the same rows.
+//! sled reuses free segments, but shortens its file only by about as much as it writes. A quiet
+//! cluster writes little. So when a store is opened, a file that is mostly free is replaced with a
+//! new one that has the same rows.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,13 +24,15 @@ use crate::sled::space::STOP_COMPACTION_BELOW_BYTES;
 /// The directory in which the new file is written.
 const COPY_DIRECTORY: &str = "leasehold.defragment";
 
-/// A file counts as mostly free if it is larger than this many times its versions, plus [`MIN_FILE_BYTES`].
+/// A file counts as mostly free if it is larger than this many times its versions, plus
+/// [`MIN_FILE_BYTES`].
 const MAX_SPACE_FACTOR: u64 = 3;
 
 /// A file of at most this size is never defragmented, bytes.
 const MIN_FILE_BYTES: u64 = 8 << 20;
 
-/// Interval at which sled reclaims segments of the new file. Without that, two thirds of it would be free.
+/// Interval at which sled reclaims segments of the new file. Without that, two thirds of it would
+/// be free.
 const CLEANUP_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Whether [`defragment_if_due`] has something to do.
@@ -48,8 +51,8 @@ fn max_file_bytes(database: &Database) -> Result<u64, StoreError> {
     Ok(bytes.saturating_add(MIN_FILE_BYTES))
 }
 
-/// Replaces sled's file if it is mostly free. Returns whether it has done so: the database must then be opened again. After
-/// a failure or a crash the store has the old file or the new one.
+/// Replaces sled's file if it is mostly free. Returns whether it has done so: the database must
+/// then be opened again. After a failure or a crash the store has the old file or the new one.
 pub(crate) fn defragment_if_due(database: &Database) -> Result<bool, StoreError> {
     let path = &database.path;
     let copy = path.join(COPY_DIRECTORY);
@@ -131,7 +134,8 @@ fn copy_rows(database: &Database, directory: &Path) -> Result<(), SledError> {
 
 /// Moves the file of the copy into the store. If this fails, the store still has its old file.
 fn replace_file(path: &Path, copy: &Path) -> io::Result<()> {
-    // Only index pages of very long keys become such files. They can't be replaced in the same step.
+    // Only index pages of very long keys become such files. They can't be replaced in the same
+    // step.
     for directory in [path, copy] {
         if !files_in(&directory.join("blobs"))?.is_empty() {
             return Err(io::Error::other("sled keeps some pages in other files"));

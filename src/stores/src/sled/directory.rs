@@ -38,8 +38,8 @@ pub(crate) fn own_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Checks the links to and in a store's directory, which need not exist. sled follows every link, so this must be called
-/// before sled opens the directory.
+/// Checks the links to and in a store's directory, which need not exist. sled follows every link,
+/// so this must be called before sled opens the directory.
 pub(crate) fn check_links(directory: &Path) -> Result<(), StoreError> {
     check_symlink(directory).map_err(|error| file_error("use", directory, error))?;
     let names = match own_files(directory) {
@@ -82,8 +82,8 @@ pub fn is_store(directory: &Path) -> bool {
     StoreMarker::new(directory).exists() || directory.join(REVISION_FILE).exists()
 }
 
-/// Whether a file begins like the file `db` of a store, which can be kept outside the store's directory. sled 0.34 starts
-/// each segment with the inverted CRC-32 of the next 16 bytes.
+/// Whether a file begins like the file `db` of a store, which can be kept outside the store's
+/// directory. sled 0.34 starts each segment with the inverted CRC-32 of the next 16 bytes.
 pub fn is_database_file(path: &Path) -> bool {
     let has_header = || -> io::Result<bool> {
         let mut file = fs::File::open(path)?;

@@ -1,5 +1,6 @@
 //! Files beside those of sled that show at the next start whether the store is complete: the
-//! store's marker, its last acknowledged revision, and deferred writes that sled has failed to take.
+//! store's marker, its last acknowledged revision, and deferred writes that sled has failed to
+//! take.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -61,8 +62,9 @@ pub(crate) fn sync_directory(path: &Path) -> Result<(), StoreError> {
     files::sync_directory(path).map_err(|error| file_error("sync", path, error))
 }
 
-/// Gives a file that was created in a store the owner and the mode of `db`, so that the store's user can still open it after
-/// a command of root. An error is ignored: only root may give a file away, and other users may share a store through its group.
+/// Gives a file that was created in a store the owner and the mode of `db`, so that the store's
+/// user can still open it after a command of root. An error is ignored: only root may give a file
+/// away, and other users may share a store through its group.
 pub(crate) fn share_access_of_db(path: &Path) {
     let db = path.with_file_name("db");
     if fs::metadata(&db).is_ok_and(|file| check_regular(&db, &file).is_ok()) {
@@ -73,8 +75,9 @@ pub(crate) fn share_access_of_db(path: &Path) {
 /// Name of the redo file. Its content is the record of an overlay in a row of this name.
 const REDO_FILE: &str = "leasehold.redo";
 
-/// A copy of deferred or logged writes, while sled takes them. If that fails, sled may keep a part of them. They also remove
-/// rows, so the next start can only complete them. A crash needs no copy, so the file is synced only after a failure.
+/// A copy of deferred or logged writes, while sled takes them. If that fails, sled may keep a part
+/// of them. They also remove rows, so the next start can only complete them. A crash needs no copy,
+/// so the file is synced only after a failure.
 #[derive(Debug)]
 pub(crate) struct RedoFile(PathBuf);
 

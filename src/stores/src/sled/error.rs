@@ -9,7 +9,8 @@ use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 
 use crate::sled::guarded::SledError;
 
-/// What to do if sled's file is damaged, but the store still opens. A backup reads only the current values.
+/// What to do if sled's file is damaged, but the store still opens. A backup reads only the current
+/// values.
 pub const REPAIR_ADVICE: &str = "To repair the store, copy its current values into a new directory:\n  \
     leasehold backup --data DIR FILE\n  \
     leasehold restore FILE --data NEW_DIR\n\
@@ -43,7 +44,8 @@ impl Health {
                 let reason = Reason::new(ReasonKind::Space, "the disk is full");
                 self.record_failure(reason.with_source(error), StoreError::Full)
             }
-            // Opening the store again would not help, because the same write would meet the same damage.
+            // Opening the store again would not help, because the same write would meet the same
+            // damage.
             error @ (SledError::Failed(::sled::Error::Corruption { .. })
             | SledError::Panicked(_)) => self.block(
                 with_repair_advice(reason_of(error)),

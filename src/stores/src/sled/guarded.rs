@@ -1,7 +1,8 @@
 //! [`GuardedDb`]: the only way into sled. It turns the panics of sled into errors.
 //!
-//! sled 0.34 panics on some kinds of damage. Each method here catches panics around one call of sled, and runs no other
-//! code of this crate meanwhile. So a panic of this crate is never taken for damage.
+//! sled 0.34 panics on some kinds of damage. Each method here catches panics around one call of
+//! sled, and runs no other code of this crate meanwhile. So a panic of this crate is never taken
+//! for damage.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -38,15 +39,16 @@ thread_local! {
 
 /// Whether this thread is in a call of sled whose panic a store would return as an error.
 ///
-/// sled panics on some kinds of damage. The panic hook of the process runs before the store catches such a panic, and
-/// the default hook prints it. The store never changes the hook. A program that wants to show only the error can set a
-/// hook that prints nothing while this function returns true.
+/// sled panics on some kinds of damage. The panic hook of the process runs before the store catches
+/// such a panic, and the default hook prints it. The store never changes the hook. A program that
+/// wants to show only the error can set a hook that prints nothing while this function returns
+/// true.
 pub fn is_catching_panic() -> bool {
     IS_IN_SLED.get()
 }
 
-/// Runs one call of sled. The call need not be unwind-safe: reads change nothing, and after a failed write the store
-/// rejects all requests.
+/// Runs one call of sled. The call need not be unwind-safe: reads change nothing, and after a
+/// failed write the store rejects all requests.
 fn guard<T>(call: impl FnOnce() -> ::sled::Result<T>) -> Result<T, SledError> {
     IS_IN_SLED.set(true);
     let result = catch_unwind(AssertUnwindSafe(call));

@@ -9,7 +9,8 @@ use leasehold_metastorage::store::{Bytes, Range, Revision, StoreError};
 
 use crate::sled::rows::{Rows, StoredValue};
 
-/// Number of keys at which the cache is cleared. Each renewal adds the key of a size record, which is deleted up to 500 renewals later.
+/// Number of keys at which the cache is cleared. Each renewal adds the key of a size record, which
+/// is deleted up to 500 renewals later.
 const MAX_KEYS: usize = 2_048;
 
 /// The newest versions of the keys that transactions have recently read or written.
@@ -17,7 +18,8 @@ const MAX_KEYS: usize = 2_048;
 pub(crate) struct LatestVersions {
     /// `None` for a key without a version.
     versions: RefCell<HashMap<Bytes, Option<Version<StoredValue>>>>,
-    /// No higher key has a version. A key that ascends with time is new in each renewal, and usually the highest.
+    /// No higher key has a version. A key that ascends with time is new in each renewal, and
+    /// usually the highest.
     highest_key: Bytes,
 }
 

@@ -1,9 +1,10 @@
 //! [`SledStore`], a metastorage on disk, in one tree of sled 0.34.
 //!
 //! A transaction is one batch, synced before it is acknowledged. With [`SledOptions::defer_sync`]
-//! many transactions share a batch and a sync, with [`SledOptions::log_small_commits`] only a batch.
-//! Large values are stored in chunks, and a thread deletes compacted history. docs/STORE.md describes the
-//! rows and the guarantees. Its section "Recovery" lists what a crash leaves at each point, with the tests.
+//! many transactions share a batch and a sync, with [`SledOptions::log_small_commits`] only a
+//! batch. Large values are stored in chunks, and a thread deletes compacted history. docs/STORE.md
+//! describes the rows and the guarantees. Its section "Recovery" lists what a crash leaves at each
+//! point, with the tests.
 
 mod chunks;
 mod commit;
@@ -51,13 +52,16 @@ pub use crate::sled::space::{disk_size, free_space};
 
 /// A store on disk. The directory stays locked until the store and all its watches are dropped.
 ///
-/// sled panics on some kinds of damage. The store returns such a panic as an error, but the panic hook of the process still
-/// sees it: see [`is_catching_panic`].
+/// sled panics on some kinds of damage. The store returns such a panic as an error, but the panic
+/// hook of the process still sees it: see [`is_catching_panic`].
 ///
 /// # Examples
 ///
 /// ```
-/// # mod leasehold { pub use {leasehold_metastorage::store::Metastorage, leasehold_stores::sled::SledStore}; }
+/// # mod leasehold {
+/// #     pub use leasehold_metastorage::store::Metastorage;
+/// #     pub use leasehold_stores::sled::SledStore;
+/// # }
 /// use leasehold::{Metastorage, SledStore};
 ///
 /// let store = SledStore::create_temporary()?;
@@ -73,7 +77,8 @@ pub struct SledStore {
 
 impl SledStore {
     /// Opens the store in a directory. Creates it if there is none and `options.create_if_missing`
-    /// is set. With `options.defragment`, a file that is mostly free is first replaced with a smaller one.
+    /// is set. With `options.defragment`, a file that is mostly free is first replaced with a
+    /// smaller one.
     ///
     /// # Errors
     /// * [`StoreError::Locked`] if another process uses the directory
@@ -103,12 +108,13 @@ impl SledStore {
         open::create_temporary().and_then(Self::new)
     }
 
-    /// Opens a temporary copy of a store, for reading: opening a damaged store deletes data. The copy is deleted
-    /// with the store, including anything written to it. `on_create` is called with its directory, which a process
-    /// that ends otherwise must delete.
+    /// Opens a temporary copy of a store, for reading: opening a damaged store deletes data. The
+    /// copy is deleted with the store, including anything written to it. `on_create` is called with
+    /// its directory, which a process that ends otherwise must delete.
     ///
     /// # Errors
-    /// Those of [`open`](Self::open), but [`StoreError::Full`] only if no disk has space for the copy.
+    /// Those of [`open`](Self::open), but [`StoreError::Full`] only if no disk has space for the
+    /// copy.
     pub fn open_to_read(
         path: impl AsRef<Path>,
         options: SledOptions,
@@ -122,8 +128,8 @@ impl SledStore {
     /// with the totals so far. May block.
     ///
     /// # Errors
-    /// Those of [`open`](Self::open), and if the backup is invalid or the directory contains a store
-    /// with data. After a later error the directory contains an empty store.
+    /// Those of [`open`](Self::open), and if the backup is invalid or the directory contains a
+    /// store with data. After a later error the directory contains an empty store.
     pub fn restore(
         path: impl AsRef<Path>,
         options: SledOptions,
@@ -171,8 +177,8 @@ impl SledStore {
         Ok(())
     }
 
-    /// Reads all pages of sled. They include history that is compacted but not deleted yet. No other read reaches that
-    /// history, but damage in it makes the deletion fail. May block.
+    /// Reads all pages of sled. They include history that is compacted but not deleted yet. No
+    /// other read reaches that history, but damage in it makes the deletion fail. May block.
     ///
     /// # Errors
     /// [`StoreError::Damaged`] at the first damaged page.
@@ -180,7 +186,8 @@ impl SledStore {
         self.database.check_pages()
     }
 
-    /// Whether the disk is nearly full, but has enough space for [`make_room`](Self::make_room) to help.
+    /// Whether the disk is nearly full, but has enough space for [`make_room`](Self::make_room) to
+    /// help.
     ///
     /// # Errors
     /// After a failed write.
@@ -188,7 +195,8 @@ impl SledStore {
         self.database.is_short_of_space()
     }
 
-    /// Deletes the history up to a revision. From then on, writes can use its space although the disk is nearly full. May block.
+    /// Deletes the history up to a revision. From then on, writes can use its space although the
+    /// disk is nearly full. May block.
     ///
     /// # Errors
     /// If the history is damaged, the disk is full, or a write fails.
@@ -198,7 +206,8 @@ impl SledStore {
         self.finish_compaction()
     }
 
-    /// Whether opening the store again with [`SledOptions::defragment`] would return space to the disk.
+    /// Whether opening the store again with [`SledOptions::defragment`] would return space to the
+    /// disk.
     ///
     /// # Errors
     /// After a failed write.
@@ -206,8 +215,8 @@ impl SledStore {
         defragment::is_due(&self.database)
     }
 
-    /// The highest number of rows that the store has read, written or deleted at a time, while commits had to wait. It does
-    /// not grow with the history.
+    /// The highest number of rows that the store has read, written or deleted at a time, while
+    /// commits had to wait. It does not grow with the history.
     pub fn max_slice_rows(&self) -> usize {
         self.database.max_slice_rows.load(Ordering::Relaxed)
     }

@@ -9,11 +9,12 @@ use leasehold_metastorage::store::{Bytes, Entry, Revision, StoreError};
 use crate::sled::chunks::ChunkedValue;
 use crate::sled::rows::{self, Rows, StoredValue};
 
-/// Number of versions at which a [`SupersededCache`] is full. Drivers replace about 2,500 within the default retention.
+/// Number of versions at which a [`SupersededCache`] is full. Drivers replace about 2,500 within
+/// the default retention.
 const MAX_CACHED_VERSIONS: usize = 4_096;
 
-/// The [`mvcc::superseded_versions`] of revisions that are not compacted yet. A transaction has these at hand, while a compaction would need
-/// several reads for each key.
+/// The [`mvcc::superseded_versions`] of revisions that are not compacted yet. A transaction has
+/// these at hand, while a compaction would need several reads for each key.
 #[derive(Debug, Default)]
 pub(crate) struct SupersededCache {
     /// Ascending.
@@ -30,7 +31,8 @@ pub(crate) struct SupersededVersions {
 }
 
 impl SupersededVersions {
-    /// Finds the versions that the writes of a revision supersede. `history` must not have that revision yet.
+    /// Finds the versions that the writes of a revision supersede. `history` must not have that
+    /// revision yet.
     pub(crate) fn of_writes(
         history: &impl History<Value = StoredValue>,
         revision: Revision,
@@ -58,7 +60,8 @@ impl SupersededVersions {
 }
 
 impl SupersededCache {
-    /// Adds the next committed revision, unless the cache is full. The oldest ones stay, because they are compacted first.
+    /// Adds the next committed revision, unless the cache is full. The oldest ones stay, because
+    /// they are compacted first.
     pub(crate) fn push(&mut self, superseded: SupersededVersions) {
         if self.versions < MAX_CACHED_VERSIONS && !superseded.versions.is_empty() {
             self.versions += superseded.versions.len();
@@ -101,7 +104,8 @@ pub(crate) struct ObsoleteRows {
 }
 
 impl ObsoleteRows {
-    /// Finds the oldest ones, until `max_rows` are read or found. The last revision is included whole.
+    /// Finds the oldest ones, until `max_rows` are read or found. The last revision is included
+    /// whole.
     pub(crate) fn find(
         rows: &Rows<'_>,
         cache: &mut SupersededCache,

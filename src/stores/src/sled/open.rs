@@ -29,7 +29,8 @@ use crate::sled::space::{
 /// Interval between attempts to lock the directory.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Opens or creates a database, and defragments it if its file is mostly free and the options allow it.
+/// Opens or creates a database, and defragments it if its file is mostly free and the options allow
+/// it.
 pub(crate) fn open(path: &Path, options: SledOptions) -> Result<Database, StoreError> {
     let database = open_as_it_is(path, options.clone())?;
     if !options.defragment || !defragment_if_due(&database)? {
@@ -299,7 +300,8 @@ fn check_format(path: &Path, db: &GuardedDb) -> Result<(), StoreError> {
     }
 }
 
-/// Copies a store to the first directory with enough space: `TMPDIR`, memory, or the store's parent.
+/// Copies a store to the first directory with enough space: `TMPDIR`, memory, or the store's
+/// parent.
 fn create_temporary_copy(
     path: &Path,
     lock_timeout: Duration,

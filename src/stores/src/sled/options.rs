@@ -22,17 +22,18 @@ pub struct SledOptions {
     /// How long to wait for the lock of the directory. sled may release it only some time after a
     /// store was closed.
     pub lock_timeout: Duration,
-    /// Interval at which sled reclaims mostly empty segments, at least 1 ms. The directory grows if
-    /// many writes happen in between.
+    /// Interval at which sled reclaims mostly empty segments, at least 1 ms. The directory grows
+    /// if many writes happen in between.
     pub cleanup_interval: Duration,
     /// Measures the free disk space. Tests replace it.
     pub free_space: FreeSpaceFn,
-    /// Keeps transactions and compactions in memory until [`sync`](leasehold_metastorage::store::Metastorage::sync) is
-    /// called, they take 4 MiB, or the store is dropped. A crash loses the newest ones. Only for a store on whose writes
+    /// Keeps transactions and compactions in memory until
+    /// [`sync`](leasehold_metastorage::store::Metastorage::sync) is called, they take 4 MiB, or
+    /// the store is dropped. A crash loses the newest ones. Only for a store on whose writes
     /// no other process depends.
     pub defer_sync: bool,
-    /// Syncs small commits in a file of their own, and moves their rows to sled later and together. That writes fewer
-    /// bytes. No effect with `defer_sync`.
+    /// Syncs small commits in a file of their own, and moves their rows to sled later and
+    /// together. That writes fewer bytes. No effect with `defer_sync`.
     pub log_small_commits: bool,
     /// Acknowledges writes before they are on disk. Only for the test of the test for durability.
     #[doc(hidden)]

@@ -20,15 +20,16 @@ const MIN_SKIPPED_ROWS: usize = 16;
 
 /// Inserted and removed rows.
 ///
-/// A row that is inserted and then removed is forgotten, so it must not be in sled. That holds for all rows that the
-/// store removes, because their keys contain the revision that has written them.
+/// A row that is inserted and then removed is forgotten, so it must not be in sled. That holds for
+/// all rows that the store removes, because their keys contain the revision that has written them.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
     inserted: BTreeMap<IVec, IVec>,
     removed: BTreeSet<IVec>,
     bytes: usize,
-    /// For the start of a range: a key up to which all rows of sled are removed. Compactions and deletions of old
-    /// keys read the same range each time, and would otherwise skip more and more rows.
+    /// For the start of a range: a key up to which all rows of sled are removed. Compactions and
+    /// deletions of old keys read the same range each time, and would otherwise skip more and more
+    /// rows.
     removed_until: Mutex<BTreeMap<IVec, IVec>>,
 }
 
@@ -82,7 +83,8 @@ impl Overlay {
         self.bytes
     }
 
-    /// For each row: 1 if it is inserted, else 0; then its key and its record, each with its length u32.
+    /// For each row: 1 if it is inserted, else 0; then its key and its record, each with its length
+    /// u32.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let inserted = self
             .inserted
@@ -127,8 +129,8 @@ impl Overlay {
     }
 }
 
-/// The rows of sled with an overlay on top. Ranges include their start, which must not be above their end, and
-/// exclude the end.
+/// The rows of sled with an overlay on top. Ranges include their start, which must not be above
+/// their end, and exclude the end.
 #[derive(Clone, Copy)]
 pub(crate) struct Tree<'a> {
     pub sled: &'a GuardedDb,
@@ -197,8 +199,9 @@ impl<'a> Tree<'a> {
         })
     }
 
-    /// The last row that has a prefix and is below `end`, which has that prefix too. Of the rows with this prefix, those in
-    /// the overlay must follow those in sled, and the removed ones must be the first.
+    /// The last row that has a prefix and is below `end`, which has that prefix too. Of the rows
+    /// with this prefix, those in the overlay must follow those in sled, and the removed ones must
+    /// be the first.
     pub(crate) fn last_before(self, prefix: &[u8], end: &[u8]) -> Result<Option<Row>, StoreError> {
         let mut unwritten = self
             .overlay
@@ -214,7 +217,8 @@ impl<'a> Tree<'a> {
         Ok(last.filter(|(key, _)| key.starts_with(prefix) && !self.overlay.removed.contains(key)))
     }
 
-    /// All rows of a range, ascending or descending. No key of the range may be both in sled and in the overlay.
+    /// All rows of a range, ascending or descending. No key of the range may be both in sled and in
+    /// the overlay.
     pub(crate) fn range(
         self,
         start: &[u8],

@@ -26,11 +26,12 @@ pub(crate) const FORMAT_ROW: &[u8] = b"mformat";
 pub(crate) const COMPACTED_ROW: &[u8] = b"mcompacted";
 /// Row of the sum of the [`version_bytes`] of all versions in sled.
 pub(crate) const BYTES_ROW: &[u8] = b"mbytes";
-/// Row of the value that [`BYTES_ROW`] had before history was deleted on a full disk. The file has room for that much.
+/// Row of the value that [`BYTES_ROW`] had before history was deleted on a full disk. The file has
+/// room for that much.
 pub(crate) const ROOM_ROW: &[u8] = b"mroom";
 
-/// Maximum size of a value in the record of its version, and of a part of an event, bytes. A page of sled has up to 19
-/// rows, and must stay below 128 KiB.
+/// Maximum size of a value in the record of its version, and of a part of an event, bytes. A page
+/// of sled has up to 19 rows, and must stay below 128 KiB.
 pub(crate) const MAX_INLINE_BYTES: usize = 6 << 10;
 
 /// Approximate size of a version's rows besides key and value, with its share of the event, bytes.
@@ -94,8 +95,9 @@ impl Rows<'_> {
         }
     }
 
-    /// Each key of a range, which is not empty, with its newest version at or below `at`, if it has one. Ignores the range's
-    /// revision and limit. The time for a key does not depend on the number of its versions.
+    /// Each key of a range, which is not empty, with its newest version at or below `at`, if it has
+    /// one. Ignores the range's revision and limit. The time for a key does not depend on the
+    /// number of its versions.
     pub(crate) fn keys(
         self,
         range: &Range,
@@ -208,7 +210,8 @@ pub(crate) enum StoredValue {
     Chunked(ChunkedValue),
 }
 
-/// Approximate size of a version on disk, bytes. The sum of these sizes shows how much of sled's file is in use.
+/// Approximate size of a version on disk, bytes. The sum of these sizes shows how much of sled's
+/// file is in use.
 pub(crate) fn version_bytes(key: &[u8], version: &Version<StoredValue>) -> u64 {
     let value_bytes = match &version.value {
         None => 0,

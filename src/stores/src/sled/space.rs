@@ -14,7 +14,8 @@ const STOP_BELOW_BYTES: u64 = 64 << 20;
 /// Writes resume when this many bytes are free again.
 const RESUME_ABOVE_BYTES: u64 = 128 << 20;
 
-/// Writes that only refill the space of deleted history stop when fewer bytes are free. They hardly make the file grow.
+/// Writes that only refill the space of deleted history stop when fewer bytes are free. They hardly
+/// make the file grow.
 const STOP_REFILL_BELOW_BYTES: u64 = 32 << 20;
 
 /// Compactions, which free space later, stop when fewer bytes are free.
@@ -57,7 +58,8 @@ impl SpaceChecker {
         Ok(())
     }
 
-    /// Whether a transaction of this size may be written into the space of deleted history, although other writes have stopped.
+    /// Whether a transaction of this size may be written into the space of deleted history,
+    /// although other writes have stopped.
     pub(crate) fn may_refill(&self, path: &Path, bytes: u64) -> bool {
         (self.free_space)(path).is_ok_and(|free| free >= STOP_REFILL_BELOW_BYTES + bytes)
     }

@@ -1,6 +1,7 @@
-//! Kills a process with SIGKILL while it writes to a sled store and compacts it, 100 times at random points.
-//! After each kill the store must open with every acknowledged revision, and without incomplete ones.
-//! Every second process defers its syncs, and acknowledges a revision only after one.
+//! Kills a process with SIGKILL while it writes to a sled store and compacts it, 100 times at
+//! random points. After each kill the store must open with every acknowledged revision, and without
+//! incomplete ones. Every second process defers its syncs, and acknowledges a revision only after
+//! one.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -27,8 +28,8 @@ const KILLS: &str = "LEASEHOLD_TEST_KILLS";
 const KEPT_REVISIONS: Revision = 8;
 const LARGE_VALUE_BYTES: usize = 190_000;
 
-/// The operations of a revision. They depend only on its number: a small or large value, the revision itself,
-/// new rows, and the deletion of an earlier row.
+/// The operations of a revision. They depend only on its number: a small or large value, the
+/// revision itself, new rows, and the deletion of an earlier row.
 fn operations(revision: Revision) -> Vec<Op> {
     let mut random = SplitMix64::new(revision);
     let large = random.below(2) == 0;

@@ -1,4 +1,5 @@
-//! Damaged files of a sled store: opening and reading succeed or fail with `Damaged`, and never panic.
+//! Damaged files of a sled store: opening and reading succeed or fail with `Damaged`, and never
+//! panic.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! The etcd store: outages, latency, limits, access, and servers with other clients. Each test that needs
-//! servers starts its own.
+//! The etcd store: outages, latency, limits, access, and servers with other clients. Each test that
+//! needs servers starts its own.
 
 mod connections;
 mod latency;

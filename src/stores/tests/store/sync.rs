@@ -1,9 +1,9 @@
-//! Checks in a trace of system calls that the sled store syncs each write before it acknowledges it. A test
-//! that kills the process can't detect a missing sync, because the page cache survives.
+//! Checks in a trace of system calls that the sled store syncs each write before it acknowledges
+//! it. A test that kills the process can't detect a missing sync, because the page cache survives.
 //!
-//! Each value of the child contains its revision. The order in the trace must be: the write of the value ends,
-//! an `fdatasync` or `fsync` of the same file begins and ends, the acknowledgement is written.
-//! `sync_file_range`, which sled calls itself, is not sufficient.
+//! Each value of the child contains its revision. The order in the trace must be: the write of the
+//! value ends, an `fdatasync` or `fsync` of the same file begins and ends, the acknowledgement is
+//! written. `sync_file_range`, which sled calls itself, is not sufficient.
 
 use std::collections::BTreeMap;
 use std::io::Write;

@@ -1,4 +1,5 @@
-//! `leasehold compare --exchange`: bytes and times of the exchange by protocol version, compression and locality.
+//! `leasehold compare --exchange`: bytes and times of the exchange by protocol version, compression
+//! and locality.
 
 use leasehold_compare::exchange::{
     ExchangeError, ExchangeTimes, KEYS, NODES, REQUESTS, TABLES, ZIPF_EXPONENT, compare_leases,

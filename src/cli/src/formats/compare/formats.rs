@@ -67,7 +67,8 @@ impl Comparison {
         }
     }
 
-    /// Whether this is another compact format whose size differs from that of `compact` by at most a byte.
+    /// Whether this is another compact format whose size differs from that of `compact` by at most
+    /// a byte.
     fn is_like_compact(&self, format: Format) -> bool {
         let both = self
             .times
@@ -83,8 +84,8 @@ impl Comparison {
         (self.leases > 0).then(|| entry.bytes as f64 / self.leases as f64)
     }
 
-    /// What a cluster writes in the next day, during which its leases get older. No cluster stores compressed batches, so
-    /// those keep their present size.
+    /// What a cluster writes in the next day, during which its leases get older. No cluster stores
+    /// compressed batches, so those keep their present size.
     fn written(&self, variant: FormatVariant, entry: &Measurement) -> Written {
         let stored_format = match variant.format {
             Format::Compact => self.compact,

@@ -1,4 +1,5 @@
-//! [`Variation`]: applies flags such as `--tables`, `--nodes` and `--leases` to a generated workload.
+//! [`Variation`]: applies flags such as `--tables`, `--nodes` and `--leases` to a generated
+//! workload.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::output::{CommandError, count, counted, short_duration, wrapped_text};
 /// 50 years. The clock of the generator starts in 1970.
 const MAX_AGE: Duration = Duration::from_secs(50 * 365 * 86_400);
 
-/// What the user has chosen for a generated workload. Everything else stays as it is in that workload.
+/// What the user has chosen for a generated workload. Everything else stays as it is in that
+/// workload.
 pub(super) struct Variation<'a> {
     /// Has the values of the settings in `given`.
     pub cluster: ClusterShape,
@@ -81,7 +83,8 @@ impl Variation<'_> {
         Ok(varied)
     }
 
-    /// Gives the batch this number of leases. The zones keep their size, unless there are no tables.
+    /// Gives the batch this number of leases. The zones keep their size, unless there are no
+    /// tables.
     fn resize(&self, mut generator: Generator, leases: u32) -> Result<Generator, CommandError> {
         let in_zones = generator.zones.leases();
         if generator.tables.leases() == 0 && in_zones > 0 {
@@ -100,7 +103,8 @@ impl Variation<'_> {
         Ok(generator)
     }
 
-    /// Changes the number of the objects, or their size if their number is given. The keys are the names of both settings.
+    /// Changes the number of the objects, or their size if their number is given. The keys are the
+    /// names of both settings.
     fn resize_objects(
         &self,
         objects: Objects,

@@ -43,14 +43,16 @@ use crate::output_file;
 
 /// Benchmark size and speed of the formats (alias: bench)
 ///
-/// The command encodes and decodes one batch of leases in each format, without a store. "smaller" and "faster" compare
-/// the size and the median time with naive.
+/// The command encodes and decodes one batch of leases in each format, without a store. "smaller"
+/// and "faster" compare the size and the median time with naive.
 ///
-/// The default batch is the generated workload reference, which we fitted to the two sizes in Apache Ignite's ticket
-/// IGNITE-23496. Flags such as --nodes and --age vary a generated workload. The defaults below are those of reference.
+/// The default batch is the generated workload reference, which we fitted to the two sizes in
+/// Apache Ignite's ticket IGNITE-23496. Flags such as --nodes and --age vary a generated workload.
+/// The defaults below are those of reference.
 ///
-/// A CSV file needs the columns table,partition,holder,start,expiration. Write a time as 2026-03-20T09:30:00Z, or as
-/// seconds or milliseconds since 1970. docs/BENCHMARKS.md has the details, and explains how the times are measured.
+/// A CSV file needs the columns table,partition,holder,start,expiration. Write a time as
+/// 2026-03-20T09:30:00Z, or as seconds or milliseconds since 1970. docs/BENCHMARKS.md has the
+/// details, and explains how the times are measured.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   leasehold compare                        25,000 generated leases
@@ -64,7 +66,8 @@ pub(crate) struct Compare {
     /// Show what each step from naive to compact saves
     #[arg(long, conflicts_with_all = ["all", "exchange"])]
     steps: bool,
-    /// Also show more formats, deltas and the bytes per day. With --exchange or --sketches, show all cases
+    /// Also show more formats, deltas and the bytes per day. With --exchange or --sketches, show
+    /// all cases
     #[arg(long)]
     all: bool,
     /// With --all, the number of new leases in each delta [default: 0.1 % of the leases]
@@ -234,7 +237,8 @@ impl Compare {
         Ok(())
     }
 
-    /// Keeps one report and one kind of output. clap can't do that, because it ignores the conflicts of a file's keys.
+    /// Keeps one report and one kind of output. clap can't do that, because it ignores the
+    /// conflicts of a file's keys.
     fn choose_report(&mut self, unused: &mut Unused<'_>) {
         let report = unused.choose(&[
             ("steps", self.steps),
@@ -286,7 +290,8 @@ impl Compare {
             let name = counted(leases.into(), "lease");
             bar.set_position(0);
             bar.set_message(format!("{} of {}: {name}", index + 1, lease_counts.len()));
-            // The bar limits its rate of drawing, and the first round of a large batch is seconds away.
+            // The bar limits its rate of drawing, and the first round of a large batch is seconds
+            // away.
             bar.force_draw();
             let (subject, _) = self.subject.load(given, Some(leases))?;
             let batch = subject.batch();

@@ -12,7 +12,8 @@ use crate::page::{Page, table_row, x_tick, x_title, y_tick};
 const LISTS_NOTE: &str = "The rows marked borrowed or owned begin and end with a list of complete leases, which borrow or \
     own their names.";
 
-/// One figure of each format: as bars for one batch, and as lines over the number of leases for several.
+/// One figure of each format: as bars for one batch, and as lines over the number of leases for
+/// several.
 struct Chart {
     title: &'static str,
     /// The figure of the format with this name. `None` if the format can't store the batch.

@@ -1,4 +1,5 @@
-//! [`Results`]: the measurements of one batch, or of one batch for each number of `--leases`, as text, CSV and JSON.
+//! [`Results`]: the measurements of one batch, or of one batch for each number of `--leases`, as
+//! text, CSV and JSON.
 
 use leasehold_compare::codec::{CodecResult, CodecTimes};
 use leasehold_compare::overview::Overview;
@@ -70,7 +71,8 @@ impl Results {
         notes
     }
 
-    /// A sentence on the saving of the largest batch after a month, if its leases are generated and young.
+    /// A sentence on the saving of the largest batch after a month, if its leases are generated and
+    /// young.
     pub(crate) fn aged_note(&self) -> Option<String> {
         let batch = self.batches.last()?;
         Some(format!(

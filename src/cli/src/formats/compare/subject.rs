@@ -37,7 +37,8 @@ const MAX_BATCHES: usize = 20;
 /// Selects a batch.
 #[derive(Debug, Args)]
 pub(super) struct SubjectArgs {
-    /// A stored batch, the output of `leasehold decode`, a CSV, or a data directory. `-` is standard input
+    /// A stored batch, the output of `leasehold decode`, a CSV, or a data directory. `-` is
+    /// standard input
     #[arg(value_name = "FILE|DIR", conflicts_with = "workload")]
     file: Option<PathBuf>,
     /// Measure the latest leases in this data directory
@@ -49,11 +50,13 @@ pub(super) struct SubjectArgs {
     /// File with the token for --url
     #[arg(long, hide_short_help = true, value_name = "FILE", requires = "url")]
     token_file: Option<PathBuf>,
-    /// Measure a named workload. Generated: reference, steady, churn, failover, large and ignite. From simulated
-    /// clusters: run, pauses, forty-nodes, table-churn, restart-storm, creations, zones and month [default: reference]
+    /// Measure a named workload. Generated: reference, steady, churn, failover, large and ignite.
+    /// From simulated clusters: run, pauses, forty-nodes, table-churn, restart-storm, creations,
+    /// zones and month [default: reference]
     #[arg(long)]
     workload: Option<Sample>,
-    /// Generate a batch for each of these numbers of leases. With --tables, the tables grow instead of their number
+    /// Generate a batch for each of these numbers of leases. With --tables, the tables grow
+    /// instead of their number
     #[arg(long, value_name = "N,…", value_delimiter = ',', value_parser = parse_leases,
           conflicts_with_all = ["file", "data", "url"])]
     leases: Vec<u32>,
@@ -80,8 +83,9 @@ impl SubjectArgs {
         Ok(leases.into_iter().collect())
     }
 
-    /// Keeps one source of the batch, and only those flags and settings that vary it. `why_no_batch` is the reason why the
-    /// report needs no batch, if it needs none. Returns whether the batch has generated distribution zones.
+    /// Keeps one source of the batch, and only those flags and settings that vary it.
+    /// `why_no_batch` is the reason why the report needs no batch, if it needs none. Returns
+    /// whether the batch has generated distribution zones.
     pub(crate) fn remove_unused(
         &mut self,
         given: &Given,
@@ -169,8 +173,8 @@ impl SubjectArgs {
             .filter(|path| *path != Path::new("-") && path.is_dir())
     }
 
-    /// Returns the batch, and the settings of its cluster below the given ones. `leases` is one of the
-    /// [`lease_counts`](Self::lease_counts).
+    /// Returns the batch, and the settings of its cluster below the given ones. `leases` is one of
+    /// the [`lease_counts`](Self::lease_counts).
     pub(crate) fn load(
         &self,
         given: &Given,

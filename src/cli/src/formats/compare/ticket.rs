@@ -7,7 +7,8 @@ use serde::Serialize;
 
 use crate::output::{count, decimal, table};
 
-/// A result of the benchmark in IGNITE-23496. The times are means of JMH on the machine of the ticket's author.
+/// A result of the benchmark in IGNITE-23496. The times are means of JMH on the machine of the
+/// ticket's author.
 #[derive(Clone, Copy, Serialize)]
 pub(super) struct TicketResult {
     format: &'static str,
@@ -47,8 +48,8 @@ pub(super) fn text(times: &CodecTimes) -> String {
     )
 }
 
-/// The ticket's times with all their digits, and our medians for the same work. Its sizes are left out, because the
-/// batch is fitted to them.
+/// The ticket's times with all their digits, and our medians for the same work. Its sizes are left
+/// out, because the batch is fitted to them.
 fn ticket_table(times: &CodecTimes) -> String {
     let mut rows = Vec::new();
     for result in TICKET {

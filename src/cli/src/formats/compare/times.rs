@@ -41,8 +41,8 @@ pub(super) fn page_fault_warning(rounds: &[Rounds]) -> Option<&'static str> {
     rounds.iter().find_map(|rounds| rounds.page_fault_warning())
 }
 
-/// Prints the reasons to distrust the times. Another attempt would have the same page faults, so their warning is a part of
-/// a report in text. All other warnings go to standard error.
+/// Prints the reasons to distrust the times. Another attempt would have the same page faults, so
+/// their warning is a part of a report in text. All other warnings go to standard error.
 pub(super) fn print_warnings(rounds: &[Rounds], is_text: bool) -> Result<(), CommandError> {
     match page_fault_warning(rounds) {
         Some(warning) if is_text => print(&format!("\nWarning: {warning}\n"))?,

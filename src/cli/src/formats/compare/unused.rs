@@ -41,8 +41,8 @@ impl<'a> Unused<'a> {
         names.push(name.to_owned());
     }
 
-    /// Chooses one of the given alternatives, and notes that the others have no effect. The command line takes precedence
-    /// over a file, and otherwise the first one is chosen.
+    /// Chooses one of the given alternatives, and notes that the others have no effect. The command
+    /// line takes precedence over a file, and otherwise the first one is chosen.
     pub(crate) fn choose(&mut self, alternatives: &[(&'static str, bool)]) -> Option<&'static str> {
         let given = alternatives.iter().filter(|(_, is_given)| *is_given);
         let names: Vec<_> = given.map(|(name, _)| *name).collect();

@@ -1,4 +1,5 @@
-//! `leasehold sizes`: prints the sizes of the stored batches, one by one, in buckets of time, or by table.
+//! `leasehold sizes`: prints the sizes of the stored batches, one by one, in buckets of time, or by
+//! table.
 
 mod source;
 mod tables;
@@ -30,7 +31,8 @@ use crate::output::{
 use crate::query::range::TimeRangeArgs;
 use crate::query::{Source, SourceArgs};
 
-/// Maximum number of batches, buckets or tables in the default output, so that it has at most 24 lines.
+/// Maximum number of batches, buckets or tables in the default output, so that it has at most 24
+/// lines.
 const MAX_ROWS: u64 = 10;
 
 /// Maximum number of batches or buckets with `--all`.
@@ -38,29 +40,33 @@ const MAX_ROWS_OF_ALL: u64 = 100;
 
 /// Show what is stored, and how much that saves
 ///
-/// The command queries the instance that runs on the data directory. If there is none, it reads the directory
-/// itself.
+/// The command queries the instance that runs on the data directory. If there is none, it reads the
+/// directory itself.
 ///
-/// The first line compares everything that was stored with the naive format. The first table shows how large the
-/// batches would be if each were stored whole as naive, compact or columnar, and how long the average batch takes
-/// to encode and to decode. The second table shows the sizes over time, including earlier runs.
+/// The first line compares everything that was stored with the naive format. The first table shows
+/// how large the batches would be if each were stored whole as naive, compact or columnar, and how
+/// long the average batch takes to encode and to decode. The second table shows the sizes over
+/// time, including earlier runs.
 ///
-/// "Stored" counts all keys and values that were written up to the last batch. Besides the batches and their
-/// headers, these are heartbeats, outages, the size records from which this report is made, and the cluster record,
-/// which is written again for each new or dropped table. More than that is written to the disk, because a store adds
-/// indexes and rewrites pages. The scenario that `run` keeps in the store does not count, because a real cluster has none.
+/// "Stored" counts all keys and values that were written up to the last batch. Besides the batches
+/// and their headers, these are heartbeats, outages, the size records from which this report is
+/// made, and the cluster record, which is written again for each new or dropped table. More than
+/// that is written to the disk, because a store adds indexes and rewrites pages. The scenario that
+/// `run` keeps in the store does not count, because a real cluster has none.
 ///
-/// A size marked ≈ is estimated, because the batches were not stored whole in that format. A sample of the real size
-/// is taken whenever changes or the age of the leases may have moved it by 5 %.
+/// A size marked ≈ is estimated, because the batches were not stored whole in that format. A sample
+/// of the real size is taken whenever changes or the age of the leases may have moved it by 5 %.
 ///
-/// "Per day" is the mean rate of the selected range. It leaves out the times in which the cluster was stopped, and
-/// the batches up to the first renewal after each start. It is no forecast: for that, use `leasehold plan`.
+/// "Per day" is the mean rate of the selected range. It leaves out the times in which the cluster
+/// was stopped, and the batches up to the first renewal after each start. It is no forecast: for
+/// that, use `leasehold plan`.
 ///
-/// The times don't include the store. They are means of samples, and each sample is the best of up to five rounds.
-/// By default, a run takes one each minute. Above --speed 25, it takes at least one in each simulated hour.
+/// The times don't include the store. They are means of samples, and each sample is the best of up
+/// to five rounds. By default, a run takes one each minute. Above --speed 25, it takes at least one
+/// in each simulated hour.
 ///
-/// The sizes of single batches are kept for a day, and are then merged into sums of 10 minutes. To keep them
-/// longer, set retain-sizes in the cluster's --config file.
+/// The sizes of single batches are kept for a day, and are then merged into sums of 10 minutes. To
+/// keep them longer, set retain-sizes in the cluster's --config file.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     leasehold sizes --by 1d\n  \
@@ -71,17 +77,18 @@ const MAX_ROWS_OF_ALL: u64 = 100;
     leasehold sizes --since 1h --csv > sizes.csv\n  \
     leasehold sizes --url http://127.0.0.1:7117 --by 1h --json")]
 pub(crate) struct Sizes {
-    /// Show how much of the latest batch this table or distribution zone takes, for example table/7 or zone/1
+    /// Show how much of the latest batch this table or distribution zone takes, for example
+    /// table/7 or zone/1
     table: Option<ObjectId>,
     #[command(flatten)]
     source: SourceArgs,
-    /// Add up the batches in buckets of this duration, for example 10m, 1h or 1d. Buckets are counted from
-    /// 1970-01-01 UTC, so weeks begin on Thursday. `--by table` instead shows the largest tables of the latest
-    /// batch
+    /// Add up the batches in buckets of this duration, for example 10m, 1h or 1d. Buckets are
+    /// counted from 1970-01-01 UTC, so weeks begin on Thursday. `--by table` instead shows the
+    /// largest tables of the latest batch
     #[arg(long, value_name = "DURATION|table", value_parser = parse_grouping)]
     by: Option<Grouping>,
-    /// Show the sizes by table for the batch at this revision. This works only as long as the store keeps that
-    /// history
+    /// Show the sizes by table for the batch at this revision. This works only as long as the
+    /// store keeps that history
     #[arg(long, value_name = "R", value_parser = parse_revision)]
     revision: Option<u64>,
     #[command(flatten)]
@@ -94,7 +101,8 @@ pub(crate) struct Sizes {
         value_parser = clap::value_parser!(u64).range(1..=1_000_000)
     )]
     last: Option<u64>,
-    /// Show more rows, what the bytes were written for, and the space on disk. With --by table, list all tables
+    /// Show more rows, what the bytes were written for, and the space on disk. With --by table,
+    /// list all tables
     #[arg(long)]
     all: bool,
     /// Show more columns, among them the sizes in compact and columnar over time
@@ -323,7 +331,8 @@ impl Sizes {
     }
 }
 
-/// The size of the latest batch in each format. Size records can be read although that batch is damaged, so an error is a warning.
+/// The size of the latest batch in each format. Size records can be read although that batch is
+/// damaged, so an error is a warning.
 fn format_sizes(source: &Source) -> Option<Formats> {
     match source.format_sizes() {
         Ok(formats) => Some(formats),
@@ -413,7 +422,8 @@ impl RowExport {
     }
 }
 
-/// Writes the response of `GET /v1/sizes`, with one bucket per line, and that of `GET /v1/formats` in it.
+/// Writes the response of `GET /v1/sizes`, with one bucket per line, and that of `GET /v1/formats`
+/// in it.
 fn write_bucket_json(
     out: &mut impl Write,
     report: &SizeReport,

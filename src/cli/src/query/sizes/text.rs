@@ -254,7 +254,8 @@ fn rounded_duration(time: Duration) -> String {
     short_duration(Duration::from_millis(rounded))
 }
 
-/// Writes what `--all` adds, after an empty line. `disk_bytes` is the size of the store's directory, if it is known.
+/// Writes what `--all` adds, after an empty line. `disk_bytes` is the size of the store's
+/// directory, if it is known.
 pub(super) fn write_details(
     out: &mut impl Write,
     summary: &SizeSummary,

@@ -22,8 +22,8 @@ use crate::server::extract::{ApiError, NoParameters, Query};
 /// Blocks that wait to be sent.
 const MAX_QUEUED_BLOCKS: usize = 4;
 
-/// Maximum time for which a backup prevents the compaction of the history. A slower backup continues until its revision
-/// is compacted.
+/// Maximum time for which a backup prevents the compaction of the history. A slower backup
+/// continues until its revision is compacted.
 const MAX_PIN_DURATION: Duration = Duration::from_secs(15 * 60);
 
 /// `GET /v1/backup`. An interrupted backup lacks its end marker, by which readers detect it.
@@ -69,7 +69,8 @@ pub(crate) async fn backup(
     Ok((headers, slot.release(), Body::from_stream(blocks)).into_response())
 }
 
-/// Sends written blocks to a connection. Fails when the client disconnects or the server shuts down.
+/// Sends written blocks to a connection. Fails when the client disconnects or the server shuts
+/// down.
 struct ChannelWriter {
     sender: mpsc::Sender<Result<Bytes, WriteError>>,
     runtime: Handle,

@@ -1,4 +1,5 @@
-//! Batch routes: sizes of the stored batches, one batch in a chosen format, and its size in all formats.
+//! Batch routes: sizes of the stored batches, one batch in a chosen format, and its size in all
+//! formats.
 
 use std::num::NonZeroUsize;
 use std::str::FromStr;
@@ -44,10 +45,11 @@ const LINES_PER_CHUNK: usize = 16;
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BatchesQuery {
-    /// Returns this number of the newest size records, at most 10,000. Without `since`, the default is 100.
+    /// Returns this number of the newest size records, at most 10,000. Without `since`, the
+    /// default is 100.
     pub last: Option<NonZeroUsize>,
-    /// Only size records written at this time or later. Without `last`, the response has the oldest 10,000 of them.
-    /// The time has the same forms as in `/v1/sizes`.
+    /// Only size records written at this time or later. Without `last`, the response has the
+    /// oldest 10,000 of them. The time has the same forms as in `/v1/sizes`.
     #[serde(default, with = "optional_text")]
     #[schemars(with = "Option<String>")]
     pub since: Option<PastTime>,
@@ -85,7 +87,8 @@ impl StoreQuery for BatchesQuery {
     }
 }
 
-/// `GET /v1/batches`: with `since` alone the oldest rows from that time on, otherwise the newest rows.
+/// `GET /v1/batches`: with `since` alone the oldest rows from that time on, otherwise the newest
+/// rows.
 pub(crate) async fn list(
     State(app): State<App>,
     Query(query): Query<BatchesQuery>,
@@ -104,13 +107,14 @@ pub(crate) async fn formats(State(app): State<App>) -> Result<Json<Arc<Formats>>
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct BatchParameters {
-    /// With `json`, the response has one line of JSON for each lease. With `stored`, it is the snapshot or the
-    /// delta as it was stored. With the name of a format, it has all leases in that format.
+    /// With `json`, the response has one line of JSON for each lease. With `stored`, it is the
+    /// snapshot or the delta as it was stored. With the name of a format, it has all leases in
+    /// that format.
     #[serde(default, deserialize_with = "optional_text::deserialize")]
     #[schemars(with = "String", extend("enum" = BatchEncoding::names(), "default" = "json"))]
     format: Option<BatchEncoding>,
-    /// Returns the delta with this number instead of the last one. The number 0 selects the snapshot. Implies
-    /// `format=stored`.
+    /// Returns the delta with this number instead of the last one. The number 0 selects the
+    /// snapshot. Implies `format=stored`.
     index: Option<u16>,
 }
 

@@ -1,5 +1,6 @@
-//! Reads and writes the JSON that has an element for each lease, for the commands. They are compiled without optimisation, and
-//! so would be serde's generic code if they called it themselves.
+//! Reads and writes the JSON that has an element for each lease, for the commands. They are
+//! compiled without optimisation, and so would be serde's generic code if they called it
+//! themselves.
 
 use std::io::{self, Write};
 

@@ -97,7 +97,8 @@ pub(crate) async fn list(
     app.respond_large(bytes, Box::new(respond)).await
 }
 
-/// Refuses a holder that is no node, unless it has leases: it may have been removed from the cluster.
+/// Refuses a holder that is no node, unless it has leases: it may have been removed from the
+/// cluster.
 fn check_holder(view: &View, query: &LeasesQuery, page: Leases) -> Result<Leases, ApiError> {
     if let (Some(holder), []) = (&query.holder, &page.leases[..]) {
         let nodes = view.status().nodes.into_iter().map(|node| node.name);
@@ -230,7 +231,8 @@ pub(crate) struct PrimaryParameters {
     wait: Option<humantime::Duration>,
 }
 
-/// `GET /v1/primary/{kind}/{object}/{partition}`. With `wait`, waits for a primary whose node is up.
+/// `GET /v1/primary/{kind}/{object}/{partition}`. With `wait`, waits for a primary whose node is
+/// up.
 pub(crate) async fn get_primary(
     State(app): State<App>,
     IdPath(group): IdPath<GroupId>,

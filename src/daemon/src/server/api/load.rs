@@ -152,8 +152,8 @@ pub(crate) fn node_costs(loads: &NodeLoads, status: Status) -> Vec<NodeCost> {
     nodes.collect()
 }
 
-/// The loads that are not outdated. The load of a node without leases counts only in the newest window: after
-/// that, the new leaseholders report it.
+/// The loads that are not outdated. The load of a node without leases counts only in the newest
+/// window: after that, the new leaseholders report it.
 fn recent_loads<'a>(
     loads: &'a NodeLoads,
     status: &Status,
@@ -174,7 +174,8 @@ fn newest_window(loads: &NodeLoads) -> Option<u64> {
     windows.max()
 }
 
-/// Cost of the requests in the recent windows of all nodes, up to the latest window that had requests.
+/// Cost of the requests in the recent windows of all nodes, up to the latest window that had
+/// requests.
 struct RecentCosts {
     time: ClusterTime,
     next_report_in: Option<Duration>,
@@ -336,8 +337,8 @@ pub(crate) struct WindowParameters {
     #[serde(default, rename = "table", deserialize_with = "comma_separated")]
     #[schemars(with = "String", extend("pattern" = TABLES_PATTERN))]
     tables: Option<BTreeSet<ObjectId>>,
-    /// Encoding of the response: `OCTET` or `OCTET_STREAM` for the binary form. Any other value gives JSON, so
-    /// that a newer client can ask for an encoding that this release lacks.
+    /// Encoding of the response: `OCTET` or `OCTET_STREAM` for the binary form. Any other value
+    /// gives JSON, so that a newer client can ask for an encoding that this release lacks.
     #[serde(default, rename = "sketchEncoding")]
     #[schemars(extend("default" = "JSON"))]
     pub encoding: String,

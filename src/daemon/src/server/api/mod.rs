@@ -1,4 +1,5 @@
-//! Types of the JSON responses, which the command line reads too. The submodules contain the request handlers.
+//! Types of the JSON responses, which the command line reads too. The submodules contain the
+//! request handlers.
 //!
 //! Times are milliseconds since the Unix epoch, except the hybrid timestamps in a lease.
 
@@ -101,7 +102,8 @@ pub(crate) struct Health {
     /// What is wrong.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Number of partitions that a node serves. The process can be healthy even if some partitions are not served.
+    /// Number of partitions that a node serves. The process can be healthy even if some partitions
+    /// are not served.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub served: Option<u64>,
     /// Number of partitions.
@@ -171,7 +173,8 @@ pub struct LeaseDetails {
     pub state: LeaseState,
     /// Whether the holder may serve.
     pub valid: bool,
-    /// Revision of the last change, as in a list of leases. Absent if the request names a revision.
+    /// Revision of the last change, as in a list of leases. Absent if the request names a
+    /// revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed: Option<u64>,
     /// The lease.
@@ -222,8 +225,8 @@ pub struct TableEntry {
     pub kind: GroupKind,
     /// Its id.
     pub id: i32,
-    /// The leaseholder of each partition, as an index into `nodes`. Null without a valid lease, and if
-    /// the holder has stopped since.
+    /// The leaseholder of each partition, as an index into `nodes`. Null without a valid lease,
+    /// and if the holder has stopped since.
     pub holders: Vec<Option<u32>>,
 }
 
@@ -260,8 +263,8 @@ pub struct Formats {
     pub leases: u64,
     /// Size of the batch in each format, bytes. Null if the format cannot represent it.
     pub bytes: BTreeMap<String, Option<u64>>,
-    /// Estimated entropy of the batch, bytes. This is the smallest size that leasehold's statistical model of
-    /// leases allows. A different model could need less.
+    /// Estimated entropy of the batch, bytes. This is the smallest size that leasehold's
+    /// statistical model of leases allows. A different model could need less.
     pub entropy: u64,
 }
 
@@ -340,7 +343,8 @@ impl Lagged {
     }
 }
 
-/// For `#[serde(with)]`: an optional value as the text of its `Display` and `FromStr` implementations.
+/// For `#[serde(with)]`: an optional value as the text of its `Display` and `FromStr`
+/// implementations.
 pub(super) mod optional_text {
     use std::fmt::Display;
     use std::str::FromStr;
@@ -510,7 +514,8 @@ pub struct TrafficTotals {
     pub raw_bytes: u64,
     /// Input of the compressor, bytes. 0 for received packets.
     pub compressor_bytes: u64,
-    /// Output of the compressor, bytes: packets as sent, or the input where compression did not help.
+    /// Output of the compressor, bytes: packets as sent, or the input where compression did not
+    /// help.
     pub compressed_bytes: u64,
     /// Packets on the wire, headers included, bytes.
     pub wire_bytes: u64,
@@ -556,9 +561,11 @@ impl From<TrafficTotals> for TrafficSummary {
 pub struct HotTables {
     /// Cluster time.
     pub time: u64,
-    /// The latest window that had requests. If none had any, the latest one. Null before the first report.
+    /// The latest window that had requests. If none had any, the latest one. Null before the first
+    /// report.
     pub window: Option<Window>,
-    /// Time until node processes will have reported the present window, milliseconds. Null for simulated nodes.
+    /// Time until node processes will have reported the present window, milliseconds. Null for
+    /// simulated nodes.
     pub next_report_in_ms: Option<u64>,
     /// Cost of all requests in the last window of each node.
     pub cost: u64,
@@ -573,9 +580,11 @@ pub struct HotTables {
 pub struct HotTableDetails {
     /// Cluster time.
     pub time: u64,
-    /// The latest window that had requests. If none had any, the latest one. Null before the first report.
+    /// The latest window that had requests. If none had any, the latest one. Null before the first
+    /// report.
     pub window: Option<Window>,
-    /// Time until node processes will have reported the present window, milliseconds. Null for simulated nodes.
+    /// Time until node processes will have reported the present window, milliseconds. Null for
+    /// simulated nodes.
     pub next_report_in_ms: Option<u64>,
     /// The table or distribution zone.
     pub table: HotTable,
@@ -650,10 +659,12 @@ pub struct KeyDistribution {
     /// Share of the cost whose keys are known, 0 to 1. The other fields refer to this share.
     #[schemars(range(min = 0, max = 1))]
     pub known: f64,
-    /// Accuracy of the shares. It is low with few samples, or if the nodes had too little memory for their keys.
+    /// Accuracy of the shares. It is low with few samples, or if the nodes had too little memory
+    /// for their keys.
     #[schemars(range(min = 0, max = 1))]
     pub resolution: f64,
-    /// Whether a hot key has the maximum length, 1,024 bytes. It then stands for all keys that begin with it.
+    /// Whether a hot key has the maximum length, 1,024 bytes. It then stands for all keys that
+    /// begin with it.
     pub has_truncated_key: bool,
     /// Keys with at least 1 % of the cost and twice the resolution, highest first.
     pub hot: Vec<KeyCost>,

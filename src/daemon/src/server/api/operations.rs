@@ -112,7 +112,8 @@ pub(crate) struct ReleaseLease {
     candidate: Option<NodeName>,
 }
 
-/// `POST /v1/leases/{kind}/{object}/{partition}/stop`: the holder requests that its lease is not prolonged.
+/// `POST /v1/leases/{kind}/{object}/{partition}/stop`: the holder requests that its lease is not
+/// prolonged.
 pub(crate) async fn release_lease(
     State(app): State<App>,
     IdPath(group): IdPath<GroupId>,

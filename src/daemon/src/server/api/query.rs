@@ -9,8 +9,8 @@ use serde::de::DeserializeOwned;
 
 use crate::server::extract::ApiError;
 
-/// A request that a store alone can answer. Its route answers it, and so does a command that opens the store itself.
-/// Its serialized fields are the query of the URL.
+/// A request that a store alone can answer. Its route answers it, and so does a command that opens
+/// the store itself. Its serialized fields are the query of the URL.
 pub trait StoreQuery: Serialize {
     /// The body of the response.
     type Answer: DeserializeOwned;
@@ -21,14 +21,15 @@ pub trait StoreQuery: Serialize {
     /// Reads the answer. May block.
     fn answer(&self, store: &dyn Metastorage) -> Result<Self::Answer, ApiError>;
 
-    /// Parses the body of the response. This default is compiled in the crate of the commands, without optimisation, so a query
-    /// with many rows has its own.
+    /// Parses the body of the response. This default is compiled in the crate of the commands,
+    /// without optimisation, so a query with many rows has its own.
     fn parse_answer(body: &[u8]) -> serde_json::Result<Self::Answer> {
         serde_json::from_slice(body)
     }
 }
 
-/// The absolute times of the parameters `since` and `until`. Reads the store only if one of them is a duration.
+/// The absolute times of the parameters `since` and `until`. Reads the store only if one of them is
+/// a duration.
 pub(super) fn resolve_time_range(
     store: &dyn Metastorage,
     since: Option<PastTime>,

@@ -25,8 +25,8 @@ const DEFAULT_BUCKETS: u64 = 100;
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SizesQuery {
-    /// Only batches written at this time or later: a duration before the newest batch such as `1h`, a time in UTC such as
-    /// `2026-03-20T09:46`, or Unix milliseconds.
+    /// Only batches written at this time or later: a duration before the newest batch such as
+    /// `1h`, a time in UTC such as `2026-03-20T09:46`, or Unix milliseconds.
     #[serde(default, with = "optional_text")]
     #[schemars(with = "Option<String>")]
     pub since: Option<PastTime>,
@@ -34,9 +34,11 @@ pub struct SizesQuery {
     #[serde(default, with = "optional_text")]
     #[schemars(with = "Option<String>")]
     pub until: Option<PastTime>,
-    /// Width of a bucket, at least a second: a duration such as `10m`, or milliseconds. At most 60,000 buckets may have batches.
+    /// Width of a bucket, at least a second: a duration such as `10m`, or milliseconds. At most
+    /// 60,000 buckets may have batches.
     pub by: Option<String>,
-    /// Without `by`: the server chooses a round width that gives at most this many buckets. Default: 100.
+    /// Without `by`: the server chooses a round width that gives at most this many buckets.
+    /// Default: 100.
     pub max_buckets: Option<NonZeroU64>,
 }
 

@@ -69,7 +69,8 @@ pub struct TableSize {
 pub struct BatchPart {
     /// Number of leases.
     pub leases: u64,
-    /// Size in the naive format, bytes. That format has no distribution zones, so they count as tables.
+    /// Size in the naive format, bytes. That format has no distribution zones, so they count as
+    /// tables.
     pub naive_bytes: u64,
     /// Size in the compact format, bytes.
     pub compact_bytes: u64,
@@ -159,8 +160,9 @@ impl StoreQuery for TableSizesQuery {
     }
 }
 
-/// The batch in the compact format. If it was stored so, these are the stored bytes: encoding it again could choose another
-/// variant of the format, or order the nodes differently than Ignite did.
+/// The batch in the compact format. If it was stored so, these are the stored bytes: encoding it
+/// again could choose another variant of the format, or order the nodes differently than Ignite
+/// did.
 fn read_as_compact(
     store: &dyn Metastorage,
     at: Option<Revision>,

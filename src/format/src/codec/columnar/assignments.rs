@@ -1,7 +1,7 @@
 //! Writing the assignments of a `columnar` batch, and choosing their [`Layout`].
 //!
-//! An assignment is a combination of holder, candidate and flags. In the joint layout, each assignment needs its own bins, so
-//! the choice depends on their number:
+//! An assignment is a combination of holder, candidate and flags. In the joint layout, each
+//! assignment needs its own bins, so the choice depends on their number:
 //!
 //! * With few assignments and few distinct starts, the layout is joint.
 //! * If [`are_too_many`] finds far more assignments than can pay off, the layout is separate.
@@ -21,7 +21,8 @@ use crate::model::row::Row;
 /// The number of assignments up to which each can have its own bins even for scattered starts.
 pub(crate) const MAX_FEW_ASSIGNMENTS: usize = 24;
 
-// Estimated sizes in units of 1/256 bit. They are fitted to batches of simulated clusters, and to 2,000 random batches.
+// Estimated sizes in units of 1/256 bit. They are fitted to batches of simulated clusters, and to
+// 2,000 random batches.
 /// An entry in the table of assignments.
 const ASSIGNMENT_COST: u64 = 8 << 8;
 /// A further bin for a start that already has one, without the index of its assignment.
@@ -29,17 +30,20 @@ const FURTHER_BIN_COST: u64 = 4 << 8;
 /// A bin above [`MAX_BINS`]. Its keys have to share another bin, and get raw bits.
 const EXCESS_BIN_COST: u64 = 32 << 8;
 
-/// Where the holder and the candidate of a lease are stored. A batch contains the number of its layout.
+/// Where the holder and the candidate of a lease are stored. A batch contains the number of its
+/// layout.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layout {
-    /// In its assignment, which shares a key with the start. This is smaller if the start predicts the holder.
+    /// In its assignment, which shares a key with the start. This is smaller if the start predicts
+    /// the holder.
     Joint = 0,
     /// In two columns of their own, so that an assignment has only flags. This needs fewer bins.
     Separate = 1,
 }
 
 impl Layout {
-    /// The stored assignments of counted pairs. The result has overflowed if there are more than [`MAX_BINS`].
+    /// The stored assignments of counted pairs. The result has overflowed if there are more than
+    /// [`MAX_BINS`].
     fn assignments(self, pairs: &KeyCounts) -> KeyCounts {
         count_assignments(&pairs.distinct, MAX_BINS, move |((assignment, _), _)| {
             self.stored_assignment(*assignment)
@@ -56,9 +60,11 @@ impl Layout {
     }
 }
 
-/// Chooses the layout, and writes the assignments. Returns the index of the assignment for each distinct pair.
+/// Chooses the layout, and writes the assignments. Returns the index of the assignment for each
+/// distinct pair.
 ///
-/// `pairs` are the counts of assignment and start for the layout `counted`. Those of the joint layout serve for both.
+/// `pairs` are the counts of assignment and start for the layout `counted`. Those of the joint
+/// layout serve for both.
 pub(crate) fn write(
     rows: &[Row],
     nodes: usize,
@@ -80,7 +86,8 @@ pub(crate) fn write(
     assignments.indexes
 }
 
-/// Whether to choose the joint layout. It is faster to write and to read, so it is always chosen if it needs few bins.
+/// Whether to choose the joint layout. It is faster to write and to read, so it is always chosen if
+/// it needs few bins.
 fn suits_joint_layout(pairs: &KeyCounts, assignments: &KeyCounts) -> bool {
     let leases = pairs.indexes.len();
     let are_bins_few = pairs.distinct.len() <= max_distinct(leases)
@@ -88,10 +95,12 @@ fn suits_joint_layout(pairs: &KeyCounts, assignments: &KeyCounts) -> bool {
     are_bins_few || (!assignments.overflowed() && is_joint_smaller(pairs, assignments))
 }
 
-/// Whether holders, candidates and flags probably take fewer bytes in the joint layout. There an assignment takes fewer bits
-/// because the start is known, but each start needs a bin for each of its assignments.
+/// Whether holders, candidates and flags probably take fewer bytes in the joint layout. There an
+/// assignment takes fewer bits because the start is known, but each start needs a bin for each of
+/// its assignments.
 fn is_joint_smaller(pairs: &KeyCounts, assignments: &KeyCounts) -> bool {
-    // The leases are counted by the hash of their start. A few starts share a counter, which is precise enough.
+    // The leases are counted by the hash of their start. A few starts share a counter, which is
+    // precise enough.
     let mut by_start = vec![0; (4 * pairs.distinct.len()).next_power_of_two()];
     let mask = by_start.len() - 1;
     let counter_of = |start: u64| mix(start) as usize & mask;
@@ -132,8 +141,8 @@ fn symbol_cost(count: u32, total: u32) -> u64 {
     (log2(total) - log2(count)).into()
 }
 
-/// Counts the assignments of the first leases. The result has overflowed if they alone have more than
-/// [`max_cheap_assignments`].
+/// Counts the assignments of the first leases. The result has overflowed if they alone have more
+/// than [`max_cheap_assignments`].
 pub(crate) fn count_first(rows: &[Row]) -> KeyCounts {
     let max = max_cheap_assignments(rows.len());
     count_assignments(&rows[..rows.len().min(2 * max)], max, Row::assignment)
@@ -144,13 +153,14 @@ pub(crate) fn are_too_many(rows: &[Row], nodes: usize) -> bool {
     count_assignments(rows, max_joint_assignments(rows, nodes), Row::assignment).overflowed()
 }
 
-/// The number of assignments up to which their bins are a small part of the batch. With two starts for each of them,
-/// the distinct pairs are still well below [`max_distinct`].
+/// The number of assignments up to which their bins are a small part of the batch. With two starts
+/// for each of them, the distinct pairs are still well below [`max_distinct`].
 fn max_cheap_assignments(leases: usize) -> usize {
     (leases / 128).clamp(128, max_distinct(leases) / 4)
 }
 
-/// The number of assignments up to which they may be smaller than separate columns for holders and candidates.
+/// The number of assignments up to which they may be smaller than separate columns for holders and
+/// candidates.
 fn max_joint_assignments(rows: &[Row], nodes: usize) -> usize {
     let start_and_state = |row: &Row| {
         let (_, candidate, flags) = row.raw_fields();
@@ -160,8 +170,8 @@ fn max_joint_assignments(rows: &[Row], nodes: usize) -> usize {
     if rows.len() < BLOCK_SIZE || depends_on_holder(rows, nodes, start_and_state) {
         return MAX_BINS;
     }
-    // A lease with a candidate is mostly not prolongable. The separate layout can't use that, and loses a few bits for
-    // each such lease.
+    // A lease with a candidate is mostly not prolongable. The separate layout can't use that, and
+    // loses a few bits for each such lease.
     let candidates = rows.iter().filter(|row| row.candidate().is_some()).count();
     (candidates / 2).clamp(MAX_FEW_ASSIGNMENTS, MAX_BINS)
 }
@@ -182,12 +192,14 @@ fn write_indexes(rows: &[Row], index: impl Fn(&Row) -> u32, out: &mut Vec<u8>) {
     }
 }
 
-/// Counts the distinct assignments of items. The result has overflowed if there are more than `max`.
+/// Counts the distinct assignments of items. The result has overflowed if there are more than
+/// `max`.
 fn count_assignments<T>(items: &[T], max: usize, assignment: impl Fn(&T) -> u64) -> KeyCounts {
     KeyCounts::exact(items, max, |item| (assignment(item), 0))
 }
 
-/// Writes the layout and the table of assignments: the combinations of holder, flags and candidate that occur.
+/// Writes the layout and the table of assignments: the combinations of holder, flags and candidate
+/// that occur.
 fn write_table(assignments: &KeyCounts, nodes: usize, layout: Layout, out: &mut Vec<u8>) {
     let nodes = nodes as u64;
     reader::put(out, layout as i64);

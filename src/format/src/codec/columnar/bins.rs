@@ -1,8 +1,8 @@
 //! Bins: how a column maps its keys to the symbols of the entropy coder.
 //!
-//! A bin is a range of keys with one symbol. A key is stored as the symbol of its bin, plus its offset in the
-//! bin as raw bits. Costs are estimated in units of 1/256 bit, in integer arithmetic: the encoded bytes are
-//! the same on every machine.
+//! A bin is a range of keys with one symbol. A key is stored as the symbol of its bin, plus its
+//! offset in the bin as raw bits. Costs are estimated in units of 1/256 bit, in integer arithmetic:
+//! the encoded bytes are the same on every machine.
 
 use crate::codec::bits::{BitReader, BitWriter, bit_length, check_max, index_width};
 use crate::codec::format::DecodeError;
@@ -124,7 +124,8 @@ impl Bin {
     }
 }
 
-/// The bins of a column, ascending by number, width and class. The sum of their frequencies is 2^`scale`.
+/// The bins of a column, ascending by number, width and class. The sum of their frequencies is
+/// 2^`scale`.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Bins {
     pub(crate) scale: u32,
@@ -132,8 +133,8 @@ pub(crate) struct Bins {
 }
 
 impl Bins {
-    /// Chooses the bins with the lowest cost for some keys, which must ascend. No bin has fewer raw bits than `rounding`
-    /// has dropped from its keys. The keys have at most [`MAX_BINS`] classes.
+    /// Chooses the bins with the lowest cost for some keys, which must ascend. No bin has fewer raw
+    /// bits than `rounding` has dropped from its keys. The keys have at most [`MAX_BINS`] classes.
     ///
     /// Also returns the symbols of the bins, in the order of their keys.
     pub(crate) fn of(keys: &[DistinctKey], rounding: Rounding) -> (Self, Vec<u16>) {
@@ -276,8 +277,8 @@ impl Bins {
     }
 }
 
-/// Estimates the size of a bin in the table. The table has the distance to the previous bin, so with hundreds of scattered
-/// keys a bin for each costs more than [`BIN_COST`].
+/// Estimates the size of a bin in the table. The table has the distance to the previous bin, so
+/// with hundreds of scattered keys a bin for each costs more than [`BIN_COST`].
 fn exact_bin_cost(keys: &[DistinctKey]) -> u64 {
     /// The size of a bin without the bits of that distance.
     const FIXED_BITS: u32 = 14;
@@ -347,11 +348,11 @@ impl CostModel {
         (bin, count, cost)
     }
 
-    /// Appends the bins with the lowest cost for some keys of one class, which must ascend. Returns that
-    /// cost.
+    /// Appends the bins with the lowest cost for some keys of one class, which must ascend. Returns
+    /// that cost.
     ///
-    /// The possible bins form a binary tree over the bits of the keys. Starting from the leaves, the bins of two subtrees are
-    /// replaced by one if that costs no more.
+    /// The possible bins form a binary tree over the bits of the keys. Starting from the leaves,
+    /// the bins of two subtrees are replaced by one if that costs no more.
     fn merge_ranges(&self, keys: &[DistinctKey], bins: &mut Vec<CostedBin>) -> u64 {
         // The subtrees whose right sibling is not complete yet.
         let mut open: Vec<Subtree> = Vec::new();

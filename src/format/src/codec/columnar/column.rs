@@ -1,7 +1,8 @@
 //! Columns of a `columnar` batch: [`write()`] and [`Column`].
 //!
-//! A column contains 64-bit keys. The 16 highest bits of a key are its class, the others its number. The size
-//! of a column is close to the entropy of its keys; if all keys are equal, only the table of bins is stored.
+//! A column contains 64-bit keys. The 16 highest bits of a key are its class, the others its
+//! number. The size of a column is close to the entropy of its keys; if all keys are equal, only
+//! the table of bins is stored.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -16,13 +17,15 @@ use crate::codec::reader::{self, Reader, invalid};
 /// Number of keys that a [`KeyCursor`] decodes at once.
 pub(crate) const CHUNK_SIZE: usize = 512;
 
-/// Number of counters in [`write_narrow`] above which random low bits are dropped, to choose the bins faster.
+/// Number of counters in [`write_narrow`] above which random low bits are dropped, to choose the
+/// bins faster.
 const MAX_NARROW_COUNTERS: u64 = 256;
 
 /// Appends a column. The keys have at most [`MAX_BINS`](super::bins::MAX_BINS) classes.
 ///
-/// Choosing bins needs the count of each key, and counting takes most of the time. So it uses an array if the keys are
-/// close together, and otherwise a hash table. If many keys are distinct, their random low bits are not counted.
+/// Choosing bins needs the count of each key, and counting takes most of the time. So it uses an
+/// array if the keys are close together, and otherwise a hash table. If many keys are distinct,
+/// their random low bits are not counted.
 pub(crate) fn write(keys: &[u64], out: &mut Vec<u8>) {
     let Some(first) = keys.first() else { return };
     if keys[1..] == keys[..keys.len() - 1] {
@@ -53,7 +56,8 @@ pub(crate) fn write_small(keys: &[u16], out: &mut Vec<u8>) {
     }
 }
 
-/// Appends a column whose keys are all equal. It is only a table of bins, for any number of keys above 0.
+/// Appends a column whose keys are all equal. It is only a table of bins, for any number of keys
+/// above 0.
 pub(crate) fn write_constant(key: u64, out: &mut Vec<u8>) {
     let distinct = DistinctKey {
         key,
@@ -64,7 +68,8 @@ pub(crate) fn write_constant(key: u64, out: &mut Vec<u8>) {
     bins.write(out);
 }
 
-/// The largest difference between `len` keys at which an array counts them faster than a hash table.
+/// The largest difference between `len` keys at which an array counts them faster than a hash
+/// table.
 fn max_narrow_range(len: usize) -> u64 {
     (4 * len as u64).min(u16::MAX.into())
 }
@@ -112,7 +117,8 @@ fn write_narrow<K: Copy + Into<u64>>(keys: &[K], range: RangeInclusive<u64>, out
     if are_counters_few {
         return write_binned(&bins, &symbols, &indexes, keys, out);
     }
-    // The tables of the entropy coder would be too large for the cache with an entry for each counter.
+    // The tables of the entropy coder would be too large for the cache with an entry for each
+    // counter.
     for index in &mut indexes {
         *index = symbols[usize::from(*index)];
     }
@@ -120,8 +126,8 @@ fn write_narrow<K: Copy + Into<u64>>(keys: &[K], range: RangeInclusive<u64>, out
     write_binned(&bins, &all_symbols, &indexes, keys, out);
 }
 
-/// The indexes that occur, ascending, with their counts. All are below `limit`. For each index `LANES` counters take turns,
-/// so that an increment need not wait for the previous one.
+/// The indexes that occur, ascending, with their counts. All are below `limit`. For each index
+/// `LANES` counters take turns, so that an increment need not wait for the previous one.
 fn count_indexes<const LANES: usize>(indexes: &[u16], limit: usize) -> Vec<(u32, u32)> {
     let mut counts = vec![[0; LANES]; limit];
     let (groups, rest) = indexes.as_chunks::<LANES>();
@@ -137,8 +143,9 @@ fn count_indexes<const LANES: usize>(indexes: &[u16], limit: usize) -> Vec<(u32,
     (0..).zip(totals).filter(|(_, total)| *total > 0).collect()
 }
 
-/// Appends a column whose keys have been counted. `distinct` contains the key of each distinct pair in
-/// `counts`, and several pairs may have the same key. `numbers` returns all keys of the column, with or without their classes.
+/// Appends a column whose keys have been counted. `distinct` contains the key of each distinct pair
+/// in `counts`, and several pairs may have the same key. `numbers` returns all keys of the column,
+/// with or without their classes.
 pub(crate) fn write_counted<'a>(
     counts: &KeyCounts,
     distinct: impl Iterator<Item = u64> + Clone,
@@ -164,7 +171,8 @@ pub(crate) fn write_counted<'a>(
     let has_bits: Vec<bool> = offsets.iter().map(|(_, width)| *width > 0).collect();
     let max_bits = bins.max_width() as usize;
     write_blocks(&bins, &symbols, &counts.indexes, out, |block, bits| {
-        // Frequent keys have a bin of their own, so most keys have no raw bits. This loop drops them without a branch.
+        // Frequent keys have a bin of their own, so most keys have no raw bits. This loop drops
+        // them without a branch.
         let mut with_bits = [0; BLOCK_SIZE];
         let mut len = 0;
         for index in &counts.indexes[block] {
@@ -178,7 +186,8 @@ pub(crate) fn write_counted<'a>(
     });
 }
 
-/// Chooses the bins of counted keys. Also returns the symbol for each [`DistinctKey::index`] below `index_count`.
+/// Chooses the bins of counted keys. Also returns the symbol for each [`DistinctKey::index`] below
+/// `index_count`.
 fn choose_bins(
     mut distinct: Vec<DistinctKey>,
     rounding: Rounding,
@@ -230,8 +239,8 @@ fn write_binned(
     });
 }
 
-/// Appends the table of bins and the blocks. `indexes` has for each key the position of its symbol in `symbols`.
-/// `write_raw_bits` gets the positions of the keys of a block.
+/// Appends the table of bins and the blocks. `indexes` has for each key the position of its symbol
+/// in `symbols`. `write_raw_bits` gets the positions of the keys of a block.
 fn write_blocks(
     bins: &Bins,
     symbols: &[u16],
@@ -257,7 +266,8 @@ fn write_blocks(
     }
 }
 
-/// Writes the raw bits of keys, `N` at a time: at most 56 bits. `fields` has mask and width for each index.
+/// Writes the raw bits of keys, `N` at a time: at most 56 bits. `fields` has mask and width for
+/// each index.
 #[inline(never)]
 fn write_offsets<const N: usize, I: Copy + Into<u32>, K: Copy + Into<u64>>(
     fields: &[(u64, u32)],
@@ -300,8 +310,8 @@ pub(crate) struct Column<'a> {
 }
 
 impl<'a> Column<'a> {
-    /// Locates the column of `len` keys at the reader's position, and moves the reader behind it. Refuses
-    /// classes of `classes` and above.
+    /// Locates the column of `len` keys at the reader's position, and moves the reader behind it.
+    /// Refuses classes of `classes` and above.
     pub(crate) fn find(
         reader: &mut Reader<'a>,
         field: &'static str,
@@ -433,8 +443,8 @@ pub(crate) struct KeyCursor<'c> {
 }
 
 impl KeyCursor<'_> {
-    /// Returns the next keys, at least 1 and at most `max`, as their symbols and their offsets in the bins.
-    /// The offsets are empty if no bin has raw bits.
+    /// Returns the next keys, at least 1 and at most `max`, as their symbols and their offsets in
+    /// the bins. The offsets are empty if no bin has raw bits.
     #[inline]
     pub(crate) fn next(&mut self, max: usize) -> Result<(&[u16], &[u64]), DecodeError> {
         if self.unread.is_empty() {
@@ -554,8 +564,8 @@ impl KeyCursor<'_> {
     }
 }
 
-/// Reads the raw bits of some keys, starting at bit offset `bit`. `N` keys are read from one 8-byte load, so
-/// they may have at most 56 bits together. Returns the bit offset after them.
+/// Reads the raw bits of some keys, starting at bit offset `bit`. `N` keys are read from one 8-byte
+/// load, so they may have at most 56 bits together. Returns the bit offset after them.
 fn read_offsets<const N: usize>(
     bytes: &[u8],
     mut bit: usize,

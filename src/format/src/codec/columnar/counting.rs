@@ -7,7 +7,8 @@ use foldhash::fast::RandomState;
 
 use crate::codec::columnar::bins::{NUMBER_BITS, Rounding, number};
 
-/// The number of distinct keys above which the encoder tries to drop low bits, for a column of `keys` keys.
+/// The number of distinct keys above which the encoder tries to drop low bits, for a column of
+/// `keys` keys.
 pub(crate) fn max_distinct(keys: usize) -> usize {
     match keys {
         200_000.. => 4000,
@@ -15,12 +16,12 @@ pub(crate) fn max_distinct(keys: usize) -> usize {
     }
 }
 
-/// The unit that is counted: two words, such as the assignment and the start of a lease. If there are too many distinct
-/// pairs, the lowest bits of the second word are dropped.
+/// The unit that is counted: two words, such as the assignment and the start of a lease. If there
+/// are too many distinct pairs, the lowest bits of the second word are dropped.
 type Pair = (u64, u64);
 
-/// A new hash table has this many slots for each expected pair, because the branch after a collision is often mispredicted.
-/// The table grows when it is half full.
+/// A new hash table has this many slots for each expected pair, because the branch after a
+/// collision is often mispredicted. The table grows when it is half full.
 const SLOTS_PER_PAIR: usize = 8;
 
 /// Marks a slot of the hash table that has no pair.
@@ -36,13 +37,15 @@ pub(crate) struct KeyCounts {
     pub(crate) rounding: Rounding,
     /// Number of keys that were added.
     added: usize,
-    /// Number of keys that [`extend`](Self::extend) skips, because they were added before [`finish`](Self::finish).
+    /// Number of keys that [`extend`](Self::extend) skips, because they were added before
+    /// [`finish`](Self::finish).
     to_skip: usize,
     /// Maximum number of distinct pairs.
     limit: usize,
     /// An open-addressing hash table of indexes into `distinct`. Its length is a power of two.
     slots: Vec<u32>,
-    /// The seed is random, so that a batch can't be made to collide. The result does not depend on it.
+    /// The seed is random, so that a batch can't be made to collide. The result does not depend on
+    /// it.
     hasher: RandomState,
 }
 
@@ -61,9 +64,10 @@ impl KeyCounts {
         }
     }
 
-    /// Counts `keys` keys, which `add` adds with [`extend`](Self::extend). If far more than [`max_distinct`] of them are
-    /// distinct, `round` is asked how to drop some number of low bits, and `add` is called again. The result has
-    /// overflowed if no bits were dropped that bring the keys below the limit.
+    /// Counts `keys` keys, which `add` adds with [`extend`](Self::extend). If far more than
+    /// [`max_distinct`] of them are distinct, `round` is asked how to drop some number of low bits,
+    /// and `add` is called again. The result has overflowed if no bits were dropped that bring the
+    /// keys below the limit.
     pub(crate) fn of(
         keys: usize,
         add: impl Fn(&mut Self),
@@ -89,14 +93,16 @@ impl KeyCounts {
         self.slots.fill(FREE);
     }
 
-    /// Counts the pair of each item, without dropping bits. The result has overflowed if more than `limit` are distinct.
+    /// Counts the pair of each item, without dropping bits. The result has overflowed if more than
+    /// `limit` are distinct.
     pub(crate) fn exact<T>(items: &[T], limit: usize, pair: impl Fn(&T) -> Pair + Copy) -> Self {
         let mut counts = Self::new(items.len(), limit);
         counts.extend(items, pair);
         counts
     }
 
-    /// After an overflow, counts the remaining keys without a limit. `add` must add the same keys as before.
+    /// After an overflow, counts the remaining keys without a limit. `add` must add the same keys
+    /// as before.
     pub(crate) fn finish(&mut self, add: impl Fn(&mut Self)) {
         if self.overflowed() {
             self.limit = self.indexes.len();
@@ -105,7 +111,8 @@ impl KeyCounts {
         }
     }
 
-    /// Whether there are more distinct pairs than the limit. If so, the remaining keys need not be added.
+    /// Whether there are more distinct pairs than the limit. If so, the remaining keys need not be
+    /// added.
     pub(crate) fn overflowed(&self) -> bool {
         self.distinct.len() > self.limit
     }
@@ -173,8 +180,8 @@ impl KeyCounts {
         }
     }
 
-    /// Whether the remaining keys will probably double the number of distinct pairs. The chance that a key is new is about
-    /// the share of the keys that have occurred only once (Good, 1953).
+    /// Whether the remaining keys will probably double the number of distinct pairs. The chance
+    /// that a key is new is about the share of the keys that have occurred only once (Good, 1953).
     fn expects_many_more(&self) -> bool {
         let singles = self
             .distinct
@@ -185,8 +192,8 @@ impl KeyCounts {
         singles as u64 * remaining as u64 > self.distinct.len() as u64 * self.added as u64
     }
 
-    /// The number of low bits to drop so that the number of distinct pairs becomes about half the limit. `None` if
-    /// no number is enough.
+    /// The number of low bits to drop so that the number of distinct pairs becomes about half the
+    /// limit. `None` if no number is enough.
     fn next_dropped_bits(&self) -> Option<u32> {
         let pairs = self
             .distinct
@@ -210,8 +217,8 @@ impl KeyCounts {
     }
 }
 
-/// Counts items until one has a new pair. Returns their number, and the slot for that pair. The loop calls no
-/// function, so that all its values stay in registers.
+/// Counts items until one has a new pair. Returns their number, and the slot for that pair. The
+/// loop calls no function, so that all its values stay in registers.
 #[inline(never)]
 fn count_known<T>(
     items: &[T],

@@ -108,8 +108,9 @@ impl Runs {
         }
     }
 
-    /// Writes the bases of the runs, then the leases. All runs share one base if all starts are near it. If that rule may
-    /// have chosen the larger layout and the leases fill a block, an estimate of both sizes decides.
+    /// Writes the bases of the runs, then the leases. All runs share one base if all starts are
+    /// near it. If that rule may have chosen the larger layout and the leases fill a block, an
+    /// estimate of both sizes decides.
     fn write_starts(&mut self, rows: &[Row], nodes: usize, out: &mut Vec<u8>) {
         let earliest = self.bases.iter().copied().min().unwrap_or_default();
         let all_within = |time| {
@@ -138,7 +139,8 @@ impl Runs {
         self.write_leases(rows, nodes, out);
     }
 
-    /// Whether the starts probably take fewer bytes with the base `earliest` for all runs than with their own bases.
+    /// Whether the starts probably take fewer bytes with the base `earliest` for all runs than with
+    /// their own bases.
     fn is_shared_base_smaller(&self, rows: &[Row], nodes: usize, earliest: u64) -> bool {
         // If the holder predicts the start, the estimate must see both.
         let has_holders = depends_on_holder(rows, nodes, Row::physical_start);
@@ -166,7 +168,8 @@ impl Runs {
         estimate_cost(shared, rows.len()) <= estimate_cost(own, rows.len()) + bases_cost
     }
 
-    /// Whether starts differ more between runs than within them, judged by the last lease of each run.
+    /// Whether starts differ more between runs than within them, judged by the last lease of each
+    /// run.
     fn runs_start_apart(&self, rows: &[Row], earliest: u64) -> bool {
         let between = self.bases.iter().map(|base| base - earliest);
         let within = self
@@ -181,7 +184,8 @@ impl Runs {
         column::write(&keys, out);
     }
 
-    /// The keys for the bases: either the bases, or the differences between neighbours together with the first base.
+    /// The keys for the bases: either the bases, or the differences between neighbours together
+    /// with the first base.
     fn base_keys(&self, earliest: u64) -> (Option<u64>, Vec<u64>) {
         let steps: Vec<u64> = adjacent_pairs(&self.bases)
             .map(|(previous, base)| zigzag(base as i64 - previous as i64))
@@ -215,7 +219,8 @@ impl Runs {
         column::write_counted(&counts, keys, || &starts, out);
     }
 
-    /// Counts the pairs of assignment and start. Gives up early if there are too many assignments for the joint layout.
+    /// Counts the pairs of assignment and start. Gives up early if there are too many assignments
+    /// for the joint layout.
     fn count_joint_keys<'a>(
         &self,
         rows: &[Row],

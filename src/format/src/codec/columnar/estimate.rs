@@ -1,7 +1,7 @@
 //! Estimates from samples, with which the encoder chooses a layout without writing all of them.
 //!
-//! A wrong estimate makes a batch larger, never invalid. All arithmetic is in integers, so that the choices are the same
-//! on every machine.
+//! A wrong estimate makes a batch larger, never invalid. All arithmetic is in integers, so that the
+//! choices are the same on every machine.
 
 use crate::codec::bits::bit_length;
 use crate::codec::columnar::MAX_START_OFFSET;
@@ -17,8 +17,8 @@ const SAMPLE_SIZE: usize = 512;
 /// Maximum number of leases that [`depends_on_holder`] looks at.
 const MAX_COMPARED_LEASES: usize = 4096;
 
-/// The positions of a sample of `len` keys, ascending. They have no fixed stride, which could select the same partition
-/// of each table.
+/// The positions of a sample of `len` keys, ascending. They have no fixed stride, which could
+/// select the same partition of each table.
 pub(crate) fn sample_positions(len: usize) -> impl Iterator<Item = usize> {
     let stride = len.div_ceil(SAMPLE_SIZE).max(1);
     let parts = (0..len).step_by(stride).zip(0..);
@@ -34,8 +34,9 @@ pub(crate) fn sample<K: Copy + Into<u64>>(keys: &[K]) -> Vec<u64> {
 
 /// Estimates the size of a column of `len` keys from a sample of them, in units of 1/256 bit.
 ///
-/// A key that is repeated in the sample costs what its frequency says. Any other key costs what the density around it says,
-/// which follows from the distance to its nearest neighbour (Kozachenko and Leonenko, 1987).
+/// A key that is repeated in the sample costs what its frequency says. Any other key costs what the
+/// density around it says, which follows from the distance to its nearest neighbour (Kozachenko and
+/// Leonenko, 1987).
 pub(crate) fn estimate_cost(mut sample: Vec<u64>, len: usize) -> u64 {
     /// The constant term of that estimate: 1 + γ / ln 2 bits, γ being Euler's constant.
     const NEIGHBOUR_BIAS: u64 = 469;
@@ -66,7 +67,8 @@ pub(crate) fn estimate_cost(mut sample: Vec<u64>, len: usize) -> u64 {
     keys_cost * len as u64 / sample.len() as u64 + bins_cost
 }
 
-/// Drops `bits` bits of all keys, if a sample of the keys shows that these bits can't be compressed.
+/// Drops `bits` bits of all keys, if a sample of the keys shows that these bits can't be
+/// compressed.
 pub(crate) fn round_all<K: Copy + Into<u64>>(keys: &[K], bits: u32) -> Option<Rounding> {
     let rounding = Rounding {
         bits,
@@ -75,8 +77,8 @@ pub(crate) fn round_all<K: Copy + Into<u64>>(keys: &[K], bits: u32) -> Option<Ro
     are_low_bits_random(sample(keys), bits).then_some(rounding)
 }
 
-/// Like [`round_all`], or else for large numbers only. That suits the starts of a table in which some leases have moved:
-/// most are 0, relative to the base, and the others are scattered.
+/// Like [`round_all`], or else for large numbers only. That suits the starts of a table in which
+/// some leases have moved: most are 0, relative to the base, and the others are scattered.
 pub(crate) fn round_all_or_large(keys: &[u64], bits: u32) -> Option<Rounding> {
     if let Some(rounding) = round_all(keys, bits) {
         return Some(rounding);
@@ -91,12 +93,14 @@ pub(crate) fn round_all_or_large(keys: &[u64], bits: u32) -> Option<Rounding> {
     are_low_bits_random(large, bits).then_some(Rounding { bits, exact_below })
 }
 
-/// Whether the lowest `bits` bits of some keys are not worth compressing: in their sample, these bits are not equal
-/// more often than random bits. That must hold among all keys, and among those whose other bits are equal.
+/// Whether the lowest `bits` bits of some keys are not worth compressing: in their sample, these
+/// bits are not equal more often than random bits. That must hold among all keys, and among those
+/// whose other bits are equal.
 fn are_low_bits_random(mut sample: Vec<u64>, bits: u32) -> bool {
     sample.sort_unstable();
     let neighbours = count_equal_pairs(&sample, bits);
-    // Keys can also cluster without being equal, so the test is repeated without their very lowest bits.
+    // Keys can also cluster without being equal, so the test is repeated without their very lowest
+    // bits.
     for ignored_bits in [0, bits.saturating_sub(4), bits.saturating_sub(2)] {
         let expected = neighbours >> (bits - ignored_bits);
         if !is_near_expected(count_equal_pairs(&sample, ignored_bits), expected) {
@@ -110,7 +114,8 @@ fn are_low_bits_random(mut sample: Vec<u64>, bits: u32) -> bool {
     is_near_expected(count_equal_pairs(&sample, 0), count_pairs(&sample) >> bits)
 }
 
-/// With a quarter more equal pairs than expected, up to a third of a bit per key is lost. The last term allows for chance.
+/// With a quarter more equal pairs than expected, up to a third of a bit per key is lost. The last
+/// term allows for chance.
 fn is_near_expected(equal_pairs: u64, expected: u64) -> bool {
     equal_pairs <= expected + expected / 4 + (2 + 3 * expected.isqrt()).min(8)
 }
@@ -125,11 +130,12 @@ fn count_pairs(numbers: &[u64]) -> u64 {
     (numbers.len() * numbers.len().saturating_sub(1) / 2) as u64
 }
 
-/// Whether a `field` of a lease depends on its holder, as the start does after the restart of a node.
+/// Whether a `field` of a lease depends on its holder, as the start does after the restart of a
+/// node.
 ///
-/// Each lease is compared with the previous lease of its holder. It is also compared with the lease that would be the
-/// previous one if holders were shuffled. There is a dependence if the first comparison finds fewer differing bits, by more
-/// than chance explains.
+/// Each lease is compared with the previous lease of its holder. It is also compared with the lease
+/// that would be the previous one if holders were shuffled. There is a dependence if the first
+/// comparison finds fewer differing bits, by more than chance explains.
 pub(crate) fn depends_on_holder(rows: &[Row], nodes: usize, field: impl Fn(&Row) -> u64) -> bool {
     let skipped = rows.len().saturating_sub(MAX_COMPARED_LEASES + nodes) / 2;
     let rows = &rows[skipped..rows.len() - skipped];

@@ -1,4 +1,5 @@
-//! The own expirations of a `columnar` batch: which leases have one, and their physical and logical parts.
+//! The own expirations of a `columnar` batch: which leases have one, and their physical and logical
+//! parts.
 
 use crate::codec::columnar::column::{self, Column};
 use crate::codec::columnar::logicals::{self, LogicalParts, Timestamped};

@@ -1,5 +1,6 @@
-//! The header of a `columnar` batch: magic, version, length and checksum. The other formats need the header
-//! of the [stored record](crate::codec::record) for that; a `columnar` batch is stored without it.
+//! The header of a `columnar` batch: magic, version, length and checksum. The other formats need
+//! the header of the [stored record](crate::codec::record) for that; a `columnar` batch is stored
+//! without it.
 
 use crate::codec::format::{DecodeError, DecodeErrorKind};
 use crate::codec::header::{RecordFormatError, checksum, verify_header};
@@ -14,8 +15,8 @@ pub const VERSION: u8 = 3;
 /// Magic (4 bytes), version (1), length of the whole batch (4), CRC-32 of all other bytes (4).
 pub(crate) const HEADER_SIZE: usize = 13;
 
-/// Writes the header of the batch that begins at `start` and has [`HEADER_SIZE`] bytes reserved for it.
-/// Returns `None` if the batch has 4 GiB or more.
+/// Writes the header of the batch that begins at `start` and has [`HEADER_SIZE`] bytes reserved for
+/// it. Returns `None` if the batch has 4 GiB or more.
 pub(crate) fn write(out: &mut [u8], start: usize) -> Option<()> {
     let batch = out.get_mut(start..)?;
     let len = u32::try_from(batch.len()).ok()?.to_le_bytes();

@@ -1,8 +1,8 @@
 //! The logical parts of the starts or the own expirations of a `columnar` batch.
 //!
-//! A hybrid clock counts within a millisecond, so a logical part is mostly an earlier one plus a fixed step. A
-//! [`Predictor`] says which earlier one. Only the **residuals** are stored, the differences from the predictions, and of
-//! these only the ones that are not 0.
+//! A hybrid clock counts within a millisecond, so a logical part is mostly an earlier one plus a
+//! fixed step. A [`Predictor`] says which earlier one. Only the **residuals** are stored, the
+//! differences from the predictions, and of these only the ones that are not 0.
 
 use std::hint::select_unpredictable;
 
@@ -24,7 +24,8 @@ const SAMPLE_SIZE: usize = 256;
 /// Number of sequences of items from which a predictor is chosen.
 const WINDOWS: usize = 4;
 
-/// Number of items of such a sequence. Only the last ones are in the sample, the others fill the history.
+/// Number of items of such a sequence. Only the last ones are in the sample, the others fill the
+/// history.
 const WINDOW_SIZE: usize = 256;
 
 /// An item with a timestamp.
@@ -103,8 +104,8 @@ impl History {
     }
 }
 
-/// Predicts a logical part as the previous one in its context plus a step, or as 0 if there is none. Predictions begin
-/// anew in each block, so that a reader can skip blocks.
+/// Predicts a logical part as the previous one in its context plus a step, or as 0 if there is
+/// none. Predictions begin anew in each block, so that a reader can skip blocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Predictor {
     context: Context,
@@ -112,7 +113,8 @@ struct Predictor {
 }
 
 impl Predictor {
-    /// The predictor with the smallest residuals in a sample. `None` if none is worth the time to read it.
+    /// The predictor with the smallest residuals in a sample. `None` if none is worth the time to
+    /// read it.
     #[inline(never)]
     fn choose<T: Timestamped>(items: &[T]) -> Option<Self> {
         let parts = items.chunks(items.len().div_ceil(WINDOWS).max(WINDOW_SIZE));
@@ -129,7 +131,8 @@ impl Predictor {
         let mut best_cost = estimate_cost(unpredicted.collect(), items.len());
         let mut best = None;
         for context in Context::ALL {
-            // Estimates vary by chance. So a predictor must save an eighth, and an eighth of a bit for each item.
+            // Estimates vary by chance. So a predictor must save an eighth, and an eighth of a bit
+            // for each item.
             let Some(max_cost) = (best_cost - best_cost / 8).checked_sub(32 * items.len() as u64)
             else {
                 break;
@@ -275,7 +278,8 @@ pub(crate) struct LogicalParts<'a> {
 }
 
 impl<'a> LogicalParts<'a> {
-    /// Locates the logical parts of `item_count` items, and moves the reader behind them. Without items they take no bytes.
+    /// Locates the logical parts of `item_count` items, and moves the reader behind them. Without
+    /// items they take no bytes.
     pub(crate) fn find(
         reader: &mut Reader<'a>,
         field: &'static str,
@@ -316,8 +320,8 @@ impl<'a> LogicalParts<'a> {
         }
     }
 
-    /// Sets the logical parts of consecutive items, which must be 0. `first` is the number of the first item, a result of
-    /// [`first_needed`](Self::first_needed).
+    /// Sets the logical parts of consecutive items, which must be 0. `first` is the number of the
+    /// first item, a result of [`first_needed`](Self::first_needed).
     pub(crate) fn add_to<T: Timestamped>(
         &self,
         first: usize,

@@ -7,7 +7,8 @@ use crate::codec::columnar::series::Series;
 use crate::codec::format::DecodeError;
 use crate::codec::reader::{self, Reader};
 
-/// Adds the positions of the items that are `selected` to a list. `first` is the position of the first item.
+/// Adds the positions of the items that are `selected` to a list. `first` is the position of the
+/// first item.
 #[inline]
 pub(crate) fn select<T>(
     items: &[T],
@@ -48,7 +49,8 @@ pub(crate) fn write_first(count: usize, out: &mut Vec<u8>) {
     }
 }
 
-/// Encoded positions: their number, and a column with the number of items between each and the previous one.
+/// Encoded positions: their number, and a column with the number of items between each and the
+/// previous one.
 #[derive(Clone, Debug)]
 pub(crate) struct Positions<'a> {
     gaps: Column<'a>,
@@ -57,8 +59,8 @@ pub(crate) struct Positions<'a> {
 }
 
 impl<'a> Positions<'a> {
-    /// Locates the positions in a list of `item_count` items, and moves the reader behind them. For an empty list they
-    /// take no bytes.
+    /// Locates the positions in a list of `item_count` items, and moves the reader behind them. For
+    /// an empty list they take no bytes.
     pub(crate) fn find(
         reader: &mut Reader<'a>,
         field: &'static str,
@@ -82,8 +84,8 @@ impl<'a> Positions<'a> {
         self.len() == self.item_count && self.gaps.constant() == Some(0)
     }
 
-    /// Decodes the positions in a range of items. Returns how many positions are before the range, and those in it,
-    /// relative to its start.
+    /// Decodes the positions in a range of items. Returns how many positions are before the range,
+    /// and those in it, relative to its start.
     pub(crate) fn read(
         &self,
         items: Range<usize>,

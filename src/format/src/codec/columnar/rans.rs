@@ -1,10 +1,10 @@
-//! The entropy coder of `columnar`: rANS, range asymmetric numeral systems (Duda, "Asymmetric numeral
-//! systems", 2013).
+//! The entropy coder of `columnar`: rANS, range asymmetric numeral systems (Duda, "Asymmetric
+//! numeral systems", 2013).
 //!
-//! A symbol with the relative frequency p takes −log₂ p bits on average. Four interleaved states code pairs
-//! of symbols in turn, so that a CPU can decode several symbols in parallel. The decoder refills a state with
-//! 32 bits after a pair if it has fallen below 2^32. The encoder does the reverse, from the last symbol to
-//! the first.
+//! A symbol with the relative frequency p takes −log₂ p bits on average. Four interleaved states
+//! code pairs of symbols in turn, so that a CPU can decode several symbols in parallel. The decoder
+//! refills a state with 32 bits after a pair if it has fallen below 2^32. The encoder does the
+//! reverse, from the last symbol to the first.
 
 use std::hint::select_unpredictable;
 
@@ -34,8 +34,8 @@ struct Span {
     start: u32,
     /// The sum of the frequencies of all other symbols.
     others: u64,
-    /// x / frequency is (x + `increment`) × `inverse` / 2^(64 + `shift`), rounded down (Robison, "N-bit
-    /// unsigned division via N-bit multiply-add", 2005).
+    /// x / frequency is (x + `increment`) × `inverse` / 2^(64 + `shift`), rounded down (Robison,
+    /// "N-bit unsigned division via N-bit multiply-add", 2005).
     inverse: u64,
     increment: u32,
     shift: u32,
@@ -103,7 +103,8 @@ impl Encoder {
         let spans = self.spans.as_slice();
         let lanes = lane_count(values.len());
         let mut states = [MIN_STATE; LANES];
-        // The words are filled from the end, because the decoder first needs the word that is written last.
+        // The words are filled from the end, because the decoder first needs the word that is
+        // written last.
         let mut words = [[0; 4]; BLOCK_SIZE / 2];
         let mut first = words.len();
         let shift = 64 - 2 * self.scale;
@@ -168,8 +169,8 @@ pub(crate) struct DecoderState<'a> {
 }
 
 impl<'a> DecoderState<'a> {
-    /// Starts at the first symbol of a block of `len` symbols. Returns `None` if the bytes have no valid
-    /// length.
+    /// Starts at the first symbol of a block of `len` symbols. Returns `None` if the bytes have no
+    /// valid length.
     pub(crate) fn of(bytes: &'a [u8], len: usize) -> Option<Self> {
         let mut states = [MIN_STATE; LANES];
         let (first, words) = bytes.split_at_checked(8 * lane_count(len))?;
@@ -205,8 +206,8 @@ impl Decoder {
         }
     }
 
-    /// Decodes the next symbols of a block of `len` symbols. Their number must be a multiple of 8, except at
-    /// the end of the block. Returns false if the block has too few words.
+    /// Decodes the next symbols of a block of `len` symbols. Their number must be a multiple of 8,
+    /// except at the end of the block. Returns false if the block has too few words.
     #[inline]
     pub(crate) fn read(
         &self,

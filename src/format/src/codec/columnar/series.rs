@@ -27,8 +27,8 @@ impl Series {
         Ok(Self::Explicit(entries))
     }
 
-    /// The entries in `range` of this series: entry 0 is `first`, each later entry is the previous one plus
-    /// `step` of the next key.
+    /// The entries in `range` of this series: entry 0 is `first`, each later entry is the previous
+    /// one plus `step` of the next key.
     pub(crate) fn prefix_sums(
         first: u64,
         column: &Column<'_>,

@@ -49,11 +49,11 @@ pub(crate) fn for_each_part(
 
 /// An encoded `columnar` batch that can be read in parts.
 ///
-/// Opening a view verifies the checksum and locates the columns. A table, a group or a row can then be read
-/// without decoding most of the others.
+/// Opening a view verifies the checksum and locates the columns. A table, a group or a row can then
+/// be read without decoding most of the others.
 ///
-/// Only what is read is checked. An error elsewhere, or later in the same block of 4,096 keys, stays
-/// undetected; [`decode`](crate::codec::decode) finds it.
+/// Only what is read is checked. An error elsewhere, or later in the same block of 4,096 keys,
+/// stays undetected; [`decode`](crate::codec::decode) finds it.
 ///
 /// # Examples
 ///
@@ -75,7 +75,8 @@ pub(crate) fn for_each_part(
 pub struct LeaseBatchView<'a> {
     common: HybridTimestamp,
     dictionary: Dictionary,
-    /// Number of runs. A run is a sequence of leases of consecutive partitions of one table or zone.
+    /// Number of runs. A run is a sequence of leases of consecutive partitions of one table or
+    /// zone.
     run_count: usize,
     /// The first group of each run.
     groups: Series,
@@ -118,14 +119,15 @@ impl<'a> LeaseBatchView<'a> {
     /// Opens an encoded batch.
     ///
     /// # Errors
-    /// If the checksum does not match, if anything but the leases themselves is invalid, or if there are more
-    /// leases than [`DecodeLimits::default`] allows.
+    /// If the checksum does not match, if anything but the leases themselves is invalid, or if
+    /// there are more leases than [`DecodeLimits::default`] allows.
     pub fn open(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         header::verify(bytes)?;
         Self::parse(bytes, DecodeLimits::default().max_leases, &mut |_, _| {})
     }
 
-    /// Reads all fields except the contents of the columns, and locates the columns. Calls `mark` like [`for_each_part`].
+    /// Reads all fields except the contents of the columns, and locates the columns. Calls `mark`
+    /// like [`for_each_part`].
     fn parse(
         bytes: &'a [u8],
         max_leases: usize,
@@ -257,8 +259,8 @@ impl<'a> LeaseBatchView<'a> {
         Ok(rows.iter().map(|row| self.to_lease(row)).collect())
     }
 
-    /// The row of a group, or `None` if the group has no lease. The time grows with the number of leases that
-    /// have an own expiration or a logical part that was not predicted.
+    /// The row of a group, or `None` if the group has no lease. The time grows with the number of
+    /// leases that have an own expiration or a logical part that was not predicted.
     ///
     /// # Errors
     /// As [`leases_of`](Self::leases_of).
@@ -321,7 +323,8 @@ impl<'a> LeaseBatchView<'a> {
         Ok(rows.split_off(wanted.start - first))
     }
 
-    /// Like [`read`](Self::read), for rows whose logical parts are not predicted from rows before the range.
+    /// Like [`read`](Self::read), for rows whose logical parts are not predicted from rows before
+    /// the range.
     fn read_from_restart(
         &self,
         runs: Range<usize>,
@@ -337,7 +340,8 @@ impl<'a> LeaseBatchView<'a> {
         let mut leases = self.leases.keys(wanted.start)?;
         let bins = self.bins.as_slice();
         let (mut symbols, mut offsets): (&[u16], &[u64]) = Default::default();
-        // A start relative to a base can only be out of range if the base is near one of the limits.
+        // A start relative to a base can only be out of range if the base is near one of the
+        // limits.
         let mut near_limit = false;
         for (run, base) in self.runs(runs).zip((0..).map(|run| bases.get(run))) {
             if base > MAX_PHYSICAL {
@@ -418,8 +422,9 @@ impl<'a> LeaseBatchView<'a> {
     }
 }
 
-/// All ones if a stored start is relative to the base of its run, otherwise 0. A mask is faster than a branch
-/// here: the two kinds of starts alternate at random, so that a CPU could not predict the branch.
+/// All ones if a stored start is relative to the base of its run, otherwise 0. A mask is faster
+/// than a branch here: the two kinds of starts alternate at random, so that a CPU could not predict
+/// the branch.
 #[inline]
 const fn base_mask(start: u64) -> u64 {
     ((start >= MAX_START_OFFSET) as u64).wrapping_sub(1)

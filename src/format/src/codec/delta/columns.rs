@@ -1,8 +1,8 @@
-//! The columns of a delta frame: the fields of its leases, and the positions of the leases that it replaces
-//! or removes.
+//! The columns of a delta frame: the fields of its leases, and the positions of the leases that it
+//! replaces or removes.
 //!
-//! Physical times are milliseconds relative to the common expiration *after* the delta, which is close to the
-//! start of new leases.
+//! Physical times are milliseconds relative to the common expiration *after* the delta, which is
+//! close to the start of new leases.
 
 use crate::codec::bits::{BitReader, BitWriter, bit_length};
 use crate::codec::format::DecodeError;
@@ -10,8 +10,9 @@ use crate::codec::integers;
 use crate::codec::reader::invalid;
 use crate::model::hlc::MAX_PHYSICAL;
 
-/// Maximum number of leases that a frame can replace. The same limit applies to added leases, and to removed ones. It
-/// bounds the memory that a reader allocates for columns that take no bits. A writer with more changes writes a snapshot.
+/// Maximum number of leases that a frame can replace. The same limit applies to added leases, and
+/// to removed ones. It bounds the memory that a reader allocates for columns that take no bits. A
+/// writer with more changes writes a snapshot.
 pub(crate) const MAX_CHANGES: usize = 1 << 24;
 
 /// A lease that a frame replaces or adds.
@@ -46,9 +47,9 @@ pub enum OwnExpiration {
     /// The lease has the common expiration.
     #[default]
     Common,
-    /// The lease expires this many milliseconds (not negative) after the physical part of its start, with the
-    /// logical part 0. All such leases of a frame have the same value. Newly granted leases are encoded like
-    /// this.
+    /// The lease expires this many milliseconds (not negative) after the physical part of its
+    /// start, with the logical part 0. All such leases of a frame have the same value. Newly
+    /// granted leases are encoded like this.
     AfterStart(i64),
     /// The lease has another expiration.
     At {
@@ -59,7 +60,8 @@ pub enum OwnExpiration {
     },
 }
 
-// Flag of a lease: it has the common expiration. Frequent flags have low bits, and a newly granted lease has no flag.
+// Flag of a lease: it has the common expiration. Frequent flags have low bits, and a newly granted
+// lease has no flag.
 const COMMON_EXPIRATION: u8 = 0x01;
 const ACCEPTED: u8 = 0x02;
 /// Flag of a lease: its holder and its start are those of the lease that it replaces.
@@ -69,7 +71,8 @@ const HAS_CANDIDATE: u8 = 0x10;
 /// Flag of a lease: its expiration is [`OwnExpiration::At`].
 const EXPLICIT_EXPIRATION: u8 = 0x20;
 
-/// The two flags that describe the expiration. With neither, the expiration is [`OwnExpiration::AfterStart`].
+/// The two flags that describe the expiration. With neither, the expiration is
+/// [`OwnExpiration::AfterStart`].
 const EXPIRATION_FLAGS: u8 = COMMON_EXPIRATION | EXPLICIT_EXPIRATION;
 const ALL_FLAGS: u8 = EXPIRATION_FLAGS | ACCEPTED | SAME_GRANT | NOT_PROLONGABLE | HAS_CANDIDATE;
 
@@ -199,14 +202,14 @@ const PARAMETER_WIDTH: u32 = 5;
 
 /// The code for the gaps between positions: a Rice code.
 ///
-/// The gaps between positions chosen at random have a geometric distribution, for which a Rice code with the
-/// right parameter is close to the entropy. Columns of [`integers`] would take up to 2 bits more per
-/// position. Each position takes at least 1 bit, so that a reader can check the count before it allocates
-/// memory.
+/// The gaps between positions chosen at random have a geometric distribution, for which a Rice code
+/// with the right parameter is close to the entropy. Columns of [`integers`] would take up to 2
+/// bits more per position. Each position takes at least 1 bit, so that a reader can check the count
+/// before it allocates memory.
 #[derive(Clone, Copy, Debug)]
 struct GapCode {
-    /// Whether a bit before each gap says that the gap is 0. This suits runs of positions, such as those of a
-    /// dropped table.
+    /// Whether a bit before each gap says that the gap is 0. This suits runs of positions, such as
+    /// those of a dropped table.
     runs: bool,
     parameter: u32,
 }
@@ -285,8 +288,8 @@ impl GapCode {
     }
 }
 
-/// The best Rice parameter for some gaps and the number of bits that they take. Only parameters close to the
-/// logarithm of the mean gap are tried.
+/// The best Rice parameter for some gaps and the number of bits that they take. Only parameters
+/// close to the logarithm of the mean gap are tried.
 fn best_parameter(gaps: impl Iterator<Item = u32> + Clone) -> (u32, u64) {
     let count = gaps.clone().count() as u64;
     let sum: u64 = gaps.clone().map(u64::from).sum();

@@ -19,8 +19,8 @@ pub(crate) const MAX_NAME_SIZE: usize = i32::MAX as usize;
 /// Number of bits of a node id.
 const NODE_ID_BITS: usize = 128;
 
-/// The dictionary of a delta log with the hashes of its entries. Deltas append to it; the indexes of existing
-/// entries never change.
+/// The dictionary of a delta log with the hashes of its entries. Deltas append to it; the indexes
+/// of existing entries never change.
 #[derive(Clone, Debug)]
 pub(crate) struct LogDictionary {
     pub(crate) entries: Arc<Dictionary>,
@@ -51,7 +51,8 @@ impl LogDictionary {
         hashes.fold(0, u64::wrapping_add)
     }
 
-    /// Appends entries, which must be new. The name indexes of the nodes can refer to the new names.
+    /// Appends entries, which must be new. The name indexes of the nodes can refer to the new
+    /// names.
     pub(crate) fn extended(
         self: &Arc<Self>,
         names: &[NodeName],

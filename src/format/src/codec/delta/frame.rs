@@ -27,7 +27,8 @@ const PREFIX_SIZE: usize = CHECKSUM_OFFSET + 4;
 
 // Flag of a frame: the new common expiration has a logical part.
 const LOGICAL: u8 = 0x01;
-// Flag of a frame: it has new dictionary entries. The next three flags are for removed, replaced and added leases.
+// Flag of a frame: it has new dictionary entries. The next three flags are for removed, replaced
+// and added leases.
 const ENTRIES: u8 = 0x02;
 const REMOVED: u8 = 0x04;
 const REPLACED: u8 = 0x08;
@@ -60,8 +61,8 @@ pub struct DeltaFrame {
     pub new_nodes: Vec<DictionaryNode>,
     /// Positions of the removed leases in the state before the delta, ascending.
     pub removed: Vec<u32>,
-    /// The replaced leases with their positions in the state before the delta, ascending. None of them is
-    /// removed.
+    /// The replaced leases with their positions in the state before the delta, ascending. None of
+    /// them is removed.
     pub replaced: Vec<(u32, DeltaLease)>,
     /// The added leases, ascending by group.
     pub added: Vec<(GroupId, DeltaLease)>,
@@ -262,7 +263,8 @@ impl Header {
         })
     }
 
-    /// Reads the body. `max_positions` limits the number of removed leases and that of replaced leases.
+    /// Reads the body. `max_positions` limits the number of removed leases and that of replaced
+    /// leases.
     pub(crate) fn read_body(
         self,
         bytes: &[u8],
@@ -335,7 +337,8 @@ fn read_logical(reader: &mut Reader<'_>) -> Result<u16, DecodeError> {
     }
 }
 
-/// Reads an unsigned LEB128 number. Unlike the variable-length integer of [`reader`], it is stored without adding 1.
+/// Reads an unsigned LEB128 number. Unlike the variable-length integer of [`reader`], it is stored
+/// without adding 1.
 fn read_unsigned(reader: &mut Reader<'_>, field: &'static str) -> Result<u64, DecodeError> {
     let value = reader.varint(field)?;
     Ok(value.wrapping_add(1) as u64)

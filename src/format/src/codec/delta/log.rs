@@ -18,17 +18,20 @@ use crate::model::row::Row;
 
 /// The state after some deltas on a snapshot. Clones share the leases.
 ///
-/// Formats differ in what they keep of a batch besides its leases. A delta log normalizes the snapshot, so that
-/// all writers and readers start from the same state: the common expiration is the most frequent one, and the
-/// dictionary contains exactly what the leases use, in order of first appearance. Deltas append to it.
+/// Formats differ in what they keep of a batch besides its leases. A delta log normalizes the
+/// snapshot, so that all writers and readers start from the same state: the common expiration is
+/// the most frequent one, and the dictionary contains exactly what the leases use, in order of
+/// first appearance. Deltas append to it.
 ///
 /// # Example
 ///
-/// A writer stores a snapshot, and then a delta that renews all leases and moves one. A reader follows it:
+/// A writer stores a snapshot, and then a delta that renews all leases and moves one. A reader
+/// follows it:
 ///
 /// ```
 /// # use std::collections::BTreeMap;
-/// # use leasehold_format::{DeltaLog, Format, HybridTimestamp, Incarnation, Lease, LeaseBatch, NodeId, decode, encode};
+/// # use leasehold_format::{DeltaLog, Format, HybridTimestamp, Incarnation, Lease, LeaseBatch};
+/// # use leasehold_format::{NodeId, decode, encode};
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let node1 = Incarnation { name: "node1".into(), id: NodeId::from_halves(0, 1) };
 /// let node2 = Incarnation { name: "node2".into(), id: NodeId::from_halves(0, 2) };
@@ -45,7 +48,8 @@ use crate::model::row::Row;
 /// let writer = DeltaLog::new(7, batch);
 /// let reader = DeltaLog::new(7, decode(&snapshot)?.batch);
 ///
-/// // The writer changes a clone of its batch. It lists the moved lease, but not those that it only renews.
+/// // The writer changes a clone of its batch. It lists the moved lease, but not those that it
+/// // only renews.
 /// let renewed = expiration.plus_millis(2_500);
 /// let new_lease = Lease::new(moved, &node2, expiration.plus_millis(500), renewed);
 /// let mut next = writer.batch().clone();
@@ -83,11 +87,11 @@ impl Default for DeltaLog {
 }
 
 impl DeltaLog {
-    /// Starts at the snapshot that was stored at `snapshot_revision`. `batch` is the batch as written or as
-    /// read.
+    /// Starts at the snapshot that was stored at `snapshot_revision`. `batch` is the batch as
+    /// written or as read.
     ///
-    /// Takes O(n) time for n leases, and copies them if the batch is not normalized yet. That is rare: after
-    /// a renewal most leases have the common expiration.
+    /// Takes O(n) time for n leases, and copies them if the batch is not normalized yet. That is
+    /// rare: after a renewal most leases have the common expiration.
     pub fn new(snapshot_revision: u64, batch: LeaseBatch) -> Self {
         Self::from_normalized(snapshot_revision, batch.normalized())
     }
@@ -106,9 +110,9 @@ impl DeltaLog {
         }
     }
 
-    /// Compares this log, which was read from the store, with an earlier one. Returns this log and the changed leases, as
-    /// [`apply`](Self::apply) does. If the rows of both are equal, this log shares those of `old`. Its digest is derived
-    /// from the digest of `old`.
+    /// Compares this log, which was read from the store, with an earlier one. Returns this log and
+    /// the changed leases, as [`apply`](Self::apply) does. If the rows of both are equal, this log
+    /// shares those of `old`. Its digest is derived from the digest of `old`.
     #[doc(hidden)]
     pub fn compare_with(mut self, old: &Self) -> (Self, Vec<LeaseChange>) {
         if self.batch.has_equal_rows(&old.batch) {
@@ -123,8 +127,9 @@ impl DeltaLog {
         (self, changes)
     }
 
-    /// For the writer of a snapshot: continues with the rows of `written`, which differs from the snapshot only in its
-    /// dictionary. Then the next batches still share rows with those before. `old` is the log that the snapshot replaces.
+    /// For the writer of a snapshot: continues with the rows of `written`, which differs from the
+    /// snapshot only in its dictionary. Then the next batches still share rows with those before.
+    /// `old` is the log that the snapshot replaces.
     #[must_use]
     #[doc(hidden)]
     pub fn continue_with(mut self, written: LeaseBatch, old: &Self) -> Self {
@@ -200,14 +205,15 @@ impl DeltaLog {
         self.renewed_from.is_some()
     }
 
-    /// Number of the delta that [`make_or_replace_delta`](Self::make_or_replace_delta) creates for these groups.
+    /// Number of the delta that [`make_or_replace_delta`](Self::make_or_replace_delta) creates for
+    /// these groups.
     pub fn next_index(&self, changed: &[GroupId]) -> u64 {
         let replaces_last = changed.is_empty() && self.ends_with_renewal();
         self.delta_index.saturating_add((!replaces_last).into())
     }
 
-    /// Like [`make_delta`](Self::make_delta), but if both the last delta and the new one only renew, the new one takes
-    /// the place of the last. So renewals do not make the log longer.
+    /// Like [`make_delta`](Self::make_delta), but if both the last delta and the new one only
+    /// renew, the new one takes the place of the last. So renewals do not make the log longer.
     ///
     /// # Errors
     ///
@@ -221,21 +227,22 @@ impl DeltaLog {
         before.as_ref().unwrap_or(self).make_delta(next, changed)
     }
 
-    /// Creates the next delta, which leads to the batch `next`. Returns the log after the delta and the
-    /// encoded frame.
+    /// Creates the next delta, which leads to the batch `next`. Returns the log after the delta and
+    /// the encoded frame.
     ///
-    /// `next` must have been made from this log's [`batch`](Self::batch). `changed` contains all groups
-    /// whose rows may differ (replaced, added, removed), ascending. All other rows must be unchanged; the
-    /// common expiration may have moved.
+    /// `next` must have been made from this log's [`batch`](Self::batch). `changed` contains all
+    /// groups whose rows may differ (replaced, added, removed), ascending. All other rows must be
+    /// unchanged; the common expiration may have moved.
     ///
-    /// Takes O(c · log n) time for c changed groups among n leases, and O(1) if none changed. The first delta
-    /// after a snapshot also computes the digest of all rows.
+    /// Takes O(c · log n) time for c changed groups among n leases, and O(1) if none changed. The
+    /// first delta after a snapshot also computes the digest of all rows.
     ///
     /// # Errors
     ///
-    /// If `changed` does not ascend or misses an added or removed group, if a changed row has the common expiration as its own,
-    /// or if there are more than 2^24 replaced, added or removed leases. In the last case, write a snapshot
-    /// instead. A replaced row that `changed` misses is detected only in debug builds.
+    /// If `changed` does not ascend or misses an added or removed group, if a changed row has the
+    /// common expiration as its own, or if there are more than 2^24 replaced, added or removed
+    /// leases. In the last case, write a snapshot instead. A replaced row that `changed` misses is
+    /// detected only in debug builds.
     pub fn make_delta(
         &self,
         next: LeaseBatch,
@@ -290,7 +297,8 @@ impl DeltaLog {
     }
 
     /// Applies the next frame of the log. Returns the log after the delta and the changed leases by
-    /// group. As in [`diff`](crate::model::diff::diff), a lease that was only prolonged has not changed.
+    /// group. As in [`diff`](crate::model::diff::diff), a lease that was only prolonged has not
+    /// changed.
     ///
     /// Takes O(1) time if only the common expiration changes: both batches then share their rows.
     ///

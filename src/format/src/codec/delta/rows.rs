@@ -1,4 +1,5 @@
-//! The rows of a delta: [`RowChanges`] finds them when a frame is made, [`RowEdit`] applies them to a state.
+//! The rows of a delta: [`RowChanges`] finds them when a frame is made, [`RowEdit`] applies them to
+//! a state.
 
 use crate::codec::delta::columns::{DeltaLease, Grant, MAX_CHANGES, OwnExpiration};
 use crate::codec::delta::dictionary::{LogDictionary, MAX_NAME_SIZE};
@@ -16,8 +17,8 @@ use crate::model::rows::Rows;
 /// Leases of a frame, each with its position or group.
 type DeltaLeases<Key> = Vec<(Key, DeltaLease)>;
 
-/// The rows that differ between two batches. They contain indexes into the dictionary of the log, which
-/// includes the new entries.
+/// The rows that differ between two batches. They contain indexes into the dictionary of the log,
+/// which includes the new entries.
 #[derive(Default)]
 pub(crate) struct RowChanges {
     /// Position in the old batch and old row.
@@ -120,7 +121,8 @@ impl RowChanges {
         replaced.chain(&self.added)
     }
 
-    /// The replaced and the added leases as a frame with the new common expiration `common` contains them.
+    /// The replaced and the added leases as a frame with the new common expiration `common`
+    /// contains them.
     pub(crate) fn to_delta_leases(
         &self,
         common: HybridTimestamp,
@@ -137,7 +139,8 @@ impl RowChanges {
     }
 }
 
-/// Converts a row of a batch with the dictionary `from` to the indexes of `entries`. Adds missing entries.
+/// Converts a row of a batch with the dictionary `from` to the indexes of `entries`. Adds missing
+/// entries.
 fn reindex(row: &Row, from: &Dictionary, entries: &mut DictionaryBuilder) -> Row {
     let (id, name) = from.node(row.holder());
     let holder = entries.intern_node(id, name);
@@ -176,16 +179,16 @@ fn to_delta_lease(
     }
 }
 
-/// The duration that a frame uses for [`OwnExpiration::AfterStart`]: the most frequent time from a start to an expiration.
-/// `None` if more leases share an expiration than share a duration.
+/// The duration that a frame uses for [`OwnExpiration::AfterStart`]: the most frequent time from a
+/// start to an expiration. `None` if more leases share an expiration than share a duration.
 fn frame_duration<'a>(rows: impl Iterator<Item = &'a Row> + Clone) -> Option<i64> {
     let (duration, count) = most_frequent(rows.clone().filter_map(duration_of))?;
     let (_, expiration_count) = most_frequent(rows.filter_map(Row::own_expiration))?;
     (count >= expiration_count).then_some(duration)
 }
 
-/// Milliseconds from the start to the own expiration of a lease. `None` if [`OwnExpiration::AfterStart`]
-/// cannot express the expiration.
+/// Milliseconds from the start to the own expiration of a lease. `None` if
+/// [`OwnExpiration::AfterStart`] cannot express the expiration.
 fn duration_of(row: &Row) -> Option<i64> {
     let own = row.own_expiration().filter(|own| own.logical() == 0)?;
     Some(millis_between(row.start(), own)).filter(|duration| *duration >= 0)
@@ -217,8 +220,8 @@ pub(crate) struct RowEdit {
 }
 
 impl RowEdit {
-    /// Checks the leases of a frame and converts them to rows. `dictionary` contains the new entries of the
-    /// frame, `common` is the new common expiration.
+    /// Checks the leases of a frame and converts them to rows. `dictionary` contains the new
+    /// entries of the frame, `common` is the new common expiration.
     pub(crate) fn new(
         old_rows: &Rows,
         delta: &DeltaFrame,
@@ -271,8 +274,8 @@ impl RowEdit {
         })
     }
 
-    /// The changed leases, ascending by group. Leases that were only prolonged are left out. Both batches
-    /// must have the dictionary of the log.
+    /// The changed leases, ascending by group. Leases that were only prolonged are left out. Both
+    /// batches must have the dictionary of the log.
     pub(crate) fn changes(&self, old: &LeaseBatch, new: &LeaseBatch) -> Vec<LeaseChange> {
         let mut changes = Vec::with_capacity(self.edits.len());
         for (group, new_row) in &self.edits {
@@ -290,8 +293,8 @@ impl RowEdit {
     }
 }
 
-/// Converts a lease of a frame to a row. `old` is the row that it replaces. Returns `None` if a time is out
-/// of range, or if the own expiration is the common one.
+/// Converts a lease of a frame to a row. `old` is the row that it replaces. Returns `None` if a
+/// time is out of range, or if the own expiration is the common one.
 fn resolve_row(
     group: GroupId,
     lease: &DeltaLease,

@@ -176,7 +176,8 @@ fn varint(value: i64) -> Vec<u8> {
 fn constant(key: u64) -> Vec<u8> {
     let low_bits = |value: u64, count| (0..count).map(move |bit| (value >> bit & 1) as u8);
     let len = (key + 1).ilog2() + 1;
-    // One bin, class 0, not adjacent. Then the key as a `number`, and the same width as the default bin.
+    // One bin, class 0, not adjacent. Then the key as a `number`, and the same width as the default
+    // bin.
     let mut bits = vec![1, 1, 0];
     bits.extend(low_bits(0, len.ilog2()));
     bits.push(1);

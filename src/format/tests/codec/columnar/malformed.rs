@@ -1,4 +1,5 @@
-//! Malformed batches are rejected with the offset of the error. `tests/decoders` covers random damage.
+//! Malformed batches are rejected with the offset of the error. `tests/decoders` covers random
+//! damage.
 
 use leasehold_format::codec::record::{self, RecordFormatError};
 use leasehold_format::codec::{
@@ -118,8 +119,8 @@ fn wrong_lease_count_is_rejected() {
     }
 }
 
-/// Tries every value of every byte. Returns the offsets at which another value encodes the same batch, and
-/// the number of rejected values.
+/// Tries every value of every byte. Returns the offsets at which another value encodes the same
+/// batch, and the number of rejected values.
 fn redundant_bytes(bytes: &[u8]) -> (Vec<usize>, usize) {
     let original = codec::decode(bytes).unwrap().batch;
     let (mut redundant, mut rejected) = (Vec::new(), 0);
@@ -145,8 +146,8 @@ fn redundant_bytes(bytes: &[u8]) -> (Vec<usize>, usize) {
     (redundant, rejected)
 }
 
-/// Another value of a byte is an error or another batch. Exceptions are bins that are wider than their keys
-/// need, other codes for the same bin, and unused assignments and bins.
+/// Another value of a byte is an error or another batch. Exceptions are bins that are wider than
+/// their keys need, other codes for the same bin, and unused assignments and bins.
 #[test]
 #[ignore = "slow"]
 fn encoding_has_few_redundant_bytes() {

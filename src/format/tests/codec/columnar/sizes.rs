@@ -34,10 +34,12 @@ fn workloads_are_near_their_entropy() {
     }
 }
 
-/// The writer chooses the bases and the layout of holders from estimates. Each file was written with the better choice.
+/// The writer chooses the bases and the layout of holders from estimates. Each file was written
+/// with the better choice.
 #[test]
 fn estimates_find_the_smaller_layout() {
-    // The first four files are from simulated clusters whose nodes keep giving up leases. The others are generated.
+    // The first four files are from simulated clusters whose nodes keep giving up leases. The
+    // others are generated.
     let files: [&[u8]; 6] = [
         include_bytes!("../../../samples/month.bin"),
         include_bytes!("../../data/layouts/month-day-5.bin"),

@@ -1,5 +1,5 @@
-//! The size has no jumps where the writer changes its layout: over holders, ages and table sizes, it stays
-//! near the number of random bits in the batch.
+//! The size has no jumps where the writer changes its layout: over holders, ages and table sizes,
+//! it stays near the number of random bits in the batch.
 
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::batch::LeaseBatch;
@@ -99,8 +99,8 @@ fn size_is_near_the_entropy_for_all_holders_ages_and_table_sizes() {
     );
 }
 
-/// The writer changes its layout somewhere in this range. The size that is left without the dictionary and the random
-/// choice of holders must not show where.
+/// The writer changes its layout somewhere in this range. The size that is left without the
+/// dictionary and the random choice of holders must not show where.
 #[test]
 fn size_has_no_jump_with_the_number_of_holders() {
     for (starts, age, moved) in [

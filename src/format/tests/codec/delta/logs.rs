@@ -160,7 +160,8 @@ fn changes(batch: &LeaseBatch, edit: &Edit) -> Changes {
     changes
 }
 
-/// Adds the leases whose own expiration equals the new common one. `set_common_expiration` requires this.
+/// Adds the leases whose own expiration equals the new common one. `set_common_expiration` requires
+/// this.
 fn add_affected_leases(batch: &LeaseBatch, common: HybridTimestamp, changes: &mut Changes) {
     for row in batch.rows() {
         if row.own_expiration() == Some(common) {
@@ -279,8 +280,8 @@ fn renewal_without_changes_shares_the_rows() {
     assert!(written.batch().shares_rows_with(writer.batch()));
 }
 
-/// In a new cluster no lease has the common expiration yet. The encoder therefore writes another common
-/// expiration than the batch has.
+/// In a new cluster no lease has the common expiration yet. The encoder therefore writes another
+/// common expiration than the batch has.
 #[test]
 fn snapshot_of_new_leases_starts_equal_chains() {
     let mut held = LeaseBatch::default();
@@ -326,7 +327,8 @@ fn snapshot_of_new_leases_starts_equal_chains() {
     }
 }
 
-/// If the new common expiration equals the own one of a row, the row keeps its own until it is edited.
+/// If the new common expiration equals the own one of a row, the row keeps its own until it is
+/// edited.
 #[test]
 fn own_expiration_equal_to_the_common_one_is_kept_until_edited() {
     let mut batch = Workload::Steady.with_tables(1);

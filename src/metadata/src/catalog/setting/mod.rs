@@ -1,7 +1,8 @@
 //! The declaration of settings.
 //!
-//! A setting is a field in a [`settings!`](crate::settings) block, with its type, default, help and [`Key`]. Its form in
-//! files, its range check and its storage follow from that. The crate `leasehold-cli` chooses which settings have a flag.
+//! A setting is a field in a [`settings!`](crate::settings) block, with its type, default, help and
+//! [`Key`]. Its form in files, its range check and its storage follow from that. The crate
+//! `leasehold-cli` chooses which settings have a flag.
 
 mod form;
 
@@ -25,7 +26,8 @@ pub use crate::catalog::setting::form::{Form, parse_bytes, to_text};
 ///     pub struct QueueSettings in "queue" {
 ///         /// Longest wait in the queue.
 ///         #[millis = "max_wait_ms"]
-///         max_wait: Duration = Duration::from_millis(500) => key("max-wait", Millis, Cluster).range(1, 60_000);
+///         max_wait: Duration = Duration::from_millis(500)
+///             => key("max-wait", Millis, Cluster).range(1, 60_000);
 ///     }
 /// }
 ///
@@ -78,7 +80,8 @@ macro_rules! settings {
             /// The settings of this section.
             pub const KEYS: &[$crate::catalog::setting::Key] = {
                 use $crate::catalog::setting::{Form::*, Scope::*, *};
-                // A repetition of a macro can't use the lines of another, so each declaration gets a name first.
+                // A repetition of a macro can't use the lines of another, so each declaration gets
+                // a name first.
                 $(
                     #[allow(unused, non_upper_case_globals)]
                     const $field: Declaration = Declaration {
@@ -99,7 +102,8 @@ macro_rules! settings {
 pub enum Scope {
     /// All drivers of a cluster. It is stored.
     Cluster,
-    /// The size of a cluster. It is stored, and a start changes it only if that is requested explicitly.
+    /// The size of a cluster. It is stored, and a start changes it only if that is requested
+    /// explicitly.
     Shape,
     /// One process.
     Process,
@@ -232,8 +236,8 @@ impl Key {
         self.form.write(&fields)
     }
 
-    /// Checks the type of a value, as it is written in a file or on the command line. Its range is checked later, together
-    /// with the other settings.
+    /// Checks the type of a value, as it is written in a file or on the command line. Its range is
+    /// checked later, together with the other settings.
     ///
     /// # Errors
     /// If the value has the wrong type.

@@ -17,25 +17,27 @@ const MAX_DRIFT_PERCENT: u64 = 5;
 /// The bytes that the change of one lease can usually add to a batch: a start of its own.
 const BYTES_PER_CHANGE: u64 = 4;
 
-/// The bytes that even a single change can add to a batch in `columnar`, because it may need another column.
+/// The bytes that even a single change can add to a batch in `columnar`, because it may need
+/// another column.
 const BYTES_PER_COLUMN: u64 = 64;
 
 /// A sample is used for at most this much cluster time.
 const MAX_SAMPLE_AGE: Duration = Duration::from_secs(3_600);
 
-/// Estimates the sizes of successive batches, because encoding each of them in every format would take too long.
+/// Estimates the sizes of successive batches, because encoding each of them in every format would
+/// take too long.
 ///
-/// It encodes some batches, the samples, and scales their sizes to the number of leases in the batches that follow. It takes a
-/// new sample as soon as the last one may be off by 5 %. That depends only on the batches, so the estimates are the same on
-/// every machine and at every speed.
+/// It encodes some batches, the samples, and scales their sizes to the number of leases in the
+/// batches that follow. It takes a new sample as soon as the last one may be off by 5 %. That
+/// depends only on the batches, so the estimates are the same on every machine and at every speed.
 #[derive(Debug, Default)]
 pub struct SizeEstimator {
     sample: Option<SizeSample>,
 }
 
 impl SizeEstimator {
-    /// Returns the sizes of the next batch, in which `changed` leases have changed other than by a renewal. The figures have
-    /// no times. A size is missing if the format can't store the batch.
+    /// Returns the sizes of the next batch, in which `changed` leases have changed other than by a
+    /// renewal. The figures have no times. A size is missing if the format can't store the batch.
     pub fn estimate(&mut self, batch: &LeaseBatch, changed: u32) -> ComparedFormats {
         if let Some(sample) = &mut self.sample {
             sample.changed_since += u64::from(changed);
@@ -56,8 +58,8 @@ impl SizeEstimator {
         formats
     }
 
-    /// Forgets the sample. Call this if the next batch does not follow the last one, because other batches were stored in
-    /// between.
+    /// Forgets the sample. Call this if the next batch does not follow the last one, because other
+    /// batches were stored in between.
     pub fn reset(&mut self) {
         self.sample = None;
     }
@@ -81,7 +83,8 @@ impl SizeSample {
         // After deltas, the dictionary can have nodes that a whole batch would leave out.
         let whole = batch.clone().normalized();
         let size = |format| Some(codec::encode(format, &whole).ok()?.len() as u64);
-        // `compact` has a byte for each missing partition, so a single lease can take hundreds of megabytes.
+        // `compact` has a byte for each missing partition, so a single lease can take hundreds of
+        // megabytes.
         let compact_bytes = if count_gaps(batch) as u64 > MAX_GROUPS {
             None
         } else {
@@ -98,7 +101,8 @@ impl SizeSample {
     }
 
     fn is_outdated(&self, batch: &LeaseBatch) -> bool {
-        // The leases of a node that is down are not renewed. That is no change, but they then need their own expiration.
+        // The leases of a node that is down are not renewed. That is no change, but they then need
+        // their own expiration.
         let not_renewed = count_own_expirations(batch).abs_diff(self.own_expirations);
         let drift_bytes = match self.changed_since + not_renewed {
             0 => 0,
@@ -119,8 +123,9 @@ fn count_own_expirations(batch: &LeaseBatch) -> u64 {
 
 /// The common expiration at which renewals alone will have made a batch noticeably larger.
 ///
-/// `compact` stores the duration of each lease as a varint, which needs another byte after 16 s, 35 minutes and 3 days. A
-/// lease takes at least 4 bytes, so the batch has grown by at most 5 % when a fifth of the leases has reached such a step.
+/// `compact` stores the duration of each lease as a varint, which needs another byte after 16 s, 35
+/// minutes and 3 days. A lease takes at least 4 bytes, so the batch has grown by at most 5 % when a
+/// fifth of the leases has reached such a step.
 fn aged_at(batch: &LeaseBatch) -> ClusterTime {
     let expiration = batch.common_expiration().time();
     let mut steps = Vec::with_capacity(batch.len());

@@ -1,4 +1,5 @@
-//! [`ComparedFormats`]: the sizes and times of batches in `naive`, `compact` and `columnar`, whichever of them is stored.
+//! [`ComparedFormats`]: the sizes and times of batches in `naive`, `compact` and `columnar`,
+//! whichever of them is stored.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,10 +24,11 @@ pub struct ComparedFormats {
 pub struct FormatFigures {
     /// Size of all batches, bytes. Null if it is not known, for example before the first sample.
     pub bytes: Option<u64>,
-    /// Whether the size is estimated from samples. It is exact for batches that were stored whole in this format.
+    /// Whether the size is estimated from samples. It is exact for batches that were stored whole
+    /// in this format.
     pub is_estimate: bool,
-    /// Time to encode the average batch, microseconds, without a store. It is the mean of the samples, scaled to the
-    /// size of that batch. Absent if there is no sample.
+    /// Time to encode the average batch, microseconds, without a store. It is the mean of the
+    /// samples, scaled to the size of that batch. Absent if there is no sample.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encode_us: Option<f64>,
     /// Time to decode the average batch, microseconds. It is calculated like `encode_us`.
@@ -94,7 +96,8 @@ pub(super) struct FormatSums {
     pub unknown_naive_bytes: u64,
     /// Number of estimated sizes.
     pub estimates: u64,
-    /// The size in the naive format of the batches whose rows have times. It is 0 only if there are none.
+    /// The size in the naive format of the batches whose rows have times. It is 0 only if there
+    /// are none.
     pub sampled_naive_bytes: u64,
     /// The sum of their times to encode, in the unit of [`encode_micros`].
     pub encode_time: u64,
@@ -136,12 +139,13 @@ impl FormatSums {
         self.decode_time = self.decode_time.saturating_add(later.decode_time);
     }
 
-    /// The figures of a number of `batches` that have `naive_bytes` in the naive format together. Batches without a size are
-    /// assumed to save as much as the others.
+    /// The figures of a number of `batches` that have `naive_bytes` in the naive format together.
+    /// Batches without a size are assumed to save as much as the others.
     pub(super) fn figures(&self, batches: u64, naive_bytes: u64) -> FormatFigures {
         let known_naive_bytes = naive_bytes.saturating_sub(self.unknown_naive_bytes);
         let bytes = scale(self.bytes, naive_bytes, known_naive_bytes);
-        // Samples are more frequent while a cluster grows, so their plain mean would be that of too small a batch.
+        // Samples are more frequent while a cluster grows, so their plain mean would be that of too
+        // small a batch.
         let mean = |sum: u64| {
             let time_of_all = scale(sum, naive_bytes, self.sampled_naive_bytes)?;
             decode_micros(time_of_all.checked_div(batches)?)

@@ -49,12 +49,13 @@ pub(crate) fn decode_bucket(entry: &Entry) -> Result<SizeSums, RecordError> {
     }
 }
 
-/// Returns the transaction that packs the oldest rows and merges the oldest packs, or `None` if nothing is due. Rows are due
-/// when their period ends at `pack_before` or earlier, and packs at `merge_before`. So a bucket is usually written once.
-/// May block.
+/// Returns the transaction that packs the oldest rows and merges the oldest packs, or `None` if
+/// nothing is due. Rows are due when their period ends at `pack_before` or earlier, and packs at
+/// `merge_before`. So a bucket is usually written once. May block.
 ///
-/// The transaction fails if the oldest row or pack is gone. So repeated or concurrent merges count no row twice. Values that
-/// can't be decoded are dropped: they must not keep later rows from being merged.
+/// The transaction fails if the oldest row or pack is gone. So repeated or concurrent merges count
+/// no row twice. Values that can't be decoded are dropped: they must not keep later rows from being
+/// merged.
 pub(crate) fn merge_transaction(
     store: &dyn Metastorage,
     pack_before: ClusterTime,
@@ -64,16 +65,19 @@ pub(crate) fn merge_transaction(
     let mut transaction = Transaction::default();
     let merge_until = merge_before.floor_to(limits.pack_period);
     let mut pack_until = pack_before.floor_to(limits.pack_period);
-    // The next write of a batch has the newest row as a condition, so that row keeps its key for as long as possible.
+    // The next write of a batch has the newest row as a condition, so that row keeps its key for as
+    // long as possible.
     let mut later_rows = time_range(SIZE_PREFIX, pack_until, None);
     later_rows.limit = Some(1);
     if store.range(&later_rows)?.is_empty() {
         pack_until = merge_until;
     }
-    // A store keeps deleted keys until they are compacted. A range from 0 would pass over all of them.
+    // A store keeps deleted keys until they are compacted. A range from 0 would pass over all of
+    // them.
     let merged_until = last_key_time(store, SIZE_BUCKET_PREFIX, merge_until)?.unwrap_or_default();
     let packed_until = last_key_time(store, SIZE_PACK_PREFIX, pack_until)?.unwrap_or(merged_until);
-    // Packs are read first. Otherwise a concurrent request could write a pack in between that this one writes and deletes.
+    // Packs are read first. Otherwise a concurrent request could write a pack in between that this
+    // one writes and deletes.
     merge_packs(store, merged_until, merge_until, limits, &mut transaction)?;
     pack_rows(store, packed_until, pack_until, limits, &mut transaction)?;
     Ok((!transaction.success.is_empty()).then_some(transaction))

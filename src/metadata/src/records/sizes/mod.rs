@@ -1,11 +1,13 @@
 //! Sizes of the stored batches over time.
 //!
-//! Each batch is stored with a [`SizeRecord`]. When the batch is compacted, the rows of its 10 minutes are packed into one value
-//! without loss. Later that pack is merged into a bucket, which has only their [`SizeSums`]. A [`SizeReport`] sums up rows,
-//! packs and buckets for a range of time.
+//! Each batch is stored with a [`SizeRecord`]. When the batch is compacted, the rows of its 10
+//! minutes are packed into one value without loss. Later that pack is merged into a bucket, which
+//! has only their [`SizeSums`]. A [`SizeReport`] sums up rows, packs and buckets for a range of
+//! time.
 //!
-//! The process that executes a write adds what the driver does not know to its row: the [`UnrecordedBytes`] of other
-//! writes, the [`FormatFigures`] of the formats that are not stored, and whether the process is still starting.
+//! The process that executes a write adds what the driver does not know to its row: the
+//! [`UnrecordedBytes`] of other writes, the [`FormatFigures`] of the formats that are not stored,
+//! and whether the process is still starting.
 
 mod estimator;
 mod formats;

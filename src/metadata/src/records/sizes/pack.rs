@@ -1,6 +1,7 @@
 //! Packs: successive size records in one value, without loss. docs/STORE.md describes the bytes.
 //!
-//! A store needs much more time and space for 240 keys than for one value that has all their content.
+//! A store needs much more time and space for 240 keys than for one value that has all their
+//! content.
 
 use leasehold_format::codec::DecodeError;
 use leasehold_format::codec::reader::{self, Reader, invalid};

@@ -20,8 +20,8 @@ const PACKS_PER_PAGE: usize = 16;
 /// [`read_last`] searches this much time first, because etcd reads a whole range to reverse it.
 const RECENT: Duration = Duration::from_secs(10 * 60);
 
-/// Reads the size records written at `since` or later and before `until`, oldest first. With `last`, only this number of
-/// the newest ones. May block.
+/// Reads the size records written at `since` or later and before `until`, oldest first. With
+/// `last`, only this number of the newest ones. May block.
 ///
 /// # Errors
 /// If the store can't be read or a row is of another build. Damaged rows are left out.
@@ -64,8 +64,8 @@ pub(crate) fn read_last(
     }
 }
 
-/// Reads about `limit` of the oldest size records written at `since` or later and before `until`. Also
-/// returns the `since` of the next page, if there may be more rows. May block.
+/// Reads about `limit` of the oldest size records written at `since` or later and before `until`.
+/// Also returns the `since` of the next page, if there may be more rows. May block.
 ///
 /// # Errors
 /// As [`read`].
@@ -106,7 +106,8 @@ pub fn read_page(
     }
 }
 
-/// The range of the packs that can have rows from `since` until before `until`. The key of a pack has the time of its last row.
+/// The range of the packs that can have rows from `since` until before `until`. The key of a pack
+/// has the time of its last row.
 pub(super) fn pack_range(since: ClusterTime, until: Option<ClusterTime>) -> Range {
     let end = until.map(|until| bucket_start(until) + MERGED_BUCKET);
     time_range(SIZE_PACK_PREFIX, since, end)
@@ -121,7 +122,8 @@ pub(super) fn rows_in_pack(pack: &Entry, range: &Range) -> Vec<Entry> {
     rows
 }
 
-/// Reads a range of rows from some packs, as a store would return it if the rows still had their keys.
+/// Reads a range of rows from some packs, as a store would return it if the rows still had their
+/// keys.
 fn read_packed(
     store: &dyn Metastorage,
     mut packs: Range,

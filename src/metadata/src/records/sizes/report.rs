@@ -22,7 +22,8 @@ pub const MAX_BUCKETS: u64 = 60_000;
 /// Smallest width of a bucket.
 pub const MIN_BUCKET: Duration = Duration::from_secs(1);
 
-/// Round widths in seconds, from 1 s to 28 days. Each is a multiple of the one before, so buckets can be joined.
+/// Round widths in seconds, from 1 s to 28 days. Each is a multiple of the one before, so buckets
+/// can be joined.
 const ROUND_WIDTHS: [u64; 16] = [
     1, 5, 10, 30, 60, 300, 600, 1_800, 3_600, 7_200, 21_600, 43_200, 86_400, 172_800, 345_600,
     2_419_200,
@@ -33,7 +34,8 @@ const ROUND_WIDTHS: [u64; 16] = [
 pub enum BucketWidth {
     /// This width, in whole milliseconds and at least [`MIN_BUCKET`].
     Fixed(Duration),
-    /// The smallest round width with which the stored part of the range has at most this many buckets.
+    /// The smallest round width with which the stored part of the range has at most this many
+    /// buckets.
     ForCount(u64),
 }
 
@@ -41,8 +43,8 @@ pub enum BucketWidth {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct SizeReport {
-    /// Width of the buckets, milliseconds. Where size records have been merged, it is rounded up to a multiple of
-    /// 10 minutes.
+    /// Width of the buckets, milliseconds. Where size records have been merged, it is rounded up
+    /// to a multiple of 10 minutes.
     #[serde(rename = "by_ms", with = "as_millis")]
     #[cfg_attr(feature = "schemars", schemars(with = "u64"))]
     pub by: Duration,
@@ -71,7 +73,8 @@ pub struct SizeBucket {
     pub batches: u64,
     /// Largest number of leases.
     pub leases: u64,
-    /// Size of all keys and values that were stored, bytes: the sum of `record_bytes` and `bookkeeping_bytes`.
+    /// Size of all keys and values that were stored, bytes: the sum of `record_bytes` and
+    /// `bookkeeping_bytes`.
     pub stored_bytes: u64,
     /// Size of the stored snapshots and deltas, bytes.
     pub record_bytes: u64,
@@ -79,14 +82,15 @@ pub struct SizeBucket {
     pub naive_bytes: u64,
     /// Size of the largest stored snapshot or delta, bytes.
     pub largest_bytes: u64,
-    /// Size of everything else, bytes: keys, heartbeats, size records, outages and the cluster record.
+    /// Size of everything else, bytes: keys, heartbeats, size records, outages and the cluster
+    /// record.
     pub bookkeeping_bytes: u64,
     /// The whole batches in three formats.
     pub formats: ComparedFormats,
 }
 
-/// The batches of a report whose size records have been merged into sums of 10 minutes. Such a sum can't be
-/// divided, so the report may include batches from outside the requested range.
+/// The batches of a report whose size records have been merged into sums of 10 minutes. Such a sum
+/// can't be divided, so the report may include batches from outside the requested range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct MergedRange {
@@ -129,8 +133,8 @@ impl From<RecordError> for ReportError {
 }
 
 impl SizeReport {
-    /// Sums up the batches written at `since` or later and before `until`. Reads in pages at the latest revision, which
-    /// must not be compacted meanwhile. May block.
+    /// Sums up the batches written at `since` or later and before `until`. Reads in pages at the
+    /// latest revision, which must not be compacted meanwhile. May block.
     ///
     /// # Errors
     /// See [`ReportError`].

@@ -63,22 +63,25 @@ pub struct SizeRecord {
     pub format: String,
     /// Whether the batch was stored whole in the layout `delta`.
     pub is_snapshot: bool,
-    /// Whether the process that stored the batch was still starting: it had not stored a renewal before. The rates per
-    /// day leave out such a batch and the time before it, in which the cluster may have been stopped.
+    /// Whether the process that stored the batch was still starting: it had not stored a renewal
+    /// before. The rates per day leave out such a batch and the time before it, in which the
+    /// cluster may have been stopped.
     pub is_startup: bool,
-    /// Size of all keys and values that were stored with the batch and since the previous one, bytes: the sum of
-    /// `record_bytes` and `bookkeeping_bytes`.
+    /// Size of all keys and values that were stored with the batch and since the previous one,
+    /// bytes: the sum of `record_bytes` and `bookkeeping_bytes`.
     pub stored_bytes: u64,
     /// Size of the record, bytes: the whole batch or the delta, with its header.
     pub record_bytes: u64,
-    /// Size of everything else, bytes: keys, heartbeats, size records, outages and the cluster record.
+    /// Size of everything else, bytes: keys, heartbeats, size records, outages and the cluster
+    /// record.
     pub bookkeeping_bytes: u64,
     /// Size of the whole batch in the naive format, bytes.
     pub naive_bytes: u64,
-    /// The whole batch in three formats. It has times only if a sample was stored with this size record.
+    /// The whole batch in three formats. It has times only if a sample was stored with this size
+    /// record.
     pub formats: ComparedFormats,
-    /// The part of `bookkeeping_bytes` that is not the batch's key, this size record, or the heartbeat of its
-    /// transaction.
+    /// The part of `bookkeeping_bytes` that is not the batch's key, this size record, or the
+    /// heartbeat of its transaction.
     #[serde(skip)]
     other_bytes: u64,
 }
@@ -137,7 +140,8 @@ impl SizeRecord {
         self.set_totals();
     }
 
-    /// Sets the estimated sizes of the batch, and the times of a sample if there are any. Exact sizes are not replaced.
+    /// Sets the estimated sizes of the batch, and the times of a sample if there are any. Exact
+    /// sizes are not replaced.
     pub fn set_formats(&mut self, estimates: ComparedFormats) {
         self.formats = estimates;
         self.set_exact_sizes();
@@ -197,7 +201,8 @@ impl SizeRecord {
         self.stored_bytes = self.record_bytes.saturating_add(self.bookkeeping_bytes);
     }
 
-    /// The numbers that are stored as varints, in their order. A size that is exact or unknown has no estimate, and is 0.
+    /// The numbers that are stored as varints, in their order. A size that is exact or unknown has
+    /// no estimate, and is 0.
     fn numbers(&self) -> [u64; 8] {
         let estimate =
             |figures: FormatFigures| figures.bytes.filter(|_| figures.is_estimate).unwrap_or(0);
@@ -252,7 +257,8 @@ impl SizeRecord {
         for number in self.numbers() {
             reader::put(&mut value, number as i64);
         }
-        // Times have a fixed length, so that a simulation stores as many bytes on a slow machine as on a fast one.
+        // Times have a fixed length, so that a simulation stores as many bytes on a slow machine as
+        // on a fast one.
         if self.formats.has_times() {
             for figures in self.formats.to_array() {
                 value.extend(encode_micros(figures.encode_us).to_le_bytes());
@@ -336,7 +342,8 @@ impl SizeRecord {
     }
 }
 
-/// Fails if an earlier build has written a row or a bucket, with a tag below `present_tag`. The error calls the value `what`.
+/// Fails if an earlier build has written a row or a bucket, with a tag below `present_tag`. The
+/// error calls the value `what`.
 pub(super) fn check_not_earlier(
     what: &'static str,
     entry: &Entry,

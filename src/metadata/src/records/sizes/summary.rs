@@ -1,4 +1,5 @@
-//! [`SizeSummary`]: the sums of size records with their means and rates, as commands and the HTTP API show them.
+//! [`SizeSummary`]: the sums of size records with their means and rates, as commands and the HTTP
+//! API show them.
 
 use std::time::Duration;
 
@@ -30,11 +31,13 @@ pub struct SizeSummary {
     #[serde(rename = "longest_renewal_gap_ms", default, with = "as_millis")]
     #[cfg_attr(feature = "schemars", schemars(with = "Option<u64>", !default))]
     pub longest_renewal_gap: Option<Duration>,
-    /// Size of all keys and values that were stored, bytes: the sum of `record_bytes` and `bookkeeping_bytes`.
+    /// Size of all keys and values that were stored, bytes: the sum of `record_bytes` and
+    /// `bookkeeping_bytes`.
     pub stored_bytes: u64,
     /// Size of the stored snapshots and deltas, bytes.
     pub record_bytes: u64,
-    /// The forms in which the batches were stored: some of `naive`, `compact`, `columnar` and `delta`.
+    /// The forms in which the batches were stored: some of `naive`, `compact`, `columnar` and
+    /// `delta`.
     pub stored_as: Vec<String>,
     /// Number of whole batches.
     pub snapshots: u64,
@@ -44,8 +47,8 @@ pub struct SizeSummary {
     pub deltas: u64,
     /// Size of the stored deltas, bytes.
     pub delta_bytes: u64,
-    /// Size of everything that is stored besides the batches, bytes: keys, heartbeats, size records, outages and
-    /// the cluster record.
+    /// Size of everything that is stored besides the batches, bytes: keys, heartbeats, size
+    /// records, outages and the cluster record.
     pub bookkeeping_bytes: u64,
     /// Size of all batches in the naive format, bytes.
     pub naive_bytes: u64,
@@ -57,9 +60,9 @@ pub struct SizeSummary {
     pub mean_stored_bytes: Option<f64>,
     /// `naive_bytes` divided by `stored_bytes`.
     pub ratio: Option<f64>,
-    /// The time of which the rates per day are the mean, milliseconds. It is the time from the first batch to the last,
-    /// without the times in which the cluster was stopped or starting. If it is less than a minute, this field and the
-    /// rates are null.
+    /// The time of which the rates per day are the mean, milliseconds. It is the time from the
+    /// first batch to the last, without the times in which the cluster was stopped or starting. If
+    /// it is less than a minute, this field and the rates are null.
     #[serde(rename = "rate_period_ms", default, with = "as_millis")]
     #[cfg_attr(feature = "schemars", schemars(with = "Option<u64>", !default))]
     pub rate_period: Option<Duration>,
@@ -77,8 +80,8 @@ pub struct SizeSummary {
     pub last: Option<RangeEnd>,
 }
 
-/// The stored bytes, by the reason for which they were written. If a batch changes both holders and tables, its
-/// bytes are split in proportion to the numbers of these changes.
+/// The stored bytes, by the reason for which they were written. If a batch changes both holders and
+/// tables, its bytes are split in proportion to the numbers of these changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct BytesByPurpose {
@@ -100,7 +103,8 @@ pub struct BytesByPurpose {
 pub struct RangeEnd {
     /// Number of leases.
     pub leases: u64,
-    /// Size of a lease in the first or the last whole batch of the range, bytes. Null if the range has only deltas.
+    /// Size of a lease in the first or the last whole batch of the range, bytes. Null if the range
+    /// has only deltas.
     pub bytes_per_lease: Option<f64>,
     /// Size of a lease in the naive format, bytes.
     pub naive_bytes_per_lease: Option<f64>,

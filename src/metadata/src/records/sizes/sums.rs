@@ -12,8 +12,8 @@ use crate::records::sizes::row::SizeRecord;
 /// First byte of a stored bucket. Earlier builds have written lower ones.
 pub(super) const BUCKET_TAG: u8 = 4;
 
-/// Sums, maxima and the first and last values of successive size records. The result does not depend on how the rows
-/// were grouped. Sums end at `u64::MAX`.
+/// Sums, maxima and the first and last values of successive size records. The result does not
+/// depend on how the rows were grouped. Sums end at `u64::MAX`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SizeSums {
     pub(super) batches: u64,
@@ -27,7 +27,8 @@ pub struct SizeSums {
     pub(super) naive_bytes: u64,
     pub(super) bookkeeping_bytes: u64,
     pub(super) delta_bytes: u64,
-    /// Batches that were stored whole, in both layouts, with the leases and bytes of the first and the last.
+    /// Batches that were stored whole, in both layouts, with the leases and bytes of the first and
+    /// the last.
     pub(super) whole: Series<[u64; 2]>,
     /// Batches that prolonged leases, with the times of the first and the last.
     pub(super) renewals: Series<ClusterTime>,
@@ -49,9 +50,10 @@ pub(super) struct RowValues {
     pub naive_bytes: u64,
 }
 
-/// The sums behind the rates per day. Each row counts together with the time since the row before it, so the first row does
-/// not count. Neither do the rows of a start, because the cluster may have been stopped before them, and because they grant
-/// leases that are not granted again every day.
+/// The sums behind the rates per day. Each row counts together with the time since the row before
+/// it, so the first row does not count. Neither do the rows of a start, because the cluster may
+/// have been stopped before them, and because they grant leases that are not granted again every
+/// day.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct RunningSums {
     pub time: Duration,
@@ -142,7 +144,8 @@ impl From<&SizeRecord> for SizeSums {
     }
 }
 
-/// A record with changes is split in proportion to their numbers. The renewal that comes with them is not counted.
+/// A record with changes is split in proportion to their numbers. The renewal that comes with them
+/// is not counted.
 fn split_by_purpose(row: &SizeRecord) -> [u64; 4] {
     let bytes = row.record_bytes;
     match row.changed {
@@ -231,7 +234,8 @@ impl SizeSums {
             .into()
     }
 
-    /// The measured times. They are stored last, and with a fixed length for the same reason as in a row.
+    /// The measured times. They are stored last, and with a fixed length for the same reason as in
+    /// a row.
     fn times(&mut self) -> impl Iterator<Item = &mut u64> {
         let sampled = self
             .formats

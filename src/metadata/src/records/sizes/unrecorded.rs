@@ -7,11 +7,13 @@ use crate::records::request::BatchWrite;
 use crate::records::scenario::SCENARIO_PREFIX;
 use crate::records::sizes::row::SizeRecord;
 
-/// The bytes that a watch of all keys has delivered, minus the bytes that the size records among them account for.
+/// The bytes that a watch of all keys has delivered, minus the bytes that the size records among
+/// them account for.
 ///
-/// These are heartbeats, outages, the cluster record, and rewritten old sizes. The next size record has them as bookkeeping. Each
-/// driver watches the writes of all drivers, so the count is right after a takeover or a lost acknowledgement too. The keys of
-/// a scenario don't count, because a real cluster would not write them.
+/// These are heartbeats, outages, the cluster record, and rewritten old sizes. The next size record
+/// has them as bookkeeping. Each driver watches the writes of all drivers, so the count is right
+/// after a takeover or a lost acknowledgement too. The keys of a scenario don't count, because a
+/// real cluster would not write them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct UnrecordedBytes {
     bytes: u64,
@@ -25,8 +27,8 @@ impl UnrecordedBytes {
         Self { bytes: 0, revision }
     }
 
-    /// Counts the next event of a watch of all keys. Returns the part for the decoder of leases: the changes of keys that
-    /// begin with [`LEASE_PREFIX`], if there are any.
+    /// Counts the next event of a watch of all keys. Returns the part for the decoder of leases:
+    /// the changes of keys that begin with [`LEASE_PREFIX`], if there are any.
     pub fn count(&mut self, mut event: WatchEvent) -> Option<WatchEvent> {
         let mut recorded = 0;
         for entry in event
@@ -51,8 +53,8 @@ impl UnrecordedBytes {
         (!event.changes.is_empty()).then_some(event)
     }
 
-    /// The bytes for the size record of this write. If the watch has not delivered the previous batch yet, the row of that batch
-    /// may include them already, so they are left to a later row.
+    /// The bytes for the size record of this write. If the watch has not delivered the previous
+    /// batch yet, the row of that batch may include them already, so they are left to a later row.
     pub const fn for_write(&self, write: &BatchWrite) -> u64 {
         if write.previous_revision <= self.revision {
             self.bytes

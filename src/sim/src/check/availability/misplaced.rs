@@ -14,9 +14,11 @@ use crate::cluster::event::ClusterEvent;
 /// The leases whose holder has no replica of their group.
 #[derive(Debug, Default)]
 pub(super) struct MisplacedLeases {
-    /// The start of each lease whose holder had no replica at the last search. Such a lease can be renewed until its wave begins.
+    /// The start of each lease whose holder had no replica at the last search. Such a lease can be
+    /// renewed until its wave begins.
     starts: GroupMap<HybridTimestamp>,
-    /// The groups whose holder has lost its replica, and when their lease ends at the latest. The replica may return too late.
+    /// The groups whose holder has lost its replica, and when their lease ends at the latest. The
+    /// replica may return too late.
     ends: GroupMap<ClusterTime>,
     have_replicas_moved: bool,
     /// Whether the current event may have changed the replicas of a group.
@@ -29,7 +31,8 @@ impl MisplacedLeases {
         self.ends.get(&group).is_some_and(|end| since <= *end)
     }
 
-    /// Notes whether an event can misplace a lease. `may_be_delayed` is true while faults may delay the leases of all groups.
+    /// Notes whether an event can misplace a lease. `may_be_delayed` is true while faults may delay
+    /// the leases of all groups.
     pub(super) fn on_cluster_event(&mut self, event: &ClusterEvent, may_be_delayed: bool) {
         self.have_replicas_moved |= matches!(event, ClusterEvent::ReplicasMoved);
         self.is_search_due |= match event {
@@ -40,7 +43,8 @@ impl MisplacedLeases {
             ClusterEvent::MemberState(..) | ClusterEvent::ReplicasMoved | ClusterEvent::Healed => {
                 true
             }
-            // If the store loses the command, the tables come back, but their leases have been denied.
+            // If the store loses the command, the tables come back, but their leases have been
+            // denied.
             ClusterEvent::TablesDropped(_) => true,
             // A holder can lose its replica while its lease is on the way.
             ClusterEvent::ServingStarted(_) => may_be_delayed && self.have_replicas_moved,

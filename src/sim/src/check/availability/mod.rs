@@ -1,5 +1,5 @@
-//! [`AvailabilityCheck`]: a partition may be unserved only while the injected faults leave no working driver, store and replica
-//! for it, plus the budget of those faults.
+//! [`AvailabilityCheck`]: a partition may be unserved only while the injected faults leave no
+//! working driver, store and replica for it, plus the budget of those faults.
 //!
 //! The check compares each time without a server with the allowances of the [`FaultModel`].
 
@@ -55,7 +55,8 @@ pub(crate) struct AvailabilityCheck {
     /// The outages that the current event has ended.
     ended: Vec<GroupOutage>,
     has_timed_requests: bool,
-    /// The highest rate at which a wall clock has run fast. A node can't distinguish that from many short freezes.
+    /// The highest rate at which a wall clock has run fast. A node can't distinguish that from
+    /// many short freezes.
     drift_ppm: u64,
 }
 
@@ -127,8 +128,8 @@ impl AvailabilityCheck {
         Ok(())
     }
 
-    /// An outage is a violation if nothing explains its start, or if it lasts beyond its deadline although a driver, the store
-    /// and a replica work.
+    /// An outage is a violation if nothing explains its start, or if it lasts beyond its deadline
+    /// although a driver, the store and a replica work.
     fn check_outage(
         &mut self,
         cluster: &Cluster,
@@ -144,7 +145,8 @@ impl AvailabilityCheck {
         } else {
             since
         };
-        // Finding the replicas is slow, and most outages are within their budget without the faults of those.
+        // Finding the replicas is slow, and most outages are within their budget without the faults
+        // of those.
         if self.is_explained(model, outage)
             && now <= self.deadline(model, outage, first, has_partial_faults, &[])
         {
@@ -206,7 +208,8 @@ impl AvailabilityCheck {
             || outage.since <= of_server.max(model.allowances.cluster.interrupts_until)
     }
 
-    /// The end of the budget of an outage that counts from `first`. The fault of any of `replicas` may delay the next lease.
+    /// The end of the budget of an outage that counts from `first`. The fault of any of `replicas`
+    /// may delay the next lease.
     fn deadline(
         &self,
         model: &FaultModel,
@@ -269,7 +272,8 @@ fn demanded_groups(cluster: &Cluster, model: &FaultModel) -> u64 {
 
 /// Whether the faults leave a working driver, store and replica for a group with these replicas.
 fn can_serve(cluster: &Cluster, model: &FaultModel, replicas: &[usize]) -> bool {
-    // Ignite's driver offers leases to any node in the topology, also to one that it does not reach.
+    // Ignite's driver offers leases to any node in the topology, also to one that it does not
+    // reach.
     let avoids_faulty_nodes = cluster.scenario().rules().tracks_node_health;
     (avoids_faulty_nodes || !model.faults.has_partial_faults())
         && !model.faults.driver(model.active).is_watch_late

@@ -22,8 +22,8 @@ pub(super) struct RepeatedOutages {
 }
 
 impl RepeatedOutages {
-    /// Joins an outage with the previous one of its group, if less than `max_gap` lies between them. Returns the start of
-    /// the first one.
+    /// Joins an outage with the previous one of its group, if less than `max_gap` lies between
+    /// them. Returns the start of the first one.
     pub(super) fn merge(
         &mut self,
         group: GroupId,
@@ -39,7 +39,8 @@ impl RepeatedOutages {
         repeated.from
     }
 
-    /// The time from which an outage counts: its own start, unless it was merged with earlier outages.
+    /// The time from which an outage counts: its own start, unless it was merged with earlier
+    /// outages.
     pub(super) fn first_start(&self, group: GroupId, since: ClusterTime) -> ClusterTime {
         match self.groups.get(&group) {
             Some(repeated) if repeated.to >= since => repeated.from,

@@ -12,7 +12,8 @@ use crate::check::allowances::prolong_if_open;
 pub(super) struct BrokenConnections {
     /// Until this time, a takeover may be due to a connection that the fault of a link has broken.
     reconnected_at: ClusterTime,
-    /// The paused nodes that may have a broken connection. Its time-out starts only when the node continues.
+    /// The paused nodes that may have a broken connection. Its time-out starts only when the node
+    /// continues.
     paused: BTreeSet<usize>,
 }
 

@@ -13,7 +13,8 @@ pub(super) struct Delays {
     pub link: Duration,
 }
 
-/// The longest delays that faults have recently added. Delayed requests can still be on their way after the fault.
+/// The longest delays that faults have recently added. Delayed requests can still be on their way
+/// after the fault.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RecentDelays {
     longest: Delays,
@@ -22,7 +23,8 @@ pub(super) struct RecentDelays {
 }
 
 impl RecentDelays {
-    /// Includes the delays of the present faults. `request` is the time of a round trip to the store under these faults.
+    /// Includes the delays of the present faults. `request` is the time of a round trip to the
+    /// store under these faults.
     pub(super) fn update(&mut self, now: ClusterTime, faults: &Faults, request: Duration) {
         if now > self.until {
             self.longest = Delays::default();

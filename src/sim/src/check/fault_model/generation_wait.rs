@@ -1,4 +1,5 @@
-//! [`GenerationWait`]: for how long a restored cluster may still wait for the leases of its earlier generation.
+//! [`GenerationWait`]: for how long a restored cluster may still wait for the leases of its earlier
+//! generation.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ pub(super) struct GenerationWait {
     total: Duration,
     /// The time that is left. It decreases while a driver is active.
     left: Duration,
-    /// The time that was left when the active driver could last store its progress. The next driver continues from there.
+    /// The time that was left when the active driver could last store its progress. The next
+    /// driver continues from there.
     stored_left: Duration,
     /// Since when the same driver has been able to store its progress.
     storable_since: ClusterTime,

@@ -2,9 +2,11 @@
 //!
 //! The model has two steps:
 //!
-//! 1. It turns each start and end of an injected fault into a [`FaultEvent`]. What a process does or believes is no event.
-//! 2. The table in `fault_table.rs` gives that event a budget, and says whether it may **interrupt** a served partition or
-//!    only **delay** one that is waiting for a lease anyway. This opens an allowance, of one node or of the whole cluster.
+//! 1. It turns each start and end of an injected fault into a [`FaultEvent`]. What a process does
+//!    or believes is no event.
+//! 2. The table in `fault_table.rs` gives that event a budget, and says whether it may
+//!    **interrupt** a served partition or only **delay** one that is waiting for a lease anyway.
+//!    This opens an allowance, of one node or of the whole cluster.
 //!
 //! The checks compare what the cluster does with the allowances.
 
@@ -69,7 +71,8 @@ pub(crate) struct FaultModel {
     connections: BrokenConnections,
     /// A fault may have kept the active driver from using the store, or another driver was active.
     driver_disturbance: Disturbance,
-    /// A fault may have kept the reports of a running node from the active driver, or made their times wrong.
+    /// A fault may have kept the reports of a running node from the active driver, or made their
+    /// times wrong.
     report_disturbance: Disturbance,
     /// `None` until the cluster is brought back in a new generation.
     generation_wait: Option<GenerationWait>,
@@ -88,8 +91,9 @@ impl FaultModel {
         }
     }
 
-    /// Since when no fault explains anything, apart from processes that are down. The time can be in the future. `None` while
-    /// a partial fault lasts, or if the latency varies so much that heartbeats can be missed at any time.
+    /// Since when no fault explains anything, apart from processes that are down. The time can be
+    /// in the future. `None` while a partial fault lasts, or if the latency varies so much that
+    /// heartbeats can be missed at any time.
     pub(crate) fn quiet_since(&self) -> Option<ClusterTime> {
         if self.faults.has_partial_faults() || !self.budgets.is_latency_steady {
             return None;
@@ -97,8 +101,8 @@ impl FaultModel {
         Some(self.allowances.end())
     }
 
-    /// Since when the same driver has been active, and has reached the store and all running nodes. Nodes may have stopped
-    /// and started meanwhile. `None` while that is not so.
+    /// Since when the same driver has been active, and has reached the store and all running nodes.
+    /// Nodes may have stopped and started meanwhile. `None` while that is not so.
     pub(crate) fn undisturbed_since(&self) -> Option<ClusterTime> {
         if self.is_driver_disturbed() || self.are_reports_disturbed() {
             return None;
@@ -110,30 +114,35 @@ impl FaultModel {
         )
     }
 
-    /// Whether the driver has been [undisturbed](Self::undisturbed_since) since the last renewal before a time.
+    /// Whether the driver has been [undisturbed](Self::undisturbed_since) since the last renewal
+    /// before a time.
     pub(crate) fn was_undisturbed(&self, at: ClusterTime) -> bool {
         self.undisturbed_since()
             .is_some_and(|since| since + self.budgets.last_expiry < at)
     }
 
-    /// Whether the reports of all running nodes have reached the active driver since the last renewal before a time.
+    /// Whether the reports of all running nodes have reached the active driver since the last
+    /// renewal before a time.
     pub(crate) fn were_reports_reliable(&self, at: ClusterTime) -> bool {
         !self.are_reports_disturbed()
             && self.report_disturbance.end() + self.budgets.last_expiry < at
     }
 
-    /// Since when the same driver has been active, and has reached the store. `None` while that is not so.
+    /// Since when the same driver has been active, and has reached the store. `None` while that is
+    /// not so.
     pub(crate) fn driver_undisturbed_since(&self) -> Option<ClusterTime> {
         (!self.is_driver_disturbed()).then_some(self.driver_disturbance.end())
     }
 
-    /// Since when the active driver must have stored the progress of its wait for an earlier generation.
+    /// Since when the active driver must have stored the progress of its wait for an earlier
+    /// generation.
     pub(crate) fn generation_wait_since(&self) -> Option<ClusterTime> {
         // Requests without a reply are repeated after half a lease interval at the latest.
         Some(self.generation_wait?.storable_since() + self.lease_interval() / 2)
     }
 
-    /// The time in which a change of the cluster record must be stored: a driver reads and writes it, after an earlier change.
+    /// The time in which a change of the cluster record must be stored: a driver reads and writes
+    /// it, after an earlier change.
     pub(crate) fn record_write_time(&self) -> Duration {
         2 * self.timings.tick + 4 * self.budgets.request
     }
@@ -143,7 +152,8 @@ impl FaultModel {
         self.may_faults_have_changed
     }
 
-    /// Whether the node with this index works with the active driver, and is a member that is not draining.
+    /// Whether the node with this index works with the active driver, and is a member that is not
+    /// draining.
     pub(crate) fn can_take_leases(&self, cluster: &Cluster, index: usize) -> bool {
         let (Some(faults), Some(node)) = (self.faults.nodes.get(index), cluster.nodes().get(index))
         else {
@@ -160,7 +170,8 @@ impl FaultModel {
             || self.faults.driver(self.active) != DriverFaults::default()
     }
 
-    /// Whether a fault lasts that can keep the reports of a running node from a driver, or make their times wrong.
+    /// Whether a fault lasts that can keep the reports of a running node from a driver, or make
+    /// their times wrong.
     pub(crate) fn are_reports_disturbed(&self) -> bool {
         self.faults.nodes.iter().any(|node| {
             !node.links.is_empty()
@@ -202,8 +213,8 @@ impl FaultModel {
         }
     }
 
-    /// Handles the start of a new generation, which has the first timings. Only its wait and the nodes that are still cut
-    /// off have to do with the longer ones.
+    /// Handles the start of a new generation, which has the first timings. Only its wait and the
+    /// nodes that are still cut off have to do with the longer ones.
     fn on_new_generation(&mut self, cluster: &Cluster) {
         let now = cluster.now();
         let longest = cluster.longest_lease();
@@ -228,7 +239,8 @@ impl FaultModel {
     // Step 1: from the events of the simulation to fault events.
 
     pub(crate) fn before_event(&mut self, cluster: &Cluster, event: &Event) {
-        // An equal fault may have ended since the last comparison. The new one would then look like no change.
+        // An equal fault may have ended since the last comparison. The new one would then look like
+        // no change.
         if self.has_faults && matches!(event, Event::Operation(_)) {
             self.update_faults(cluster);
         }
@@ -312,7 +324,8 @@ impl FaultModel {
             ClusterEvent::DriverDown(driver) => {
                 self.is_active_working &= *driver != self.active;
                 self.may_faults_have_changed = true;
-                // A driver that has started again within the same event does not appear as down in `Faults`.
+                // A driver that has started again within the same event does not appear as down in
+                // `Faults`.
                 let is_running = cluster.driver_roles().nth(*driver).flatten().is_some();
                 if is_running && *driver == self.active {
                     self.allow(now, None, FaultEvent::ActiveDriverHealthChanged);
@@ -365,8 +378,8 @@ impl FaultModel {
         }
     }
 
-    /// Handles keys that were deleted or damaged. The epoch and the last size record are conditions of the next write. No lease
-    /// depends on older size records or on the record of outages.
+    /// Handles keys that were deleted or damaged. The epoch and the last size record are conditions
+    /// of the next write. No lease depends on older size records or on the record of outages.
     pub(crate) fn on_values_lost(
         &mut self,
         now: ClusterTime,
@@ -386,7 +399,8 @@ impl FaultModel {
         Ok(())
     }
 
-    /// Handles a change of the timings. It explains no outage, and only prolongs what faults explain.
+    /// Handles a change of the timings. It explains no outage, and only prolongs what faults
+    /// explain.
     fn on_scale(&mut self, cluster: &Cluster, percent: u32) {
         let now = cluster.now();
         match &mut self.scale {
@@ -410,7 +424,8 @@ impl FaultModel {
         }
     }
 
-    /// Opens the allowances of the faults that have started or ended, and extends those of the faults that last.
+    /// Opens the allowances of the faults that have started or ended, and extends those of the
+    /// faults that last.
     pub(crate) fn update_faults(&mut self, cluster: &Cluster) {
         let now = cluster.now();
         self.record_disturbances(now);
@@ -444,7 +459,8 @@ impl FaultModel {
         }
     }
 
-    /// `was_quiet` is true if no other fault is in effect, and the cluster has recovered from all earlier ones.
+    /// `was_quiet` is true if no other fault is in effect, and the cluster has recovered from all
+    /// earlier ones.
     fn on_drivers_changed(&mut self, cluster: &Cluster, old: &Faults, was_quiet: bool) {
         let now = cluster.now();
         let has_standby = self.faults.drivers.contains(&DriverFaults::default());
@@ -510,8 +526,9 @@ impl FaultModel {
                 || self.faults.has_partial_faults()
                 || now < self.allowances.cluster.delays_until
             {
-                // Any node can decide which driver is active, and how long that driver waits for lost leases. So all partitions
-                // may be delayed. This also applies during the first recovery, after the start of the cluster.
+                // Any node can decide which driver is active, and how long that driver waits for
+                // lost leases. So all partitions may be delayed. This also applies during the first
+                // recovery, after the start of the cluster.
                 self.allowances
                     .cluster
                     .extend(now + self.budgets.slow_recovery, Effect::Delays);
@@ -569,7 +586,8 @@ impl FaultModel {
                 allowance.interrupts_until = last_expiry;
             }
         }
-        // A driver that gets no replies in time may still store renewals, which nodes that watch the store receive.
+        // A driver that gets no replies in time may still store renewals, which nodes that watch
+        // the store receive.
         let do_nodes_watch = cluster.first_scenario().world_rules().nodes_watch_store;
         let health = self.faults.driver(self.active).health;
         let is_driver_unreliable = health == Unreliable || (health == Blocked && do_nodes_watch);
@@ -637,9 +655,11 @@ impl FaultModel {
     }
 }
 
-/// The fault event for a node whose faults have changed. If several have changed, the first that applies counts.
+/// The fault event for a node whose faults have changed. If several have changed, the first that
+/// applies counts.
 ///
-/// `must_reconnect` is true if the node continues after a pause in which one of its links had a fault.
+/// `must_reconnect` is true if the node continues after a pause in which one of its links had a
+/// fault.
 fn node_event(
     old: &NodeFaults,
     new: &NodeFaults,
@@ -680,7 +700,8 @@ fn has_last_size_record(store: &dyn Metastorage, keys: &[Bytes]) -> Result<bool,
     Ok(rows.iter().any(|row| keys.contains(&row.key)))
 }
 
-/// Whether copies of a driver's heartbeats may reach the store after its death. A standby takes them for new ones.
+/// Whether copies of a driver's heartbeats may reach the store after its death. A standby takes
+/// them for new ones.
 fn has_late_heartbeats(cluster: &Cluster, driver: usize) -> bool {
     cluster
         .network()

@@ -33,7 +33,8 @@ impl Scale {
         self.percent < self.highest
     }
 
-    /// The highest percentage that may be in force, if it makes the timings longer than at the start.
+    /// The highest percentage that may be in force, if it makes the timings longer than at the
+    /// start.
     pub(super) fn longer_percent(self) -> Option<u32> {
         (self.highest > 100).then_some(self.highest)
     }
@@ -44,7 +45,8 @@ impl Scale {
         self.highest = self.highest.max(percent);
     }
 
-    /// Forgets longer timings after a recovery without faults, because their leases and waits have ended by then.
+    /// Forgets longer timings after a recovery without faults, because their leases and waits have
+    /// ended by then.
     pub(super) fn settle(
         &mut self,
         now: ClusterTime,
@@ -57,14 +59,16 @@ impl Scale {
     }
 }
 
-/// The longest lease interval in the record of any driver, as a percentage of the interval at the start.
+/// The longest lease interval in the record of any driver, as a percentage of the interval at the
+/// start.
 pub(super) fn recorded_percent(cluster: &Cluster) -> u32 {
     let drivers = cluster
         .drivers()
         .iter()
         .filter_map(|process| process.running.as_ref());
     let intervals = drivers.map(|driver| driver.catalog().settings().timings.lease_interval);
-    // Until a driver of a new generation is active, the scenario still has the timings of the earlier one.
+    // Until a driver of a new generation is active, the scenario still has the timings of the
+    // earlier one.
     let scenario = if cluster.is_catalog_outdated() {
         cluster.first_scenario()
     } else {

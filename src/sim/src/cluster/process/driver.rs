@@ -158,7 +158,8 @@ impl SimulatedDriver {
         self.generation += 1;
     }
 
-    /// Queues the first inputs of a generation. The driver reads the store after `delay`, or at its first tick.
+    /// Queues the first inputs of a generation. The driver reads the store after `delay`, or at its
+    /// first tick.
     pub(crate) fn schedule_first_inputs(
         &mut self,
         ctx: &mut Context,
@@ -194,7 +195,8 @@ impl SimulatedDriver {
         ctx.schedule(self.next_tick_at, tick);
     }
 
-    /// Queues the next slice of a long task. Computing takes no simulated time, so only events that are already due come first.
+    /// Queues the next slice of a long task. Computing takes no simulated time, so only events that
+    /// are already due come first.
     pub(crate) fn schedule_slice(&self, ctx: &mut Context) {
         let slice = Event::NextSlice {
             index: self.index,
@@ -214,7 +216,8 @@ impl SimulatedDriver {
         self.last_write = None;
     }
 
-    /// Gives the driver an input. If a crash is triggered, the result has only the outputs before it.
+    /// Gives the driver an input. If a crash is triggered, the result has only the outputs before
+    /// it.
     pub(crate) fn step(&mut self, ctx: &Context, input: DriverInput<'_>) -> DriverStep {
         let mut step = DriverStep {
             outputs: std::mem::take(&mut self.spare_outputs),

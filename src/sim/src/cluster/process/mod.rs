@@ -49,8 +49,8 @@ impl Mailbox {
         self.waiting.push_back(event);
     }
 
-    /// After the end of a pause: the next event that was held back. The process accepts new events once none
-    /// is left.
+    /// After the end of a pause: the next event that was held back. The process accepts new events
+    /// once none is left.
     pub(crate) fn resume(&mut self, now: ClusterTime) -> Option<Event> {
         if self.paused_until.is_none_or(|until| until > now) {
             return None;
@@ -68,7 +68,8 @@ pub(super) fn exact_wall_time(now: ClusterTime) -> WallTime {
     WallTime::from_micros(now.micros())
 }
 
-/// How far [`exact_local_time`] is ahead of true time. The clocks differ, so that a process that confuses them fails.
+/// How far [`exact_local_time`] is ahead of true time. The clocks differ, so that a process that
+/// confuses them fails.
 const LOCAL_CLOCK_OFFSET: SignedDuration = SignedDuration::from_millis(1_000_000_000_000);
 
 /// What a monotonic clock shows at a true time, if it never drifts or stands still.
@@ -76,8 +77,8 @@ pub(super) fn exact_local_time(now: ClusterTime) -> LocalTime {
     LocalTime::from_micros(now.micros()) + LOCAL_CLOCK_OFFSET
 }
 
-/// The clock of a process. It is ahead of cluster time by its initial offset, its steps and its drift. The
-/// offset stays between zero and the bound that the protocol relies on.
+/// The clock of a process. It is ahead of cluster time by its initial offset, its steps and its
+/// drift. The offset stays between zero and the bound that the protocol relies on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProcessClock {
     /// Offset at `since`.

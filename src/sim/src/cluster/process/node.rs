@@ -49,7 +49,8 @@ pub struct NodeProcess {
     /// Time at which the node's timer is due.
     pub(crate) timer_at: ClusterTime,
     pub(crate) mailbox: Mailbox,
-    /// Whether requests wait, because the store has no leader. Ignite needs its safe time to look up a schema.
+    /// Whether requests wait, because the store has no leader. Ignite needs its safe time to look
+    /// up a schema.
     pub(crate) waits_for_store: bool,
     /// Whether drivers send the node its leases. Otherwise it watches the store.
     uses_push: bool,
@@ -154,7 +155,8 @@ impl NodeProcess {
         }
     }
 
-    /// The index of the driver that has sent the node's leases, and the node's estimate of its clock.
+    /// The index of the driver that has sent the node's leases, and the node's estimate of its
+    /// clock.
     pub(crate) fn estimate(&self, now: ClusterTime) -> Option<(usize, ClusterTime)> {
         let RunningNode::Connected(node) = self.running.as_ref()? else {
             return None;
@@ -163,8 +165,8 @@ impl NodeProcess {
             .zip(node.exact_time(self.monotonic.read(now)))
     }
 
-    /// The node and its local time, if it is up and has connections to the drivers. It has read its wall clock, and checked
-    /// its service.
+    /// The node and its local time, if it is up and has connections to the drivers. It has read its
+    /// wall clock, and checked its service.
     pub(crate) fn connected(&mut self, now: ClusterTime) -> Option<(&mut Node, LocalTime)> {
         self.service_fault
             .take_if(|fault| now > fault.end + fault.lease_interval);
@@ -182,7 +184,8 @@ impl NodeProcess {
         self.service_fault.is_some_and(|fault| now < fault.end)
     }
 
-    /// Begins a request to a group, and ends it at once unless `is_long`. `None` if the node gives no guard.
+    /// Begins a request to a group, and ends it at once unless `is_long`. `None` if the node gives
+    /// no guard.
     pub(crate) fn request(
         &mut self,
         now: ClusterTime,
@@ -215,7 +218,8 @@ impl NodeProcess {
         })
     }
 
-    /// The groups that the node lists as served, and the number that it reports. `None` unless it has connections and can answer.
+    /// The groups that the node lists as served, and the number that it reports. `None` unless it
+    /// has connections and can answer.
     pub(crate) fn listed_groups(&self, now: ClusterTime) -> Option<(Vec<GroupId>, u64)> {
         let RunningNode::Connected(node) = self.running.as_ref().filter(|_| self.can_answer())?
         else {
@@ -258,8 +262,8 @@ impl NodeProcess {
         self.down_since.or(self.leaving_since)
     }
 
-    /// Whether the node's lease of a group should be renewed. It ends as planned if the node is about to stop, its
-    /// service is down, its replica has moved, or the group was dropped.
+    /// Whether the node's lease of a group should be renewed. It ends as planned if the node is
+    /// about to stop, its service is down, its replica has moved, or the group was dropped.
     pub(crate) fn expects_renewal(&self, group: GroupId, catalog: &Catalog) -> bool {
         self.leaving_since.is_none()
             && self.service_fault.is_none()
@@ -367,8 +371,8 @@ impl NodeProcess {
         self.is_reachable(now, network)
     }
 
-    /// Checks whether a node that is up can be reached, and lets it join the topology if it is no member.
-    /// Returns whether a member has been unreachable for too long.
+    /// Checks whether a node that is up can be reached, and lets it join the topology if it is no
+    /// member. Returns whether a member has been unreachable for too long.
     pub(crate) fn check_membership(
         &mut self,
         ctx: &mut Context,
@@ -449,7 +453,8 @@ impl NodeProcess {
         ctx.emit(event);
     }
 
-    /// Serves a client's request. Returns false if the node holds no lease of the group, or is down or paused.
+    /// Serves a client's request. Returns false if the node holds no lease of the group, or is down
+    /// or paused.
     pub(crate) fn serve_request(&mut self, now: ClusterTime, request: &Request) -> bool {
         let physical = self.physical(now) + self.early_stop;
         let can_answer = self.can_answer();

@@ -1,6 +1,7 @@
 //! The simulated store process. It serves requests one after the other, syncs, and can crash.
 //!
-//! The stored data is elsewhere: the caller of the [`Cluster`](crate::cluster::Cluster) executes the requests.
+//! The stored data is elsewhere: the caller of the [`Cluster`](crate::cluster::Cluster) executes
+//! the requests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -162,7 +163,8 @@ impl StoreProcess {
     /// A request arrives. The caller of the cluster executes it unless a fault prevents that.
     pub(crate) fn on_request(&mut self, ctx: &mut Context, mut call: StoreCall) {
         if self.is_down {
-            // As after an election in etcd: the client finds that a write is lost when a later one gets a reply.
+            // As after an election in etcd: the client finds that a write is lost when a later one
+            // gets a reply.
             if matches!(call.request, StoreRequest::Write(_)) {
                 let lost = Event::Replied {
                     incarnation: self.incarnation,
@@ -211,8 +213,8 @@ impl StoreProcess {
         ctx.outputs.push(ClusterOutput::Store(call));
     }
 
-    /// Takes the reply to an executed request. Returns when the request is durable, which is when the reply
-    /// is sent.
+    /// Takes the reply to an executed request. Returns when the request is durable, which is when
+    /// the reply is sent.
     pub(crate) fn complete(
         &mut self,
         ctx: &mut Context,
@@ -250,7 +252,8 @@ impl StoreProcess {
         done
     }
 
-    /// Keeps the store busy for a duration, after which `revision` is durable. Returns when that is.
+    /// Keeps the store busy for a duration, after which `revision` is durable. Returns when that
+    /// is.
     pub(crate) fn occupy(
         &mut self,
         ctx: &mut Context,

@@ -1,4 +1,5 @@
-//! Operations of administrators: create and drop tables, move replicas, resign leases, upgrade releases.
+//! Operations of administrators: create and drop tables, move replicas, resign leases, upgrade
+//! releases.
 
 use leasehold_sim::cluster::event::ClusterEvent;
 

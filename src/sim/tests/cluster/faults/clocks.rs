@@ -1,4 +1,5 @@
-//! Clocks with an offset, drifting clocks and stepped clocks, within the maximum skew and beyond it.
+//! Clocks with an offset, drifting clocks and stepped clocks, within the maximum skew and beyond
+//! it.
 
 use leasehold_sim::check::Invariant;
 

@@ -61,7 +61,8 @@ fn planned_moves_take_milliseconds_and_are_no_outages() {
     }
 }
 
-/// With slow links a Done crosses the batch with the next leases. While most leases end, theirs is the common expiration.
+/// With slow links a Done crosses the batch with the next leases. While most leases end, theirs is
+/// the common expiration.
 #[test]
 #[ignore = "slow"]
 fn planned_moves_make_no_node_look_stalled() {
@@ -294,7 +295,8 @@ fn leases_move_to_a_new_node_in_waves() {
     run.assert_served_within(0.1);
 }
 
-/// Each partition of the node needs its new replica before its lease expires, and there are 60 slices of replicas.
+/// Each partition of the node needs its new replica before its lease expires, and there are 60
+/// slices of replicas.
 #[test]
 fn slices_of_replicas_do_not_delay_the_stop_of_a_node() {
     let stop = "at = '30s', do = 'stop-node', node = 'node1', down = '2m'";

@@ -30,7 +30,8 @@ fn loss_is_reported_and_serving_is_back_within_15_s() {
     }
 }
 
-/// The other write gets the revision of the driver's lost batch. The checker would find that the driver overwrites it.
+/// The other write gets the revision of the driver's lost batch. The checker would find that the
+/// driver overwrites it.
 #[test]
 fn write_after_a_restore_is_not_taken_for_the_lost_batch() {
     for layout in ["full", "delta"] {
@@ -91,7 +92,8 @@ fn new_cluster_does_not_wait() {
     );
 }
 
-/// The store forgets a node that is cut off and holds leases. All other processes restart, so none knows of it.
+/// The store forgets a node that is cut off and holds leases. All other processes restart, so none
+/// knows of it.
 #[test]
 fn restarted_driver_waits_for_a_holder_that_no_process_knows() {
     let run = run_scenario(

@@ -1,5 +1,5 @@
-//! Nodes that get their leases in packets from the driver: corrupted packets, lost connections, nodes
-//! that stop, upgrades and rollbacks.
+//! Nodes that get their leases in packets from the driver: corrupted packets, lost connections,
+//! nodes that stop, upgrades and rollbacks.
 
 use std::time::Duration;
 
@@ -82,7 +82,8 @@ fn upgrade_and_rollback_between_packet_versions_cause_no_protocol_error() {
          [[operation]]\nat = '30s'\ndo = 'upgrade'\nversion = 2\ndown = '300ms'\n\
          [[operation]]\nat = '90s'\ndo = 'upgrade'\nversion = 0\ndown = '300ms'\n"
     ));
-    // A driver that restarts at the same time as a node waits for the leases of its earlier incarnation.
+    // A driver that restarts at the same time as a node waits for the leases of its earlier
+    // incarnation.
     run.assert_recovered(6.5);
     assert_eq!(protocol_errors(&run), 0);
 }
@@ -98,7 +99,8 @@ fn offers_are_answered_after_a_reconnection_although_no_batch_follows() {
     }
 }
 
-/// driver1 loses node2 again and again while it is the standby. Later it prefers node1, which has failed less often.
+/// driver1 loses node2 again and again while it is the standby. Later it prefers node1, which has
+/// failed less often.
 #[test]
 fn node_that_only_one_driver_has_lost_is_not_taken_for_reliable() {
     let run = run_scenario(

@@ -8,8 +8,8 @@ use crate::recorded_run::{
     RecordedRun, run_with_operation, run_with_operations, run_with_watchers,
 };
 
-/// Longest time without a lease after the loss of a leaseholder, seconds: the old lease expires, and a
-/// new one is granted and accepted. The first candidate may decline.
+/// Longest time without a lease after the loss of a leaseholder, seconds: the old lease expires,
+/// and a new one is granted and accepted. The first candidate may decline.
 const MAX_FAILOVER: f64 = 3.5;
 
 fn start_count(run: &RecordedRun, name: &str) -> usize {

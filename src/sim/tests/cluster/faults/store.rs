@@ -97,7 +97,8 @@ fn lost_acknowledgements_cost_no_lease() {
 
 const CREATE_TABLES: &str = "at = '31s'\ndo = 'create-tables'";
 
-/// The longest time from the creation of the tables until the tracker of a node had an event, seconds.
+/// The longest time from the creation of the tables until the tracker of a node had an event,
+/// seconds.
 fn max_tracker_delay(run: &RecordedRun, node: usize) -> f64 {
     let mut created = None;
     let mut max = 0.0_f64;

@@ -1,5 +1,5 @@
-//! A process can crash after any revision. The leases of each revision can be read from the snapshot and
-//! contiguous deltas, without older revisions.
+//! A process can crash after any revision. The leases of each revision can be read from the
+//! snapshot and contiguous deltas, without older revisions.
 
 use leasehold_format::model::diff::diff;
 use leasehold_metadata::records::{self, BATCH_KEY, DELTA_PREFIX, delta_key};

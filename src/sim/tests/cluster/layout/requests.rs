@@ -1,5 +1,5 @@
-//! A driver's requests, executed on a store. A driver never overwrites the batch of another one, with
-//! snapshots or deltas.
+//! A driver's requests, executed on a store. A driver never overwrites the batch of another one,
+//! with snapshots or deltas.
 
 use std::time::Duration;
 

@@ -191,8 +191,8 @@ fn is_valid(branch: &[Op]) -> bool {
     written.into_iter().all(|key| keys.insert(key))
 }
 
-/// Executes a step on the model and the store, and compares the results. Waits up to `timeout` for each
-/// expected event of a watch: a server may deliver events late.
+/// Executes a step on the model and the store, and compares the results. Waits up to `timeout` for
+/// each expected event of a watch: a server may deliver events late.
 pub(super) fn execute_and_compare(
     model: &mut Model,
     store: &dyn Metastorage,

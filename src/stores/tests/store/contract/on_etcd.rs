@@ -13,8 +13,8 @@ use super::{bytes, run};
 /// Permits requests with the largest value of the contract.
 const LARGE_REQUESTS: &str = "--max-request-bytes=100000000";
 
-/// Opens an empty store. A write to another prefix comes first, so that revision 0 of the case is not a
-/// revision that an earlier case has compacted.
+/// Opens an empty store. A write to another prefix comes first, so that revision 0 of the case is
+/// not a revision that an earlier case has compacted.
 fn open_empty(etcd: &Etcd, prefix: &str) -> RelativeRevisions<EtcdStore> {
     let begin = run(&etcd.open("others"), vec![Op::Put(bytes("a"), bytes("1"))]).revision;
     let store = etcd.open(prefix);
@@ -31,7 +31,8 @@ fn etcd_store_fulfils_the_contract() {
     }
 }
 
-/// Reopening discards the recent writes that the store keeps for its watches. Results must not change.
+/// Reopening discards the recent writes that the store keeps for its watches. Results must not
+/// change.
 #[test]
 #[ignore = "needs etcd"]
 fn etcd_store_matches_the_model() {

@@ -1,5 +1,5 @@
-//! An adapter that counts revisions from the start of a test case. The cases expect to start at revision
-//! 0, but a shared server has a later one.
+//! An adapter that counts revisions from the start of a test case. The cases expect to start at
+//! revision 0, but a shared server has a later one.
 
 use std::time::Duration;
 

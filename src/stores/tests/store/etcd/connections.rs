@@ -100,7 +100,8 @@ fn tls_requires_ca_and_client_certificate() {
     assert_eq!(event.map(|event| event.revision), Some(revision));
     assert_eq!(store.max_write_bytes(), 1_572_864);
     assert_eq!(store.quota_usage().unwrap().quota_bytes, 2 << 30);
-    // etcd refuses a client without a certificate. The store refuses a server with an unknown authority.
+    // etcd refuses a client without a certificate. The store refuses a server with an unknown
+    // authority.
     for (cacert, cert, key) in [
         (options.cacert.clone(), None, None),
         (None, options.cert.clone(), options.key.clone()),

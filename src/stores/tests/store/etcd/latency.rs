@@ -1,4 +1,5 @@
-//! Members with slow replies. The store works with the default time-outs, up to a latency of 4 seconds.
+//! Members with slow replies. The store works with the default time-outs, up to a latency of 4
+//! seconds.
 
 use std::time::Duration;
 

@@ -47,7 +47,8 @@ fn transactions_and_ranges_can_exceed_the_limits_of_one_request() {
     let etcd = Etcd::start(&[]);
     let store = etcd.open("long");
     let key = |number: usize| format!("{number:04}").into_bytes().into();
-    // Exceeds 128 operations per transaction, the page size of the store, and gRPC's default of 4 MB.
+    // Exceeds 128 operations per transaction, the page size of the store, and gRPC's default of
+    // 4 MB.
     for part in 0..3 {
         let value = vec![part; 1_000];
         let puts = (0..1_000)
@@ -111,7 +112,8 @@ fn quota_usage_rises_with_writes_and_falls_after_a_compaction() {
     let usage = || store.quota_usage().unwrap();
     assert_eq!(usage().quota_bytes, 16 << 20);
     assert!(!usage().needs_compaction());
-    // Small values: each commit of etcd copies the page with the last ones, and large copies would fill the quota.
+    // Small values: each commit of etcd copies the page with the last ones, and large copies would
+    // fill the quota.
     for _ in 0..100 {
         put(&store, "a", &[7; 100_000]).unwrap();
     }

@@ -9,7 +9,8 @@ use leasehold_test_util::etcd::{Etcd, put};
 use leasehold_test_util::proxy::Proxy;
 use leasehold_test_util::{TIMEOUT, eventually, wait_until};
 
-/// Repeats a write until it is acknowledged. Also returns whether an earlier attempt has an unknown outcome.
+/// Repeats a write until it is acknowledged. Also returns whether an earlier attempt has an unknown
+/// outcome.
 fn put_until_acknowledged(store: &EtcdStore, key: &str, value: &[u8]) -> (Revision, bool) {
     let mut is_uncertain = false;
     let start = Instant::now();

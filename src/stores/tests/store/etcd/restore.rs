@@ -12,7 +12,8 @@ use leasehold_test_util::{TIMEOUT, eventually};
 #[test]
 #[ignore = "needs etcd"]
 fn store_works_after_the_revision_went_back() {
-    // With 20 writes of another client, etcd passes the old revision before the store notices anything.
+    // With 20 writes of another client, etcd passes the old revision before the store notices
+    // anything.
     for other_writes in [0, 20] {
         let mut etcd = Etcd::start(&[]);
         let store = etcd.open_with(&EtcdOptions {

@@ -1,6 +1,7 @@
 //! Decisions of the client that need no server.
 //!
-//! They are not unit tests, because those would need another build of the crate for the feature `etcd`.
+//! They are not unit tests, because those would need another build of the crate for the feature
+//! `etcd`.
 
 use std::error::Error as _;
 

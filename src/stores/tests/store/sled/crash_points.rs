@@ -1,5 +1,5 @@
-//! The files that a crash or a failed write leaves at one point, built by hand, and what the next open makes of them.
-//! The tables in "Recovery" of docs/STORE.md list all points with their tests.
+//! The files that a crash or a failed write leaves at one point, built by hand, and what the next
+//! open makes of them. The tables in "Recovery" of docs/STORE.md list all points with their tests.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,8 @@ fn write_until(store: &dyn Metastorage, last: Revision) {
     }
 }
 
-/// Checks that a store is at revision `last`, with all values of [`write_until`] that are not compacted.
+/// Checks that a store is at revision `last`, with all values of [`write_until`] that are not
+/// compacted.
 fn assert_is_at(store: &SledStore, last: Revision) {
     assert_eq!(store.revision(), Ok(last));
     for revision in store.compacted_revision().unwrap().max(1)..=last {
@@ -103,7 +104,8 @@ fn deferred_commits_are_lost_together() {
     assert_is_at(&recovered, 3);
 }
 
-/// A move of the overlay to sled. It adds revisions 4 to 6, and deletes the history before revision 5.
+/// A move of the overlay to sled. It adds revisions 4 to 6, and deletes the history before
+/// revision 5.
 struct Move {
     /// The files before the move. The log has the new commits.
     before: TempDir,

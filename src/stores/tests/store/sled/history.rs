@@ -73,8 +73,9 @@ fn deletion_continues_after_a_start_and_the_next_start_returns_the_space() {
     let path = directory.path();
     write_compacted_history(path);
     let full_size = disk_size(path).unwrap();
-    // This is enough space to delete history, but not to defragment. Otherwise one of these starts could defragment a file that
-    // still has some history, and the result would be too small for another defragmentation.
+    // This is enough space to delete history, but not to defragment. Otherwise one of these starts
+    // could defragment a file that still has some history, and the result would be too small for
+    // another defragmentation.
     let little_space = SledOptions {
         free_space: |_| Ok(16 << 20),
         log_small_commits: true,
@@ -83,7 +84,8 @@ fn deletion_continues_after_a_start_and_the_next_start_returns_the_space() {
     wait_until("the history is deleted without a request", || {
         let store = SledStore::open(path, little_space.clone()).unwrap();
         std::thread::sleep(Duration::from_millis(200));
-        // A slice ends with the revision that fills it, and moves to sled with the one before it at the latest.
+        // A slice ends with the revision that fills it, and moves to sled with the one before it at
+        // the latest.
         assert!(store.max_slice_rows() < 4_500, "{}", store.max_slice_rows());
         drop(store);
         count_rows(path) == ROWS_WITHOUT_HISTORY
@@ -113,7 +115,8 @@ fn file_that_is_in_use_is_not_replaced() {
     assert!(fs::read(path.join("db")).unwrap() == fs::read(path.join("leasehold.link")).unwrap());
 }
 
-/// The process that [`kills_during_deletion_and_defragmentation_lose_nothing`] kills. Does nothing without [`DIRECTORY`].
+/// The process that [`kills_during_deletion_and_defragmentation_lose_nothing`] kills. Does nothing
+/// without [`DIRECTORY`].
 #[test]
 fn child_that_deletes_and_defragments() {
     let Some(path) = std::env::var_os(DIRECTORY) else {
@@ -130,8 +133,9 @@ fn kills_during_deletion_and_defragmentation_lose_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     write_compacted_history(path);
-    // A start between two kills may defragment the file before all history is deleted. The store then leaves a file alone that has
-    // up to 8 MiB more than three times the remaining versions, which are below 1 MiB.
+    // A start between two kills may defragment the file before all history is deleted. The store
+    // then leaves a file alone that has up to 8 MiB more than three times the remaining versions,
+    // which are below 1 MiB.
     let max_size = (8 + 3) << 20;
     assert!(disk_size(path).unwrap() > 2 * max_size);
     let mut random = SplitMix64::new(1);
@@ -176,8 +180,8 @@ fn value_of_an_unfinished_commit_is_removed_at_the_start() {
     assert_eq!(count_rows(path), before);
 }
 
-/// The process of [`large_values_are_written_less_than_twice`]. It counts its own bytes, so it runs no other test. Does
-/// nothing without [`DIRECTORY`].
+/// The process of [`large_values_are_written_less_than_twice`]. It counts its own bytes, so it runs
+/// no other test. Does nothing without [`DIRECTORY`].
 #[test]
 #[cfg(target_os = "linux")]
 fn child_that_counts_written_bytes() {
