@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use leasehold_daemon::view::Status;
+use leasehold_daemon::status::Status;
 use leasehold_test_util::{RunningProcess, eventually, send_signal, wait_until};
 use rustix::fs::OFlags;
 use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};

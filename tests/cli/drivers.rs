@@ -1,6 +1,6 @@
 //! Processes that share an etcd.
 
-use leasehold_daemon::view::DriverState;
+use leasehold_daemon::status::DriverState;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_test_util::etcd::Etcd;
 use leasehold_test_util::{eventually, wait_until};

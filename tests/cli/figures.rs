@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use leasehold_daemon::view::Status;
+use leasehold_daemon::status::Status;
 use leasehold_test_util::eventually;
 use serde_json::Value;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::recovery::{StoreKind, open};
-use leasehold_daemon::view::Status;
+use leasehold_daemon::status::Status;
 use leasehold_test_util::{eventually, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;

@@ -7,7 +7,7 @@ mod refusals;
 
 use std::time::Duration;
 
-use leasehold_daemon::view::{NodeState, Status};
+use leasehold_daemon::status::{NodeState, Status};
 use leasehold_test_util::{eventually, wait_until};
 use serde_json::Value;
 

@@ -3,7 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold_daemon::view::{Renewal, Status};
+use leasehold_daemon::live_event::Renewal;
+use leasehold_daemon::status::Status;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use serde_json::Value;
 

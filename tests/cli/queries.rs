@@ -5,8 +5,9 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use leasehold_daemon::live_event::{LeaseInfo, LiveEvent};
 use leasehold_daemon::recovery::{Instance, store_path};
-use leasehold_daemon::view::{LeaseInfo, LiveEvent, View};
+use leasehold_daemon::view::View;
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::{BATCH_KEY, sizes};

@@ -6,7 +6,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use leasehold_daemon::recovery::{Instance, store_path};
-use leasehold_daemon::view::Status;
+use leasehold_daemon::status::Status;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::{BATCH_KEY, SizeRecord, decode_batch, sizes};
 use leasehold_metastorage::store::Metastorage;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_daemon::view::{Status, View};
+use leasehold_daemon::status::Status;
+use leasehold_daemon::view::View;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::{Metastorage, Op, Range, Transaction};
 use leasehold_scenario::Scenario;

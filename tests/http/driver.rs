@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use leasehold_daemon::view::{Status, View};
+use leasehold_daemon::status::Status;
+use leasehold_daemon::view::View;
 use leasehold_embed::sockets::CONNECT_PATH;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_test_util::wait_until;

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use leasehold_daemon::view::{LeaseInfo, LiveEvent};
+use leasehold_daemon::live_event::{LeaseInfo, LiveEvent};
 use leasehold_format::model::ids::{GroupId, NodeId};
 use serde_json::Value;
 

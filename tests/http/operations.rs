@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use leasehold_daemon::clock::Speed;
+use leasehold_daemon::status::NodeState;
 use leasehold_daemon::store_client::OpenStore;
-use leasehold_daemon::view::NodeState;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::mvcc::Limits;

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use leasehold_daemon::view::{LiveEvent, NodeState, NodeStatus, View};
+use leasehold_daemon::live_event::LiveEvent;
+use leasehold_daemon::status::{NodeState, NodeStatus};
+use leasehold_daemon::view::View;
 use leasehold_metastorage::memory::MemoryStore;
 use serde_json::{Value, json};
 

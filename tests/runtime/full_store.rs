@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use leasehold_daemon::clock::Speed;
+use leasehold_daemon::status::Status;
 use leasehold_daemon::store_client::OpenStore;
-use leasehold_daemon::view::Status;
 use leasehold_format::model::ids::NodeId;
 use leasehold_stores::sled::{SledOptions, SledStore};
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, mpsc};
 
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::commands::Command;
-use leasehold_daemon::view::HistoryPins;
+use leasehold_daemon::history_pins::HistoryPins;
 use leasehold_metastorage::memory::MemoryStore;
 use leasehold_metastorage::store::Metastorage;
 use leasehold_test_util::wait_until;

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use leasehold_daemon::clock::Speed;
 use leasehold_daemon::event_loop::EventLoop;
+use leasehold_daemon::status::Status;
 use leasehold_daemon::store_client::OpenStore;
-use leasehold_daemon::view::{Status, View};
+use leasehold_daemon::view::View;
 use leasehold_metadata::records;
 use leasehold_metadata::records::verify::verify;
 use leasehold_metastorage::store::{Metastorage, Range, StoreError};

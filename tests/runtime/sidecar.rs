@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-use leasehold_daemon::view::NodeState;
+use leasehold_daemon::status::NodeState;
 use leasehold_test_util::{RunningProcess, TIMEOUT, eventually, free_port, send_signal};
 
 use crate::support::processes::{Instance, Node};

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_daemon::view::{NodeLoad, NodeState, NodeStatus, View};
+use leasehold_daemon::node_loads::NodeLoad;
+use leasehold_daemon::status::{NodeState, NodeStatus};
+use leasehold_daemon::view::View;
 use leasehold_format::model::ids::{Incarnation, NodeId};
 use leasehold_format::model::lease::window_at;
 use leasehold_node::load_meter::LoadMeter;

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use leasehold_daemon::view::Status;
+use leasehold_daemon::status::Status;
 use leasehold_test_util::{RunningProcess, eventually, send_signal};
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_daemon::clock::Speed;
-use leasehold_daemon::view::{FormatMeasurement, FormatSample, Status};
+use leasehold_daemon::status::{FormatMeasurement, FormatSample, Status};
 use leasehold_format::model::time::{DurationExt, MILLISECOND};
 use leasehold_metadata::catalog::settings::Layout;
 use leasehold_metadata::records::sizes::SizeSummary;
@@ -393,7 +393,7 @@ fn describe_formats(sample: &FormatSample) -> String {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_daemon::view::{CommitTimes, UnservedPeriod};
+    use leasehold_daemon::status::{CommitTimes, UnservedPeriod};
     use leasehold_format::codec::Format;
 
     use super::*;

@@ -37,7 +37,8 @@ use crate::commands::{AdminRequest, DriverCommand};
 use crate::event::{DaemonEvent, DaemonOutput};
 use crate::settings::ProcessSettings;
 use crate::state_machine::{LeasesByHolder, Recovered, StateMachine, driver_state};
-use crate::view::{KeptLeases, NodeState, NodeStatus, Status, UnservedPeriod, View};
+use crate::status::{KeptLeases, NodeState, NodeStatus, Status, UnservedPeriod};
+use crate::view::View;
 
 /// The index of the only driver of this process.
 const DRIVER_INDEX: usize = 0;

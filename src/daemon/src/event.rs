@@ -13,7 +13,7 @@ use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{Answer, CommandId};
 use leasehold_sketch::statistics::KeySnapshot;
 
-use crate::view::UnservedPeriod;
+use crate::status::UnservedPeriod;
 
 /// An action for the event loop.
 #[derive(Debug)]

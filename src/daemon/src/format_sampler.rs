@@ -16,7 +16,8 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::LeaseUpdate;
 
 use crate::clock::Speed;
-use crate::view::{FormatMeasurement, FormatSample, View};
+use crate::status::{FormatMeasurement, FormatSample};
+use crate::view::View;
 
 /// Shortest real time between two samples.
 const MIN_PAUSE: Duration = Duration::from_millis(2_500);

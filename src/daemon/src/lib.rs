@@ -10,8 +10,10 @@
 //! * [`recovery`] opens the store;
 //! * [`store_client`] executes the store calls of the event loop, and [`event`] lists what a state
 //!   machine reports;
-//! * `view_updater.rs` and `outage_log.rs` write these reports into the [`view`], the `metrics` and
-//!   the log;
+//! * `view_updater.rs`, `event_log.rs` and `outage_log.rs` write these reports into the [`view`],
+//!   the `metrics` and the log;
+//! * the view holds the [`status`], the `timeline`, the [`node_loads`] and the [`history_pins`],
+//!   and sends each [`live_event`] to its subscribers;
 //! * [`server`] reads the view, and changes the cluster through [`commands`];
 //! * [`format_sampler`] measures the present leases in three formats;
 //! * [`node_client`] calls the HTTP API of nodes.
@@ -25,17 +27,23 @@ pub mod driver;
 pub mod environment;
 mod error;
 pub mod event;
+mod event_log;
 pub mod event_loop;
 pub mod format_sampler;
+pub mod history_pins;
+pub mod live_event;
 mod metrics;
 pub mod node_client;
+pub mod node_loads;
 mod outage_log;
 pub mod recovery;
 mod sample_recorder;
 pub mod server;
 pub mod settings;
 pub mod state_machine;
+pub mod status;
 pub mod store_client;
+mod timeline;
 pub mod view;
 mod view_updater;
 

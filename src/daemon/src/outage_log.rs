@@ -14,7 +14,9 @@ use leasehold_metastorage::store::StoreError;
 use leasehold_text::time::rfc3339;
 use tracing::{info, warn};
 
-use crate::view::{DriverState, LiveEvent, View};
+use crate::live_event::LiveEvent;
+use crate::status::DriverState;
+use crate::view::View;
 
 /// An open outage of a simulated cluster is stored again when it has lasted longer by this fraction
 /// of its duration.

@@ -15,7 +15,8 @@ use leasehold_metastorage::store::Revision;
 
 use crate::clock::Speed;
 use crate::format_sampler::measure;
-use crate::view::{FormatMeasurement, View};
+use crate::status::FormatMeasurement;
+use crate::view::View;
 
 /// Above this speed, the samples of the thread would be minutes of cluster time apart.
 const MAX_SPEED_FOR_THREAD: f64 = 25.0;

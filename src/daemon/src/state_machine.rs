@@ -22,7 +22,8 @@ use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
 use crate::commands::{AdminRequest, DriverCommand};
 use crate::event::DaemonOutput;
 use crate::settings::ProcessSettings;
-use crate::view::{DriverState, Status, View};
+use crate::status::{DriverState, Status};
+use crate::view::View;
 
 /// Number of leases by the id of their holder.
 pub type LeasesByHolder = BTreeMap<NodeId, u64>;

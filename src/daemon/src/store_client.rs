@@ -27,8 +27,8 @@ use tokio::runtime::{Builder, Runtime};
 use tracing::warn;
 
 use crate::DaemonError;
+use crate::history_pins::HistoryPins;
 use crate::sample_recorder::SampleRecorder;
-use crate::view::HistoryPins;
 
 /// An open store.
 #[derive(Clone)]

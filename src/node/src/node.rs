@@ -12,13 +12,12 @@
 //! The clock of `now` never goes back, and advances while the process is stopped. Before other
 //! calls, the owner passes the time of the machine to [`on_wall_clock`](Node::on_wall_clock).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_exchange::config::BatchingConfig;
 use leasehold_exchange::connection::CloseReason;
-use leasehold_exchange::message::{Dismissal, Heartbeat, HeartbeatStatus, Hello, Welcome};
+use leasehold_exchange::message::{Dismissal, Heartbeat, HeartbeatStatus, Hello};
 use leasehold_exchange::node_connection::{NodeConnection, NodeEvent};
 use leasehold_exchange::packet::{Version, VersionRange};
 use leasehold_format::model::diff::{LeaseChanges, LeaseUpdate};
@@ -26,7 +25,7 @@ use leasehold_format::model::hlc::HybridTimestamp;
 use leasehold_format::model::identity::{ClusterId, ClusterIdentity};
 use leasehold_format::model::ids::{AvailabilityZone, GroupId, Incarnation, NodeName};
 use leasehold_format::model::lease::{
-    Lease, LeaseGranted, LeaseGrantedResponse, LeaseId, Ready, Request, StopProlongation, window_at,
+    Lease, LeaseGranted, LeaseGrantedResponse, Ready, Request, StopProlongation, window_at,
 };
 use leasehold_format::model::time::{
     ClusterTime, DurationExt, LocalTime, MICROSECOND, SHORT_LEASE, SignedDuration, WallTime, scaled,
@@ -36,11 +35,11 @@ use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
 use crate::clock::{ClusterClock, SampleResult, WallClockSteps};
+use crate::held_leases::{DriverTerm, DriverView, HeldLeases};
 use crate::load_meter::LoadMeter;
 use crate::pause::PauseDetector;
 use crate::replica::{DelayedInputs, Input, Output, Replica};
 use crate::service::{Readiness, Service, ServiceConfig};
-use crate::stale::StaleLeases;
 
 /// Time until the node connects to a driver again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
@@ -172,14 +171,6 @@ struct PendingLeases {
     term: u64,
 }
 
-/// What a node knows of a driver that has accepted it.
-#[derive(Clone, Copy, Debug)]
-struct DriverView {
-    /// The settings of the driver.
-    welcome: Welcome,
-    clock: ClusterClock,
-}
-
 /// Whether a node may judge its leases by the clock of a driver.
 #[derive(Clone, Copy, Debug)]
 enum ClockVerdict {
@@ -191,35 +182,6 @@ enum ClockVerdict {
     Behind {
         by: Duration,
     },
-}
-
-/// The leases of a node, and the clock on which they expire.
-#[derive(Debug)]
-struct HeldLeases {
-    replica: Replica,
-    /// The node's start in cluster time.
-    start_time: ClusterTime,
-    /// The driver that has sent them, while its connection is open and its clock does not step.
-    driver: Option<usize>,
-    /// The driver that has sent the last offers or the last Prepare. It gets the answers, also if
-    /// it has stored no newer leases.
-    offered_by: Option<usize>,
-    /// The term of the last batch.
-    term: DriverTerm,
-    stale: StaleLeases,
-    welcome: Welcome,
-    clock: ClusterClock,
-    /// Delayed inputs of the replica, by local time and a sequence number.
-    timers: BTreeMap<(LocalTime, u64), Vec<Input>>,
-    timer_count: u64,
-}
-
-/// A term of one driver.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct DriverTerm {
-    /// Index of the driver.
-    driver: usize,
-    term: u64,
 }
 
 impl Node {
@@ -1095,98 +1057,5 @@ fn open_link(links: &mut [Link], driver: usize) -> Option<&mut OpenLink> {
     match links.get_mut(driver)? {
         Link::Open(link) => Some(link),
         _ => None,
-    }
-}
-
-impl HeldLeases {
-    /// The state of a node without leases that has started at `start_time`.
-    fn new(
-        incarnation: Incarnation,
-        start_time: ClusterTime,
-        term: DriverTerm,
-        view: DriverView,
-        is_leaving: bool,
-    ) -> Self {
-        let mut replica = Replica::new(incarnation, view.welcome.max_skew);
-        if is_leaving {
-            replica.leave(start_time, Duration::ZERO);
-        }
-        Self {
-            replica,
-            start_time,
-            driver: None,
-            offered_by: None,
-            term,
-            stale: StaleLeases::default(),
-            welcome: view.welcome,
-            clock: view.clock,
-            timers: BTreeMap::new(),
-            timer_count: 0,
-        }
-    }
-
-    /// Uses the clock and the settings of a driver from now on.
-    fn follow(&mut self, driver: usize, view: DriverView) {
-        self.driver = Some(driver);
-        self.clock = view.clock;
-        self.set_welcome(view.welcome);
-    }
-
-    /// Prepares for a newer batch, which may be of another term. Returns the batch without its
-    /// [stale](crate::stale) leases, and those of them that the driver must stop prolonging.
-    fn enter_term(
-        &mut self,
-        now: LocalTime,
-        source: DriverTerm,
-        update: &LeaseUpdate,
-    ) -> (LeaseUpdate, Vec<LeaseId>) {
-        // The changes in the update are those since the driver's previous batch. If the node has
-        // applied another batch than that, it must compare all leases.
-        if self.driver != Some(source.driver) || !self.stale.is_empty() {
-            self.replica.right.compare_next_update();
-        }
-        if self.term != source {
-            self.term = source;
-            self.stale = StaleLeases::find(&update.batch, &self.replica, self.serving_time(now));
-            // The changes of a new term omit the renewals that the store has lost.
-            self.replica.right.compare_next_update();
-        }
-        let mut usable = update.clone();
-        if self.stale.is_empty() {
-            return (usable, Vec::new());
-        }
-        self.replica.right.compare_next_update();
-        let prolongable = self.stale.remove_from(&mut usable.batch, update.time);
-        (usable, prolongable)
-    }
-
-    fn set_welcome(&mut self, welcome: Welcome) {
-        self.welcome = welcome;
-        self.replica.set_max_skew(welcome.max_skew);
-    }
-
-    /// Cluster time, rounded down to a millisecond like a timestamp.
-    fn time(&self, now: LocalTime) -> Option<ClusterTime> {
-        Some(self.clock.cluster_time(now)?.floor_millis())
-    }
-
-    /// The [time](Self::time), assuming that the local clock has stood still during the steps of
-    /// the wall clock. It decides what the node serves, but nothing that lasts, because the next
-    /// heartbeat may take it back.
-    #[inline]
-    fn serving_time(&self, now: LocalTime) -> Option<ClusterTime> {
-        Some(self.exact_serving_time(now)?.floor_millis())
-    }
-
-    /// The [serving time](Self::serving_time) before it is rounded down.
-    #[inline]
-    fn exact_serving_time(&self, now: LocalTime) -> Option<ClusterTime> {
-        let time = self.clock.cluster_time(now)?;
-        Some(time + self.clock.unmeasured())
-    }
-
-    fn next_due(&mut self, now: LocalTime) -> Option<Vec<Input>> {
-        let first = *self.timers.keys().next().filter(|(at, _)| *at <= now)?;
-        self.timers.remove(&first)
     }
 }

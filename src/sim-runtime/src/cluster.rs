@@ -9,7 +9,8 @@ use leasehold_daemon::commands::{AdminRequest, DriverCommand, InvalidOperation, 
 use leasehold_daemon::event::{DaemonEvent, DaemonOutput, LocalClusterEvent};
 use leasehold_daemon::settings::ProcessSettings;
 use leasehold_daemon::state_machine::{LeasesByHolder, Recovered, StateMachine, driver_state};
-use leasehold_daemon::view::{KeptLeases, NodeState, NodeStatus, Status, UnservedPeriod, View};
+use leasehold_daemon::status::{KeptLeases, NodeState, NodeStatus, Status, UnservedPeriod};
+use leasehold_daemon::view::View;
 use leasehold_driver::store_call::CallId;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::lease::Lease;

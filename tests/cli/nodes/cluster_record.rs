@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_daemon::view::NodeState;
+use leasehold_daemon::status::NodeState;
 use leasehold_test_util::eventually;
 
 use crate::plan::SLOW_STORE;

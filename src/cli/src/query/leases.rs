@@ -4,10 +4,10 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::num::NonZero;
 
 use clap::Args;
+use leasehold_daemon::live_event::LeaseInfo;
 use leasehold_daemon::server::api::client_json::{self, WatchEvent};
 use leasehold_daemon::server::api::leases::{LeaseQuery, LeasesQuery};
 use leasehold_daemon::server::api::{self, LeaseDetails, LeaseEntry};
-use leasehold_daemon::view::LeaseInfo;
 use leasehold_format::model::ids::{GroupId, GroupSelection, NodeName};
 use leasehold_format::model::lease::LeaseState;
 use leasehold_format::model::time::{ClusterTime, MILLISECOND};

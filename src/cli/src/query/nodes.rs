@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use hyper::Method;
 use leasehold_daemon::server::api;
-use leasehold_daemon::view::{NodeState, NodeStatus};
+use leasehold_daemon::status::{NodeState, NodeStatus};
 use leasehold_embed::clock::monotonic;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::command::NodeCommand;
@@ -410,7 +410,7 @@ fn print_nodes(out: &mut impl Write, nodes: &[NodeStatus]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_daemon::view::KeptLeases;
+    use leasehold_daemon::status::KeptLeases;
 
     use super::*;
     use crate::output::assert_fits_80_columns;

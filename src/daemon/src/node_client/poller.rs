@@ -21,7 +21,7 @@ use tracing::{debug, info, warn};
 
 use crate::commands::{Command, CommandQueue, DriverCommand};
 use crate::node_client::client::{NodeClientError, NodeDirectory, content_type, read_json};
-use crate::view::NodeLoad;
+use crate::node_loads::NodeLoad;
 
 /// Time from the end of a window until it is fetched: the clocks of nodes may be behind.
 const GRACE: Duration = Duration::from_millis(500);

@@ -30,7 +30,8 @@ use crate::server::app::App;
 use crate::server::auth::Access;
 use crate::server::extract::ApiError;
 use crate::server::memory::Accounted;
-use crate::view::{Exchange, FormatMeasurement, View};
+use crate::status::FormatMeasurement;
+use crate::view::{Exchange, View};
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 

@@ -34,7 +34,8 @@ use crate::server::memory::{self, Accounted, MemoryBudget};
 use crate::server::openapi::{self, RouteMethod, reference};
 use crate::server::probes::Probe;
 use crate::server::{dashboard, metrics};
-use crate::view::{Status, View};
+use crate::status::Status;
+use crate::view::View;
 
 /// Largest request body, bytes. Some routes have their own limit.
 const MAX_BODY_BYTES: usize = 64 * 1024;

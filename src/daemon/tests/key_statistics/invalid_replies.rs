@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_daemon::node_client::poller::PollingConfig;
-use leasehold_daemon::view::NodeLoad;
+use leasehold_daemon::node_loads::NodeLoad;
 use leasehold_embed::statistics::Windows;
 use leasehold_format::model::ids::Incarnation;
 use leasehold_format::model::time::ClusterTime;

@@ -7,8 +7,8 @@ use std::io::{self, Write};
 use leasehold_text::lease_entries;
 use serde::Deserialize;
 
+use crate::live_event::LeaseInfo;
 use crate::server::api::{Leases, Tables};
-use crate::view::LeaseInfo;
 
 /// The events of `/v1/events` that `leases --watch` prints.
 #[derive(Debug, Deserialize)]

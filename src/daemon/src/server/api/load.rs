@@ -23,6 +23,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
 use crate::node_client::poller::next_report_in;
+use crate::node_loads::{NodeLoad, NodeLoads};
 use crate::server::api::{
     HotPartition, HotTable, HotTableDetails, HotTables, KeyDistribution, NodeCost, NodeWindows,
     Window,
@@ -30,7 +31,8 @@ use crate::server::api::{
 use crate::server::app::App;
 use crate::server::extract::{ApiError, IdPath, Json, NoParameters, NumberOrLatest, Path, Query};
 use crate::server::memory;
-use crate::view::{NodeLoad, NodeLoads, NodeState, Status, View};
+use crate::status::{NodeState, Status};
+use crate::view::View;
 
 const DEFAULT_TABLES: usize = 10;
 

@@ -39,7 +39,10 @@ pub use leasehold_text::lease_entries::LeaseEntry;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::view::{DriverState, Exchange, HolderCounts, LiveEvent, NodeStatus, Renewal};
+use crate::live_event::{LiveEvent, Renewal};
+use crate::status::{DriverState, NodeStatus};
+use crate::timeline::HolderCounts;
+use crate::view::Exchange;
 
 /// An error: problem details (RFC 9457).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]

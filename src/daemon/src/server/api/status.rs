@@ -21,7 +21,7 @@ use crate::server::auth::Permission;
 use crate::server::connections::ConnectionSlot;
 use crate::server::extract::{ApiError, Json, NoParameters, Query};
 use crate::server::probes::Probe;
-use crate::view::Status;
+use crate::status::Status;
 
 /// Default number of renewals.
 const DEFAULT_RENEWALS: usize = 100;

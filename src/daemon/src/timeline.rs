@@ -1,0 +1,147 @@
+//! [`Timeline`]: the events and the leases by holder of the last hour.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_format::model::ids::NodeName;
+use leasehold_format::model::time::{ClusterTime, as_millis};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::live_event::LiveEvent;
+use crate::status::{NodeStatus, Status};
+
+/// Period of the [`Timeline`], in cluster time.
+const TIMELINE_PERIOD: Duration = Duration::from_secs(3_600);
+
+/// Maximum number of events in the timeline.
+const MAX_TIMELINE_EVENTS: usize = 1_000;
+
+/// Minimum time between two [`HolderCounts`], in cluster time.
+const HOLDER_COUNTS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Maximum number of values in all [`HolderCounts`]. It limits their number only for more than 138
+/// nodes.
+const MAX_HOLDER_VALUES: usize = 500_000;
+
+/// The events and the leases by holder of the last hour of cluster time.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Timeline {
+    /// Cluster time at which each event was published, and the event. Oldest first.
+    events: VecDeque<(ClusterTime, Arc<LiveEvent>)>,
+    /// Oldest first. The first entry can be older than an hour: it holds until the second one.
+    holders: VecDeque<HolderCounts>,
+    /// The nodes that the entries of `holders` count.
+    nodes: Vec<NodeName>,
+}
+
+/// Number of leases of each node, from a time until that of the next entry.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct HolderCounts {
+    /// Cluster time, milliseconds since the Unix epoch.
+    #[serde(with = "as_millis")]
+    #[schemars(with = "u64")]
+    pub time: ClusterTime,
+    /// Partitions that should have a lease.
+    pub groups: u64,
+    /// Leases under which each node serves. 0 while the node is down or paused.
+    pub leases: Vec<u64>,
+}
+
+impl Timeline {
+    /// The events, oldest first.
+    pub(crate) fn events(&self) -> impl Iterator<Item = &Arc<LiveEvent>> {
+        self.events.iter().map(|(_, event)| event)
+    }
+
+    /// The leases by holder, oldest first.
+    pub(crate) fn into_holders(self) -> Vec<HolderCounts> {
+        self.holders.into()
+    }
+
+    pub(crate) fn add_event(&mut self, time: ClusterTime, event: Arc<LiveEvent>) {
+        // While the store refuses writes, each attempt fails for the same reason.
+        let last = self.events.back().and_then(|(_, last)| last.write_error());
+        if last.is_some() && last == event.write_error() {
+            return;
+        }
+        if self.events.len() == MAX_TIMELINE_EVENTS {
+            self.events.pop_front();
+        }
+        self.events.push_back((time, event));
+    }
+
+    pub(crate) fn update(&mut self, status: &Status) {
+        let start = status.cluster_time() - TIMELINE_PERIOD;
+        while self.events.front().is_some_and(|(time, _)| *time < start) {
+            self.events.pop_front();
+        }
+        let names = status.nodes.iter().map(|node| &node.name);
+        if !names.clone().eq(&self.nodes) {
+            // A node has joined, at any place in the list.
+            let earlier = std::mem::replace(&mut self.nodes, names.clone().cloned().collect());
+            let indexes: Vec<_> = names
+                .map(|name| earlier.iter().position(|other| other == name))
+                .collect();
+            for counts in &mut self.holders {
+                let leases = indexes
+                    .iter()
+                    .map(|index| index.map_or(0, |index| counts.leases[index]));
+                counts.leases = leases.collect();
+            }
+        }
+        // The time goes back if this driver's clock was fast and has been corrected.
+        while self
+            .holders
+            .back()
+            .is_some_and(|last| last.time > status.cluster_time())
+        {
+            self.holders.pop_back();
+        }
+        let max_holders = MAX_HOLDER_VALUES / status.nodes.len().max(1);
+        while self
+            .holders
+            .get(1)
+            .is_some_and(|second| second.time <= start)
+            || self.holders.len() > max_holders
+        {
+            self.holders.pop_front();
+        }
+        let counts = HolderCounts {
+            time: status.cluster_time(),
+            groups: status.groups,
+            leases: status
+                .nodes
+                .iter()
+                .map(NodeStatus::serving_leases)
+                .collect(),
+        };
+        let is_new = self.holders.back().is_none_or(|last| {
+            let is_equal = last.groups == counts.groups && last.leases == counts.leases;
+            !is_equal && counts.time >= last.time + HOLDER_COUNTS_INTERVAL
+        });
+        if is_new {
+            self.holders.push_back(counts);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeline_continues_after_the_clock_was_set_back() {
+        let mut timeline = Timeline::default();
+        for time in [90_000, 10_000] {
+            timeline.update(&Status {
+                time,
+                ..Status::default()
+            });
+        }
+        let holders = timeline.into_holders();
+        assert_eq!(holders.len(), 1);
+        assert_eq!(holders[0].time, ClusterTime::from_millis(10_000));
+    }
+}
