@@ -384,6 +384,19 @@ fn compare(arguments: &[&str], input: &[u8]) -> Value {
     serde_json::from_slice(&stdout_of(run(&arguments, input))).unwrap()
 }
 
+/// Asserts that a measurement says whether the machine was busy. It can be too short for that only
+/// if it has ended early, at the maximum number of rounds.
+#[track_caller]
+pub(crate) fn assert_load_is_judged(measurement: &Value) {
+    const MAX_ROUNDS: u64 = 301;
+    let rounds = measurement["rounds"].as_u64().unwrap();
+    let was_busy = measurement.get("machine_was_busy").unwrap();
+    assert!(
+        was_busy.is_boolean() || (was_busy.is_null() && rounds == MAX_ROUNDS),
+        "{measurement}"
+    );
+}
+
 fn entry<'a>(compared: &'a Value, format: &str) -> &'a Value {
     let formats = compared["formats"].as_array().unwrap();
     formats
@@ -397,7 +410,7 @@ fn compare_has_the_sizes_that_reference_was_fitted_to() {
     let compared = compare(&["--workload", "reference"], b"");
     assert_eq!(compared["leases"], 25_000);
     assert_eq!(compared["is_fitted_to_ticket"], true);
-    assert!(compared["rounds"].is_u64() && compared.get("machine_was_busy").is_some());
+    assert!(compared["rounds"].is_u64() && compared["machine_was_busy"].is_boolean());
     assert_eq!(compared["version"], env!("CARGO_PKG_VERSION"));
     humantime::parse_rfc3339(compared["date"].as_str().unwrap()).unwrap();
     assert_ne!(compared["processor"].as_str().unwrap(), "");
@@ -507,7 +520,7 @@ fn compare_shows_octets_against_json() {
     let (cases, _) = compared["sketches"].as_array().unwrap().as_chunks();
     assert_eq!(cases.len(), 8);
     for [json, octet] in cases {
-        assert!(octet["rounds"].is_u64() && octet.get("machine_was_busy").is_some());
+        assert_load_is_judged(octet);
         assert!(json["encoding"] == "json" && octet["encoding"] == "octet");
         assert!(octet["bytes"].as_u64().unwrap() < json["bytes"].as_u64().unwrap());
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use leasehold_test_util::{eventually, send_signal, wait_until};
 use serde_json::{Value, json};
 
+use crate::formats::assert_load_is_judged;
 use crate::support::processes::{Instance, Node};
 use crate::support::program;
 use crate::support::server::serve_simulation;
@@ -246,9 +247,7 @@ fn comparison_has_each_encoding_of_leases_and_requests() {
     let results: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(results["leases"]["rows"], 1_000);
     for kind in ["leases", "requests"] {
-        assert!(
-            results[kind]["rounds"].is_u64() && results[kind].get("machine_was_busy").is_some()
-        );
+        assert_load_is_judged(&results[kind]);
         let [version_0, none, lz4, zstd, local] = [0, 1, 2, 3, 4].map(|row| {
             results[kind]["encodings"][row]["wire_bytes"]
                 .as_u64()
