@@ -13,8 +13,8 @@
 //! cargo test --features etcd --bench publish
 //! ```
 //!
-//! It needs etcd, curl, jq, GNU time, chromium and chromedriver, and for Ignite's times a JDK and
-//! Maven.
+//! It needs protoc, etcd, curl, jq, GNU time, chromium and chromedriver, and for Ignite's times a
+//! JDK and Maven.
 
 #![allow(
     missing_docs,

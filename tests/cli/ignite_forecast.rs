@@ -151,12 +151,10 @@ fn measured_outages_are_in_the_forecast_ranges() {
     let score = format!("{agreeing} of {all} ");
     println!("{table}{score}trials agree");
     assert!(10 * agreeing >= 9 * all);
-    let [planning, readme] =
-        ["docs/PLANNING.md", "README.md"].map(|file| fs::read_to_string(file).unwrap());
+    let planning = fs::read_to_string("docs/PLANNING.md").unwrap();
     assert!(planning.contains(&table) && planning.contains(&score));
-    assert!(readme.contains(&score));
     let known = format!("we already knew {known_to_the_model} of the measurements");
-    assert!(readme.contains(&known) && planning.contains(&known));
+    assert!(planning.contains(&known));
 }
 
 #[test]

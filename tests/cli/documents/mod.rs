@@ -2,6 +2,7 @@
 //! for documents.
 
 mod comparison;
+mod links;
 mod session;
 pub mod terminal;
 

@@ -1,4 +1,4 @@
-//! The layouts between `naive` and `compact`, and their chart in the README.
+//! The layouts between `naive` and `compact`, and their chart in docs/BENCHMARKS.md.
 
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::steps::{self, LayoutStep, LayoutSteps};
