@@ -214,7 +214,7 @@ impl Election {
                 };
                 match leadership.on_write_reply(&write, reply, roster, step) {
                     Some(stored) if stored.epoch == write.epoch => self.read_again(&stored, step),
-                    Some(stored) => self.on_epoch_lost(&stored, step),
+                    Some(stored) => self.on_epoch_lost(&stored, roster, step),
                     None => {}
                 }
             }
@@ -237,7 +237,7 @@ impl Election {
                     self.takeover.epoch = epoch;
                     return self.takeover.request_if_due(roster, step);
                 }
-                self.on_epoch_lost(&stored, step);
+                self.on_epoch_lost(&stored, roster, step);
             }
             _ => {}
         }
@@ -336,7 +336,7 @@ impl Election {
     }
 
     /// Another driver has the epoch, or the store has lost this driver's takeover.
-    fn on_epoch_lost(&mut self, stored: &StoreContents, step: &mut Step<'_>) {
+    fn on_epoch_lost(&mut self, stored: &StoreContents, roster: &Roster, step: &mut Step<'_>) {
         if let Some(Epoch { revision, .. }) = self.own_epoch() {
             if stored.epoch.revision < revision {
                 let text = format!("the takeover of revision {revision} is gone");
@@ -345,6 +345,8 @@ impl Election {
             self.step_down(State::Standby, step);
         }
         self.become_standby(stored, step);
+        // If the epoch was deleted, waiting for the next tick could let the leases expire.
+        self.takeover.request_if_due(roster, step);
     }
 
     fn become_standby(&mut self, stored: &StoreContents, step: &mut Step<'_>) {

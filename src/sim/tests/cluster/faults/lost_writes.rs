@@ -81,6 +81,20 @@ fn batch_for_a_confirmation_renews_the_leases() {
     }
 }
 
+/// The worst moment is just before a renewal, which has to wait for a whole takeover.
+#[test]
+fn deleted_epoch_interrupts_no_partition() {
+    for at in (30_100..32_600).step_by(250) {
+        let run = run_scenario(&format!(
+            "duration = '45s'
+             cluster = {{ tables = 4, partitions = 5, drivers = 2 }}
+             network = {{ store-latency = '50ms' }}
+             operation = [{{ at = '{at}ms', do = 'delete-keys', prefix = 'lease/epoch' }}]"
+        ));
+        assert_eq!(run.longest_gap(), Duration::ZERO, "at {at} ms");
+    }
+}
+
 #[test]
 fn new_cluster_does_not_wait() {
     let run = run_with_operations(&[]);
