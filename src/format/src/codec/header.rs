@@ -20,10 +20,6 @@ pub(crate) fn verify_header<const N: usize>(
     if pairs.any(|(found, magic)| found != magic) {
         return Err(RecordFormatError::NotARecord);
     }
-    // Another version may have another layout, so check this before all other fields.
-    if let Some(found) = bytes.get(4).filter(|found| **found != version) {
-        return Err(RecordFormatError::UnknownVersion(*found));
-    }
     let length_error = |expected| RecordFormatError::Length {
         expected,
         found: bytes.len(),
@@ -42,6 +38,10 @@ pub(crate) fn verify_header<const N: usize>(
     let computed = checksum(bytes.get(..N + 4).unwrap_or_default(), payload);
     if stored != computed {
         return Err(RecordFormatError::Checksum { stored, computed });
+    }
+    // All versions have this checksum, so a damaged version is not taken for another release.
+    if let Some(found) = bytes.get(4).filter(|found| **found != version) {
+        return Err(RecordFormatError::UnknownVersion(*found));
     }
     Ok((first, payload))
 }

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_format_is_reported_after_the_checksum() {
+    fn unknown_format_or_version_is_reported_after_the_checksum() {
         let mut record = encode_record(Format::Naive, b"payload").unwrap();
         record[5] = 77;
         assert!(matches!(
@@ -152,6 +152,12 @@ mod tests {
             Err(RecordFormatError::UnknownFormat(77))
         );
         record[4] = 9;
+        assert!(matches!(
+            decode_record(&record),
+            Err(RecordFormatError::Checksum { .. })
+        ));
+        let crc = checksum(&record[..HEADER_SIZE - 4], b"payload");
+        record[HEADER_SIZE - 4..HEADER_SIZE].copy_from_slice(&crc.to_le_bytes());
         assert_eq!(
             decode_record(&record),
             Err(RecordFormatError::UnknownVersion(9))

@@ -1,6 +1,6 @@
 //! Reading the stored leases, or the last record alone.
 
-use leasehold_format::codec::delta::{DeltaError, DeltaFrame, DeltaLog};
+use leasehold_format::codec::delta::{DeltaError, DeltaLog};
 use leasehold_format::codec::record::{RecordFormatError, decode_record};
 use leasehold_format::codec::{Decoded, Format};
 use leasehold_format::model::batch::LeaseBatch;
@@ -104,11 +104,7 @@ impl StoredState {
             .unwrap_or(&self.delta_log)
             .apply(&delta.value)
             .map_err(|error| match error {
-                DeltaError::UnknownVersion(_)
-                    if !has_damaged_version(delta, |bytes| DeltaFrame::read(bytes).is_ok()) =>
-                {
-                    RecordError::unsupported("delta", revision, error)
-                }
+                DeltaError::UnknownVersion(_) => RecordError::unsupported("delta", revision, error),
                 _ => RecordError::invalid("delta", revision, error),
             })?;
         // The changes would be those since an earlier state than this one.
@@ -129,9 +125,7 @@ impl StoredState {
 pub fn decode_batch(snapshot: &Entry) -> Result<Decoded, RecordError> {
     let revision = snapshot.mod_revision;
     let record = decode_record(&snapshot.value).map_err(|error| match error {
-        RecordFormatError::UnknownVersion(_) | RecordFormatError::UnknownFormat(_)
-            if !has_damaged_version(snapshot, |bytes| decode_record(bytes).is_ok()) =>
-        {
+        RecordFormatError::UnknownVersion(_) | RecordFormatError::UnknownFormat(_) => {
             RecordError::unsupported("batch", revision, error)
         }
         _ => RecordError::invalid("batch", revision, error),
@@ -139,18 +133,6 @@ pub fn decode_batch(snapshot: &Entry) -> Result<Decoded, RecordError> {
     record
         .decode()
         .map_err(|error| RecordError::unsupported("batch", revision, error))
-}
-
-/// Whether the unknown version in byte 4 of a snapshot or a delta is damage: the checksum is that
-/// of a known version.
-fn has_damaged_version(entry: &Entry, is_valid: fn(&[u8]) -> bool) -> bool {
-    let mut value = entry.value.to_vec();
-    (0..=u8::MAX).any(|version| {
-        if let Some(byte) = value.get_mut(4) {
-            *byte = version;
-        }
-        is_valid(&value)
-    })
 }
 
 /// Reads the time of the last heartbeat, now or at a revision. If that is lost, returns the time of

@@ -290,15 +290,15 @@ fn read_prefix(bytes: &[u8]) -> Result<Reader<'_>, DeltaError> {
     }
     let mut reader = Reader::new(bytes);
     reader.take(MAGIC.len(), "magic")?;
-    // Checked before the checksum, because another version can have its checksum elsewhere.
     let version = reader.u8("version")?;
-    if version != VERSION {
-        return Err(DeltaError::UnknownVersion(version));
-    }
     let stored = u32::from_le_bytes(reader.array("checksum")?);
     let computed = checksum(bytes);
     if stored != computed {
         return Err(DeltaError::Checksum { stored, computed });
+    }
+    // All versions have this checksum, so a damaged version is not taken for another release.
+    if version != VERSION {
+        return Err(DeltaError::UnknownVersion(version));
     }
     Ok(reader)
 }

@@ -44,8 +44,15 @@ fn record_error_names_the_problem() {
         record::decode_record(&changed(9, !bytes[9])),
         Err(RecordFormatError::Checksum { .. })
     ));
+    let mut other_version = changed(4, 2);
+    assert!(matches!(
+        record::decode_record(&other_version),
+        Err(RecordFormatError::Checksum { .. })
+    ));
+    let checksum = crc32fast::hash(&[&other_version[..9], &other_version[13..]].concat());
+    other_version[9..13].copy_from_slice(&checksum.to_le_bytes());
     assert_eq!(
-        record::decode_record(&changed(4, 2)),
+        record::decode_record(&other_version),
         Err(RecordFormatError::UnknownVersion(2))
     );
     assert_eq!(

@@ -104,8 +104,11 @@ fn damaged_delta_is_rejected_with_the_reason() {
         rejection(&delta_log, &damaged)
     };
     assert_eq!(flipped(0), DeltaError::NotADelta);
-    assert_eq!(flipped(4), DeltaError::UnknownVersion(0));
-    for at in 5..first.len() {
+    let mut newer = first.clone();
+    newer[4] = 9;
+    update_checksum(&mut newer);
+    assert_eq!(rejection(&delta_log, &newer), DeltaError::UnknownVersion(9));
+    for at in 4..first.len() {
         let error = flipped(at);
         assert!(
             matches!(error, DeltaError::Checksum { .. }),

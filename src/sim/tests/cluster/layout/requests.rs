@@ -293,16 +293,33 @@ fn replaced_driver_can_write_neither_batches_nor_heartbeats() {
 }
 
 #[test]
+fn damage_that_includes_the_version_is_a_loss() {
+    for key in [BATCH_KEY.into(), delta_key(2)] {
+        let (store, _) = store_with_deltas();
+        let mut damaged = store.get(&key, None).unwrap().unwrap().value.to_vec();
+        damaged[4] = 9;
+        *damaged.last_mut().unwrap() ^= 1;
+        write(&store, vec![Op::Put(key, damaged.into())]);
+        let reply = execute(&store, StoreRequest::Read);
+        assert!(
+            matches!(&reply, StoreReply::Read(stored) if stored.loss.is_some()),
+            "{reply:?}"
+        );
+    }
+}
+
+#[test]
 fn leases_of_another_release_are_not_overwritten() {
     for kind in KINDS {
-        for key in [BATCH_KEY.into(), delta_key(2)] {
+        for (key, checksum) in [(BATCH_KEY.into(), 9..13), (delta_key(2), 5..9)] {
             let (store, epoch) = store_with_deltas();
             let known = state(&store);
-            let mut damaged = store.get(&key, None).unwrap().unwrap().value.to_vec();
-            // Another version, with other contents.
-            damaged[4] = 9;
-            *damaged.last_mut().unwrap() ^= 1;
-            write(&store, vec![Op::Put(key, damaged.into())]);
+            let mut value = store.get(&key, None).unwrap().unwrap().value.to_vec();
+            // Another version, with its checksum.
+            value[4] = 9;
+            let checked = [&value[..checksum.start], &value[checksum.end..]].concat();
+            value[checksum].copy_from_slice(&crc32fast::hash(&checked).to_le_bytes());
+            write(&store, vec![Op::Put(key, value.into())]);
             let replies = [
                 renew(&store, epoch + 7, known, kind),
                 execute(&store, StoreRequest::Read),
