@@ -21,12 +21,19 @@ pub(crate) struct ClockCheck {
     /// The lowest offset from true time that the clock of each driver has had. A node can't know
     /// of a step forwards until its next heartbeat, so such a step counts as skew.
     lowest_offsets: BTreeMap<usize, SignedDuration>,
-    /// What the clock of each driver showed when the store last read the leases for it.
-    read_at: BTreeMap<usize, ClusterTime>,
+    /// When the store last read the leases for each driver.
+    reads: BTreeMap<usize, ReadTime>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ReadTime {
+    true_time: ClusterTime,
+    driver_clock: ClusterTime,
 }
 
 impl ClockCheck {
-    /// Reads the clocks of the drivers. Call it before an operation can change them.
+    /// Reads the clocks of the drivers. Call it before each event, because that can set a clock or
+    /// stop its driver.
     pub(crate) fn record_offsets(&mut self, cluster: &Cluster) {
         let now = cluster.now();
         for (index, driver) in cluster.drivers().iter().enumerate() {
@@ -40,8 +47,13 @@ impl ClockCheck {
 
     /// Records that the store reads the leases for a driver.
     pub(crate) fn on_read(&mut self, cluster: &Cluster, index: usize) {
-        if let Some(time) = cluster.drivers()[index].cluster_time(cluster.now()) {
-            self.read_at.insert(index, time);
+        let true_time = cluster.now();
+        if let Some(driver_clock) = cluster.drivers()[index].cluster_time(true_time) {
+            let read = ReadTime {
+                true_time,
+                driver_clock,
+            };
+            self.reads.insert(index, read);
         }
     }
 
@@ -60,9 +72,16 @@ impl ClockCheck {
         let running = cluster.drivers()[index].running.as_ref();
         let leases = running.and_then(|driver| driver.placement().stored_leases());
         let expiration = leases.and_then(|(.., batch)| batch.expirations().max());
-        let (Some(expiration), Some(&read_at)) = (expiration, self.read_at.get(&index)) else {
+        let clock = cluster.drivers()[index].cluster_time(cluster.now());
+        let (Some(expiration), Some(clock), Some(read)) =
+            (expiration, clock, self.reads.get(&index))
+        else {
             return Ok(());
         };
+        // If the driver has set its clock forwards since the read, the leases expire that much
+        // sooner.
+        let since_read = cluster.now() - read.true_time;
+        let read_at = read.driver_clock.max(clock - since_read);
         if expiration.time() <= read_at + longest.lease_interval + longest.max_skew + MILLISECOND {
             return Ok(());
         }

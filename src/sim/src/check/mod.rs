@@ -359,6 +359,7 @@ impl Observer for Checker {
             .before_event(cluster, event, &self.fault_model);
         self.record(cluster, result);
         self.clients.before_event(cluster, event);
+        self.clocks.record_offsets(cluster);
         self.fault_model.before_event(cluster, event);
         match event {
             Event::Replied {
@@ -377,7 +378,6 @@ impl Observer for Checker {
                     self.waits.on_acknowledged(cluster, *index, *id);
                 }
             }
-            Event::Operation(_) => self.clocks.record_offsets(cluster),
             Event::Driver {
                 input: Input::KeysDeleted,
                 ..

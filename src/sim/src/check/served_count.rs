@@ -1,6 +1,8 @@
 //! [`ServedCountCheck`]: the number of served partitions in a driver's status follows what the
 //! nodes serve.
 
+use std::time::Duration;
+
 use leasehold_format::model::time::ClusterTime;
 use leasehold_scenario::Process;
 
@@ -22,6 +24,10 @@ pub(crate) struct ServedCountCheck {
     /// When the count was last acceptable. A lease can expire on the clock of the driver a little
     /// earlier than on its holder's.
     agreed_at: ClusterTime,
+    /// For how long the machines of the drivers had been frozen in total, at the last check.
+    frozen_for: Duration,
+    /// When that time has last grown.
+    frozen_at: Option<ClusterTime>,
 }
 
 impl ServedCountCheck {
@@ -51,6 +57,12 @@ impl ServedCountCheck {
         if std::mem::replace(&mut self.served, served) != served {
             self.changed_at = now;
         }
+        let drivers = cluster.drivers().iter();
+        let frozen_for = drivers.map(|driver| driver.monotonic.frozen_for(now)).sum();
+        if frozen_for != self.frozen_for {
+            self.frozen_for = frozen_for;
+            self.frozen_at = Some(now);
+        }
         let budgets = &fault_model.budgets;
         let process = &cluster.drivers()[fault_model.active];
         let Some(driver) = process
@@ -74,7 +86,13 @@ impl ServedCountCheck {
         let is_exact = fault_model.undisturbed_since().is_some_and(|since| {
             now > since.max(self.changed_at).max(self.restarted_at) + budgets.detection
         });
-        if !is_exact && now <= self.changed_at + budgets.last_expiry {
+        // A driver can't tell a freeze from a step of its wall clock. So the reports from before a
+        // freeze count until new ones arrive, or until the driver detects that their nodes are
+        // down.
+        let may_have_old_reports = self
+            .frozen_at
+            .is_some_and(|at| now <= at + budgets.detection);
+        if !is_exact && (now <= self.changed_at + budgets.last_expiry || may_have_old_reports) {
             return Ok(());
         }
         counts.count(Invariant::ServedCounted);
