@@ -495,7 +495,7 @@ fn is_optional(request: &StoreRequest) -> bool {
         request,
         StoreRequest::Compact(_)
             | StoreRequest::CheckOutages(_)
-            | StoreRequest::WriteOutage { .. }
+            | StoreRequest::WriteOutages { .. }
             | StoreRequest::PruneOutages(_)
             | StoreRequest::FindExpired(_)
             | StoreRequest::MergeSizes { .. }

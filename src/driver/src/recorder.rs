@@ -67,7 +67,7 @@ impl Recorder {
         true
     }
 
-    /// The write of a changed outage. Outages are stored one at a time.
+    /// The write of the changed outages. Only one such write is pending at a time.
     pub(crate) fn next_write(
         &mut self,
         epoch: Epoch,
@@ -79,7 +79,7 @@ impl Recorder {
         }
         let write = Box::new(self.outages.log.next_write(time)?);
         self.check = None;
-        Some(StoreRequest::WriteOutage { epoch, write })
+        Some(StoreRequest::WriteOutages { epoch, write })
     }
 
     /// Asks the store once in each lease interval whether it still has the written outages. A
@@ -123,21 +123,22 @@ impl Recorder {
                 self.outages.reconcile(*stored, time);
             }
             StoreReply::Committed(_) => {
-                let Some(StoreRequest::WriteOutage { write, .. }) = store.finish(id) else {
+                let Some(StoreRequest::WriteOutages { write, .. }) = store.finish(id) else {
                     return;
                 };
-                let outage = &write.record.outage;
                 let kept = limits.kept_outages;
                 let interval = PRUNE_EVERY.min(kept as u64);
-                if outage.to.is_some() {
+                let mut is_pruning_due = false;
+                let outages = write.records.iter().map(|record| &record.outage);
+                for outage in outages.filter(|outage| outage.to.is_some()) {
                     self.ended_since_pruning += 1;
+                    // The numbers continue across drivers, but outages don't end in their order. A
+                    // long outage can even end when it is already among those to delete.
+                    is_pruning_due |= outage.number.is_multiple_of(interval)
+                        || self.ended_since_pruning >= interval
+                        || write.progress.number.saturating_sub(outage.number) >= kept as u64;
                 }
-                // The numbers continue across drivers, but outages don't end in their order. A long
-                // outage can even end when it is already among those to delete.
-                let is_pruning_due = outage.number.is_multiple_of(interval)
-                    || self.ended_since_pruning >= interval
-                    || write.progress.number.saturating_sub(outage.number) >= kept as u64;
-                if outage.to.is_some() && is_pruning_due {
+                if is_pruning_due {
                     self.ended_since_pruning = 0;
                     out.push(Output::Store(
                         store.next_id(),
@@ -145,8 +146,8 @@ impl Recorder {
                     ));
                 }
                 // The end of an outage is reported only when it is stored.
-                if self.outages.log.on_stored(&write) {
-                    out.push(Output::Event(DriverEvent::Outage(write.record)));
+                for record in self.outages.log.on_stored(&write) {
+                    out.push(Output::Event(DriverEvent::Outage(record)));
                 }
             }
             _ => {}
@@ -181,7 +182,7 @@ impl Recorder {
 }
 
 fn is_write(request: &StoreRequest) -> bool {
-    matches!(request, StoreRequest::WriteOutage { .. })
+    matches!(request, StoreRequest::WriteOutages { .. })
 }
 
 fn is_write_pending(store: &StoreLink) -> bool {

@@ -149,9 +149,10 @@ impl DumpOutages {
         self.detector.log.take_open_changes();
         while let Some(write) = self.detector.log.next_write(written_at) {
             self.detector.log.on_stored(&write);
-            self.records
-                .insert(write.record.outage.number, write.record);
-            if self.records.len() > FixedLimits::default().kept_outages {
+            for record in write.records {
+                self.records.insert(record.outage.number, record);
+            }
+            while self.records.len() > FixedLimits::default().kept_outages {
                 self.records.pop_first();
             }
         }

@@ -416,8 +416,13 @@ fn request_entry(call: &StoreCall) -> Entry {
         StoreRequest::Probe => "probe".to_owned(),
         StoreRequest::Write(write) => describe_write(write),
         StoreRequest::DeleteRemains(_) => "delete the remains of the leases".to_owned(),
-        StoreRequest::WriteOutage { write, .. } => {
-            format!("store outage {}", write.record.outage.number)
+        StoreRequest::WriteOutages { write, .. } => {
+            let numbers: Vec<_> = write
+                .records
+                .iter()
+                .map(|record| record.outage.number.to_string())
+                .collect();
+            format!("store outage {}", numbers.join(", "))
         }
         StoreRequest::CheckOutages(_) => "check the outage log".to_owned(),
         StoreRequest::PruneOutages(_) => "delete old outages".to_owned(),
@@ -430,7 +435,7 @@ fn request_entry(call: &StoreCall) -> Entry {
         StoreRequest::Heartbeat { .. }
         | StoreRequest::Probe
         | StoreRequest::ReadRecord
-        | StoreRequest::WriteOutage { .. }
+        | StoreRequest::WriteOutages { .. }
         | StoreRequest::CheckOutages(_)
         | StoreRequest::FindExpired(_)
         | StoreRequest::MergeSizes { .. } => Entry::routine(Process::Store, text),

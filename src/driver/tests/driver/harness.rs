@@ -357,7 +357,7 @@ impl FakeStore {
             | StoreRequest::Probe
             | StoreRequest::ReadRecord
             | StoreRequest::SwapRecord(_)
-            | StoreRequest::WriteOutage { .. }
+            | StoreRequest::WriteOutages { .. }
             | StoreRequest::PruneOutages(_)
             | StoreRequest::Compact(_)
             | StoreRequest::MergeSizes { .. } => {

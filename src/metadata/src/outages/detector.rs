@@ -43,6 +43,8 @@ pub struct OutageDetector {
     open: BTreeMap<SpanId, OpenOutage>,
     /// If the store has lost the last renewals: the latest expiration that a node has reported.
     lost_until: Option<ClusterTime>,
+    /// Whether the driver has found no batch in the store, and knows of no accepted lease since.
+    seems_new_cluster: bool,
     /// The groups whose accepted lease the store has lost. Their holders stop serving at the next
     /// batch.
     undone: Vec<GroupId>,
@@ -62,6 +64,7 @@ impl OutageDetector {
             gaps: Gaps::default(),
             open: BTreeMap::new(),
             lost_until: None,
+            seems_new_cluster: false,
             undone: Vec::new(),
             recorded_until: ClusterTime::ZERO,
         }
@@ -184,6 +187,14 @@ impl OutageDetector {
         else {
             return;
         };
+        // A node that has held leases shows that the store has lost them. The reported expiration
+        // can be that of a much older lease.
+        if self.seems_new_cluster
+            && let Some(held_until) = report.leases.held_until
+        {
+            self.seems_new_cluster = false;
+            self.lost_until = Some(held_until.time().min(now)).max(self.evidence.activated_at);
+        }
         let id = report.node;
         if let Some(pause) = report.pause {
             self.on_pause(id, pause, sent, groups);
@@ -351,6 +362,7 @@ impl OutageDetector {
             None => is_known || *reported > now,
         };
         self.lost_until = self.evidence.reported_expiration().filter(is_lost);
+        self.seems_new_cluster = false;
         self.recheck();
     }
 
@@ -390,10 +402,12 @@ impl OutageDetector {
     }
 
     /// Records that the store has no batch at all, not even an empty one. If a node has reported
-    /// leases, the store has lost them. Call it after [`load`](Self::load).
+    /// leases, or does so later, the store has lost them. Call it after [`load`](Self::load).
     pub fn record_missing_batch(&mut self) {
         if self.evidence.has_reported_leases() {
             self.lost_until = self.evidence.reported_expiration();
+        } else {
+            self.seems_new_cluster = true;
         }
     }
 
@@ -416,6 +430,9 @@ impl OutageDetector {
         now: ClusterTime,
         groups: Groups<'_>,
     ) {
+        if self.seems_new_cluster && batch.rows().iter().any(Row::is_accepted) {
+            self.seems_new_cluster = false;
+        }
         self.end_lost_leases(now, groups);
         if !self.undone.is_empty() {
             let mut undone = std::mem::take(&mut self.undone);

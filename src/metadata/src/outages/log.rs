@@ -18,6 +18,13 @@ const MAX_UNSTORED: usize = 1_024;
 /// them.
 const MAX_REMEMBERED: usize = 16;
 
+/// Maximum number of outages in one write. They all stay in memory, in case the store loses it.
+const MAX_OUTAGES_PER_WRITE: usize = MAX_REMEMBERED;
+
+/// Maximum number of groups in a write of several outages. It keeps the request small enough for
+/// etcd.
+const MAX_GROUPS_PER_WRITE: usize = 100_000;
+
 /// What a driver needs of the stored outages.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StoredOutages {
@@ -27,14 +34,14 @@ pub struct StoredOutages {
     pub open: Vec<OutageRecord>,
 }
 
-/// The write of an outage that has begun, changed or ended.
+/// A write of outages that have begun, changed or ended.
 #[derive(Clone, Debug)]
 pub struct OutageWrite {
     /// The version that the stored log must have.
     pub previous_version: u64,
-    /// The outage.
-    pub record: Arc<OutageRecord>,
-    /// What is stored with the outage. It has the new version.
+    /// The outages, ascending by number.
+    pub records: Vec<Arc<OutageRecord>>,
+    /// What is stored with the outages. It has the new version.
     pub progress: OutageProgress,
 }
 
@@ -131,34 +138,55 @@ impl OutageLog {
         std::mem::take(&mut self.open_changes)
     }
 
-    /// The write of the oldest outage that the store lacks. Call it only while no such write is
+    /// The write of the oldest outages that the store lacks. Call it only while no such write is
     /// pending.
     pub fn next_write(&mut self, time: ClusterTime) -> Option<OutageWrite> {
-        let entry = self
+        let unstored = self
             .entries
             .values()
-            .find(|entry| entry.stored_in.is_none())?;
+            .filter(|entry| entry.stored_in.is_none());
+        let mut records = Vec::new();
+        let mut groups = 0;
+        for entry in unstored.take(MAX_OUTAGES_PER_WRITE) {
+            groups += entry.record.groups.len();
+            if groups > MAX_GROUPS_PER_WRITE && !records.is_empty() {
+                break;
+            }
+            records.push(entry.record.clone());
+        }
+        if records.is_empty() {
+            return None;
+        }
         self.progress.version = self.progress.version.wrapping_add(1);
         Some(OutageWrite {
             previous_version: self.stored_version,
-            record: entry.record.clone(),
+            records,
             progress: self.progress(time),
         })
     }
 
-    /// Records that a write is stored. Returns whether it has stored the end of its outage for the
-    /// first time.
-    pub fn on_stored(&mut self, write: &OutageWrite) -> bool {
+    /// Records that a write is stored. Returns the outages whose end it has stored for the first
+    /// time.
+    pub fn on_stored(&mut self, write: &OutageWrite) -> Vec<Arc<OutageRecord>> {
         self.stored_version = write.progress.version;
-        let entry = self.entries.get_mut(&write.record.outage.number);
-        // The outage may have changed during the write.
-        let Some(entry) = entry.filter(|entry| Arc::ptr_eq(&entry.record, &write.record)) else {
-            return false;
-        };
-        let is_new_end = entry.has_ended() && !entry.was_stored;
-        entry.stored_in = Some(write.progress.version);
-        entry.was_stored = true;
+        let mut newly_ended = Vec::new();
+        for record in &write.records {
+            let entry = self.entries.get_mut(&record.outage.number);
+            // The outage may have changed during the write.
+            let Some(entry) = entry.filter(|entry| Arc::ptr_eq(&entry.record, record)) else {
+                continue;
+            };
+            if entry.has_ended() && !entry.was_stored {
+                newly_ended.push(record.clone());
+            }
+            entry.stored_in = Some(write.progress.version);
+            entry.was_stored = true;
+            self.forget_oldest_if_full();
+        }
+        newly_ended
+    }
 
+    fn forget_oldest_if_full(&mut self) {
         let ended = self.entries.iter().filter(|(_, entry)| entry.has_ended());
         let stored = ended.filter_map(|(number, entry)| Some((entry.stored_in?, *number)));
         if stored.clone().count() > MAX_REMEMBERED
@@ -166,7 +194,6 @@ impl OutageLog {
         {
             self.entries.remove(&oldest);
         }
-        is_new_end
     }
 
     /// The version that the stored log should have. `None` if no outage is in memory, so that none
@@ -193,6 +220,8 @@ fn step_count(record: &OutageRecord) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_format::model::ids::{GroupId, GroupKind};
+
     use super::*;
     use crate::outages::outage::OutageCause;
 
@@ -200,7 +229,10 @@ mod tests {
     fn flush(log: &mut OutageLog) -> Vec<(u64, bool)> {
         let mut written = Vec::new();
         while let Some(write) = log.next_write(at_ms(0)) {
-            written.push((write.record.outage.number, log.on_stored(&write)));
+            let newly_ended = log.on_stored(&write);
+            for record in &write.records {
+                written.push((record.outage.number, newly_ended.contains(record)));
+            }
         }
         written
     }
@@ -233,7 +265,7 @@ mod tests {
         let write = log.next_write(at_ms(0)).unwrap();
         record.outage.to = Some(at_ms(5));
         log.put(&mut record, at_ms(5));
-        assert!(!log.on_stored(&write));
+        assert!(log.on_stored(&write).is_empty());
         assert_eq!(flush(&mut log), [(1, true)]);
     }
 
@@ -243,13 +275,30 @@ mod tests {
             let mut log = OutageLog::default();
             for _ in 0..3 {
                 log.put(&mut ended(), at_ms(5));
+                flush(&mut log);
             }
-            flush(&mut log);
             let mut stored = StoredOutages::default();
             stored.progress.version = kept;
             log.reconcile(stored);
             let lost: Vec<_> = (kept + 1..=3).map(|number| (number, false)).collect();
             assert_eq!(flush(&mut log), lost);
+        }
+    }
+
+    #[test]
+    fn waiting_outages_share_a_write_of_limited_size() {
+        for (groups, expected) in [(20, 16), (25_000, 4), (100_001, 1)] {
+            let group = |index: i32| {
+                GroupId::new(GroupKind::Table, index / 100, i64::from(index % 100)).unwrap()
+            };
+            let mut record = ended();
+            record.groups = Arc::new((0..groups).map(group).collect());
+            let mut log = OutageLog::default();
+            for _ in 0..20 {
+                log.put(&mut record.clone(), at_ms(5));
+            }
+            assert_eq!(log.next_write(at_ms(5)).unwrap().records.len(), expected);
+            assert_eq!(flush(&mut log).len(), 20);
         }
     }
 

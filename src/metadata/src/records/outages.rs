@@ -202,7 +202,7 @@ fn version_of(last: Option<&Entry>) -> u64 {
         .map_or(0, |progress| progress.version)
 }
 
-/// Stores an outage if the conditions hold and the log has the version that the write follows. With
+/// Stores outages if the conditions hold and the log has the version that the write follows. With
 /// another version, the reply has the stored outages. An outage that is stored as ended is not
 /// changed.
 pub(super) fn write(
@@ -210,14 +210,17 @@ pub(super) fn write(
     conditions: &[Condition],
     write: &OutageWrite,
 ) -> Result<StoreReply, StoreError> {
-    let ended_key = key(ENDED_PREFIX, write.record.outage.number);
+    let mut reads = vec![Op::Get(LAST_KEY.into())];
+    for record in &write.records {
+        reads.push(Op::Get(key(ENDED_PREFIX, record.outage.number)));
+    }
     for _ in 0..MAX_WRITE_ATTEMPTS {
         let read = store.invoke(Transaction {
             conditions: conditions.to_vec(),
-            success: vec![Op::Get(LAST_KEY.into()), Op::Get(ended_key.clone())],
+            success: reads.clone(),
             failure: Vec::new(),
         })?;
-        let [last, ended] = &read.reads[..] else {
+        let [last, ended @ ..] = &read.reads[..] else {
             return Ok(StoreReply::Unavailable(
                 "another driver is active".to_owned(),
             ));
@@ -235,10 +238,16 @@ pub(super) fn write(
             Some(entry) => Condition::Value(LAST_KEY.into(), entry.value.clone()),
             None => Condition::Absent(LAST_KEY.into()),
         });
-        let record = ended.is_none().then(|| write.record.clone());
+        let records: Vec<_> = write
+            .records
+            .iter()
+            .zip(ended)
+            .filter(|(_, ended)| ended.is_none())
+            .map(|(record, _)| record.clone())
+            .collect();
         let outcome = store.invoke(Transaction {
             conditions,
-            success: write_operations(record.as_slice(), write.progress),
+            success: write_operations(&records, write.progress),
             failure: Vec::new(),
         })?;
         if outcome.succeeded {
@@ -263,7 +272,7 @@ pub fn write_unversioned(
     let version = version_of(store.get(LAST_KEY, None)?.as_ref());
     let request = OutageWrite {
         previous_version: version,
-        record,
+        records: vec![record],
         progress: OutageProgress {
             version,
             ..progress
@@ -572,7 +581,7 @@ mod tests {
     fn is_stored(store: &MemoryStore, version: u64, number: u64, to_ms: Option<u64>) -> bool {
         let request = OutageWrite {
             previous_version: version - 1,
-            record: Arc::new(record(number, to_ms, GroupSet::default())),
+            records: vec![Arc::new(record(number, to_ms, GroupSet::default()))],
             progress: OutageProgress {
                 version,
                 ..OutageProgress::default()

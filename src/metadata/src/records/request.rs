@@ -56,11 +56,11 @@ pub enum StoreRequest {
     /// Delete the snapshot and the deltas, if some of them are missing or damaged. The epoch must
     /// be unchanged.
     DeleteRemains(Epoch),
-    /// Store an outage that has begun, changed or ended.
-    WriteOutage {
+    /// Store outages that have begun, changed or ended.
+    WriteOutages {
         /// The driver's epoch. It must be unchanged.
         epoch: Epoch,
-        /// The outage, and the version of the log that it follows.
+        /// The outages, and the version of the log that they follow.
         write: Box<OutageWrite>,
     },
     /// Read the open outages, unless the outage log has this version.

@@ -87,7 +87,7 @@ pub fn execute_request(
         StoreRequest::Probe => probe(store),
         StoreRequest::DeleteRemains(epoch) => delete_remains(store, epoch),
         StoreRequest::Write(write) => write_batch(store, &write, encoded),
-        StoreRequest::WriteOutage { epoch, write } => {
+        StoreRequest::WriteOutages { epoch, write } => {
             outages::write(store, &epoch_conditions(epoch), &write)
         }
         StoreRequest::CheckOutages(version) => {

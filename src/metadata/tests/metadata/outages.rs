@@ -114,16 +114,17 @@ impl Driver {
         let mut stored = BTreeMap::new();
         while let Some(write) = self.detector.log.next_write(time_ms(0)) {
             self.detector.log.on_stored(&write);
-            let outage = &write.record.outage;
-            stored.insert(
-                outage.number,
-                (
-                    outage.cause,
-                    outage.partitions,
-                    outage.from.millis(),
-                    outage.to.map(ClusterTime::millis),
-                ),
-            );
+            for outage in write.records.iter().map(|record| &record.outage) {
+                stored.insert(
+                    outage.number,
+                    (
+                        outage.cause,
+                        outage.partitions,
+                        outage.from.millis(),
+                        outage.to.map(ClusterTime::millis),
+                    ),
+                );
+            }
         }
         stored.into_values().collect()
     }
@@ -226,5 +227,38 @@ fn a_store_without_a_batch_has_lost_writes_only_if_a_node_knows_leases() {
         driver.tick(20_500);
         let causes: Vec<_> = driver.outages().iter().map(|(cause, ..)| *cause).collect();
         assert_eq!(causes, [expected]);
+    }
+}
+
+#[test]
+fn late_report_of_held_leases_shows_lost_writes_until_a_lease_is_accepted() {
+    for has_accepted_lease in [false, true] {
+        let mut driver = Driver::new();
+        driver
+            .detector
+            .load(&LeaseBatch::default(), None, time_ms(0));
+        driver.detector.record_missing_batch();
+        driver.store(1_000, &[]);
+        if has_accepted_lease {
+            driver.store(2_500, &[lease(1, 2, 2_500, 7_500)]);
+        }
+        let report = NodeReport {
+            node: node(1).id,
+            sent: at(3_000),
+            last_driver_time: None,
+            last_offer_time: None,
+            leases: AppliedLeases {
+                batch_time: Some(at(1_000)),
+                expiration: Some(at(0)),
+                held_until: Some(at(2_000)),
+            },
+            is_leaving: false,
+            pause: None,
+            done_until: None,
+        };
+        driver.call(|detector, groups| detector.on_report(&report, time_ms(3_000), Some(groups)));
+        driver.tick(3_500);
+        let expected = (!has_accepted_lease).then_some((StoreLostWrites, 2, 2_000, None));
+        assert_eq!(driver.outages(), expected.as_slice());
     }
 }

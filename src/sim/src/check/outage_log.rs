@@ -44,8 +44,8 @@ pub(crate) struct OutageLogCheck {
     periods: GroupMap<Vec<Period>>,
     /// The periods that the log must list, once its driver has had the time to store them.
     expected: VecDeque<(GroupId, Period)>,
-    /// The outage that the store is about to write.
-    pending: Option<Arc<OutageRecord>>,
+    /// The outages that the store is about to write.
+    pending: Vec<Arc<OutageRecord>>,
     /// Each version of each outage that the store has written, by the outage's number.
     written: BTreeMap<u64, Vec<WrittenOutage>>,
     /// When a driver has last become active, or the store has lost writes. Outages before that may
@@ -297,7 +297,7 @@ impl OutageLogCheck {
     pub(crate) fn on_values_lost(&mut self, keys: &[Bytes]) {
         self.is_damaged |= keys.iter().any(|key| key.starts_with(b"outage/"));
         self.may_lack_leases |= keys.iter().any(|key| key.starts_with(LEASE_PREFIX));
-        self.pending = None;
+        self.pending.clear();
     }
 
     /// Records that the store has lost all revisions after `kept`.
@@ -311,15 +311,15 @@ impl OutageLogCheck {
         });
     }
 
-    /// Records the outage of the request that the store is about to execute, if it has one.
+    /// Records the outages of the request that the store is about to execute.
     pub(crate) fn on_request(&mut self, request: &StoreRequest) {
         self.pending = match request {
-            StoreRequest::WriteOutage { write, .. } => Some(write.record.clone()),
-            _ => None,
+            StoreRequest::WriteOutages { write, .. } => write.records.clone(),
+            _ => Vec::new(),
         };
     }
 
-    /// Checks an outage that the store has written.
+    /// Checks the outages that the store has written.
     pub(crate) fn on_revision(
         &mut self,
         cluster: &Cluster,
@@ -327,28 +327,26 @@ impl OutageLogCheck {
         fault_model: &FaultModel,
         counts: &CheckCounts,
     ) -> CheckResult {
-        let is_written = |_: &_| {
-            event
-                .changes
-                .iter()
-                .any(|change| change.key.starts_with(b"outage/"))
-        };
-        let Some(record) = self.pending.take().filter(is_written) else {
-            return Ok(());
-        };
-        self.written
-            .entry(record.outage.number)
-            .or_default()
-            .push(WrittenOutage {
-                revision: event.revision,
-                at: cluster.now(),
-                record: record.clone(),
-            });
-        if record.outage.to.is_none() {
+        let records = std::mem::take(&mut self.pending);
+        let mut keys = event.changes.iter().map(|change| &change.key);
+        if !keys.any(|key| key.starts_with(b"outage/")) {
             return Ok(());
         }
-        counts.count(Invariant::OutagesRecorded);
-        self.check_ended(cluster, &record, fault_model)
+        for record in records {
+            self.written
+                .entry(record.outage.number)
+                .or_default()
+                .push(WrittenOutage {
+                    revision: event.revision,
+                    at: cluster.now(),
+                    record: record.clone(),
+                });
+            if record.outage.to.is_some() {
+                counts.count(Invariant::OutagesRecorded);
+                self.check_ended(cluster, &record, fault_model)?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks that each partition of an ended outage was not served, and that the outage is not

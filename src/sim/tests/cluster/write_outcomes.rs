@@ -33,7 +33,7 @@ impl Kind {
             StoreRequest::TakeEpoch { .. } => Some(Self::Takeover),
             StoreRequest::Write(_) => Some(Self::Batch),
             StoreRequest::SwapRecord(swap) if swap.creates_tables() => Some(Self::Command),
-            StoreRequest::WriteOutage { .. } => Some(Self::Outage),
+            StoreRequest::WriteOutages { .. } => Some(Self::Outage),
             _ => None,
         }
     }
@@ -192,7 +192,7 @@ impl Harness {
                 assert!(matches!(self.answers[..], [Ok(_)]), "{:?}", self.answers);
                 assert_eq!(self.driver.catalog().tables().last_id, 2);
             }
-            StoreRequest::WriteOutage { .. } => {
+            StoreRequest::WriteOutages { .. } => {
                 let log = outages::read_stored(&self.store).unwrap();
                 assert_eq!((log.progress.number, log.open.len()), (1, 0));
             }

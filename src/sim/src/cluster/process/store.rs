@@ -86,7 +86,7 @@ impl WriteKind {
             StoreRequest::Heartbeat { .. } => Some(Self::Heartbeat),
             StoreRequest::Write(_) | StoreRequest::DeleteRemains(_) => Some(Self::Batch),
             StoreRequest::SwapRecord(_) => Some(Self::Record),
-            StoreRequest::WriteOutage { .. } => Some(Self::Outage),
+            StoreRequest::WriteOutages { .. } => Some(Self::Outage),
             _ => None,
         }
     }
@@ -183,7 +183,7 @@ impl StoreProcess {
                     | StoreRequest::TakeEpoch { .. }
                     | StoreRequest::Probe
                     | StoreRequest::SwapRecord(_)
-                    | StoreRequest::WriteOutage { .. }
+                    | StoreRequest::WriteOutages { .. }
             );
         let latency = ctx.scenario.network.store_latency;
         if is_write && ctx.now < self.faults.full_until {
