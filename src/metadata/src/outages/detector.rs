@@ -43,8 +43,9 @@ pub struct OutageDetector {
     open: BTreeMap<SpanId, OpenOutage>,
     /// If the store has lost the last renewals: the latest expiration that a node has reported.
     lost_until: Option<ClusterTime>,
-    /// Whether the driver has found no batch in the store, and knows of no accepted lease since.
-    seems_new_cluster: bool,
+    /// Whether the driver has found no batch in the store, and can't tell yet if the cluster is
+    /// new or the store has lost its leases.
+    may_have_lost_leases: bool,
     /// The groups whose accepted lease the store has lost. Their holders stop serving at the next
     /// batch.
     undone: Vec<GroupId>,
@@ -64,7 +65,7 @@ impl OutageDetector {
             gaps: Gaps::default(),
             open: BTreeMap::new(),
             lost_until: None,
-            seems_new_cluster: false,
+            may_have_lost_leases: false,
             undone: Vec::new(),
             recorded_until: ClusterTime::ZERO,
         }
@@ -189,10 +190,10 @@ impl OutageDetector {
         };
         // A node that has held leases shows that the store has lost them. The reported expiration
         // can be that of a much older lease.
-        if self.seems_new_cluster
+        if self.may_have_lost_leases
             && let Some(held_until) = report.leases.held_until
         {
-            self.seems_new_cluster = false;
+            self.may_have_lost_leases = false;
             self.lost_until = Some(held_until.time().min(now)).max(self.evidence.activated_at);
         }
         let id = report.node;
@@ -362,7 +363,7 @@ impl OutageDetector {
             None => is_known || *reported > now,
         };
         self.lost_until = self.evidence.reported_expiration().filter(is_lost);
-        self.seems_new_cluster = false;
+        self.may_have_lost_leases = false;
         self.recheck();
     }
 
@@ -407,7 +408,7 @@ impl OutageDetector {
         if self.evidence.has_reported_leases() {
             self.lost_until = self.evidence.reported_expiration();
         } else {
-            self.seems_new_cluster = true;
+            self.may_have_lost_leases = true;
         }
     }
 
@@ -430,8 +431,8 @@ impl OutageDetector {
         now: ClusterTime,
         groups: Groups<'_>,
     ) {
-        if self.seems_new_cluster && batch.rows().iter().any(Row::is_accepted) {
-            self.seems_new_cluster = false;
+        if self.may_have_lost_leases && batch.rows().iter().any(Row::is_accepted) {
+            self.may_have_lost_leases = false;
         }
         self.end_lost_leases(now, groups);
         if !self.undone.is_empty() {
@@ -467,6 +468,10 @@ impl OutageDetector {
 
     /// Finds the outages that have begun or ended by now.
     pub fn update(&mut self, now: ClusterTime, groups: Groups<'_>) {
+        // A cluster without groups has lost nothing, whatever leases its nodes once had.
+        if groups.assignments.is_empty() {
+            self.may_have_lost_leases = false;
+        }
         match self.lost_until {
             Some(until) if until <= now => self.end_lost_leases(now, groups),
             Some(_) => {}

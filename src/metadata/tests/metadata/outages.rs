@@ -232,13 +232,18 @@ fn a_store_without_a_batch_has_lost_writes_only_if_a_node_knows_leases() {
 
 #[test]
 fn late_report_of_held_leases_shows_lost_writes_until_a_lease_is_accepted() {
-    for has_accepted_lease in [false, true] {
+    for (has_accepted_lease, are_tables_new) in [(false, false), (true, false), (false, true)] {
         let mut driver = Driver::new();
         driver
             .detector
             .load(&LeaseBatch::default(), None, time_ms(0));
         driver.detector.record_missing_batch();
         driver.store(1_000, &[]);
+        if are_tables_new {
+            let assignments = std::mem::take(&mut driver.assignments);
+            driver.tick(1_500);
+            driver.assignments = assignments;
+        }
         if has_accepted_lease {
             driver.store(2_500, &[lease(1, 2, 2_500, 7_500)]);
         }
@@ -258,7 +263,8 @@ fn late_report_of_held_leases_shows_lost_writes_until_a_lease_is_accepted() {
         };
         driver.call(|detector, groups| detector.on_report(&report, time_ms(3_000), Some(groups)));
         driver.tick(3_500);
-        let expected = (!has_accepted_lease).then_some((StoreLostWrites, 2, 2_000, None));
+        let is_outage = !has_accepted_lease && !are_tables_new;
+        let expected = is_outage.then_some((StoreLostWrites, 2, 2_000, None));
         assert_eq!(driver.outages(), expected.as_slice());
     }
 }

@@ -24,9 +24,9 @@ pub(crate) struct ServedCountCheck {
     /// When the count was last acceptable. A lease can expire on the clock of the driver a little
     /// earlier than on its holder's.
     agreed_at: ClusterTime,
-    /// For how long the machines of the drivers had been frozen in total, at the last check.
+    /// For how long the machine of the active driver had been frozen in total, at the last check.
     frozen_for: Duration,
-    /// When that time has last grown.
+    /// When that time has last changed.
     frozen_at: Option<ClusterTime>,
 }
 
@@ -57,14 +57,13 @@ impl ServedCountCheck {
         if std::mem::replace(&mut self.served, served) != served {
             self.changed_at = now;
         }
-        let drivers = cluster.drivers().iter();
-        let frozen_for = drivers.map(|driver| driver.monotonic.frozen_for(now)).sum();
+        let process = &cluster.drivers()[fault_model.active];
+        let frozen_for = process.monotonic.frozen_for(now);
         if frozen_for != self.frozen_for {
             self.frozen_for = frozen_for;
             self.frozen_at = Some(now);
         }
         let budgets = &fault_model.budgets;
-        let process = &cluster.drivers()[fault_model.active];
         let Some(driver) = process
             .running
             .as_ref()

@@ -67,7 +67,7 @@ fn record_error_names_the_problem() {
             found: shorter.len()
         })
     );
-    let error = codec::decode(&changed(4, 2)).unwrap_err();
+    let error = codec::decode(&other_version).unwrap_err();
     assert_eq!((error.offset, error.field), (4, "version"));
 }
 
