@@ -94,17 +94,20 @@ fn measure_rounds(
         // A task finds the caches as the previous one left them, so the order changes. The first
         // task stays in place, so that none runs twice in a row.
         order.get_mut(1..).unwrap_or_default().shuffle(&mut random);
-        let faults_before = page_faults::count_of_thread();
-        let cpu_start = thread_cpu_time();
+        // On a busy machine, the thread often loses its core in the system calls that read these
+        // counters. So the time of the round must include them.
         let round_start = now();
+        let cpu_start = thread_cpu_time();
+        let faults_before = page_faults::count_of_thread();
         for (repeats, task, samples) in &mut order {
             samples.push(run(task, *repeats).as_secs_f64() / f64::from(*repeats));
         }
+        let faults_after = page_faults::count_of_thread();
+        let cpu_end = thread_cpu_time();
         round_times.push(RoundTime {
             elapsed: round_start.elapsed(),
-            cpu: thread_cpu_time().and_then(|end| end.checked_sub(cpu_start?)),
-            page_faults: page_faults::count_of_thread()
-                .and_then(|count| count.checked_sub(faults_before?)),
+            cpu: cpu_end.and_then(|end| end.checked_sub(cpu_start?)),
+            page_faults: faults_after.and_then(|count| count.checked_sub(faults_before?)),
         });
         let share_of = |rounds| f64::from(round) / f64::from(rounds);
         let spent = begin.elapsed().div_duration_f64(budget);
