@@ -139,7 +139,10 @@ impl OutageLogCheck {
                     .running
                     .as_ref()
                     .is_some_and(|driver| driver.catalog().record().earlier_lease.is_some());
-                self.may_seem_new = self.may_lack_leases && !knows_of_past;
+                let are_leases_forgotten =
+                    !self.periods.is_empty() && are_all_leases_gone(cluster, *index);
+                self.may_seem_new =
+                    (self.may_lack_leases || are_leases_forgotten) && !knows_of_past;
             }
             ClusterEvent::Driver(_, DriverEvent::WriteUnknown(_)) => self.unanswered_write_at = now,
             ClusterEvent::OperationExecuted(operation)
@@ -577,6 +580,18 @@ impl OutageLogCheck {
         }
         Ok(())
     }
+}
+
+/// Whether a driver that has just become active has found no batch, and no node has a lease either.
+fn are_all_leases_gone(cluster: &Cluster, driver: usize) -> bool {
+    let running = cluster.drivers()[driver].running.as_ref();
+    let stored = running.and_then(|driver| driver.placement().stored_leases());
+    let mut replicas = cluster
+        .nodes()
+        .iter()
+        .filter_map(|node| node.replica(cluster.now()));
+    stored.is_some_and(|(_, revision, ..)| revision == 0)
+        && replicas.all(|(replica, _)| replica.batch().is_empty())
 }
 
 /// For how long a driver can take a partition for served while faults keep the reports of its
