@@ -14,6 +14,7 @@ data=$place/data
 
 operation() { printf '[[operation]]\nat = "%s"\nevery = "%s"\ndo = "%s"\n%s\n' "$@"; }
 {
+    echo 'format = "columnar"'
     operation 10m 20m create-tables ''
     operation 20m 25m drop-tables ''
     operation 3h 1d restart-node 'down = "2m"'
