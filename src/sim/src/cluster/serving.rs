@@ -285,11 +285,14 @@ impl KnownLeases {
         };
         let HolderChanges { old, new } = changes.of_holder(node.id);
         let is_valid = |lease: &&HeldLease| lease.expiration.time() > physical;
-        stopped.extend(
-            old.iter()
-                .filter(is_valid)
-                .map(|lease| (lease.group, now, server(false))),
-        );
+        for lease in old.iter().filter(is_valid) {
+            // With the batch of another driver, the node drops the leases that have expired on its
+            // previous clock. That clock may have been ahead by the skew.
+            let is_prolongable = self.batch.get(lease.group).is_some_and(Row::is_prolongable);
+            let is_planned = lease.expiration.time() <= node.clock + max_skew
+                && !(is_prolongable && expects_renewal(lease.group));
+            stopped.push((lease.group, now, server(is_planned)));
+        }
         started.extend(new.iter().filter(is_valid).map(|lease| lease.group));
         // Leases can become valid again: by a late renewal, which is not among the changes, or by a
         // clock that was set back.
