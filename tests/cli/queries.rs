@@ -263,7 +263,13 @@ fn query_of_a_locked_directory_asks_its_instance() {
     let inspected = json(&run_on(data, &inspect));
     let table = text(&run_on(data, &["inspect", "--revision", &revision]));
     assert!(table.lines().all(|line| line.len() <= 80), "{table}");
-    let forecast = text(&run_on(data, &["plan"]));
+    // On a slow machine, `plan` also prints its progress to standard error.
+    let plan = || {
+        let output = run_on(data, &["plan"]);
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let forecast = plan();
     let printed = failure(&run_on(data, &["verify"]), 1);
     assert!(
         printed.contains("process 4711") && printed.contains("end it"),
@@ -278,7 +284,7 @@ fn query_of_a_locked_directory_asks_its_instance() {
     drop(store);
     assert_eq!(json(&run_on(data, &inspect)), inspected);
     assert_eq!(text(&run_on(data, &["decode"])), decoded);
-    assert_eq!(text(&run_on(data, &["plan"])), forecast);
+    assert_eq!(plan(), forecast);
     assert!(json(&run_on(data, &["sizes", "--json"]))["rows"].is_array());
 }
 
