@@ -327,12 +327,7 @@ fn run_and_verify_say_how_to_repair_damaged_history() {
     // After the first run, the damaged value is compacted, but not deleted.
     let run = run_arguments(&["--retain", "1m", "--for", "1h"]);
     for arguments in [&["verify"][..], &run, &["verify"], &run] {
-        let mut text = failure_of(path, arguments, 1);
-        // sled moves old pages in its own thread, but also within other operations. So it can meet
-        // the damage at another place than the deletion, although that is rare.
-        if !text.contains(REPAIR_ADVICE) && text.contains("sled found damage") {
-            text = failure_of(path, arguments, 1);
-        }
+        let text = failure_of(path, arguments, 1);
         assert!(text.contains(REPAIR_ADVICE), "{text}");
     }
     stdout_of(path, &["backup", "file"]);

@@ -265,9 +265,17 @@ fn query_of_a_locked_directory_asks_its_instance() {
     assert!(table.lines().all(|line| line.len() <= 80), "{table}");
     // On a slow machine, `plan` also prints its progress to standard error.
     let plan = || {
-        let output = run_on(data, &["plan"]);
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        let mut output = run_on(data, &["plan"]);
+        let messages = String::from_utf8(output.stderr).unwrap();
+        let is_progress =
+            |line: &str| line.starts_with("simulated ") && line.ends_with(" failures");
+        output.stderr = messages
+            .lines()
+            .filter(|line| !is_progress(line))
+            .collect::<Vec<_>>()
+            .join("\n")
+            .into_bytes();
+        text(&output)
     };
     let forecast = plan();
     let printed = failure(&run_on(data, &["verify"]), 1);
