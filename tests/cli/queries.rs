@@ -267,8 +267,7 @@ fn query_of_a_locked_directory_asks_its_instance() {
     let plan = || {
         let mut output = run_on(data, &["plan"]);
         let messages = String::from_utf8(output.stderr).unwrap();
-        let is_progress =
-            |line: &str| line.starts_with("simulated ") && line.ends_with(" failures");
+        let is_progress = |line: &str| line.starts_with("simulated ") && line.contains(" of ");
         output.stderr = messages
             .lines()
             .filter(|line| !is_progress(line))
