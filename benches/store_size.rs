@@ -3,7 +3,7 @@
 //! `cargo bench --bench store_size` prints what a renewal writes in three formats. It simulates a
 //! quiet cluster on sled, with a sync for each commit as in real time. Only for Linux.
 //!
-//! `cargo bench --bench store_size -- DIRECTORY [CLEANUP_MS [RENEWALS]]` prints time, disk space
+//! `cargo bench --bench store_size -- DIRECTORY [RENEWALS]` prints time, disk space
 //! and memory for an hour: 1,440 renewals of 193,636 bytes with a size record each, and 5
 //! heartbeats after each renewal. The history of 240 renewals is kept, and compacted after every
 //! 12th renewal. If the variable `ROWS` is set, it also measures a store with a million small rows.
@@ -46,12 +46,10 @@ fn main() {
     let Some(path) = arguments.next().map(PathBuf::from) else {
         return print_renewals();
     };
-    let mut options = SledOptions::create_if_missing();
-    let mut number = || Some(arguments.next()?.parse::<u64>().unwrap());
-    if let Some(millis) = number() {
-        options.cleanup_interval = Duration::from_millis(millis);
-    }
-    let renewals = number().map_or(RENEWALS, |count| count as usize);
+    let options = SledOptions::create_if_missing();
+    let renewals = arguments
+        .next()
+        .map_or(RENEWALS, |count| count.parse().unwrap());
     measure(path.join("hour"), &options, |store| renew(store, renewals));
     if std::env::var_os("ROWS").is_some() {
         measure(path.join("rows"), &options, write_small_rows);

@@ -64,17 +64,10 @@ impl std::fmt::Display for StoreKind {
     }
 }
 
-/// Cluster time between two cleanups of sled. Each one syncs its file.
-const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
-
-/// Shortest real time between them.
-const MIN_CLEANUP_INTERVAL: Duration = Duration::from_millis(100);
-
 /// How long sled's threads may keep the lock of a store that this process has closed.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Opens a store, and creates it if it does not exist. sled cleans up at intervals of real time,
-/// which are shorter if cluster time passes faster. At full speed it [defers
+/// Opens a store, and creates it if it does not exist. At full speed, sled [defers
 /// syncs](SledOptions::defer_sync).
 ///
 /// # Errors
@@ -127,16 +120,12 @@ pub fn defragment(store: OpenStore, data: &Path, speed: Speed) -> Result<OpenSto
 }
 
 fn sled_options(speed: Speed) -> SledOptions {
-    let mut options = SledOptions::create_if_missing();
-    let interval = match speed {
-        Speed::Max => Duration::ZERO,
-        Speed::Times(factor) => CLEANUP_INTERVAL.div_f64(factor.max(1.0)),
-    };
-    options.defragment = false;
-    options.log_small_commits = true;
-    options.defer_sync = speed == Speed::Max;
-    options.cleanup_interval = interval.max(MIN_CLEANUP_INTERVAL);
-    options
+    SledOptions {
+        defragment: false,
+        log_small_commits: true,
+        defer_sync: speed == Speed::Max,
+        ..SledOptions::create_if_missing()
+    }
 }
 
 fn open_sled(data: &Path, options: SledOptions) -> Result<OpenStore, DaemonError> {

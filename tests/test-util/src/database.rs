@@ -4,9 +4,13 @@ use std::path::Path;
 
 use crate::wait::eventually;
 
-/// Opens the database of a closed store.
+/// Opens the database of a closed store. Use it on one thread only: with a second thread, such as
+/// its own flusher, sled can use a buffer after it is freed.
 pub fn open_database(store: &Path) -> sled::Db {
-    let config = sled::Config::new().path(store).segment_size(512 << 10);
+    let config = sled::Config::new()
+        .path(store)
+        .segment_size(512 << 10)
+        .flush_every_ms(None);
     // sled can release its lock some time after it is closed.
     eventually("the lock is released", || config.open())
 }

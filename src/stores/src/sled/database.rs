@@ -65,7 +65,6 @@ pub(crate) struct Database {
     /// Held while a revision is written or a slice is deleted. It is fair, so a commit waits for
     /// at most one slice.
     write_lock: FairMutex<Writer>,
-    config: ::sled::Config,
     pub db: GuardedDb,
     /// The file that sled writes to, opened again to sync it.
     file: File,
@@ -125,7 +124,6 @@ impl Database {
     pub(crate) fn recover(
         path: &Path,
         options: SledOptions,
-        config: ::sled::Config,
         db: GuardedDb,
     ) -> Result<Self, StoreError> {
         let file = path.join("db");
@@ -180,7 +178,6 @@ impl Database {
                 version_bytes: written_bytes.saturating_add(rows::inserted_version_bytes(&logged)?),
             }),
             options,
-            config,
             db,
             file,
             overlay: RwLock::default(),
@@ -612,13 +609,15 @@ impl Database {
     fn check_write(&self) -> Result<(), StoreError> {
         self.health.check_write()?;
         // sled also writes in the background. If that fails, its next write hangs.
-        let background = self.config.global_error();
-        background.map_err(|error| self.health.record_error(error.into()))
+        let background = self.db.check_background_writes();
+        background.map_err(|error| self.health.record_error(error))
     }
 
     fn apply(&self, batch: Overlay) -> Result<(), StoreError> {
-        self.count_slice(batch.inserted().len() + batch.removed_count());
+        let rows = batch.inserted().len() + batch.removed_count();
+        self.count_slice(rows);
         let applied = self.db.apply_batch(batch.into_batch());
+        let applied = applied.and_then(|()| self.db.clean_segments(rows));
         applied.map_err(|error| self.record_write_error(error))
     }
 

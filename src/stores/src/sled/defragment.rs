@@ -5,7 +5,6 @@
 //! new one that has the same rows.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use std::{fs, io};
 
 use leasehold_metastorage::store::StoreError;
@@ -17,7 +16,6 @@ use crate::sled::database::Database;
 use crate::sled::durability::sync_directory;
 use crate::sled::error::read_error;
 use crate::sled::guarded::{GuardedDb, Row, SledError};
-use crate::sled::options::sled_config;
 use crate::sled::rows::ROOM_ROW;
 use crate::sled::space::STOP_COMPACTION_BELOW_BYTES;
 
@@ -31,9 +29,9 @@ const MAX_SPACE_FACTOR: u64 = 3;
 /// A file of at most this size is never defragmented, bytes.
 const MIN_FILE_BYTES: u64 = 8 << 20;
 
-/// Interval at which sled reclaims segments of the new file. Without that, two thirds of it would
-/// be free.
-const CLEANUP_INTERVAL: Duration = Duration::from_millis(10);
+/// Number of small rows after which sled cleans the segments of the new file. The pages that it
+/// then moves should fill some segments by themselves.
+const ROWS_PER_CLEANING: usize = 16_384;
 
 /// Whether [`defragment_if_due`] has something to do.
 pub(crate) fn is_due(database: &Database) -> Result<bool, StoreError> {
@@ -97,10 +95,11 @@ fn copy_rows(database: &Database, directory: &Path) -> Result<(), SledError> {
     let _ = copy_access(&database.path, directory);
     // sled would create a file that all users can open.
     create_with_mode_of(&database.path.join("db"), &directory.join("db"))?;
-    let copy = GuardedDb::open(&sled_config(directory, CLEANUP_INTERVAL))?;
+    let copy = GuardedDb::open(directory)?;
     copy_access(&database.path.join("db"), &directory.join("db"))?;
     // A chunk is inserted after the spacers that follow it.
     let mut last_chunk: Option<Row> = None;
+    let mut small_rows = 0;
     for row in db.iter() {
         let (key, record) = row?;
         // The new file has no room to spare.
@@ -111,6 +110,12 @@ fn copy_rows(database: &Database, directory: &Path) -> Result<(), SledError> {
         if is_of_large_value {
             // This keeps sled's cache small, as in `ChunkedValue::read`.
             db.get(&key)?;
+        } else {
+            small_rows += 1;
+        }
+        if small_rows == ROWS_PER_CLEANING {
+            copy.clean_segments(small_rows)?;
+            small_rows = 0;
         }
         let is_chunk = is_of_large_value && !record.is_empty();
         let next = if is_chunk {

@@ -1,17 +1,41 @@
-//! [`GuardedDb`]: the only way into sled. It turns the panics of sled into errors.
+//! [`GuardedDb`]: the only way into sled. It turns the panics of sled into errors, and avoids a use
+//! after free in sled.
 //!
 //! sled 0.34 panics on some kinds of damage. Each method here catches panics around one call of
 //! sled, and runs no other code of this crate meanwhile. So a panic of this crate is never taken
 //! for damage.
+//!
+//! In sled 0.34.7, `IoBufs::current_iobuf` loads the pointer to the write buffer, and only then
+//! raises its reference count. Another thread can replace the buffer in between, and free it
+//! through crossbeam-epoch. That is safe only if the first thread has pinned an epoch. sled does
+//! not pin one in `flush`, which it also calls when it closes a database, or in its flusher thread.
+//! So each call here pins an epoch, and the flusher is never started.
 
 use std::any::Any;
 use std::cell::Cell;
 use std::io;
 use std::ops::RangeBounds;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 
 use ::sled::{Batch, Config, Db, IVec};
 use thiserror::Error;
+
+/// Size of sled's segments. It can't change: sled opens a database only with the size that it was
+/// created with.
+const SEGMENT_BYTES: usize = 512 << 10;
+
+/// Size of sled's page cache. It can take several times this amount of memory.
+const CACHE_BYTES: u64 = 16 << 20;
+
+/// The tree with the row that [`GuardedDb::clean_segments`] overwrites.
+const SCRATCH_TREE: &str = "scratch";
+
+/// sled writes a page again after this number of changes.
+const CHANGES_PER_REWRITE: usize = 10;
+
+/// [`GuardedDb::clean_segments`] lets sled move one page for this number of written rows.
+const ROWS_PER_MOVED_PAGE: usize = 4;
 
 /// A row's key and record.
 pub(crate) type Row = (IVec, IVec);
@@ -47,11 +71,15 @@ pub fn is_catching_panic() -> bool {
     IS_IN_SLED.get()
 }
 
-/// Runs one call of sled. The call need not be unwind-safe: reads change nothing, and after a
-/// failed write the store rejects all requests.
+/// Runs one call of sled, with a pinned epoch. The call need not be unwind-safe: reads change
+/// nothing, and after a failed write the store rejects all requests.
 fn guard<T>(call: impl FnOnce() -> ::sled::Result<T>) -> Result<T, SledError> {
     IS_IN_SLED.set(true);
-    let result = catch_unwind(AssertUnwindSafe(call));
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        // This is sled's own function, so it pins the version of crossbeam-epoch that sled uses.
+        let _epoch = ::sled::pin();
+        call()
+    }));
     IS_IN_SLED.set(false);
     match result {
         Ok(result) => Ok(result?),
@@ -67,58 +95,109 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
 
 /// An open database of sled. The methods are those of [`Db`].
 #[derive(Debug)]
-pub(crate) struct GuardedDb(Db);
+pub(crate) struct GuardedDb {
+    /// `None` only while the database is closed.
+    db: Option<Db>,
+}
 
 impl GuardedDb {
-    pub(crate) fn open(config: &Config) -> Result<Self, SledError> {
-        guard(|| config.open()).map(Self)
+    /// Opens the database in a directory, or creates it.
+    pub(crate) fn open(directory: &Path) -> Result<Self, SledError> {
+        let config = Config::new()
+            .path(directory)
+            .cache_capacity(CACHE_BYTES)
+            .segment_size(SEGMENT_BYTES)
+            .flush_every_ms(None);
+        let db = guard(|| config.open())?;
+        Ok(Self { db: Some(db) })
+    }
+
+    #[allow(clippy::expect_used, reason = "only `drop` takes the database")]
+    fn db(&self) -> &Db {
+        self.db.as_ref().expect("the database is open")
+    }
+
+    /// Fails if a write has failed on one of the threads that sled uses for its file.
+    pub(crate) fn check_background_writes(&self) -> Result<(), SledError> {
+        guard(|| self.db().context.global_error())
     }
 
     pub(crate) fn is_empty(&self) -> Result<bool, SledError> {
-        guard(|| Ok(self.0.is_empty()))
+        guard(|| Ok(self.db().is_empty()))
     }
 
-    /// Number of trees. A store has only the default one.
+    /// Number of trees. A new store has only the default one.
     pub(crate) fn tree_count(&self) -> Result<usize, SledError> {
-        guard(|| Ok(self.0.tree_names().len()))
+        guard(|| Ok(self.db().tree_names().len()))
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<IVec>, SledError> {
-        guard(|| self.0.get(key))
+        guard(|| self.db().get(key))
     }
 
     pub(crate) fn get_lt(&self, key: &[u8]) -> Result<Option<Row>, SledError> {
-        guard(|| self.0.get_lt(key))
+        guard(|| self.db().get_lt(key))
     }
 
     /// The rows of a range of keys. sled reads nothing before the first row is taken.
     pub(crate) fn range<K: AsRef<[u8]>>(&self, keys: impl RangeBounds<K>) -> GuardedIter {
-        GuardedIter(self.0.range(keys))
+        GuardedIter(self.db().range(keys))
     }
 
     pub(crate) fn iter(&self) -> GuardedIter {
-        GuardedIter(self.0.iter())
+        GuardedIter(self.db().iter())
     }
 
     pub(crate) fn insert(&self, key: &[u8], record: impl Into<IVec>) -> Result<(), SledError> {
         let record = record.into();
-        guard(|| self.0.insert(key, record).map(drop))
+        guard(|| self.db().insert(key, record).map(drop))
     }
 
     pub(crate) fn remove(&self, key: &[u8]) -> Result<(), SledError> {
-        guard(|| self.0.remove(key).map(drop))
+        guard(|| self.db().remove(key).map(drop))
     }
 
     pub(crate) fn apply_batch(&self, batch: Batch) -> Result<(), SledError> {
-        guard(|| self.0.apply_batch(batch))
+        guard(|| self.db().apply_batch(batch))
+    }
+
+    /// Lets sled move pages out of segments that are mostly free, so that it can reuse them. Call
+    /// it after writing this number of small rows.
+    ///
+    /// Without its flusher, sled moves only one page each time that it writes another page again.
+    /// That is enough for large values, but many small rows would take half as much space again.
+    /// sled has no function for this work, so we cause it by overwriting a row in a tiny page.
+    pub(crate) fn clean_segments(&self, written_rows: usize) -> Result<(), SledError> {
+        let changes = written_rows / ROWS_PER_MOVED_PAGE * CHANGES_PER_REWRITE;
+        if changes == 0 {
+            return Ok(());
+        }
+        let tree = guard(|| self.db().open_tree(SCRATCH_TREE))?;
+        // sled ignores a write that changes nothing, so the value alternates.
+        for value in [0_u8, 1].into_iter().cycle().take(changes) {
+            guard(|| tree.insert([], &[value]))?;
+        }
+        Ok(())
     }
 
     pub(crate) fn flush(&self) -> Result<(), SledError> {
-        guard(|| self.0.flush().map(drop))
+        guard(|| self.db().flush().map(drop))
     }
 }
 
-/// The rows of a range of a [`GuardedDb`].
+impl Drop for GuardedDb {
+    fn drop(&mut self) {
+        let db = self.db.take();
+        // The store has synced all that it needs, so a failure of this last flush loses nothing.
+        let _ = guard(|| {
+            drop(db);
+            Ok(())
+        });
+    }
+}
+
+/// The rows of a range of a [`GuardedDb`]. Drop it before the database, because sled's iterator
+/// keeps the database open.
 pub(crate) struct GuardedIter(::sled::Iter);
 
 impl Iterator for GuardedIter {
@@ -137,6 +216,8 @@ impl DoubleEndedIterator for GuardedIter {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+
     use super::*;
 
     #[test]
@@ -146,5 +227,49 @@ mod tests {
         assert!(error.contains("no page 7"), "{error}");
         assert!(!is_catching_panic());
         assert!(guard(|| Ok(is_catching_panic())).unwrap());
+    }
+
+    #[test]
+    fn calls_pin_an_epoch() {
+        assert!(!crossbeam_epoch::is_pinned());
+        assert!(guard(|| Ok(crossbeam_epoch::is_pinned())).unwrap());
+    }
+
+    #[test]
+    fn sled_uses_the_same_crossbeam_epoch_as_these_tests() {
+        let _epoch = ::sled::pin();
+        assert!(crossbeam_epoch::is_pinned());
+    }
+
+    #[test]
+    fn database_is_closed_with_a_pinned_epoch() {
+        /// Reports whether its thread has pinned an epoch when it is dropped.
+        struct PinProbe(mpsc::Sender<bool>);
+
+        impl Drop for PinProbe {
+            fn drop(&mut self) {
+                self.0.send(crossbeam_epoch::is_pinned()).unwrap();
+            }
+        }
+
+        let directory = tempfile::tempdir().unwrap();
+        let db = GuardedDb::open(directory.path()).unwrap();
+        let (sender, is_pinned) = mpsc::channel();
+        let probe = PinProbe(sender);
+        // sled drops a merge operator right after the flush with which it closes the tree.
+        db.db()
+            .set_merge_operator(move |_: &_, _: Option<&_>, _: &_| {
+                let _owned = &probe;
+                None
+            });
+        drop(db);
+        assert_eq!(is_pinned.try_recv(), Ok(true));
+    }
+
+    #[test]
+    fn sled_runs_without_its_flusher() {
+        let directory = tempfile::tempdir().unwrap();
+        let db = GuardedDb::open(directory.path()).unwrap();
+        assert_eq!(db.db().context.flush_every_ms, None);
     }
 }

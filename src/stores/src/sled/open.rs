@@ -19,7 +19,7 @@ use crate::sled::directory::{BLOBS, check_links, is_own_name, own_files};
 use crate::sled::durability::{StoreMarker, share_access_of_db, sync_directory};
 use crate::sled::error::{describe_corruption, file_error, is_disk_full, read_error};
 use crate::sled::guarded::{GuardedDb, SledError};
-use crate::sled::options::{SledOptions, sled_config};
+use crate::sled::options::SledOptions;
 use crate::sled::overlay::{Overlay, Tree};
 use crate::sled::rows::{self, Rows};
 use crate::sled::space::{
@@ -62,14 +62,13 @@ fn open_as_it_is(path: &Path, options: SledOptions) -> Result<Database, StoreErr
 
 /// `exists` is false while the store is being created.
 fn open_files(path: &Path, options: SledOptions, exists: bool) -> Result<Database, StoreError> {
-    let config = sled_config(path, options.cleanup_interval);
-    let db = open_sled(&config, path, exists, &options)?;
+    let db = open_sled(path, exists, &options)?;
     if exists {
         check_format(path, &db)?;
     } else {
         initialize(path, &db)?;
     }
-    Database::recover(path, options, config, db)
+    Database::recover(path, options, db)
 }
 
 /// Creates a database in a temporary directory.
@@ -147,12 +146,7 @@ fn check_can_create(path: &Path, create_if_missing: bool) -> Result<(), StoreErr
 
 /// Opens sled as soon as no other process has the directory open. `exists` is false while the store
 /// is being created.
-fn open_sled(
-    config: &::sled::Config,
-    path: &Path,
-    exists: bool,
-    options: &SledOptions,
-) -> Result<GuardedDb, StoreError> {
+fn open_sled(path: &Path, exists: bool, options: &SledOptions) -> Result<GuardedDb, StoreError> {
     let mut waited = Duration::ZERO;
     loop {
         let is_locked = remove_leftovers(path, exists)
@@ -160,7 +154,7 @@ fn open_sled(
         if !is_locked {
             check_space_to_open(options.free_space, path)?;
         }
-        let error = match GuardedDb::open(config) {
+        let error = match GuardedDb::open(path) {
             Ok(db) => return Ok(db),
             Err(SledError::Failed(error)) => error,
             Err(panic) => return Err(read_error(panic)),

@@ -1,16 +1,8 @@
 //! [`SledOptions`]: how to open a store.
 
-use std::path::Path;
 use std::time::Duration;
 
 use crate::sled::space::FreeSpaceFn;
-
-/// Size of sled's segments. It can't change: sled opens a database only with the size that it was
-/// created with.
-const SEGMENT_BYTES: usize = 512 << 10;
-
-/// Size of sled's page cache. It can take several times this amount of memory.
-const CACHE_BYTES: u64 = 16 << 20;
 
 /// How to open a store.
 #[derive(Clone, Debug)]
@@ -22,9 +14,6 @@ pub struct SledOptions {
     /// How long to wait for the lock of the directory. sled may release it only some time after a
     /// store was closed.
     pub lock_timeout: Duration,
-    /// Interval at which sled reclaims mostly empty segments, at least 1 ms. The directory grows
-    /// if many writes happen in between.
-    pub cleanup_interval: Duration,
     /// Measures the free disk space. Tests replace it.
     pub free_space: FreeSpaceFn,
     /// Keeps transactions and compactions in memory until
@@ -46,7 +35,6 @@ impl Default for SledOptions {
             create_if_missing: false,
             defragment: true,
             lock_timeout: Duration::from_secs(1),
-            cleanup_interval: Duration::from_millis(250),
             free_space: |path| fs2::available_space(path),
             defer_sync: false,
             log_small_commits: false,
@@ -63,14 +51,4 @@ impl SledOptions {
             ..Self::default()
         }
     }
-}
-
-/// The settings of sled for a directory.
-pub(crate) fn sled_config(path: &Path, cleanup_interval: Duration) -> ::sled::Config {
-    let cleanup_ms = u64::try_from(cleanup_interval.as_millis()).unwrap_or(u64::MAX);
-    ::sled::Config::new()
-        .path(path)
-        .cache_capacity(CACHE_BYTES)
-        .segment_size(SEGMENT_BYTES)
-        .flush_every_ms(Some(cleanup_ms.max(1)))
 }

@@ -254,7 +254,8 @@ mod tests {
 
     #[test]
     fn ranges_merge_sled_with_the_overlay() {
-        let sled = GuardedDb::open(&::sled::Config::new().temporary(true)).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let sled = GuardedDb::open(directory.path()).unwrap();
         let mut overlay = Overlay::default();
         let mut expected = BTreeSet::new();
         for key in 0..200_u8 {

@@ -100,6 +100,23 @@ fn deletion_continues_after_a_start_and_the_next_start_returns_the_space() {
     assert_eq!(open(path).revision(), Ok(REVISIONS + 1));
 }
 
+/// sled writes a page of small rows several times while it fills it. It reuses that space only
+/// because the store lets it clean its segments.
+#[test]
+fn space_of_rewritten_pages_is_reused() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = open_deferred(directory.path());
+    for revision in 1..=60_000 {
+        put(&store, &format!("sizes/{revision:05}"), [7; 40]);
+        if revision % 10_000 == 0 {
+            store.sync().unwrap();
+        }
+    }
+    let size = disk_size(directory.path()).unwrap();
+    // The size varies: it is about 24 MB with the cleaning, and 31 MB without it.
+    assert!(size < 28_000_000, "{size} bytes");
+}
+
 #[test]
 fn file_that_is_in_use_is_not_replaced() {
     let directory = tempfile::tempdir().unwrap();
