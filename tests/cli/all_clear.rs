@@ -5,13 +5,14 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::check::{folder, json, leasehold, stdout_of, text};
+use crate::support::command::{json_of, leasehold, stdout_of};
+use crate::support::folders::folder;
 
 const RUN: &str = "run --listen 127.0.0.1:0 --tables 2";
 
 /// What a run says about the service.
 fn service(folder: &Path, flags: &str) -> [Value; 3] {
-    let summary = json(folder, 0, &format!("{RUN} --store memory --json {flags}"));
+    let summary = json_of(folder, 0, &format!("{RUN} --store memory --json {flags}"));
     ["served", "outages", "longest_outage_ms"].map(|name| summary[name].clone())
 }
 
@@ -30,8 +31,8 @@ fn slow_store_has_the_same_effect_at_each_speed() {
         }
     }
     let refused = leasehold(path, &format!("{RUN} --store-faults latency=1m"));
-    assert_eq!(refused.status.code(), Some(2));
-    assert!(text(&refused.stderr).contains("must be from 0s to 15s"));
+    assert_eq!(refused.code, 2, "{refused:?}");
+    assert!(refused.stderr.contains("must be from 0s to 15s"));
 }
 
 #[test]
@@ -51,8 +52,8 @@ fn summary_counts_the_stored_outages_wherever_a_slow_run_stops() {
         let folder = folder();
         let faults = "--store-faults latency=1500ms,delay=1500ms";
         let command = format!("{RUN} --speed max --json {faults} --for {seconds}s");
-        let summary = json(folder.path(), 0, &command);
-        let stored = json(folder.path(), 0, "outages --json");
+        let summary = json_of(folder.path(), 0, &command);
+        let stored = json_of(folder.path(), 0, "outages --json");
         assert_eq!(
             summary["outages"],
             stored["outages"].as_array().unwrap().len(),
@@ -100,7 +101,7 @@ fn summary_names_a_broken_assumption_and_the_command_that_checks_it() {
 
     let within = format!("{RUN} clock-step --speed max --for 3m --store memory --json");
     assert_eq!(
-        json(path, 0, &within)["broken_assumptions"],
+        json_of(path, 0, &within)["broken_assumptions"],
         serde_json::json!([])
     );
 }
@@ -122,7 +123,7 @@ fn failed_expectation_names_and_draws_its_worst_seed() {
         fs::write(path.join("my.toml"), scenario(limit)).unwrap();
         let measured: Vec<_> = (0..8)
             .map(|seed| {
-                let report = json(path, 1, &format!("check my.toml --json --replay {seed}"));
+                let report = json_of(path, 1, &format!("check my.toml --json --replay {seed}"));
                 report["expectations"][0]["measured"].as_u64().unwrap()
             })
             .collect();

@@ -2,9 +2,7 @@
 
 use std::fs;
 use std::io::Write;
-use std::path::Path;
-use std::process::{Command, Output, Stdio};
-use std::time::Duration;
+use std::process::Stdio;
 
 use leasehold_daemon::recovery::store_path;
 use leasehold_format::codec::{Format, encode};
@@ -12,39 +10,14 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::{BATCH_KEY, sizes};
 use leasehold_metastorage::store::{Entry, Metastorage, Range, Transaction};
-use leasehold_stores::sled::{REPAIR_ADVICE, SledOptions, SledStore};
-use leasehold_test_util::{RunningProcess, send_signal, wait_until};
+use leasehold_stores::sled::{REPAIR_ADVICE, SledStore};
+use leasehold_test_util::wait_until;
 use serde_json::Value;
 
-use crate::support::{program, wait_for_instance};
-
-pub fn command(folder: &Path, arguments: &[&str]) -> Command {
-    let mut command = program();
-    command.args(arguments).current_dir(folder);
-    command.stdin(Stdio::null());
-    command
-}
-
-/// Runs a command. Also returns the text of both its outputs.
-pub fn output(folder: &Path, arguments: &[&str]) -> (Output, String) {
-    let output = command(folder, arguments).output().unwrap();
-    let text = String::from_utf8_lossy(&[&output.stderr[..], &output.stdout].concat()).into_owned();
-    (output, text)
-}
-
-/// The standard output of a command that succeeds.
-pub fn stdout_of(folder: &Path, arguments: &[&str]) -> String {
-    let (output, text) = output(folder, arguments);
-    assert!(output.status.success(), "{arguments:?}: {text}");
-    String::from_utf8(output.stdout).unwrap()
-}
-
-/// The output of a command that fails with an exit code.
-pub fn failure_of(folder: &Path, arguments: &[&str], code: i32) -> String {
-    let (output, text) = output(folder, arguments);
-    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {text}");
-    text
-}
+use crate::support::background::BackgroundProcess;
+use crate::support::cluster;
+use crate::support::command::{command, json_of, leasehold, outputs_of, run_command, stdout_of};
+use crate::support::folders::file_names;
 
 /// Arguments for `leasehold run` with 500 leases.
 fn run_arguments(arguments: &[&'static str]) -> Vec<&'static str> {
@@ -60,40 +33,26 @@ fn run_arguments(arguments: &[&'static str]) -> Vec<&'static str> {
     [&common[..], arguments].concat()
 }
 
-pub fn open(data: &Path) -> SledStore {
-    let options = SledOptions {
-        lock_timeout: Duration::from_secs(10),
-        ..SledOptions::default()
-    };
-    SledStore::open(store_path(data), options).unwrap()
-}
-
 fn entries(store: &SledStore, range: &Range) -> Vec<Entry> {
     store.range(range).unwrap()
-}
-
-pub fn file_names(folder: &Path) -> Vec<String> {
-    let files = fs::read_dir(folder).unwrap();
-    let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
-    names.collect()
 }
 
 #[test]
 fn backup_with_leases_of_another_release_is_not_restored() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
-    stdout_of(path, &run_arguments(&["--data", "data", "--for", "5s"]));
+    stdout_of(path, 0, &run_arguments(&["--data", "data", "--for", "5s"]));
     let mut batch = encode(Format::Columnar, &LeaseBatch::default()).unwrap();
     // Another version of the format, with its checksum.
     batch[4] = 2;
     let checksum = crc32fast::hash(&[&batch[..9], &batch[13..]].concat());
     batch[9..13].copy_from_slice(&checksum.to_le_bytes());
     let put = Transaction::put(BATCH_KEY, batch);
-    open(&path.join("data")).invoke(put).unwrap();
-    let text = failure_of(path, &["backup", "--data", "data", "old"], 1);
+    cluster::open(&path.join("data")).invoke(put).unwrap();
+    let text = outputs_of(path, 1, &["backup", "--data", "data", "old"]);
     assert!(text.contains("this build can't read the leases"), "{text}");
     for arguments in [&["--dry-run"][..], &["--data", "new"]] {
-        let error = failure_of(path, &[&["restore", "old"], arguments].concat(), 1);
+        let error = outputs_of(path, 1, &[&["restore", "old"], arguments].concat());
         assert!(error.contains("version 2 is not supported"), "{error}");
     }
     assert!(!path.join("new").exists());
@@ -105,45 +64,37 @@ fn running_cluster_is_backed_up_and_restored() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
     let mut instance = command(path, &run_arguments(&["--data", "data"]));
-    instance.stderr(Stdio::null()).stdout(Stdio::null());
-    let mut instance = RunningProcess(instance.spawn().unwrap());
-    let url = wait_for_instance(&path.join("data"), &mut instance.0).url;
+    let mut instance = BackgroundProcess::start(instance.stdout(Stdio::null()));
+    let url = instance.wait_for_instance(&path.join("data")).url;
     // After half an hour of cluster time, some size records are packed and others still have their
     // keys.
     wait_until("batches", || {
-        let (output, _) = output(path, &["sizes", "--json", "--data", "data"]);
+        let output = leasehold(path, "sizes --json --data data");
         let rows = serde_json::from_slice::<Value>(&output.stdout);
         rows.is_ok_and(|sizes| sizes["summary"]["rows"].as_u64() > Some(720))
     });
-    let first: Value = serde_json::from_str(&stdout_of(
-        path,
-        &["backup", "--data", "data", "--json", "1"],
-    ))
-    .unwrap();
+    let first = json_of(path, 0, "backup --data data --json 1");
     assert_eq!(first["leases"], 500);
     assert_eq!(
         first["file_bytes"].as_u64(),
         Some(fs::metadata(path.join("1")).unwrap().len())
     );
-    let text = stdout_of(path, &["backup", "--url", &url, "2"]);
+    let text = stdout_of(path, 0, &["backup", "--url", &url, "2"]);
     assert!(text.contains("500 leases; 2 has"), "{text}");
-    let piped = command(path, &["backup", "--data", "data", "-"])
-        .output()
-        .unwrap();
-    assert!(piped.status.success());
+    let piped = leasehold(path, "backup --data data -").expect_code(0);
     fs::write(path.join("3"), piped.stdout).unwrap();
-    send_signal(instance.0.id(), "INT");
-    assert!(instance.0.wait().unwrap().success());
+    instance.signal("INT");
+    assert_eq!(instance.wait(), 0);
 
     // Packing changes no size record, so those of a copy are the first rows of the original.
-    let original = open(&path.join("data"));
+    let original = cluster::open(&path.join("data"));
     let rows = sizes::read(&original, ClusterTime::ZERO, None, None).unwrap();
     let mut last = 0;
     for name in ["1", "2", "3"] {
         let data = format!("data-{name}");
-        stdout_of(path, &["restore", name, "--data", &data]);
+        stdout_of(path, 0, &["restore", name, "--data", &data]);
         assert_eq!(file_names(&path.join(&data)), ["store"]);
-        let copy = open(&path.join(&data));
+        let copy = cluster::open(&path.join(&data));
         let revision = copy.revision().unwrap();
         assert!(revision > last, "the revision increases");
         last = revision;
@@ -151,41 +102,45 @@ fn running_cluster_is_backed_up_and_restored() {
         let before = rows.partition_point(|row| row.revision <= revision);
         assert!(copied == rows[..before], "{name}: {before} rows");
         drop(copy);
-        let verified = stdout_of(path, &["verify", "--data", &data]);
+        let verified = stdout_of(path, 0, &["verify", "--data", &data]);
         assert!(verified.contains("no damage found"), "{verified}");
     }
     assert_eq!(
         first["revision"].as_u64(),
-        Some(open(&path.join("data-1")).revision().unwrap())
+        Some(cluster::open(&path.join("data-1")).revision().unwrap())
     );
     drop(original);
 
     // A backup of a directory has the same entries.
-    let text = stdout_of(path, &["backup", "--data", "data", "4"]);
+    let text = stdout_of(path, 0, &["backup", "--data", "data", "4"]);
     assert!(text.contains("500 leases"), "{text}");
-    stdout_of(path, &["restore", "4", "--data", "new/data"]);
-    let (original, copy) = (open(&path.join("data")), open(&path.join("new/data")));
+    stdout_of(path, 0, &["restore", "4", "--data", "new/data"]);
+    let (original, copy) = (
+        cluster::open(&path.join("data")),
+        cluster::open(&path.join("new/data")),
+    );
     assert!(entries(&original, &Range::default()) == entries(&copy, &Range::default()));
     assert_eq!(original.revision(), copy.revision());
     drop((original, copy));
-    let leases = |data: &str| stdout_of(path, &["leases", "--json", "--data", data]);
+    let leases = |data: &str| stdout_of(path, 0, &["leases", "--json", "--data", data]);
     assert_eq!(leases("data"), leases("new/data"));
     // The restored store has no uncompacted history. It can be backed up too.
-    stdout_of(path, &["backup", "--data", "new/data", "5"]);
+    stdout_of(path, 0, &["backup", "--data", "new/data", "5"]);
     assert_eq!(
         fs::read(path.join("4")).unwrap(),
         fs::read(path.join("5")).unwrap()
     );
     // The cluster continues from the restored data.
-    let (_, text) = output(
+    let text = leasehold(
         path,
         &run_arguments(&["--data", "new/data", "--for", "15m"]),
-    );
+    )
+    .both_outputs();
     assert!(
         text.contains("continuing from") && text.contains("no outage"),
         "{text}"
     );
-    let verified = stdout_of(path, &["verify", "--data", "new/data"]);
+    let verified = stdout_of(path, 0, &["verify", "--data", "new/data"]);
     assert!(verified.contains("no damage found"), "{verified}");
 }
 
@@ -193,60 +148,59 @@ fn running_cluster_is_backed_up_and_restored() {
 fn existing_files_are_kept_and_partial_files_removed() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
-    stdout_of(path, &run_arguments(&["--for", "1m"]));
-    stdout_of(path, &["backup", "file"]);
+    stdout_of(path, 0, &run_arguments(&["--for", "1m"]));
+    stdout_of(path, 0, &["backup", "file"]);
     let before = fs::read(path.join("file")).unwrap();
-    let text = failure_of(path, &["backup", "file"], 1);
+    let text = outputs_of(path, 1, &["backup", "file"]);
     assert!(text.contains("--force"), "{text}");
-    stdout_of(path, &["backup", "file", "--force"]);
+    stdout_of(path, 0, &["backup", "file", "--force"]);
     assert_eq!(fs::read(path.join("file")).unwrap(), before);
-    let text = failure_of(path, &["backup", "leasehold-data"], 1);
+    let text = outputs_of(path, 1, &["backup", "leasehold-data"]);
     assert!(text.contains("is a directory"), "{text}");
-    failure_of(path, &["backup", "-", "--json"], 2);
+    outputs_of(path, 2, &["backup", "-", "--json"]);
     if cfg!(target_os = "linux") {
-        let text = failure_of(path, &["backup", "/dev/full"], 1);
+        let text = outputs_of(path, 1, &["backup", "/dev/full"]);
         assert!(text.contains("/dev/full"), "{text}");
         let full = fs::OpenOptions::new()
             .write(true)
             .open("/dev/full")
             .unwrap();
         let mut piped = command(path, &["backup", "-"]);
-        piped.stdout(full).stderr(Stdio::null());
-        assert_eq!(piped.status().unwrap().code(), Some(1));
+        run_command(piped.stdout(full)).expect_code(1);
     }
 
-    let text = failure_of(path, &["restore", "file"], 1);
+    let text = outputs_of(path, 1, &["restore", "file"]);
     assert!(
         text.contains("leasehold-data: the directory contains `store`"),
         "{text}"
     );
-    let text = failure_of(
+    let text = outputs_of(
         path,
-        &["restore", "leasehold-data/store/db", "--data", "new"],
         1,
+        &["restore", "leasehold-data/store/db", "--data", "new"],
     );
     assert!(text.contains("not a backup"), "{text}");
     fs::write(path.join("cut"), &before[..before.len() - 1]).unwrap();
-    let text = failure_of(path, &["restore", "cut", "--data", "new"], 1);
+    let text = outputs_of(path, 1, &["restore", "cut", "--data", "new"]);
     assert!(
         text.contains(&format!("ends at byte {}", before.len() - 1)),
         "{text}"
     );
-    failure_of(path, &["restore", "cut", "--dry-run"], 1);
-    let text = stdout_of(path, &["restore", "file", "--dry-run"]);
+    outputs_of(path, 1, &["restore", "cut", "--dry-run"]);
+    let text = stdout_of(path, 0, &["restore", "file", "--dry-run"]);
     assert!(
         text.contains("500 leases; the backup is complete"),
         "{text}"
     );
-    let text = failure_of(path, &["inspect", "file"], 1);
+    let text = outputs_of(path, 1, &["inspect", "file"]);
     assert!(text.contains("a backup of a whole store"), "{text}");
     fs::create_dir(path.join("empty")).unwrap();
-    failure_of(path, &["restore", "cut", "--data", "empty"], 1);
+    outputs_of(path, 1, &["restore", "cut", "--data", "empty"]);
     assert!(file_names(&path.join("empty")).is_empty());
     let mut left = file_names(path);
     left.sort();
     assert_eq!(left, ["cut", "empty", "file", "leasehold-data"]);
-    let text = stdout_of(path, &["restore", "file", "--data", "empty", "--json"]);
+    let text = stdout_of(path, 0, &["restore", "file", "--data", "empty", "--json"]);
     let summary: Value = serde_json::from_str(&text).unwrap();
     assert_eq!(
         (&summary["leases"], &summary["data"]),
@@ -259,15 +213,14 @@ fn existing_files_are_kept_and_partial_files_removed() {
 fn interrupted_restore_leaves_no_data() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
-    stdout_of(path, &run_arguments(&["--for", "1m"]));
-    stdout_of(path, &["backup", "file"]);
+    stdout_of(path, 0, &run_arguments(&["--for", "1m"]));
+    stdout_of(path, 0, &["backup", "file"]);
     let backup = fs::read(path.join("file")).unwrap();
     // Starts a restore without the last byte of the backup, and waits until it has begun.
     let start_restore = |data: &str| {
         let mut restore = command(path, &["restore", "-", "--data", data]);
-        restore.stdin(Stdio::piped()).stderr(Stdio::null());
-        let mut restore = RunningProcess(restore.spawn().unwrap());
-        let mut input = restore.0.stdin.take().unwrap();
+        let mut restore = BackgroundProcess::start(restore.stdin(Stdio::piped()));
+        let mut input = restore.child().stdin.take().unwrap();
         input.write_all(&backup[..backup.len() - 1]).unwrap();
         let place = path.join(data);
         let has_begun = || {
@@ -286,16 +239,15 @@ fn interrupted_restore_leaves_no_data() {
         (restore, input)
     };
     let (mut restore, _input) = start_restore("asked");
-    send_signal(restore.0.id(), "TERM");
-    assert_eq!(restore.0.wait().unwrap().code(), Some(143));
+    restore.signal("TERM");
+    assert_eq!(restore.wait(), 143);
     assert!(!path.join("asked").exists());
 
     let (mut restore, _input) = start_restore("killed");
-    restore.0.kill().unwrap();
-    restore.0.wait().unwrap();
-    let text = failure_of(path, &["leases", "--data", "killed"], 1);
+    restore.kill();
+    let text = outputs_of(path, 1, &["leases", "--data", "killed"]);
     assert!(text.contains("an unfinished restore"), "{text}");
-    let text = failure_of(path, &["restore", "file", "--data", "killed"], 1);
+    let text = outputs_of(path, 1, &["restore", "file", "--data", "killed"]);
     assert!(text.contains("of another restore"), "{text}");
 }
 
@@ -304,8 +256,8 @@ fn run_and_verify_say_how_to_repair_damaged_history() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
     let data = path.join("leasehold-data");
-    stdout_of(path, &run_arguments(&["--for", "5s"]));
-    let store = open(&data);
+    stdout_of(path, 0, &run_arguments(&["--for", "5s"]));
+    let store = cluster::open(&data);
     for byte in 1..=100 {
         store
             .invoke(Transaction::put(b"large", vec![byte; 40_000]))
@@ -313,7 +265,7 @@ fn run_and_verify_say_how_to_repair_damaged_history() {
     }
     drop(store);
     // This writes a snapshot, after which sled does not read the old values when it opens.
-    drop(open(&data));
+    drop(cluster::open(&data));
     let file = store_path(&data).join("db");
     let mut bytes = fs::read(&file).unwrap();
     for part in bytes
@@ -327,11 +279,11 @@ fn run_and_verify_say_how_to_repair_damaged_history() {
     // After the first run, the damaged value is compacted, but not deleted.
     let run = run_arguments(&["--retain", "1m", "--for", "1h"]);
     for arguments in [&["verify"][..], &run, &["verify"], &run] {
-        let text = failure_of(path, arguments, 1);
+        let text = outputs_of(path, 1, arguments);
         assert!(text.contains(REPAIR_ADVICE), "{text}");
     }
-    stdout_of(path, &["backup", "file"]);
-    stdout_of(path, &["restore", "file", "--data", "new"]);
-    stdout_of(path, &run_arguments(&["--data", "new", "--for", "5m"]));
-    stdout_of(path, &["verify", "--data", "new"]);
+    stdout_of(path, 0, &["backup", "file"]);
+    stdout_of(path, 0, &["restore", "file", "--data", "new"]);
+    stdout_of(path, 0, &run_arguments(&["--data", "new", "--for", "5m"]));
+    stdout_of(path, 0, &["verify", "--data", "new"]);
 }

@@ -12,7 +12,8 @@ use rustix::fs::OFlags;
 use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{Action, tcflow};
 
-use crate::support::{program, wait_for_instance};
+use crate::support::command::command;
+use crate::support::wait_for_instance;
 
 /// A pipe in which each write blocks.
 fn full_pipe() -> (io::PipeReader, OwnedFd) {
@@ -28,10 +29,9 @@ fn full_pipe() -> (io::PipeReader, OwnedFd) {
 
 /// Starts a process that writes both outputs to `output`. Returns when it has stored 20 batches.
 fn start(data: &Path, output: OwnedFd, arguments: &[&str]) -> (RunningProcess, String) {
-    let mut command = program();
-    command.args(["run", "--listen", "127.0.0.1:0", "--tables", "1", "--data"]);
+    let mut command = command(".", "run --listen 127.0.0.1:0 --tables 1 --data");
     command.arg(data).args(arguments);
-    command.env_remove("RUST_LOG").env("TERM", "xterm");
+    command.env("TERM", "xterm");
     command.stdout(output.try_clone().unwrap()).stderr(output);
     let mut process = RunningProcess(command.spawn().unwrap());
     let url = wait_for_instance(data, &mut process.0).url;
@@ -52,7 +52,7 @@ fn terminate(mut process: RunningProcess) {
     let status = eventually("the process ends", || {
         process.0.try_wait().unwrap().ok_or("it runs")
     });
-    assert_eq!(status.code(), Some(0));
+    assert!(status.success(), "{status}");
 }
 
 #[test]

@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use crate::check::{folder, leasehold, stdout_of};
+use crate::support::command::{leasehold, stdout_of};
+use crate::support::folders::folder;
 
 #[test]
 fn all_readers_of_text_skip_the_mark() {
@@ -30,7 +31,7 @@ fn all_readers_of_text_skip_the_mark() {
             let folder = folder();
             fs::write(folder.path().join("input"), format!("{mark}{content}")).unwrap();
             let output = leasehold(folder.path(), command);
-            assert!(output.status.success(), "{command}: {output:?}");
+            assert_eq!(output.code, 0, "{command}: {output:?}");
             output.stdout
         });
         assert!(!plain.is_empty() && plain == marked, "{command}");

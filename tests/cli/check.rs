@@ -2,58 +2,20 @@
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 
-use leasehold_test_util::send_signal;
 use serde_json::Value;
-use tempfile::TempDir;
 
-use crate::support::program;
-
-/// A small swarm: faults for 35 seconds, two tables.
-const SMALL: &str = "heal = '50s'\n[cluster]\ntables = 2\npartitions = 2\ndrivers = 2\n\
-                     [swarm]\nfrom = '10s'\nuntil = '45s'\nwithout = ['crash-store', 'restore-store']\n";
-
-/// A folder with the scenario `small.toml`.
-pub fn folder() -> TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("small.toml"), SMALL).unwrap();
-    folder
-}
-
-pub fn leasehold(folder: &Path, arguments: &str) -> Output {
-    let mut command = program();
-    // A `+` stands for a space within an argument.
-    command.current_dir(folder).args(
-        arguments
-            .split(' ')
-            .map(|argument| argument.replace('+', " ")),
-    );
-    command.output().unwrap()
-}
-
-pub fn text(bytes: &[u8]) -> String {
-    String::from_utf8(bytes.to_vec()).unwrap()
-}
-
-/// The standard output of a command with an exit code.
-pub fn stdout_of(folder: &Path, code: i32, arguments: &str) -> String {
-    let output = leasehold(folder, arguments);
-    let error = text(&output.stderr);
-    assert_eq!(output.status.code(), Some(code), "{arguments}: {error}");
-    text(&output.stdout)
-}
-
-pub fn json(folder: &Path, code: i32, arguments: &str) -> Value {
-    serde_json::from_str(&stdout_of(folder, code, arguments)).unwrap()
-}
+use crate::support::background::BackgroundProcess;
+use crate::support::command::{command, json_of, leasehold, run_command, stdout_of};
+use crate::support::folders::folder;
+use crate::support::reports::assert_fits_80_columns;
 
 /// The error of a command with invalid arguments.
 fn usage_error(folder: &Path, arguments: &str) -> String {
-    let output = leasehold(folder, arguments);
-    assert_eq!(output.status.code(), Some(2), "{arguments}");
+    let output = leasehold(folder, arguments).expect_code(2);
     assert!(output.stdout.is_empty(), "{arguments}");
-    text(&output.stderr)
+    output.stderr
 }
 
 #[test]
@@ -68,7 +30,7 @@ fn operation_can_name_a_node_that_another_one_adds() {
         );
     }
     let early = format!("check --tables 1 --for 2m {add} --do crash-node+node4");
-    let warning = text(&leasehold(folder.path(), &early).stderr);
+    let warning = leasehold(folder.path(), &early).stderr;
     assert!(warning.contains("before node4 is added"), "{warning}");
     let error = usage_error(folder.path(), &format!("check --tables 1 {crash}"));
     assert!(error.contains("node4"), "{error}");
@@ -115,7 +77,7 @@ fn report_says_what_was_not_checked() {
             report.contains("of s.toml, but a part was NOT CHECKED"),
             "{report}"
         );
-        let report = json(folder.path(), 0, &format!("check s.toml {flags} --json"));
+        let report = json_of(folder.path(), 0, &format!("check s.toml {flags} --json"));
         assert_eq!(report["omissions"], serde_json::json!({ omission: 1 }));
     }
 }
@@ -130,10 +92,7 @@ fn passing_check_fits_one_screen_and_all_adds_the_rest() {
     ] {
         let report = stdout_of(folder.path(), 0, &format!("check {arguments}"));
         assert!(report.lines().count() <= 23, "{report}");
-        assert!(
-            report.lines().all(|line| line.chars().count() <= 80),
-            "{report}"
-        );
+        assert_fits_80_columns(&report);
         let all = stdout_of(folder.path(), 0, &format!("check {arguments} --all"));
         let (answer, _) = report.split_once("\n\n").unwrap();
         assert!(all.starts_with(answer), "{all}");
@@ -171,12 +130,12 @@ fn report_of_a_single_fault_recommends_to_repeat_it() {
 #[ignore = "slow"]
 fn results_do_not_depend_on_the_number_of_jobs() {
     let folder = folder();
-    let one = json(
+    let one = json_of(
         folder.path(),
         0,
         "check small.toml --seeds 40 --jobs 1 --json",
     );
-    let two = json(
+    let two = json_of(
         folder.path(),
         0,
         "check small.toml --seeds 40 --jobs 2 --json",
@@ -207,7 +166,7 @@ fn sled_and_memory_stores_have_the_same_trace() {
     let folder = folder();
     let hash = |store| {
         let arguments = format!("check small.toml --seeds 12 --store {store} --json");
-        json(folder.path(), 0, &arguments)["trace_hash"].clone()
+        json_of(folder.path(), 0, &arguments)["trace_hash"].clone()
     };
     assert_eq!(hash("sled"), hash("memory"));
     // sled can't lose writes, so a swarm leaves these faults out.
@@ -218,14 +177,10 @@ fn sled_and_memory_stores_have_the_same_trace() {
 #[cfg_attr(not(unix), ignore = "needs Unix")]
 fn missing_temporary_directory_is_not_a_violation() {
     let folder = folder();
-    let mut command = program();
-    command.current_dir(folder.path()).env("TMPDIR", "nowhere");
-    let output = command
-        .args(["check", "small.toml", "--store", "sled"])
-        .output()
-        .unwrap();
-    let error = text(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{error}");
+    let mut check = command(folder.path(), "check small.toml --store sled");
+    let error = run_command(check.env("TMPDIR", "nowhere"))
+        .expect_code(1)
+        .stderr;
     assert!(
         error.contains("cannot create a directory in nowhere"),
         "{error}"
@@ -249,10 +204,7 @@ fn violation_is_shrunk_and_can_be_replayed() {
         "{report}"
     );
     assert!(report.lines().count() <= 28, "{report}");
-    assert!(
-        report.lines().all(|line| line.chars().count() <= 80),
-        "{report}"
-    );
+    assert_fits_80_columns(&report);
     for node in ["node1", "node3"] {
         assert!(
             report.contains(&format!("s  {node} gives a guard: token")),
@@ -273,7 +225,7 @@ fn violation_is_shrunk_and_can_be_replayed() {
     let (what, _) = report.split_once("\n\n").unwrap();
     assert!(replayed.contains(what), "{replayed}");
     assert!(replayed.contains("node3     gives a guard"), "{replayed}");
-    let found = json(folder.path(), 1, "check beyond-skew --json");
+    let found = json_of(folder.path(), 1, "check beyond-skew --json");
     assert_eq!(found["violation"]["what"]["invariant"], "one-server");
     assert!(found["violation"]["operations"].as_u64().unwrap() <= 4);
 }
@@ -286,7 +238,7 @@ fn keep_going_reports_and_saves_every_violation() {
     assert_eq!(report.matches("VIOLATION of").count(), 3, "{report}");
     assert!(report.contains("found in 3 of 3 seeds"), "{report}");
 
-    let found = json(folder.path(), 1, &format!("{command} --jobs 2 --json"));
+    let found = json_of(folder.path(), 1, &format!("{command} --jobs 2 --json"));
     for (index, seed) in (1..4).enumerate() {
         let violation = &found["violations"][index];
         assert_eq!(violation["seed"], seed);
@@ -294,7 +246,7 @@ fn keep_going_reports_and_saves_every_violation() {
         stdout_of(folder.path(), 1, &format!("check {file} --replay {seed}"));
     }
 
-    let clean = json(
+    let clean = json_of(
         folder.path(),
         0,
         "check small.toml --seeds 1 --keep-going --json",
@@ -343,15 +295,15 @@ fn trace_can_be_filtered() {
 #[test]
 fn operations_of_a_seed_can_be_saved_and_repeated() {
     let folder = folder();
-    let hash = |arguments| json(folder.path(), 0, arguments)["trace_hash"].clone();
+    let hash = |arguments| json_of(folder.path(), 0, arguments)["trace_hash"].clone();
     let drawn = hash("check small.toml --replay 7 --save seven.toml --json");
     assert_eq!(drawn, hash("check seven.toml --json"));
     let again = leasehold(
         folder.path(),
         "check small.toml --replay 8 --save seven.toml",
     );
-    assert_eq!(again.status.code(), Some(1));
-    assert!(text(&again.stderr).contains("--force"));
+    assert_eq!(again.code, 1, "{again:?}");
+    assert!(again.stderr.contains("--force"));
     assert_eq!(drawn, hash("check seven.toml --json"));
     stdout_of(
         folder.path(),
@@ -369,7 +321,7 @@ fn flags_for_the_cluster_apply_to_all_seeds() {
     for seed in 0..4 {
         let arguments =
             format!("check small.toml {flags} --replay {seed} --save {seed}.toml --json");
-        let run = json(folder.path(), 0, &arguments);
+        let run = json_of(folder.path(), 0, &arguments);
         // The run ends when the cluster must have recovered from all faults.
         let cluster_us = run["cluster_us"].as_u64().unwrap();
         assert!(
@@ -392,7 +344,7 @@ fn flags_for_the_cluster_apply_to_all_seeds() {
         }
     }
     // Without an end of the faults, the time is exact.
-    let steady = json(folder.path(), 0, "check steady --tables 2 --for 30s --json");
+    let steady = json_of(folder.path(), 0, "check steady --tables 2 --for 30s --json");
     assert_eq!(steady["cluster_us"], 30_000_000);
 }
 
@@ -401,22 +353,20 @@ fn flags_for_the_cluster_apply_to_all_seeds() {
 fn interrupted_check_exits_like_a_killed_process() {
     let folder = folder();
     for (signal, code) in [("INT", 130), ("TERM", 143)] {
-        let mut command = program();
-        command.args(["check", "--for", "100h", "--replay", "1", "--trace"]);
-        command.current_dir(folder.path()).stdout(Stdio::piped());
-        let mut running = command.stderr(Stdio::null()).spawn().unwrap();
-        let mut trace = BufReader::new(running.stdout.take().unwrap());
+        let mut check = command(folder.path(), "check --for 100h --replay 1 --trace");
+        let mut running = BackgroundProcess::start(check.stdout(Stdio::piped()));
+        let mut trace = BufReader::new(running.child().stdout.take().unwrap());
         trace.read_line(&mut String::new()).unwrap();
-        send_signal(running.id(), signal);
+        running.signal(signal);
         std::io::copy(&mut trace, &mut std::io::sink()).unwrap();
-        assert_eq!(running.wait().unwrap().code(), Some(code));
+        assert_eq!(running.wait(), code);
     }
 }
 
 #[test]
 fn scenarios_are_listed_and_printed() {
     let folder = folder();
-    let list = json(folder.path(), 0, "scenarios --json");
+    let list = json_of(folder.path(), 0, "scenarios --json");
     let rows = list.as_array().unwrap();
     assert!(rows.len() >= 19);
     for row in rows {
@@ -438,7 +388,7 @@ fn all_scenario_files_are_built_in_and_valid() {
         .map(|path| path.file_stem().unwrap().to_str().unwrap().to_owned())
         .collect();
     // To list the scenarios, the program parses them.
-    let list = json(folder.path(), 0, "scenarios --json");
+    let list = json_of(folder.path(), 0, "scenarios --json");
     let mut built_in = Vec::new();
     for row in list.as_array().unwrap() {
         let name = row["name"].as_str().unwrap();
@@ -566,9 +516,9 @@ fn only_check_accepts_lowered_limits() {
     stdout_of(folder.path(), 0, "check low.toml");
     for command in ["run", "plan"] {
         let output = leasehold(folder.path(), &format!("{command} low.toml"));
-        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        assert_eq!(output.code, 2, "{output:?}");
         assert!(
-            text(&output.stderr).contains("low.toml:4: only `leasehold check`"),
+            output.stderr.contains("low.toml:4: only `leasehold check`"),
             "{output:?}"
         );
     }

@@ -4,8 +4,9 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::check::{folder, leasehold, stdout_of, text};
 use crate::support::browser::Browser;
+use crate::support::command::{leasehold, stdout_of};
+use crate::support::folders::folder;
 
 /// One partition, whose holder crashes at some time.
 const CRASHES: &str = "check --tables 1 --partitions 1 --drivers 2 --for 2m --do restart-node+at+20s+every+30s \
@@ -102,15 +103,15 @@ fn mistakes_are_found_before_the_run_and_no_file_is_replaced() {
         ),
     ] {
         let output = leasehold(folder.path(), &format!("check failover {arguments}"));
-        assert_eq!(output.status.code(), Some(code), "{arguments}");
+        assert_eq!(output.code, code, "{arguments}");
         assert!(
-            output.stdout.is_empty() && text(&output.stderr).contains(message),
+            output.stdout.is_empty() && output.stderr.contains(message),
             "{output:?}"
         );
     }
     let output = leasehold(folder.path(), "check small.toml --seeds 2 --html page.html");
     assert!(
-        output.status.success() && text(&output.stderr).contains("no page is written"),
+        output.code == 0 && output.stderr.contains("no page is written"),
         "{output:?}"
     );
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);

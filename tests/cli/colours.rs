@@ -6,7 +6,8 @@ use leasehold::Format;
 use leasehold_test_util::colours::{declaration, light_rgb};
 use serde_json::Value;
 
-use crate::check::{folder, stdout_of};
+use crate::support::command::stdout_of;
+use crate::support::folders::folder;
 
 #[test]
 fn page_of_compare_has_the_colours_of_the_dashboard() {

@@ -1,19 +1,15 @@
 //! A flag of `leasehold compare` changes only what it names, and the report says what distorts it.
 
 use std::fs;
-use std::path::Path;
 
 use serde_json::Value;
 
-use crate::check::{folder, json, leasehold, stdout_of, text};
+use crate::support::command::{json_of, leasehold, stdout_of};
+use crate::support::folders::folder;
 
 /// The sizes of a batch, which `--steps` gives without measuring times.
 fn sizes(flags: &str) -> Value {
-    json(
-        Path::new("."),
-        0,
-        &format!("compare --steps --json {flags}"),
-    )
+    json_of(".", 0, &format!("compare --steps --json {flags}"))
 }
 
 #[test]
@@ -51,7 +47,7 @@ fn flags_vary_each_generated_workload() {
             ("--nodes 2 --age 0s", "\n500 leases, 20 tables, 2 nodes,"),
             ("--nodes 20 --churn 100", "\n500 leases, 20 tables, "),
         ] {
-            let report = stdout_of(Path::new("."), 0, &format!("{command} {flags}"));
+            let report = stdout_of(".", 0, &format!("{command} {flags}"));
             let title = format!("The generated workload {workload}, with --tables 20 ");
             assert!(
                 report.starts_with(&title) && report.contains(expected),
@@ -64,7 +60,7 @@ fn flags_vary_each_generated_workload() {
 #[test]
 fn varied_reference_keeps_its_saving_but_is_not_quoted_against_the_ticket() {
     let flags = "--tables 40 --lease-interval 5s --snapshot-every 64 --model leasehold";
-    let report = stdout_of(Path::new("."), 0, &format!("compare {flags}"));
+    let report = stdout_of(".", 0, &format!("compare {flags}"));
     assert!(report.contains("compact is 37× smaller"), "{report}");
     for word in ["fitted", "ticket", "per day"] {
         assert!(!report.contains(word), "{report}");
@@ -150,35 +146,40 @@ fn setting_without_an_effect_is_named() {
         fs::write(path.join("my.toml"), file).unwrap();
         let command = format!("compare --steps {flags}");
         let output = leasehold(path, &format!("{command} --config my.toml"));
-        assert!(text(&output.stderr).contains(warning), "{output:?}");
-        assert_eq!(text(&output.stdout), stdout_of(path, 0, &command));
+        assert!(output.stderr.contains(warning), "{output:?}");
+        assert_eq!(output.stdout_text(), stdout_of(path, 0, &command));
     }
 
     fs::write(path.join("my.toml"), "tables = 7\nage = '1d'").unwrap();
     let output = leasehold(path, "compare --steps --config my.toml");
-    assert!(text(&output.stdout).contains("\n175 leases, 7 tables"));
-    assert_eq!(text(&output.stderr), "");
+    assert!(output.stdout_text().contains("\n175 leases, 7 tables"));
+    assert_eq!(output.stderr, "");
 }
 
 #[test]
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 fn page_faults_are_reported() {
+    use crate::support::command::{command, run_command};
+
     let folder = folder();
     let start = |flags: &[&str], has_faults: bool| {
-        let mut command = crate::support::program();
-        command.current_dir(folder.path());
-        command.args(["compare", "--leases", "1000"]).args(flags);
+        let mut command = command(folder.path(), "compare --leases 1000");
+        command.args(flags);
         if has_faults {
             command.env("MALLOC_MMAP_THRESHOLD_", "131072");
         }
-        command.output().unwrap()
+        run_command(&mut command)
     };
     const WARNING: &str = "these times include page faults";
-    assert!(text(&start(&["--html", "page.html"], true).stdout).contains(WARNING));
+    assert!(
+        start(&["--html", "page.html"], true)
+            .stdout_text()
+            .contains(WARNING)
+    );
     let page = fs::read_to_string(folder.path().join("page.html")).unwrap();
     assert!(page.contains(WARNING));
     let csv = start(&["--csv"], true);
-    assert!(text(&csv.stderr).contains(WARNING) && !text(&csv.stdout).contains(WARNING));
+    assert!(csv.stderr.contains(WARNING) && !csv.stdout_text().contains(WARNING));
     for has_faults in [false, true] {
         let report: Value = serde_json::from_slice(&start(&["--json"], has_faults).stdout).unwrap();
         assert_eq!(

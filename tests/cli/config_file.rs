@@ -2,20 +2,15 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Output;
 
-use crate::support::program;
+use crate::support::command::{command, run_command, stdout_of};
 
-fn run(folder: &Path, settings: &str, arguments: &[&str]) -> (Output, String) {
+/// Returns the exit code and both outputs.
+fn run(folder: &Path, settings: &str, arguments: &[&str]) -> (i32, String) {
     let file = folder.join("leasehold.toml");
     fs::write(&file, settings).unwrap();
-    let mut command = program();
-    command.arg("run").arg("--config").arg(&file);
-    command.args(arguments).current_dir(folder);
-    command.env_remove("RUST_LOG");
-    let output = command.output().unwrap();
-    let printed = [&output.stderr[..], &output.stdout].concat();
-    (output, String::from_utf8(printed).unwrap())
+    let output = run_command(command(folder, "run --config").arg(&file).args(arguments));
+    (output.code, output.both_outputs())
 }
 
 const SHORT: &str = r#"
@@ -31,11 +26,11 @@ for = "20s"
 #[test]
 fn arguments_override_the_config_file() {
     let folder = tempfile::tempdir().unwrap();
-    let (done, text) = run(folder.path(), SHORT, &[]);
-    assert!(done.status.success(), "{text}");
+    let (code, text) = run(folder.path(), SHORT, &[]);
+    assert_eq!(code, 0, "{text}");
     assert!(text.contains("20 of 20 partitions served"), "{text}");
-    let (done, text) = run(folder.path(), SHORT, &["--tables", "6"]);
-    assert!(done.status.success(), "{text}");
+    let (code, text) = run(folder.path(), SHORT, &["--tables", "6"]);
+    assert_eq!(code, 0, "{text}");
     assert!(text.contains("30 of 30 partitions served"), "{text}");
     // With a store in memory, no data directory is created.
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
@@ -90,8 +85,8 @@ fn errors_name_the_line_of_the_config_file() {
         ("tables = 4\ntables = 5", 2, "duplicate key"),
         ("tables = 4\nspeed = ", 2, ""),
     ] {
-        let (refused, printed) = run(folder.path(), text, &[]);
-        assert_eq!(refused.status.code(), Some(2), "{text}: {printed}");
+        let (code, printed) = run(folder.path(), text, &[]);
+        assert_eq!(code, 2, "{text}: {printed}");
         let place = format!("leasehold.toml:{line}: ");
         assert!(
             printed.contains(&place) && printed.contains(why),
@@ -99,17 +94,15 @@ fn errors_name_the_line_of_the_config_file() {
         );
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
-    let mut command = program();
-    let refused = command.args(["run", "--config", "none.toml"]);
-    assert_eq!(refused.output().unwrap().status.code(), Some(2));
+    stdout_of(".", 2, "run --config none.toml");
 }
 
 #[test]
 fn json_log_has_one_object_per_line() {
     let folder = tempfile::tempdir().unwrap();
     let settings = format!("{SHORT}log-format = \"json\"\nlog = \"debug\"");
-    let (done, text) = run(folder.path(), &settings, &[]);
-    assert!(done.status.success(), "{text}");
+    let (code, text) = run(folder.path(), &settings, &[]);
+    assert_eq!(code, 0, "{text}");
     let lines: Vec<serde_json::Value> = text
         .lines()
         .map(|line| serde_json::from_str(line).expect(line))
@@ -125,8 +118,8 @@ fn json_log_has_one_object_per_line() {
     // The final error is also a JSON object.
     fs::write(folder.path().join("token"), "0123456789abcdef").unwrap();
     let elsewhere = ["--listen", "192.0.2.1:9", "--token-file", "token"];
-    let (failed, text) = run(folder.path(), &settings, &elsewhere);
-    assert_eq!(failed.status.code(), Some(1));
+    let (code, text) = run(folder.path(), &settings, &elsewhere);
+    assert_eq!(code, 1);
     let last: serde_json::Value = serde_json::from_str(text.lines().last().unwrap()).unwrap();
     assert_eq!(last["level"], "ERROR");
 }

@@ -18,13 +18,13 @@ use leasehold_metastorage::store::{Metastorage, Range, Transaction};
 use leasehold_scenario::{Definition, Progress, Scenario};
 use leasehold_stores::backup::BackupWriter;
 use leasehold_stores::sled::SledStore;
-use leasehold_test_util::{RunningProcess, send_signal, wait_until};
+use leasehold_test_util::wait_until;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::check::{leasehold, stdout_of, text};
+use crate::support::background::BackgroundProcess;
+use crate::support::command::{command, json_of, outputs_of, stdout_of};
 use crate::support::processes::start_run;
-use crate::support::{program, wait_for_instance};
 
 const RUN: &str = "run --speed max --listen 127.0.0.1:0";
 
@@ -58,16 +58,9 @@ fn write_scenario(folder: &Path, scenario: &str) {
     fs::write(folder.join("my.toml"), text).unwrap();
 }
 
-/// The log and the summary of a run with this exit code.
-fn output_of(folder: &Path, code: i32, flags: &str) -> String {
-    let output = leasehold(folder, &format!("{RUN} {flags}"));
-    let all = text(&output.stderr) + &text(&output.stdout);
-    assert_eq!(output.status.code(), Some(code), "{flags}: {all}");
-    all
-}
-
+/// The log and the summary of a successful run.
 fn run(folder: &Path, flags: &str) -> String {
-    output_of(folder, 0, flags)
+    outputs_of(folder, 0, &format!("{RUN} {flags}"))
 }
 
 fn assert_has(output: &str, part: &str) {
@@ -159,20 +152,21 @@ fn shortened_month() -> String {
 
 /// Runs the directory `split` for at least this cluster time, and then sends a signal.
 fn interrupt(folder: &Path, flags: &str, seconds: u64, signal: &str) {
-    let mut command = program();
     // The limited speed leaves time to send the signal long before the end.
     let arguments = format!("run --speed 100 --listen 127.0.0.1:0 --data split {flags}");
-    command.current_dir(folder).args(arguments.split(' '));
-    command.stdout(Stdio::null()).stderr(Stdio::null());
-    let mut process = RunningProcess(command.spawn().unwrap());
-    let instance = wait_for_instance(&folder.join("split"), &mut process.0);
+    let mut process = BackgroundProcess::start(command(folder, &arguments).stdout(Stdio::null()));
+    let instance = process.wait_for_instance(&folder.join("split"));
     wait_until("the time has passed", || {
         let response = ureq::get(format!("{}/v1/status", instance.url)).call();
         let status: Value = response.unwrap().body_mut().read_json().unwrap();
         status["elapsed_ms"].as_u64().unwrap() >= seconds * 1_000
     });
-    send_signal(process.0.id(), signal);
-    process.0.wait().unwrap();
+    if signal == "KILL" {
+        process.kill();
+    } else {
+        process.signal(signal);
+        process.wait();
+    }
 }
 
 #[test]
@@ -268,9 +262,8 @@ fn faults_from_http_continue_like_those_of_a_scenario() {
     for scenario in ["", "steady "] {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path();
-        let mut command = program();
         let arguments = format!("run {scenario}--tables 2 --listen 127.0.0.1:0");
-        let (mut process, url, _) = start_run(command.current_dir(path).args(arguments.split(' ')));
+        let (mut process, url, _) = start_run(&mut command(path, &arguments));
         for operation in [
             r#"{"do": "crash-node", "node": "node2"}"#,
             r#"{"do": "pause-node", "node": "node3", "for": "1h"}"#,
@@ -282,8 +275,7 @@ fn faults_from_http_continue_like_those_of_a_scenario() {
         let step = r#"{"do": "step-clock", "target": "driver1", "step": "1h"}"#;
         let refused = ureq::post(format!("{url}/v1/operations")).send(step);
         assert!(matches!(refused, Err(ureq::Error::StatusCode(400))));
-        send_signal(process.0.id(), "KILL");
-        process.0.wait().unwrap();
+        process.kill();
 
         let second = run(path, "--for 20s");
         assert_has(&second, "still down after `crash-node`: node2");
@@ -423,7 +415,7 @@ fn changed_file_is_not_continued_and_another_scenario_replaces_it() {
     assert_has(&run(path, "./my.toml --for 10s"), "at 10s of 1m");
 
     write_scenario(path, &scenario.replace("50s", "1s"));
-    let refusal = output_of(path, 2, "my.toml");
+    let refusal = outputs_of(path, 2, &format!("{RUN} my.toml"));
     assert_has(&refusal, "it has changed since it was started");
     assert_has(&refusal, "add --end-operations");
     assert_has(&run(path, "--for 10s"), "warning: ./my.toml has changed");
@@ -452,7 +444,7 @@ fn operations_of_a_settings_file_continue_while_its_settings_change() {
     assert_eq!(record(path, "leasehold-data").tables.last_id, 3);
     write_scenario(path, &operations.replace("5s", "6s"));
     assert_has(
-        &output_of(path, 2, "--config my.toml --for 1s"),
+        &outputs_of(path, 2, &format!("{RUN} --config my.toml --for 1s")),
         "it has changed",
     );
 }
@@ -467,7 +459,7 @@ fn summary_says_where_the_scenario_is_and_when_it_has_ended() {
     );
     assert_has(&run(folder, "--for 15s"), "The scenario is at 35s of 1m.");
     assert_has(&run(folder, "my.toml"), "The scenario has ended.");
-    let summary = crate::check::json(folder, 0, "run --listen 127.0.0.1:0 --json");
+    let summary = json_of(folder, 0, "run --listen 127.0.0.1:0 --json");
     assert_eq!(summary["scenario"]["has_ended"], true);
     assert_eq!(summary["elapsed_ms"], 0);
 }
@@ -480,7 +472,10 @@ fn damaged_position_is_found_and_can_be_ended() {
     let junk = Transaction::put(PROGRESS_KEY, b"junk!".to_vec());
     open(path, "leasehold-data").invoke(junk).unwrap();
     assert_has(&stdout_of(path, 1, "verify"), "scenario/progress");
-    assert_has(&output_of(path, 1, "--for 1s"), "add --end-operations");
+    assert_has(
+        &outputs_of(path, 1, &format!("{RUN} --for 1s")),
+        "add --end-operations",
+    );
     run(path, "--end-operations --for 1s");
     assert!(!run(path, "--for 1s").contains("scenario"));
 }

@@ -3,9 +3,10 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::check::{folder, stdout_of};
-use crate::documents::terminal::TerminalCommand;
 use crate::support::PROGRAM;
+use crate::support::command::stdout_of;
+use crate::support::folders::folder;
+use crate::support::terminal::TerminalCommand;
 
 #[test]
 fn file_name_is_escaped_on_a_terminal_and_exact_in_a_pipe() {
@@ -18,7 +19,8 @@ fn file_name_is_escaped_on_a_terminal_and_exact_in_a_pipe() {
         command.current_dir(folder.path());
         command.env("PROGRAM", PROGRAM);
     });
-    assert_eq!(terminal.wait(Duration::from_secs(120)), Some(0));
+    let status = terminal.wait(Duration::from_secs(120)).unwrap();
+    assert!(status.success(), "{status}: {:?}", terminal.screen());
     assert_eq!(terminal.screen()[0], r"a\u{1b}[2Kb.csv:");
 
     let piped = stdout_of(folder.path(), 0, &format!("compare --steps {name}"));
@@ -54,7 +56,8 @@ fn stored_name_is_escaped_on_a_terminal() {
             command.current_dir(path);
             command.env("PROGRAM", PROGRAM);
         });
-        assert_eq!(terminal.wait(Duration::from_secs(120)), Some(0));
+        let status = terminal.wait(Duration::from_secs(120)).unwrap();
+        assert!(status.success(), "{status}: {:?}", terminal.screen());
         let screen = terminal.screen().concat();
         assert!(screen.contains(expected), "{arguments}: {screen}");
     }

@@ -4,11 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 
-use leasehold_test_util::{RunningProcess, wait_until};
+use leasehold_test_util::wait_until;
 use serde_json::{Value, json};
 
-use crate::check::{folder, json, leasehold, stdout_of, text};
-use crate::support::program;
+use crate::support::background::BackgroundProcess;
+use crate::support::command::{command, json_of, leasehold, stdout_of};
+use crate::support::folders::folder;
 
 const RUN: &str = "run --speed max --listen 127.0.0.1:0 --json";
 
@@ -25,7 +26,7 @@ const COMMANDS: [&str; 5] = [
 /// command line has.
 fn stated_defaults(command: &str) -> Vec<String> {
     let words: Vec<_> = command.split(' ').collect();
-    let help = stdout_of(Path::new("."), 0, &format!("{} --help", words[0]));
+    let help = stdout_of(".", 0, &format!("{} --help", words[0]));
     let mut defaults = Vec::new();
     for entry in help.split("\n      --").skip(1) {
         let entry = entry.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -74,7 +75,7 @@ fn remove_variable_fields(value: &mut Value, is_measured: &dyn Fn(&str) -> bool)
 fn results(command: &str) -> Value {
     let folder = folder();
     fs::write(folder.path().join("empty.toml"), "duration = '6s'").unwrap();
-    let mut report = json(folder.path(), 0, command);
+    let mut report = json_of(folder.path(), 0, command);
     if command.starts_with("run") {
         let stored = &report["stored"];
         return json!({
@@ -128,7 +129,7 @@ fn simulations_store_whole_compact_batches() {
     let path = folder.path();
     fs::write(path.join("my.toml"), "tables = 2\nduration = '6s'").unwrap();
     for flags in ["--tables 2 --for 6s", "my.toml", "my.toml --layout full"] {
-        let summary = json(path, 0, &format!("{RUN} --store memory {flags}"));
+        let summary = json_of(path, 0, &format!("{RUN} --store memory {flags}"));
         assert_eq!(
             summary["stored"]["stored_as"],
             json!(["compact"]),
@@ -136,7 +137,7 @@ fn simulations_store_whole_compact_batches() {
         );
     }
     for command in ["plan --tables 2", "plan my.toml", "check my.toml"] {
-        let report = json(path, 0, &format!("{command} --json"));
+        let report = json_of(path, 0, &format!("{command} --json"));
         let values = &report["settings"]["values"];
         assert_eq!(values["format"], "compact", "{command}");
         assert_eq!(values["layout"], "full", "{command}");
@@ -168,27 +169,19 @@ fn real_cluster_stores_deltas_unless_another_format_is_given() {
 
 #[test]
 fn format_has_the_same_layout_in_each_built_in_scenario() {
-    for scenario in json(Path::new("."), 0, "scenarios --json")
-        .as_array()
-        .unwrap()
-    {
+    for scenario in json_of(".", 0, "scenarios --json").as_array().unwrap() {
         let name = scenario["name"].as_str().unwrap();
         let folder = folder();
         for (format, layout) in [("compact", "full"), ("columnar", "delta")] {
             // The saved scenario has the settings after any random ones are drawn. It is written
             // before the run.
-            let command = format!("check {name} --format {format} --replay 1 --save {format}.toml");
+            let check = format!("check {name} --format {format} --replay 1 --save {format}.toml");
             let file = folder.path().join(format!("{format}.toml"));
-            let mut process = program();
-            process.current_dir(folder.path()).args(command.split(' '));
-            process.stdout(Stdio::null()).stderr(Stdio::null());
-            let _process = RunningProcess(process.spawn().unwrap());
+            let _process =
+                BackgroundProcess::start(command(folder.path(), &check).stdout(Stdio::null()));
             wait_until("the scenario is saved", || file.exists());
             let saved = fs::read_to_string(file).unwrap();
-            assert!(
-                saved.contains(&format!("layout = \"{layout}\"")),
-                "{command}"
-            );
+            assert!(saved.contains(&format!("layout = \"{layout}\"")), "{check}");
         }
     }
 }
@@ -202,11 +195,11 @@ fn setting_without_an_effect_is_refused_or_named() {
         let command = format!("{command} --tables 2");
         for name in ["snapshot-every", "zone-partitions"] {
             let refused = leasehold(path, &format!("{command} --{name} 8"));
-            assert_eq!(refused.status.code(), Some(2), "{command} --{name}");
+            assert_eq!(refused.code, 2, "{command} --{name}");
             fs::write(path.join("unused.toml"), format!("{name} = 8")).unwrap();
             let output = leasehold(path, &format!("{command} --config unused.toml"));
-            let warning = text(&output.stderr);
-            assert!(output.status.success(), "{warning}");
+            let warning = output.stderr;
+            assert_eq!(output.code, 0, "{warning}");
             assert!(
                 warning.contains(&format!("`{name}` has no effect")),
                 "{command}: {warning}"
@@ -218,12 +211,16 @@ fn setting_without_an_effect_is_refused_or_named() {
 #[test]
 fn built_in_scenario_keeps_its_expectations_unless_a_flag_changes_it() {
     let path = Path::new(".");
-    let same = json(
+    let same = json_of(
         path,
         0,
         "check slow-store --json --nodes 3 --format compact --for 5m",
     );
     assert_eq!(same["expectations"].as_array().unwrap().len(), 2);
     let changed = leasehold(path, "check slow-store --nodes 4");
-    assert!(text(&changed.stderr).contains("expectations of slow-store are not checked"));
+    assert!(
+        changed
+            .stderr
+            .contains("expectations of slow-store are not checked")
+    );
 }

@@ -5,6 +5,7 @@ use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_test_util::etcd::Etcd;
 use leasehold_test_util::{eventually, wait_until};
 
+use crate::support::command::{leasehold, stderr_of};
 use crate::support::processes::{Instance, Node};
 
 #[test]
@@ -117,8 +118,6 @@ fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
     use leasehold_metadata::records::copy::COPY_KEY;
     use leasehold_metastorage::store::{Metastorage, Transaction};
 
-    use crate::queries::{failure, run, text};
-
     let (etcd, folder) = (Etcd::cluster(1, &[]), tempfile::tempdir().unwrap());
     let (store, [old, new]) = (
         etcd.open("new"),
@@ -129,10 +128,11 @@ fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
     let mut driver = Instance::start(&["--store", &old, "--nodes", "1"]);
     let _node = Node::start(&driver, "a", &[]);
     let before = driver.until_held().cluster.unwrap();
-    text(&run(&["backup", file, "--url", &driver.url]));
+    leasehold(".", &["backup", file, "--url", &driver.url]).quiet_stdout();
     driver.kill();
     assert!(
-        failure(&run(&["restore", file, "--store", &old, "--yes"]), 1).contains("has keys already")
+        stderr_of(".", 1, &["restore", file, "--store", &old, "--yes"])
+            .contains("has keys already")
     );
 
     // The remains of a restore that was killed.
@@ -146,14 +146,15 @@ fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
         &["sizes"],
         &["backup", &partial],
     ] {
-        let output = run(&[command, &["--store", &new]].concat());
+        let output = leasehold(".", &[command, &["--store", &new]].concat());
         assert!(
-            failure(&output, 1).contains("unfinished restore"),
+            output.expect_code(1).stderr.contains("unfinished restore"),
             "{command:?}"
         );
     }
-    failure(
-        &run(&[
+    leasehold(
+        ".",
+        &[
             "restore",
             file,
             "--store",
@@ -161,12 +162,20 @@ fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
             "--yes",
             "--longest-lease",
             "2s",
-        ]),
-        0,
-    );
+        ],
+    )
+    .expect_code(0);
     assert!(store.get(b"remains", None).unwrap().is_none());
-    assert!(text(&run(&["verify", "--store", &new])).contains("no damage found"));
-    assert!(text(&run(&["leases", "table/1/0", "--store", &new])).contains("accepted"));
+    assert!(
+        leasehold(".", &["verify", "--store", &new])
+            .quiet_stdout()
+            .contains("no damage found")
+    );
+    assert!(
+        leasehold(".", &["leases", "table/1/0", "--store", &new])
+            .quiet_stdout()
+            .contains("accepted")
+    );
     let mut driver = Instance::start_at(&driver.url, &["--store", &new]);
     let after = driver.until_held().cluster.unwrap();
     assert!(after.id == before.id && after.generation > before.generation);
@@ -187,32 +196,39 @@ fn backup_is_restored_into_an_empty_prefix_and_the_old_driver_is_left() {
 #[test]
 #[ignore = "needs etcd"]
 fn prefix_inside_or_around_another_cluster_is_refused() {
-    use crate::queries::{failure, run};
-
     let (etcd, folder) = (Etcd::cluster(1, &[]), tempfile::tempdir().unwrap());
     drop(etcd.open("warm"));
     let file = folder.path().join("backup");
     let file = file.to_str().unwrap();
-    let init = |prefix| run(&["init", "--tables", "1", "--store", &etcd.address(prefix)]);
-    assert!(init("a/b").status.success());
-    assert!(
-        run(&["backup", file, "--store", &etcd.address("a/b")])
-            .status
-            .success()
-    );
+    let init = |prefix| {
+        leasehold(
+            ".",
+            &["init", "--tables", "1", "--store", &etcd.address(prefix)],
+        )
+    };
+    init("a/b").expect_code(0);
+    leasehold(".", &["backup", file, "--store", &etcd.address("a/b")]).expect_code(0);
     for prefix in ["a", "a/b/lease/delta"] {
-        let restored = run(&[
-            "restore",
-            file,
-            "--new-cluster-id",
-            "--store",
-            &etcd.address(prefix),
-        ]);
+        let restored = leasehold(
+            ".",
+            &[
+                "restore",
+                file,
+                "--new-cluster-id",
+                "--store",
+                &etcd.address(prefix),
+            ],
+        );
         for output in [init(prefix), restored] {
-            assert!(failure(&output, 1).contains("the prefix a/b/ has another cluster"));
+            assert!(
+                output
+                    .expect_code(1)
+                    .stderr
+                    .contains("the prefix a/b/ has another cluster")
+            );
         }
     }
-    assert!(init("a/bb").status.success());
+    init("a/bb").expect_code(0);
 }
 
 #[test]
@@ -221,18 +237,16 @@ fn nested_prefixes_are_not_both_created_at_once() {
     use leasehold_metadata::records::cluster::RECORD_KEY;
     use leasehold_metastorage::store::Metastorage;
 
-    use crate::queries::run;
-
     let etcd = Etcd::cluster(1, &[]);
     drop(etcd.open("warm"));
     let pairs = [1, 2, 3, 4, 5, 6].map(|number| [format!("p{number}"), format!("p{number}/inner")]);
     let created = std::thread::scope(|scope| {
         let start = |prefix: &String| {
             let store = etcd.address(prefix);
-            scope.spawn(move || run(&["init", "--tables", "1", "--store", &store]))
+            scope.spawn(move || leasehold(".", &["init", "--tables", "1", "--store", &store]))
         };
         let commands = pairs.each_ref().map(|pair| pair.each_ref().map(start));
-        commands.map(|pair| pair.map(|command| command.join().unwrap().status.success()))
+        commands.map(|pair| pair.map(|command| command.join().unwrap().code == 0))
     });
     for (pair, created) in pairs.into_iter().zip(created) {
         assert_ne!(created, [true, true]);

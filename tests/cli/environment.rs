@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::tls::leasehold;
+use crate::support::command::{command, run_command};
 
 /// The outputs of a command, in a directory with a settings file. `variables` are without their
 /// prefix.
@@ -13,11 +13,7 @@ fn output(variables: &str, arguments: &str) -> String {
         .split(' ')
         .filter_map(|variable| variable.split_once('='));
     let variables = variables.map(|(name, value)| (format!("LEASEHOLD_{name}"), value));
-    let output = leasehold(directory.path(), arguments)
-        .envs(variables)
-        .output()
-        .unwrap();
-    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    run_command(command(directory.path(), arguments).envs(variables)).both_outputs()
 }
 
 #[test]

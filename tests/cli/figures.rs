@@ -8,9 +8,9 @@ use leasehold_daemon::status::Status;
 use leasehold_test_util::eventually;
 use serde_json::Value;
 
-use crate::check::{folder, json, stdout_of};
+use crate::support::command::{command, json_of, run_command, stdout_of};
+use crate::support::folders::folder;
 use crate::support::processes::start_run;
-use crate::support::program;
 
 const RUN: &str = "run --speed max --listen 127.0.0.1:0";
 
@@ -29,8 +29,7 @@ fn assert_close(name: &str, expected: f64, values: &[f64]) {
 
 /// Starts an instance, and returns two statuses of its steady state that are many renewals apart.
 fn statuses(folder: &Path, arguments: &str) -> [Status; 2] {
-    let mut command = program();
-    let (_process, url, _) = start_run(command.current_dir(folder).args(arguments.split(' ')));
+    let (_process, url, _) = start_run(&mut command(folder, arguments));
     let after = |renewals| {
         eventually("leases are renewed", || {
             let mut response = ureq::get(format!("{url}/v1/status")).call().unwrap();
@@ -68,7 +67,7 @@ fn all_commands_agree_about_a_cluster_with_unusual_settings() {
         "plan",
         "check my.toml --for 1h",
     ]
-    .map(|command| json(folder, 0, &(on_directory(command) + " --json")));
+    .map(|command| json_of(folder, 0, &(on_directory(command) + " --json")));
     let [first, status] = statuses(folder, &on_directory(RUN));
     let [compared, planned] = [&compare["formats"], &plan["storage"]["formats"]].map(|formats| {
         let mut formats = formats.as_array().unwrap().iter();
@@ -131,7 +130,7 @@ fn all_commands_agree_about_a_cluster_with_unusual_settings() {
 #[test]
 fn heal_adds_no_fault() {
     let check = "check tests/data/faults/heal-without-faults.toml --seeds 20 --all";
-    let report = stdout_of(Path::new("."), 0, check);
+    let report = stdout_of(".", 0, check);
     assert!(!report.contains("effects of the faults"), "{report}");
 }
 
@@ -143,7 +142,7 @@ fn lease_that_ends_as_planned_is_no_expiry() {
         "--tables 1 --nodes 5 --replicas 2 --do move-assignments+count+25",
     ] {
         let check = format!("check {arguments} --seeds 5 --json");
-        let measures = &json(Path::new("."), 0, &check)["measures"];
+        let measures = &json_of(".", 0, &check)["measures"];
         let gaps = ["unserved_us", "planned_moves_us"]
             .map(|name| measures[name]["count"].as_u64().unwrap());
         assert_ne!(gaps, [0, 0], "{arguments}");
@@ -176,7 +175,7 @@ fn injected_delay_of_the_store_lowers_the_margin_of_a_running_cluster() {
     let folder = folder();
     let scenario = "tables = 1\noperation = [{ at = '10s', do = 'slow-store', delay = '1200ms', for = '1000d' }]";
     fs::write(folder.path().join("my.toml"), scenario).unwrap();
-    let check = json(folder.path(), 0, "check my.toml --json");
+    let check = json_of(folder.path(), 0, "check my.toml --json");
     let [_, status] = statuses(folder.path(), &format!("{RUN} my.toml --store memory"));
     let margins = [
         number(&check, "/measures/margins_us/p50") / 1e6,
@@ -206,7 +205,7 @@ fn rate_is_that_of_the_selected_range() {
         0,
         &format!("{RUN} my.toml --tables 100 --for 61m"),
     );
-    let sizes = json(folder.path(), 0, "sizes --since 1h --json");
+    let sizes = json_of(folder.path(), 0, "sizes --since 1h --json");
     let [hour, day] = ["stored_bytes", "stored_bytes_per_day"]
         .map(|name| number(&sizes, &format!("/summary/{name}")));
     assert_close("bytes per day", 24.0 * hour, &[day]);
@@ -218,15 +217,14 @@ fn rate_leaves_out_the_time_in_which_the_cluster_was_stopped() {
     let folder = folder();
     let mut rates = Vec::new();
     for day in ["2027-01-01", "2027-01-03"] {
-        let output = Command::new("faketime")
+        let mut faketime = Command::new("faketime");
+        faketime
             .args([day, env!("CARGO_BIN_EXE_leasehold")])
             .args(format!("{RUN} --tables 4 --format columnar --for 5m").split(' '))
             .env("DONT_FAKE_MONOTONIC", "1")
-            .current_dir(folder.path())
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{output:?}");
-        let sizes = json(folder.path(), 0, "sizes --json");
+            .current_dir(folder.path());
+        run_command(&mut faketime).expect_code(0);
+        let sizes = json_of(folder.path(), 0, "sizes --json");
         rates.push(number(&sizes, "/summary/batches_per_day"));
     }
     assert_close("batches per day", 34_560.0, &rates);
@@ -240,13 +238,13 @@ fn latest_batch_has_the_size_that_it_would_be_stored_with_although_deltas_keep_o
     fs::write(folder.join("my.toml"), scenario).unwrap();
     let run = format!("{RUN} my.toml --for 65s --format compact");
     stdout_of(folder, 0, &format!("{run} --layout full --data whole"));
-    let whole = json(folder, 0, "sizes --data whole --last 1 --json");
+    let whole = json_of(folder, 0, "sizes --data whole --last 1 --json");
     let stored = number(&whole, "/rows/0/formats/compact/bytes");
 
-    let summary = json(folder, 0, &format!("{run} --layout delta --json"));
-    let sizes = json(folder, 0, "sizes --last 1 --json");
-    let by_table = json(folder, 0, "sizes --by table --json");
-    let compared = json(folder, 0, "compare --steps --data leasehold-data --json");
+    let summary = json_of(folder, 0, &format!("{run} --layout delta --json"));
+    let sizes = json_of(folder, 0, "sizes --last 1 --json");
+    let by_table = json_of(folder, 0, "sizes --by table --json");
+    let compared = json_of(folder, 0, "compare --steps --data leasehold-data --json");
     let shown = [
         number(&summary, "/format_sample/formats/1/bytes"),
         number(&sizes, "/formats/bytes/compact"),

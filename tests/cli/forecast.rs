@@ -4,7 +4,6 @@
 //! `cargo test --test cli forecast -- --ignored --nocapture` prints both.
 //! `LEASEHOLD_FORECAST_TABLES` sets the size of the cluster.
 
-use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
@@ -15,6 +14,7 @@ use leasehold_test_util::{eventually, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::support::command::json_of;
 use crate::support::live::Live;
 
 const LATENCY_MS: i64 = 600;
@@ -122,7 +122,7 @@ fn forecasts_are_within_ten_percent_or_one_tick() {
         "plan --tables {} --store-latency {LATENCY_MS}ms --clock-skew 0s --age 0s",
         tables()
     );
-    let plan = crate::check::json(Path::new("."), 0, &format!("{arguments} --json"));
+    let plan = json_of(".", 0, &format!("{arguments} --json"));
     let number = |path: &str| plan.pointer(path).unwrap().as_i64().unwrap();
     let millis = |path: &str| number(path) / 1_000;
     let (store_tolerance, pause_tolerance) = (

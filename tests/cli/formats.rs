@@ -1,8 +1,8 @@
 //! `leasehold decode`, `encode`, `inspect` and `compare`.
 
-use std::io::{Read, Write};
+use std::io::Read;
 use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self, Format};
@@ -13,43 +13,19 @@ use leasehold_format::model::workload::Workload;
 use leasehold_test_util::vectors::{malformed, vectors};
 use serde_json::Value;
 
-use crate::support::program;
+use crate::support::background::BackgroundProcess;
+use crate::support::command::{Outcome, command, run_command, run_with_input, wait_for_outcome};
+use crate::support::reports::assert_load_is_judged;
 
-fn leasehold(arguments: &[&str]) -> Command {
-    let mut command = program();
-    command.args(arguments);
-    command
-}
-
-fn run(arguments: &[&str], input: &[u8]) -> Output {
-    let mut child = leasehold(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut stdin = child.stdin.take().unwrap();
-    let input = input.to_vec();
-    // A command that refuses its arguments does not read its input.
-    let feeder = std::thread::spawn(move || drop(stdin.write_all(&input)));
-    let output = child.wait_with_output().unwrap();
-    feeder.join().unwrap();
-    output
-}
-
-/// The standard output of a successful command.
-fn stdout_of(output: Output) -> Vec<u8> {
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{error}");
-    output.stdout
+fn run(arguments: &[&str], input: &[u8]) -> Outcome {
+    run_with_input(&mut command(".", arguments), input)
 }
 
 /// The exit code and the error of a failed command.
-fn failure_of(output: Output) -> (i32, String) {
+fn failure_of(output: Outcome) -> (i32, String) {
     assert!(output.stdout.is_empty());
-    let error = String::from_utf8(output.stderr).unwrap();
-    assert!(!error.contains("panicked"), "{error}");
-    (output.status.code().unwrap(), error)
+    assert!(!output.stderr.contains("panicked"), "{output:?}");
+    (output.code, output.stderr)
 }
 
 fn lines(leases: &[Lease]) -> Vec<u8> {
@@ -63,10 +39,17 @@ fn lines(leases: &[Lease]) -> Vec<u8> {
 fn stored_record_is_decoded_like_its_payload() {
     let leases = vectors()[4].leases.clone();
     let arguments = ["encode", "--record", "--format", "compact-v1-tables-only"];
-    let mut record = stdout_of(run(&arguments, &lines(&leases)));
-    assert_eq!(stdout_of(run(&["decode"], &record)), lines(&leases));
-    let inspected: Value =
-        serde_json::from_slice(&stdout_of(run(&["inspect", "-", "--json"], &record))).unwrap();
+    let mut record = run(&arguments, &lines(&leases)).expect_code(0).stdout;
+    assert_eq!(
+        run(&["decode"], &record).expect_code(0).stdout,
+        lines(&leases)
+    );
+    let inspected: Value = serde_json::from_slice(
+        &run(&["inspect", "-", "--json"], &record)
+            .expect_code(0)
+            .stdout,
+    )
+    .unwrap();
     assert_eq!(inspected["stored_record"], true);
     assert_eq!(inspected["format"], "compact-v1-tables-only");
     assert_eq!(inspected["leases"], leases.len());
@@ -82,7 +65,9 @@ fn stored_record_is_decoded_like_its_payload() {
 #[test]
 fn inspect_shows_the_size_of_each_part() {
     let reference = codec::encode(Format::CompactV2, &Workload::Reference.generate()).unwrap();
-    let text = String::from_utf8(stdout_of(run(&["inspect", "-"], &reference))).unwrap();
+    let text = run(&["inspect", "-"], &reference)
+        .expect_code(0)
+        .stdout_text();
     for expected in ["compact-v2", "25,000", "126,504", "1,000", "start logicals"] {
         assert!(text.contains(expected), "no {expected} in\n{text}");
     }
@@ -115,8 +100,8 @@ fn ambiguous_leases_are_read_with_a_warning() {
         .find_map(|vector| vector.broken())
         .unwrap();
     let output = run(&["decode"], &vector);
-    assert!(output.status.success());
-    let warning = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.code, 0, "{output:?}");
+    let warning = output.stderr;
     assert!(warning.contains("more than one way"), "{warning}");
     let (code, error) = failure_of(run(&["decode", "--strict"], &vector));
     assert!(code == 1 && error.contains("more than one way"), "{error}");
@@ -194,7 +179,9 @@ fn compact_v1_refuses_nine_ids_under_eight_names() {
         error.contains("8 ids") && error.contains("compact-v2"),
         "{error}"
     );
-    let written = stdout_of(run(&["encode", "--format", "compact-v2"], &text));
+    let written = run(&["encode", "--format", "compact-v2"], &text)
+        .expect_code(0)
+        .stdout;
     assert_eq!(Some(written), vector.bytes(Format::CompactV2));
 }
 
@@ -247,14 +234,14 @@ fn leases_are_read_as_other_programs_write_them() {
         &["encode", "--format", "compact"][..],
         &["compare", "-", "--steps"],
     ] {
-        let expected = stdout_of(run(command, &lines(&leases)));
+        let expected = run(command, &lines(&leases)).expect_code(0).stdout;
         for input in [
             indented.clone().into_bytes(),
             serde_json::to_vec_pretty(&leases).unwrap(),
             utf16(&indented),
             utf16(&format!("\u{feff}{indented}")),
         ] {
-            assert_eq!(stdout_of(run(command, &input)), expected);
+            assert_eq!(run(command, &input).expect_code(0).stdout, expected);
         }
         let array = serde_json::to_string(&leases).unwrap();
         for (input, expected) in [
@@ -286,11 +273,8 @@ fn missing_leases_and_implausible_times_are_reported() {
             (&in_seconds, "start of table/1/0 is 1970"),
         ] {
             let output = run(command, input.as_bytes());
-            let warning = String::from_utf8(output.stderr).unwrap();
-            assert!(
-                output.status.success() && warning.contains(expected),
-                "{warning}"
-            );
+            let warning = output.stderr;
+            assert!(output.code == 0 && warning.contains(expected), "{warning}");
         }
     }
 }
@@ -313,7 +297,7 @@ fn output_file_is_replaced_atomically() {
     assert!(code == 1 && error.contains("zones"), "{error}");
     assert_eq!(std::fs::read(&path).unwrap(), b"old");
     let vector = &vectors()[1];
-    stdout_of(run(&arguments, &lines(&vector.leases)));
+    run(&arguments, &lines(&vector.leases)).expect_code(0);
     let expected = vector.bytes(Format::CompactV1TablesOnly);
     assert_eq!(std::fs::read(&path).ok(), expected);
     let missing = folder.path().join("no such folder").join("batch.bin");
@@ -366,7 +350,7 @@ fn closed_pipe_is_not_an_error() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("batch.bin");
     std::fs::write(&path, batch).unwrap();
-    let mut child = leasehold(&["decode", path.to_str().unwrap()])
+    let mut child = command(".", &["decode", path.to_str().unwrap()])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -374,27 +358,14 @@ fn closed_pipe_is_not_an_error() {
     let mut stdout = child.stdout.take().unwrap();
     stdout.read_exact(&mut [0; 100]).unwrap();
     drop(stdout);
-    let output = child.wait_with_output().unwrap();
-    assert_eq!(output.status.code(), Some(0));
-    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
+    let output = wait_for_outcome(child);
+    assert_eq!(output.code, 0, "{output:?}");
+    assert_eq!(output.stderr, "");
 }
 
 fn compare(arguments: &[&str], input: &[u8]) -> Value {
     let arguments = [&["compare", "--json"], arguments].concat();
-    serde_json::from_slice(&stdout_of(run(&arguments, input))).unwrap()
-}
-
-/// Asserts that a measurement says whether the machine was busy. It can be too short for that only
-/// if it has ended early, at the maximum number of rounds.
-#[track_caller]
-pub(crate) fn assert_load_is_judged(measurement: &Value) {
-    const MAX_ROUNDS: u64 = 301;
-    let rounds = measurement["rounds"].as_u64().unwrap();
-    let was_busy = measurement.get("machine_was_busy").unwrap();
-    assert!(
-        was_busy.is_boolean() || (was_busy.is_null() && rounds == MAX_ROUNDS),
-        "{measurement}"
-    );
+    serde_json::from_slice(&run(&arguments, input).expect_code(0).stdout).unwrap()
 }
 
 fn entry<'a>(compared: &'a Value, format: &str) -> &'a Value {
@@ -453,19 +424,19 @@ fn compare_and_run_agree_about_a_new_cluster() {
     let data = folder.path().join("data");
     let data = data.to_str().unwrap();
     let new_cluster = ["--speed", "max", "--for", "10m", "--listen", "127.0.0.1:0"];
-    stdout_of(run(
+    run(
         &[
             &["run", "--format", "columnar", "--data", data][..],
             &new_cluster,
         ]
         .concat(),
         b"",
-    ));
+    )
+    .expect_code(0);
     // Three snapshots with their deltas, after the first grants.
-    let sizes = stdout_of(run(
-        &["sizes", "--since", "8m", "--json", "--data", data],
-        b"",
-    ));
+    let sizes = run(&["sizes", "--since", "8m", "--json", "--data", data], b"")
+        .expect_code(0)
+        .stdout;
     let stored = &serde_json::from_slice::<Value>(&sizes).unwrap()["summary"];
     let is_close = |compared: &Value, stored: &Value| {
         let ratio = compared.as_f64().unwrap() / stored.as_f64().unwrap();
@@ -490,7 +461,9 @@ fn compare_and_run_agree_about_a_new_cluster() {
 #[test]
 fn compare_reads_json_lines_and_csv() {
     let table = |input: &[u8]| {
-        String::from_utf8(stdout_of(run(&["compare", "-", "--steps"], input))).unwrap()
+        run(&["compare", "-", "--steps"], input)
+            .expect_code(0)
+            .stdout_text()
     };
     // In `naive`, the first byte of 123 leases is `{`.
     let leases: Vec<_> = Sample::ALL[0]
@@ -501,7 +474,10 @@ fn compare_reads_json_lines_and_csv() {
         .collect();
     let batch = leasehold::LeaseBatch::from_leases(&leases).unwrap();
     let stored = leasehold::encode(Format::Naive, &batch).unwrap();
-    assert_eq!(table(&stdout_of(run(&["decode"], &stored))), table(&stored));
+    assert_eq!(
+        table(&run(&["decode"], &stored).expect_code(0).stdout),
+        table(&stored)
+    );
     let csv = b"a,0,n1,2026-03-20 09:00,2026-03-21\na,1,n2,2026-03-20 11:00,2026-03-21\n";
     assert!(table(csv).contains("2 leases, 1 table, 2 nodes, granted within 2h"));
     for (input, expected) in [
@@ -532,7 +508,9 @@ fn compare_shows_octets_against_json() {
 
 #[test]
 fn compare_accepts_all_samples() {
-    let help = String::from_utf8(stdout_of(run(&["compare", "--help"], b""))).unwrap();
+    let help = run(&["compare", "--help"], b"")
+        .expect_code(0)
+        .stdout_text();
     let (_, error) = failure_of(run(&["compare", "--workload", "unknown"], b""));
     for sample in Sample::ALL {
         assert!(help.contains(sample.name()) && error.contains(sample.name()));
@@ -580,25 +558,24 @@ fn output_can_be_a_link_or_a_pipe() {
         \"accepted\":true,\"prolongable\":true,\"proposed_candidate\":null}\n";
     std::fs::write(at("leases"), leases).unwrap();
     let encode = |output: &str| {
-        let mut command = program();
-        command.args(["encode", "--format", "compact-v2", "--force"]);
+        let mut command = command(".", "encode --format compact-v2 --force");
         command.arg(at("leases")).arg("-o").arg(at(output));
         command
     };
-    assert!(encode("plain").status().unwrap().success());
+    run_command(&mut encode("plain")).expect_code(0);
     let expected = std::fs::read(at("plain")).unwrap();
 
     std::fs::write(at("target"), "old").unwrap();
     std::os::unix::fs::symlink(at("target"), at("link")).unwrap();
-    assert!(encode("link").status().unwrap().success());
+    run_command(&mut encode("link")).expect_code(0);
     assert!(at("link").is_symlink());
     assert_eq!(std::fs::read(at("target")).unwrap(), expected);
 
     let made = Command::new("mkfifo").arg(at("pipe")).status();
     assert!(made.unwrap().success());
-    let mut writer = encode("pipe").spawn().unwrap();
+    let mut writer = BackgroundProcess::start(&mut encode("pipe"));
     assert_eq!(std::fs::read(at("pipe")).unwrap(), expected);
-    assert!(writer.wait().unwrap().success());
+    assert_eq!(writer.wait(), 0);
 }
 
 #[test]
@@ -619,7 +596,7 @@ fn small_batch_that_would_be_huge_in_naive_is_refused() {
         ["import", "--data", data],
     ] {
         let output = run(&arguments, &compact);
-        let error = crate::queries::failure(&output, 1);
+        let error = output.expect_code(1).stderr;
         assert!(error.contains("names are too long"), "{error}");
     }
 }

@@ -5,14 +5,15 @@ use std::fs;
 use leasehold_format::codec::{self, Format};
 use leasehold_format::model::workload::Workload;
 
-use crate::check::{folder, json, leasehold, stdout_of, text};
 use crate::support::browser::Browser;
+use crate::support::command::{json_of, leasehold, stdout_of};
+use crate::support::folders::folder;
 
 #[test]
 fn table_csv_and_json_have_each_format_for_each_number() {
     let folder = folder();
     let command = "compare --workload steady --leases 50,1,26,50";
-    let report = json(folder.path(), 0, &format!("{command} --json"));
+    let report = json_of(folder.path(), 0, &format!("{command} --json"));
     let results = report["results"].as_array().unwrap();
     assert_eq!(results.len(), 15);
     // Each lease of this workload takes 177 bytes in `naive`.
@@ -77,8 +78,8 @@ fn wrong_arguments_are_refused_with_their_reason() {
         ("--config my.toml", "`leases`"),
     ] {
         let output = leasehold(folder.path(), &format!("compare {flags}"));
-        let error = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{flags}: {error}");
+        let error = output.stderr;
+        assert_eq!(output.code, 2, "{flags}: {error}");
         assert!(error.contains(reason), "{flags}: {error}");
     }
 }

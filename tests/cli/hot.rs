@@ -2,27 +2,17 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
-use std::process::Stdio;
 
 use serde_json::{Value, json};
 
+use crate::support::command::{command, run_with_input};
+use crate::support::load;
 use crate::support::server::serve_simulation;
-use crate::support::{load, program};
 
 /// The exit code and the output of `leasehold hot`.
 fn hot(arguments: &[&str], input: &[u8]) -> (i32, String) {
-    let mut command = program();
-    command.arg("hot").args(arguments);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
-    // The command may exit before it has read all input.
-    let _ = child.stdin.take().unwrap().write_all(input);
-    let output = child.wait_with_output().unwrap();
-    let printed = [output.stdout, output.stderr].concat();
-    (
-        output.status.code().unwrap(),
-        String::from_utf8(printed).unwrap(),
-    )
+    let output = run_with_input(command(".", "hot").args(arguments), input);
+    (output.code, output.stdout_text() + &output.stderr)
 }
 
 #[test]

@@ -1,122 +1,29 @@
 //! `leasehold import --ignite`, with the recorded answers of whole clusters.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Write};
-use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::io::Write;
 use std::process::Stdio;
 use std::time::Duration;
 
-use leasehold_metadata::catalog::record::ClusterRecord;
-use leasehold_metadata::records::cluster::read_catalog;
 use serde_json::{Value, json};
-use tempfile::{TempDir, tempdir};
+use tempfile::tempdir;
 
-use crate::backup::{command, file_names, open, output};
-use crate::import::{column, json_of};
+use crate::support::command::{command, json_of, outputs_of, run_command, stdout_of};
+use crate::support::ignite::{
+    CREDENTIALS, answers, dump_of_three, import, import_recorded, record, send, serve,
+    serve_answers, serve_recorded,
+};
+use crate::support::reports::column;
 
 const STATE: &str = "cluster-state";
 const NODES: &str = "cluster-topology-logical";
 const GLOBAL: &str = "recovery-zone-state-global";
 const LOCAL: &str = "recovery-zone-state-local";
 
-/// `admin:xyzzy` in Base64.
-const CREDENTIALS: &str = "YWRtaW46eHl6enk=";
-
-/// A file in `tests/data/ignite/cluster`.
-pub fn recorded_file(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/data/ignite/cluster")
-        .join(name)
-}
-
-/// The dump of the cluster `three`.
-pub fn dump_of_three() -> Vec<u8> {
-    zstd::decode_all(File::open(recorded_file("three.ldb.txt.zst")).unwrap()).unwrap()
-}
-
-/// Serves the answers of a cluster, such as `three`, until the tests end. Returns the URL.
-pub fn serve_recorded(cluster: &str) -> String {
-    serve_answers(answers(cluster))
-}
-
-/// A new directory whose `leasehold-data` is the import of the answers of a cluster.
-pub fn import_recorded(cluster: &str) -> TempDir {
-    import(&serve_recorded(cluster), "", 0, "leasehold plan")
-}
-
-/// The answers of a cluster by the names of their files.
-pub fn answers(cluster: &str) -> Value {
-    let files = fs::read_dir(recorded_file(&format!("rest-{cluster}"))).unwrap();
-    let answers = files.map(|file| {
-        let path = file.unwrap().path();
-        let answer: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
-        (
-            path.file_stem().unwrap().to_str().unwrap().to_owned(),
-            answer,
-        )
-    });
-    answers.collect()
-}
-
 fn replaced(answers: &Value, old: &str, new: &str) -> Value {
     assert!(answers.to_string().contains(old), "{old}");
     answers.to_string().replace(old, new).parse().unwrap()
-}
-
-/// `respond` gets the name of the answer, and the head of the request.
-fn serve(
-    respond: impl Fn(&str, &str, &mut TcpStream) -> io::Result<()> + Send + 'static,
-) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-            let head: String = lines.take_while(|line| !line.is_empty()).collect();
-            let path = head.strip_prefix("GET /management/v1/").unwrap();
-            let name = path.split(' ').next().unwrap().replace('/', "-");
-            let _ = respond(&name, &head, &mut stream);
-        }
-    });
-    url
-}
-
-/// As with Ignite, an error has its status in the body.
-fn send(stream: &mut TcpStream, body: &Value) -> io::Result<()> {
-    let status = body["status"].as_u64().unwrap_or(200);
-    stream.write_all(format!("HTTP/1.1 {status} \r\nconnection: close\r\n\r\n{body}").as_bytes())
-}
-
-pub fn serve_answers(answers: Value) -> String {
-    serve(move |name, _, stream| send(stream, &answers[name]))
-}
-
-/// Imports into a new directory. Checks the exit code and a part of the output, that no password is
-/// printed, and that an error leaves nothing.
-#[track_caller]
-fn import(url: &str, more: &str, code: i32, part: &str) -> TempDir {
-    let folder = tempdir().unwrap();
-    let mut arguments = vec!["import", "--ignite", url];
-    arguments.extend(more.split_whitespace());
-    let (output, text) = output(folder.path(), &arguments);
-    assert_eq!(output.status.code(), Some(code), "{part}: {text}");
-    assert!(text.contains(part) && text.len() < 2000, "{part}: {text}");
-    assert!(
-        !["xyzzy", CREDENTIALS, "\x1b"]
-            .iter()
-            .any(|secret| text.contains(secret)),
-        "{text}"
-    );
-    assert_eq!(file_names(folder.path()).is_empty(), code != 0);
-    folder
-}
-
-/// The record in `leasehold-data` of a directory.
-pub fn record(folder: &TempDir) -> ClusterRecord {
-    let store = open(&folder.path().join("leasehold-data"));
-    read_catalog(&store).unwrap().unwrap().record().clone()
 }
 
 fn file_with(content: &[u8]) -> tempfile::TempPath {
@@ -163,25 +70,21 @@ fn assumed_leases_are_even_and_marked() {
     let folder = import_recorded("three");
     let path = folder.path();
     let mut shares = BTreeMap::new();
-    for entry in json_of(path, "leases zone/1")["leases"].as_array().unwrap() {
+    for entry in json_of(path, 0, "leases zone/1 --json")["leases"]
+        .as_array()
+        .unwrap()
+    {
         *shares
             .entry(entry["lease"]["holder_name"].to_string())
             .or_insert(0) += 1;
     }
     assert!(shares.into_values().eq([4, 4, 4]));
     for name in ["leases", "sizes", "outages"] {
-        let (output, text) = output(path, &[name]);
-        assert!(
-            output.status.success() && text.contains("are assumed"),
-            "{text}"
-        );
+        let text = outputs_of(path, 0, name);
+        assert!(text.contains("are assumed"), "{text}");
     }
-    let (run, text) = output(
-        path,
-        &["run", "--listen=127.0.0.1:0", "--speed=max", "--for=20s"],
-    );
-    assert!(run.status.success(), "{text}");
-    assert!(json_of(path, "verify")["batches"].as_u64() > Some(1));
+    stdout_of(path, 0, "run --listen=127.0.0.1:0 --speed=max --for=20s");
+    assert!(json_of(path, 0, "verify --json")["batches"].as_u64() > Some(1));
 }
 
 #[test]
@@ -237,13 +140,17 @@ fn dump_gives_the_leases_and_the_ids_of_zones() {
     let ignite = record(&both).ignite;
     assert_eq!(json!(ignite.zone_names), json!({"0": "Default", "20": "Z"}));
     assert!(!ignite.has_assumed_holders);
-    let alone = json_of(both.path(), &format!("import {dump} --data alone"));
+    let alone = json_of(
+        both.path(),
+        0,
+        &format!("import {dump} --data alone --json"),
+    );
     assert_eq!(column(&alone["objects"], "replicas"), json!([1, 3]));
     assert_eq!(alone["replicas"], Value::Null);
     assert_eq!(alone["configured"]["max_skew_ms"], 500);
     assert_eq!(
-        json_of(both.path(), "leases"),
-        json_of(both.path(), "leases --data alone")
+        json_of(both.path(), 0, "leases --json"),
+        json_of(both.path(), 0, "leases --data alone --json")
     );
 
     import(&serve_recorded("tuned"), dump, 1, "not of the cluster");
@@ -279,8 +186,8 @@ fn unread_standard_input_is_a_warning() {
         folder.path(),
         &["import", "--ignite", &serve_recorded("three")],
     );
-    let output = import.stdin(Stdio::piped()).output().unwrap();
-    assert!(String::from_utf8_lossy(&output.stderr).contains("add the argument `-`"));
+    let output = run_command(import.stdin(Stdio::piped()));
+    assert!(output.stderr.contains("add the argument `-`"));
 }
 
 #[test]

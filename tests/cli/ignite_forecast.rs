@@ -10,8 +10,10 @@ use leasehold_sim::plan::rules::ForecastRules;
 use serde_json::{Value, json};
 use tempfile::tempdir;
 
-use crate::check::{json, stdout_of};
-use crate::ignite::{answers, dump_of_three, import_recorded, recorded_file, serve_answers};
+use crate::support::command::{json_of, stdout_of};
+use crate::support::ignite::{
+    answers, dump_of_three, import_recorded, recorded_file, serve_answers,
+};
 
 /// A measured time agrees if it is this close to the forecast range, seconds. The client wrote
 /// every 0.2 to 0.3 s.
@@ -87,7 +89,7 @@ fn compare(cluster: &str) -> (BTreeMap<String, Row>, Row) {
     for trial in &trials {
         let pause = trial["pause"].as_u64().or(first_pause).unwrap_or(10);
         let plan = plans.entry(pause).or_insert_with(|| {
-            json(
+            json_of(
                 folder.path(),
                 0,
                 &format!("plan --data leasehold-data --pause {pause}s --json"),
@@ -211,7 +213,7 @@ fn both_models_report_partitions_without_failover_apart() {
         0,
         &format!("import --ignite {} --data mine", serve_answers(answers)),
     );
-    let both = json(
+    let both = json_of(
         folder.path(),
         0,
         "plan --data mine --model ignite-3,leasehold --availability-zone node-0 --json",
@@ -244,7 +246,7 @@ fn both_models_report_partitions_without_failover_apart() {
 fn driver_fails_with_its_node_and_the_others_wait_for_the_election() {
     let folder = import_recorded("three");
     let check = |fault| {
-        json(
+        json_of(
             folder.path(),
             0,
             &format!("check --data leasehold-data --for 1m --do {fault} --json"),
@@ -279,7 +281,7 @@ fn dump_has_each_crash_and_stop_apart_from_the_zone_with_one_replica() {
     fs::write(folder.path().join("dump"), dump_of_three()).unwrap();
     stdout_of(folder.path(), 0, "import dump");
     let [default, replicated] =
-        [0, 20].map(|zone| json(folder.path(), 0, &format!("outages zone/{zone} --json")));
+        [0, 20].map(|zone| json_of(folder.path(), 0, &format!("outages zone/{zone} --json")));
     assert!(default["note"].as_str().unwrap().contains("no pause"));
     for line in fs::read_to_string(recorded_file("three.jsonl"))
         .unwrap()

@@ -9,9 +9,8 @@ use std::time::{Duration, Instant};
 use leasehold_test_util::{RunningProcess, send_signal};
 use serde_json::json;
 
-use crate::backup::{command, failure_of, output};
-use crate::ignite::record;
-use crate::import::json_of;
+use crate::support::command::{command, json_of, leasehold, outputs_of, run_command};
+use crate::support::ignite::record;
 
 /// Longest wait for a step of the server. It shares the processors with the other tests.
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -32,7 +31,7 @@ const CLUSTER_CONFIGURATION: &str = r#"ignite {
     }
 }"#;
 
-fn stdout_of(command: &mut Command) -> Vec<u8> {
+fn run_tool(command: &mut Command) -> Vec<u8> {
     let output = command.output().expect("Java and Maven must be installed");
     assert!(output.status.success(), "{output:?}");
     output.stdout
@@ -45,7 +44,7 @@ fn download(folder: &Path) -> String {
     maven.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/ignite"));
     maven.args(["-B", "-q", "dependency:build-classpath"]);
     maven.env("JDK_JAVA_OPTIONS", JAVA_FLAGS.join(" "));
-    stdout_of(maven.arg(format!("-Dmdep.outputFile={}", file.display())));
+    run_tool(maven.arg(format!("-Dmdep.outputFile={}", file.display())));
     fs::read_to_string(file).unwrap()
 }
 
@@ -116,7 +115,7 @@ fn running_server_and_its_dump_are_imported() {
         }
     };
     let import = ["import", "--ignite", &url];
-    wait_for("not initialized", &mut || failure_of(path, &import, 1));
+    wait_for("not initialized", &mut || outputs_of(path, 1, &import));
     let agent = ureq::Agent::config_builder()
         .proxy(None)
         .build()
@@ -134,9 +133,9 @@ fn running_server_and_its_dump_are_imported() {
         import
             .arg("--user=admin")
             .env("LEASEHOLD_IGNITE_PASSWORD", "xyzzy");
-        format!("{:?}", import.output())
+        run_command(&mut import).both_outputs()
     });
-    let (_, text) = output(path, &["import", "--ignite", &url, "--data=other"]);
+    let text = leasehold(path, &["import", "--ignite", &url, "--data=other"]).both_outputs();
     assert!(text.contains("requires a login"), "{text}");
 
     // A graceful stop flushes the metastorage.
@@ -149,7 +148,7 @@ fn running_server_and_its_dump_are_imported() {
         json!(["8s", "300ms", "6500ms", "10m"])
     );
     assert_eq!(json!(record.ignite.zone_names), json!({"0": "Default"}));
-    let plan = json_of(path, "plan --data leasehold-data");
+    let plan = json_of(path, 0, "plan --data leasehold-data --json");
     assert_eq!(plan["settings"]["values"]["detection"], "6500ms");
 
     let rocksdb = class_path
@@ -157,9 +156,9 @@ fn running_server_and_its_dump_are_imported() {
         .find(|path| path.contains("rocksdbjni"))
         .unwrap();
     let program = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/examples/Dump.java");
-    let dump = stdout_of(java(path, rocksdb).args([program, "work/metastorage/db"]));
+    let dump = run_tool(java(path, rocksdb).args([program, "work/metastorage/db"]));
     fs::write(path.join("dump"), dump).unwrap();
-    let summary = json_of(path, "import dump --data dumped");
+    let summary = json_of(path, 0, "import dump --data dumped --json");
     assert_eq!(summary["nodes"], json!(["db"]));
     let expected =
         json!({"lease_interval_ms": 8000, "max_skew_ms": 300, "acceptance_limit_ms": 120_000});

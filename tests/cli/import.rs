@@ -15,12 +15,15 @@ use leasehold_format::model::topology::{AssignedReplica, Assignment};
 use leasehold_metadata::records::BATCH_KEY;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metastorage::store::Metastorage;
-use leasehold_test_util::{RunningProcess, send_signal, wait_until};
+use leasehold_test_util::wait_until;
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
 
-use crate::backup::{command, failure_of, file_names, open, output, stdout_of};
-use crate::support::wait_for_instance;
+use crate::support::background::BackgroundProcess;
+use crate::support::cluster;
+use crate::support::command::{command, json_of, leasehold, outputs_of, stdout_of};
+use crate::support::folders::file_names;
+use crate::support::reports::column;
 
 const LEASES: &str = "placementdriver.leases";
 const DATA: &str = "leasehold-data";
@@ -39,16 +42,6 @@ fn with_dump(dump: &str) -> TempDir {
     let folder = tempdir().unwrap();
     fs::write(folder.path().join("dump"), dump).unwrap();
     folder
-}
-
-pub fn json_of(folder: &Path, arguments: &str) -> Value {
-    let arguments: Vec<_> = arguments.split(' ').chain(["--json"]).collect();
-    serde_json::from_str(&stdout_of(folder, &arguments)).unwrap()
-}
-
-pub fn column(rows: &Value, name: &str) -> Value {
-    let rows = rows.as_array().unwrap().iter();
-    rows.map(|row| row[name].clone()).collect()
 }
 
 fn line(revision: u64, time: u64, key: &str, value: Option<&[u8]>) -> String {
@@ -84,12 +77,12 @@ fn genuine_dumps_have_the_expected_leases_at_every_revision() {
         let dump = genuine_dump(name);
         let folder = with_dump(&dump);
         let path = folder.path();
-        let summary = json_of(path, "import dump");
+        let summary = json_of(path, 0, "import dump --json");
         assert_eq!(summary["batches"], batches);
         assert_eq!(summary["warnings"], 0);
         assert_eq!(summary["assignments"], 240);
         assert_eq!(summary["lease_interval_ms"], 5000);
-        assert_eq!(json_of(path, "verify")["batches"], batches);
+        assert_eq!(json_of(path, 0, "verify --json")["batches"], batches);
 
         let expected = zstd::decode_all(&*test_data(&format!("{name}.expected.json.zst")));
         let expected: Vec<Value> = serde_json::from_slice(&expected.unwrap()).unwrap();
@@ -97,7 +90,7 @@ fn genuine_dumps_have_the_expected_leases_at_every_revision() {
         for revision in first..=55 {
             let is_stored = |stored: &&Value| stored["revision"].as_u64() <= Some(revision);
             let expected = expected.iter().rfind(is_stored).unwrap();
-            let found = json_of(path, &format!("leases --revision {revision}"));
+            let found = json_of(path, 0, &format!("leases --revision {revision} --json"));
             let leases = column(&found["leases"], "lease");
             assert_eq!(found["revision"], expected["revision"]);
             assert!(leases == expected["leases"], "{name} {revision}");
@@ -106,20 +99,20 @@ fn genuine_dumps_have_the_expected_leases_at_every_revision() {
             }
         }
         for (revision, why) in [(first - 1, "no batch"), (first - 2, "history compaction")] {
-            let text = failure_of(path, &["leases", "--revision", &revision.to_string()], 1);
+            let text = outputs_of(path, 1, &["leases", "--revision", &revision.to_string()]);
             assert!(text.contains(why), "{text}");
         }
-        let earlier = json_of(path, "leases --at 2026-03-02T09:00:29");
+        let earlier = json_of(path, 0, "leases --at 2026-03-02T09:00:29 --json");
         assert_eq!(earlier["revision"], 24);
         assert_eq!(earlier["time"], 1_772_442_029_000_u64);
 
-        stdout_of(path, &["backup", "backup"]);
-        stdout_of(path, &["restore", "backup", "--data", "again"]);
+        stdout_of(path, 0, &["backup", "backup"]);
+        stdout_of(path, 0, &["restore", "backup", "--data", "again"]);
         assert_eq!(
-            json_of(path, "leases --data again"),
-            json_of(path, "leases")
+            json_of(path, 0, "leases --data again --json"),
+            json_of(path, 0, "leases --json")
         );
-        let stored = open(&path.join(DATA))
+        let stored = cluster::open(&path.join(DATA))
             .get(BATCH_KEY, None)
             .unwrap()
             .unwrap();
@@ -134,14 +127,14 @@ fn running_instance_lists_the_leases_of_a_revision() {
     let path = folder.path();
     // Two pages.
     let run = ["run", "--listen=127.0.0.1:0", "--tables=401"];
-    stdout_of(path, &[&run[..], &["--speed=max", "--for=20s"]].concat());
-    let revision = &json_of(path, "sizes --last 2")["rows"][0]["revision"];
+    stdout_of(path, 0, &[&run[..], &["--speed=max", "--for=20s"]].concat());
+    let revision = &json_of(path, 0, "sizes --last 2 --json")["rows"][0]["revision"];
     let query = format!("leases --revision {revision}");
-    let stored = json_of(path, &query);
+    let stored = json_of(path, 0, &format!("{query} --json"));
     assert_eq!(stored["leases"].as_array().unwrap().len(), 10_025);
-    let mut instance = RunningProcess(command(path, &run).stderr(Stdio::null()).spawn().unwrap());
-    wait_for_instance(&path.join(DATA), &mut instance.0);
-    assert!(json_of(path, &query) == stored);
+    let mut instance = BackgroundProcess::start(&mut command(path, &run));
+    instance.wait_for_instance(&path.join(DATA));
+    assert!(json_of(path, 0, &format!("{query} --json")) == stored);
 }
 
 #[test]
@@ -151,7 +144,7 @@ fn other_spellings_of_a_dump_are_read() {
         .to_lowercase()
         .replace("==>", ":")
         .replace('\n', "\r\n");
-    let import = |dump: &str| json_of(with_dump(dump).path(), "import dump");
+    let import = |dump: &str| json_of(with_dump(dump).path(), 0, "import dump --json");
     assert_eq!(import(&other), import(&dump));
 }
 
@@ -174,16 +167,16 @@ fn damaged_line_is_named_and_can_be_skipped() {
     ] {
         let folder = with_dump(&[renewal(5, 1000, 6000), damaged, renewal(9, 3000, 8000)].concat());
         let path = folder.path();
-        let error = failure_of(path, &["import", "dump"], 1);
+        let error = outputs_of(path, 1, &["import", "dump"]);
         assert_eq!(file_names(path), ["dump"]);
-        let (_, warning) = output(path, &["import", "dump", "--skip-damaged"]);
+        let warning = leasehold(path, &["import", "dump", "--skip-damaged"]).both_outputs();
         for text in [error, warning] {
             assert!(
                 text.contains("dump, line 2: ") && text.contains(why),
                 "{text}"
             );
         }
-        assert_eq!(json_of(path, "verify")["batches"], 2);
+        assert_eq!(json_of(path, 0, "verify --json")["batches"], 2);
     }
 }
 
@@ -207,7 +200,7 @@ fn unusable_input_leaves_nothing() {
         (&dump, &["dump", "--data", "."], 1, "choose an empty"),
     ] {
         let folder = with_dump(dump);
-        let text = failure_of(folder.path(), &[&["import"], files].concat(), code);
+        let text = outputs_of(folder.path(), code, &[&["import"], files].concat());
         assert!(text.contains(why), "{text}");
         assert_eq!(file_names(folder.path()), ["dump"]);
     }
@@ -217,23 +210,23 @@ fn unusable_input_leaves_nothing() {
 fn missing_last_revisions_are_a_warning() {
     let dump = genuine_dump("head-tables");
     let folder = with_dump(&dump[..dump.find("0x0000000000000030").unwrap()]);
-    let (output, text) = output(folder.path(), &["import", "dump"]);
+    let text = outputs_of(folder.path(), 0, "import dump");
     let warning = "ends at revision 47, but the metastorage was at revision 55";
-    assert!(output.status.success() && text.contains(warning), "{text}");
+    assert!(text.contains(warning), "{text}");
 }
 
 #[test]
 #[ignore = "slow"]
 fn imported_lease_interval_is_the_default_of_the_flag() {
     let folder = with_dump(&[renewal(1, 1000, 5000), renewal(2, 3000, 7000)].concat());
-    json_of(folder.path(), "import dump --data mine");
+    json_of(folder.path(), 0, "import dump --data mine --json");
     for (flags, interval, tick) in [
         ("", 4000, 500),
         (" --model leasehold", 4000, 400),
         (" --lease-interval 9s", 9000, 500),
     ] {
         let command = format!("plan --data mine --sweep store-latency=1ms..2ms:2{flags}");
-        let plan = json_of(folder.path(), &command);
+        let plan = json_of(folder.path(), 0, &format!("{command} --json"));
         assert_eq!(plan["settings"]["timings"]["lease_interval_ms"], interval);
         assert_eq!(plan["settings"]["timings"]["tick_ms"], tick);
     }
@@ -253,10 +246,10 @@ fn configuration_of_a_dump_gives_settings_and_the_begin_of_outages() {
         });
         let renewals = [renewal(2, 1000, 9000), renewal(3, 20_000, 27_000)];
         let folder = with_dump(&(settings.concat() + &renewals.concat()));
-        let summary = json_of(folder.path(), "import dump");
+        let summary = json_of(folder.path(), 0, "import dump --json");
         assert_eq!(summary["lease_interval_ms"], 8000);
-        let begin = json_of(folder.path(), "outages")["outages"][0]["from_ms"].clone();
-        let catalog = read_catalog(&open(&folder.path().join(DATA)))
+        let begin = json_of(folder.path(), 0, "outages --json")["outages"][0]["from_ms"].clone();
+        let catalog = read_catalog(&cluster::open(&folder.path().join(DATA)))
             .unwrap()
             .unwrap();
         let chosen = &catalog.record().settings.chosen;
@@ -280,23 +273,23 @@ fn history_may_have_gaps_slow_writes_clock_steps_and_tombstones() {
     ];
     let folder = with_dump(&dump.concat());
     let path = folder.path();
-    let summary = json_of(path, "import dump");
+    let summary = json_of(path, 0, "import dump --json");
     assert_eq!(summary["lease_interval_ms"], 8000);
     // The clock step, and the empty last batch.
     assert_eq!(summary["warnings"], 2);
-    let rows = &json_of(path, "sizes")["rows"];
+    let rows = &json_of(path, 0, "sizes --json")["rows"];
     let causes = ["none", "renewal", "renewal", "renewal", "remove"];
     assert_eq!(column(rows, "cause"), json!(causes));
     assert_eq!(
         column(rows, "time"),
         json!([1000, 5020, 12_000, 12_000, 14_000])
     );
-    let last = json_of(path, "leases");
+    let last = json_of(path, 0, "leases --json");
     assert_eq!(
         (&last["leases"], &last["time"]),
         (&json!([]), &json!(15_000))
     );
-    assert_eq!(json_of(path, "verify")["batches"], 5);
+    assert_eq!(json_of(path, 0, "verify --json")["batches"], 5);
 }
 
 #[test]
@@ -320,12 +313,12 @@ fn cluster_is_derived_from_last_batch_and_latest_assignments() {
         line(3, 4001, "zone.assignments.stable.9_part_0", new),
     ];
     let folder = with_dump(&dump.concat());
-    let (_, text) = output(folder.path(), &["import", "dump"]);
+    let text = leasehold(folder.path(), &["import", "dump"]).both_outputs();
     assert!(
         text.contains("line 7: the assignment of table/7/1"),
         "{text}"
     );
-    let store = open(&folder.path().join(DATA));
+    let store = cluster::open(&folder.path().join(DATA));
     let catalog = read_catalog(&store).unwrap().unwrap();
     assert_eq!(json!(catalog.members().names()), json!(["n2", "n3", "n10"]));
     assert_eq!(
@@ -361,13 +354,13 @@ fn single_batches_are_just_renewed() {
         let batch = LeaseBatch::from_leases(&[lease("table/1/0", "a", 1, expiration)]).unwrap();
         fs::write(path.join(format.name()), encode(format, &batch).unwrap()).unwrap();
     }
-    let summary = json_of(path, "import naive compact-v1 columnar");
+    let summary = json_of(path, 0, "import naive compact-v1 columnar --json");
     assert_eq!(summary["lease_interval_ms"], Value::Null);
     assert_eq!(summary["replicas"], 1);
-    let rows = &json_of(path, "sizes")["rows"];
+    let rows = &json_of(path, 0, "sizes --json")["rows"];
     assert_eq!(column(rows, "time"), json!([5000, 7500, 7500]));
     assert_eq!(column(rows, "format"), json!(formats.map(Format::name)));
-    assert_eq!(json_of(path, "verify")["batches"], 3);
+    assert_eq!(json_of(path, 0, "verify --json")["batches"], 3);
 }
 
 #[test]
@@ -376,18 +369,18 @@ fn interrupted_import_leaves_no_store() {
     for signal in ["INT", "KILL"] {
         let folder = tempdir().unwrap();
         let path = folder.path();
-        let import = command(path, &["import"]).stdin(Stdio::piped()).spawn();
-        let mut import = RunningProcess(import.unwrap());
-        let mut input = import.0.stdin.take().unwrap();
+        let mut import = BackgroundProcess::start(command(path, "import").stdin(Stdio::piped()));
+        let mut input = import.child().stdin.take().unwrap();
         input
             .write_all(genuine_dump("head-tables").as_bytes())
             .unwrap();
         wait_until("the directory", || path.join(DATA).exists());
-        send_signal(import.0.id(), signal);
-        let code = import.0.wait().unwrap().code();
-        match signal {
-            "INT" => assert_eq!((code, file_names(path).len()), (Some(130), 0)),
-            _ => assert!(failure_of(path, &["leases"], 1).contains("unfinished")),
+        if signal == "INT" {
+            import.signal(signal);
+            assert_eq!((import.wait(), file_names(path).len()), (130, 0));
+        } else {
+            import.kill();
+            assert!(outputs_of(path, 1, "leases").contains("unfinished"));
         }
     }
 }

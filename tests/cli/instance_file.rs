@@ -6,11 +6,10 @@ use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use leasehold_daemon::recovery::Instance;
 use leasehold_stores::files::file_id;
 
-use crate::backup::open;
-use crate::check::stdout_of;
+use crate::support::cluster;
+use crate::support::command::{assert_output, command, stdout_of};
 use crate::support::processes::start_run;
 use crate::support::wait_for_instance;
-use crate::tls::{assert_output, leasehold};
 
 #[test]
 fn stale_or_copied_instance_file_does_not_lead_to_another_cluster() {
@@ -18,7 +17,7 @@ fn stale_or_copied_instance_file_does_not_lead_to_another_cluster() {
     let path = folder.path();
     stdout_of(path, 0, "init --tables 1 --data other");
     stdout_of(path, 0, "init --tables 1 --data mine");
-    let (mut driver, ..) = start_run(&mut leasehold(
+    let (mut driver, ..) = start_run(&mut command(
         path,
         "driver --data other --listen 127.0.0.1:0",
     ));
@@ -34,20 +33,20 @@ fn stale_or_copied_instance_file_does_not_lead_to_another_cluster() {
         for command in ["nodes add intruder --no-wait", "hot", "leases --watch"] {
             assert_output(
                 path,
-                &format!("{command} --data mine"),
                 1,
+                &format!("{command} --data mine"),
                 "no instance runs",
             );
         }
         // A process that is starting has the lock, but has not replaced the file yet.
-        let _locked = open(&mine);
+        let _locked = cluster::open(&mine);
         assert_output(
             path,
-            "nodes add intruder --no-wait --data mine",
             1,
+            "nodes add intruder --no-wait --data mine",
             "no instance runs",
         );
-        assert_output(path, "backup file --data mine", 1, "is in use");
+        assert_output(path, 1, "backup file --data mine", "is in use");
     }
 
     fs::rename(path.join("other"), path.join("renamed")).unwrap();

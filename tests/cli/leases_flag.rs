@@ -3,16 +3,14 @@
 use std::fs;
 use std::path::Path;
 
-use crate::check::{folder, leasehold, stdout_of, text};
+use crate::support::command::{stderr_of, stdout_of};
+use crate::support::folders::folder;
 
 const RUN: &str = "run --speed max --for 1ms --listen 127.0.0.1:0 --log error";
 
 /// The messages of a command with this exit code, on one line.
 fn messages(folder: &Path, code: i32, command: &str) -> String {
-    let output = leasehold(folder, command);
-    let messages = text(&output.stderr);
-    assert_eq!(output.status.code(), Some(code), "{command}: {messages}");
-    messages.replace('\n', " ")
+    stderr_of(folder, code, command).replace('\n', " ")
 }
 
 #[test]

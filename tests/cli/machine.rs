@@ -4,23 +4,23 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 
 use leasehold_metastorage::store::{Metastorage, Op, Transaction};
 use leasehold_stores::sled::SledStore;
 use leasehold_test_util::send_signal;
 
-use crate::queries::failure;
 use crate::support::PROGRAM;
+use crate::support::command::{Outcome, run_command};
 use crate::support::processes::start_run;
 
 /// In a script, `$0` is the program, and this function runs a simulation in the directory `data`.
 const RUN: &str = r#"run() { "$0" run --data data --listen 127.0.0.1:0 --speed max "$@"; }"#;
 
-fn shell(folder: &Path, script: &str) -> Output {
+fn shell(folder: &Path, script: &str) -> Outcome {
     let mut shell = Command::new("sh");
     shell.args(["-ec", &format!("{RUN}\n{script}"), PROGRAM]);
-    shell.current_dir(folder).output().unwrap()
+    run_command(shell.current_dir(folder))
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn signal_that_is_ignored_at_the_start_stays_ignored() {
         );
         let (mut process, _, log) = start_run(Command::new("sh").args(["-c", &script, PROGRAM]));
         send_signal(process.0.id(), name);
-        assert!(process.0.wait().unwrap().success());
+        assert_eq!(process.wait(), 0);
         let log = log.join().unwrap().join("\n");
         assert!(!log.contains(", ending"), "{log}");
     }
@@ -59,7 +59,7 @@ fn command_that_creates_no_cluster_leaves_no_directory() {
         ),
         (r#""$0" check --for 18446744073709s"#, 2, "at most 10000d"),
     ] {
-        let error = failure(&shell(folder.path(), script), code);
+        let error = shell(folder.path(), script).expect_code(code).stderr;
         assert!(error.contains(message), "{error}");
         assert_eq!(fs::read_dir(&folder).unwrap().count(), 0, "{script}");
     }
@@ -73,26 +73,29 @@ fn clock_before_1970_is_named_as_the_error() {
         folder.path(),
         r#"run --tables 1 --for 1s; faketime 1969-06-01 "$0" verify --data data"#,
     );
-    assert!(failure(&output, 1).contains("clock shows a time before 1970"));
+    assert!(
+        output
+            .expect_code(1)
+            .stderr
+            .contains("clock shows a time before 1970")
+    );
 }
 
 #[test]
 #[ignore = "needs strace"]
 fn directory_is_synced_after_a_file_gets_its_name() {
     let folder = tempfile::tempdir().unwrap();
-    failure(
-        &shell(
-            folder.path(),
-            "run --tables 1 --for 5s; mkdir out; echo [] > empty",
-        ),
-        0,
-    );
+    shell(
+        folder.path(),
+        "run --tables 1 --for 5s; mkdir out; echo [] > empty",
+    )
+    .expect_code(0);
     for command in [
         "backup out/file --data data",
         "encode empty --format naive --force --output out/file",
     ] {
         let script = format!(r#"strace -y -e trace=/rename,/link,fsync "$0" {command}"#);
-        let calls = failure(&shell(folder.path(), &script), 0);
+        let calls = shell(folder.path(), &script).expect_code(0).stderr;
         let (_, after_rename) = calls.rsplit_once("out/file\"").unwrap();
         assert!(
             after_rename
@@ -110,17 +113,14 @@ fn marker_and_redo_file_are_synced_after_a_failed_write() {
     let script = r#"run --tables 1 --for 5s
         strace -f -y -o calls -e trace=/rename,fsync,fdatasync -e inject=fdatasync:error=EIO \
           "$0" run --data data --listen 127.0.0.1:0 --speed max --for 5s"#;
-    failure(&shell(folder.path(), script), 1);
+    shell(folder.path(), script).expect_code(1);
     let calls = fs::read_to_string(folder.path().join("calls")).unwrap();
     let (_, after_rename) = calls.split_once("leasehold.store.suspect").unwrap();
     for file in ["/leasehold.redo>", "/store>"] {
         let is_sync = |call: &str| call.contains("fsync(") && call.contains(file);
         assert!(after_rename.lines().any(is_sync), "{calls}");
     }
-    failure(
-        &shell(folder.path(), r#"run --for 5s; "$0" verify --data data"#),
-        0,
-    );
+    shell(folder.path(), r#"run --for 5s; "$0" verify --data data"#).expect_code(0);
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn new_store_belongs_to_the_owner_of_its_data_directory() {
     let script = r#"mkdir a b; chown 65534 a b || true
         "$0" init --tables 1 --data a; "$0" backup --data a file; "$0" restore file --yes --data b
         test "$(find a b -printf '%U\n' | sort -u | wc -l)" = 1"#;
-    failure(&shell(folder.path(), script), 0);
+    shell(folder.path(), script).expect_code(0);
 }
 
 /// Makes the file of a store mostly free.
@@ -152,7 +152,7 @@ fn write_and_delete(store: &Path) {
 #[test]
 fn store_keeps_its_owner_and_is_defragmented_only_by_a_start_that_is_accepted() {
     let folder = tempfile::tempdir().unwrap();
-    failure(&shell(folder.path(), "run --tables 1 --for 5s"), 0);
+    shell(folder.path(), "run --tables 1 --for 5s").expect_code(0);
     let store = folder.path().join("data/store");
     write_and_delete(&store);
     let files = || {
@@ -171,7 +171,7 @@ fn store_keeps_its_owner_and_is_defragmented_only_by_a_start_that_is_accepted() 
     let access = |file: &fs::Metadata| (file.uid(), file.gid(), file.mode());
     let before = store.join("db").metadata().unwrap();
     for (script, code) in [("run --tables 2", 2), ("run --for 5s", 0)] {
-        failure(&shell(folder.path(), script), code);
+        shell(folder.path(), script).expect_code(code);
         let is_replaced = store.join("db").metadata().unwrap().ino() != before.ino();
         assert_eq!(is_replaced, code == 0, "{script}");
         for file in files() {
@@ -211,6 +211,11 @@ fn shorter_retention_is_accepted_on_a_disk_that_is_full_of_history() {
         &script,
         PROGRAM,
     ]);
-    let output = unshare.arg(folder.path()).output().unwrap();
-    assert!(failure(&output, 0).contains("start again with a shorter --retain"));
+    let output = run_command(unshare.arg(folder.path()));
+    assert!(
+        output
+            .expect_code(0)
+            .stderr
+            .contains("start again with a shorter --retain")
+    );
 }

@@ -2,31 +2,17 @@
 
 use std::fs;
 use std::io::Write;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 
-use crate::support::program;
-
-fn leasehold(arguments: &[&str]) -> Output {
-    let mut command = program();
-    command.env_remove("COLUMNS");
-    command.args(arguments).output().unwrap()
-}
-
-fn stdout_of(arguments: &[&str]) -> String {
-    String::from_utf8(leasehold(arguments).stdout).unwrap()
-}
+use crate::support::command::{leasehold, stdout_of, wait_for_outcome};
+use crate::support::reports::assert_fits_80_columns;
 
 /// The commands that `--help` lists.
 fn commands() -> Vec<String> {
-    let help = stdout_of(&["--help"]);
+    let help = stdout_of(".", 0, &["--help"]);
     let lines = help.lines().filter_map(|line| line.strip_prefix("  "));
     let names = lines.map(|line| line.split_whitespace().next().unwrap().to_owned());
     names.filter(|name| !name.starts_with('-')).collect()
-}
-
-fn assert_fits_80_columns(help: &str) {
-    let is_wide = |line: &&str| line.chars().count() > 80;
-    assert_eq!(help.lines().find(is_wide), None);
 }
 
 /// Checks a text with another program. Returns its warnings.
@@ -36,21 +22,18 @@ fn check_with(program: &str, arguments: &[&str], text: &[u8]) -> String {
     command.stdin(Stdio::piped()).stdout(Stdio::null());
     let mut child = command.stderr(Stdio::piped()).spawn().expect(program);
     child.stdin.take().unwrap().write_all(text).unwrap();
-    let output = child.wait_with_output().unwrap();
-    let warnings = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.success(), "{program}: {warnings}");
-    warnings
+    wait_for_outcome(child).expect_code(0).stderr
 }
 
 #[test]
 fn help_lists_every_command_in_one_group() {
-    let help = stdout_of(&["--help"]);
-    assert_eq!(help, stdout_of(&["-h"]));
+    let help = stdout_of(".", 0, &["--help"]);
+    assert_eq!(help, stdout_of(".", 0, &["-h"]));
     assert_fits_80_columns(&help);
     let mut listed = commands();
     assert_eq!(listed[..3], ["run", "sizes", "compare"]);
     // The manual page has clap's own list.
-    let page = stdout_of(&["man"]).replace("\\-", "-");
+    let page = stdout_of(".", 0, &["man"]).replace("\\-", "-");
     let names = page
         .lines()
         .filter_map(|line| line.strip_prefix("leasehold-")?.strip_suffix("(1)"));
@@ -63,7 +46,10 @@ fn help_lists_every_command_in_one_group() {
 #[test]
 fn short_help_fits_a_screen_and_long_help_has_the_rest() {
     for command in ["run", "driver", "node"] {
-        let (short, long) = (stdout_of(&[command, "-h"]), stdout_of(&[command, "--help"]));
+        let (short, long) = (
+            stdout_of(".", 0, &[command, "-h"]),
+            stdout_of(".", 0, &[command, "--help"]),
+        );
         assert!(short.lines().count() <= 50, "{short}");
         assert_fits_80_columns(&short);
         assert!(short.contains(&format!("`leasehold {command} --help` has more")));
@@ -76,9 +62,9 @@ fn short_help_fits_a_screen_and_long_help_has_the_rest() {
 #[test]
 fn help_of_every_command_has_examples_that_fit_80_columns() {
     for command in commands() {
-        let output = leasehold(&[&command, "--help"]);
-        assert!(output.status.success());
-        let help = String::from_utf8(output.stdout).unwrap();
+        let output = leasehold(".", &[&command, "--help"]);
+        assert_eq!(output.code, 0, "{output:?}");
+        let help = output.stdout_text();
         let (_, examples) = help.split_once("\nExample").expect(&help);
         let example = format!("leasehold {command}");
         assert!(examples.contains(&example), "{help}");
@@ -92,9 +78,9 @@ fn completions_of_each_shell_contain_every_command() {
     let commands = commands();
     assert!(commands.len() > 10, "{commands:?}");
     for shell in ["bash", "zsh", "fish", "powershell", "elvish"] {
-        let script = leasehold(&["completions", shell]);
-        assert!(script.status.success());
-        let text = String::from_utf8(script.stdout).unwrap();
+        let script = leasehold(".", &["completions", shell]);
+        assert_eq!(script.code, 0, "{script:?}");
+        let text = script.stdout_text();
         for command in &commands {
             assert!(text.contains(command.as_str()), "{shell}: {command}");
         }
@@ -103,14 +89,14 @@ fn completions_of_each_shell_contain_every_command() {
             assert_eq!(warnings, "");
         }
     }
-    let refused = leasehold(&["completions", "csh"]);
-    assert_eq!(refused.status.code(), Some(2));
+    let refused = leasehold(".", &["completions", "csh"]);
+    assert_eq!(refused.code, 2);
 }
 
 #[test]
 #[cfg_attr(not(unix), ignore = "needs Unix")]
 fn bash_completes_a_flag() {
-    let script = String::from_utf8(leasehold(&["completions", "bash"]).stdout).unwrap();
+    let script = leasehold(".", &["completions", "bash"]).stdout_text();
     let ask = "COMP_WORDS=(leasehold run --snap); COMP_CWORD=2
         _leasehold leasehold --snap run; [[ ${COMPREPLY[*]} == --snapshot-every ]]";
     check_with("bash", &[], format!("{script}\n{ask}\n").as_bytes());
@@ -120,9 +106,9 @@ fn bash_completes_a_flag() {
 fn every_command_has_a_manual_page() {
     let folder = tempfile::tempdir().unwrap();
     let directory = folder.path().join("share/man1");
-    let made = leasehold(&["man", directory.to_str().unwrap()]);
-    assert!(made.status.success());
-    let main = leasehold(&["man"]).stdout;
+    let made = leasehold(".", &["man", directory.to_str().unwrap()]);
+    assert_eq!(made.code, 0, "{made:?}");
+    let main = leasehold(".", &["man"]).stdout;
     assert_eq!(fs::read(directory.join("leasehold.1")).unwrap(), main);
     let commands = commands();
     assert_eq!(
@@ -145,7 +131,7 @@ fn every_command_has_a_manual_page() {
 #[ignore = "needs man and mandoc"]
 fn manual_pages_are_formatted_without_warnings() {
     let folder = tempfile::tempdir().unwrap();
-    leasehold(&["man", folder.path().to_str().unwrap()]);
+    leasehold(".", &["man", folder.path().to_str().unwrap()]);
     for command in commands() {
         let page = fs::read(folder.path().join(format!("leasehold-{command}.1"))).unwrap();
         let warnings = check_with("man", &["--warnings", "-l", "-"], &page);

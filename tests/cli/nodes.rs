@@ -11,6 +11,7 @@ use leasehold_daemon::status::{NodeState, Status};
 use leasehold_test_util::{eventually, wait_until};
 use serde_json::Value;
 
+use crate::support::command::{command, leasehold, run_command};
 use crate::support::processes::{Instance, Node, are_leases_held};
 
 fn leases(status: &Status, name: &str) -> u64 {
@@ -101,7 +102,7 @@ fn nodes_can_be_upgraded_and_rolled_back_one_by_one() {
         for (name, node) in names.iter().zip(&mut nodes) {
             node.signal("TERM");
             let (code, printed) = node.wait();
-            assert_eq!(code, Some(0), "{printed}");
+            assert_eq!(code, 0, "{printed}");
             assert!(printed.contains("leases accepted"), "{printed}");
             *node = start(name, version);
             node.until("it is connected", |line| line["message"] == "connected");
@@ -122,7 +123,7 @@ fn node_serves_until_its_leases_expire_or_a_second_signal() {
     let skipped = node.lines().len();
     node.signal("INT");
     let (code, printed) = node.wait();
-    assert_eq!(code, Some(0), "{printed}");
+    assert_eq!(code, 0, "{printed}");
     let none = |line: &Value| line["message"] == "serving" && line["groups"] == 0;
     node.until_after(skipped, "the node serves no groups", none);
 
@@ -133,7 +134,7 @@ fn node_serves_until_its_leases_expire_or_a_second_signal() {
     other.signal("TERM");
     other.signal("TERM");
     let (code, printed) = other.wait();
-    assert_eq!(code, Some(0), "{printed}");
+    assert_eq!(code, 0, "{printed}");
 }
 
 #[test]
@@ -158,10 +159,12 @@ fn nodes_reconnect_to_a_restarted_driver() {
     // The nodes follow a new generation in a new store, although its revisions are earlier.
     let id = before.cluster.unwrap().id.to_string();
     let new = folder.path().join("new").display().to_string();
-    let mut init = crate::support::program();
-    init.args(["init", "--data", &new, "--tables", "8", "--partitions", "5"]);
+    let mut init = command(
+        ".",
+        &["init", "--data", &new, "--tables", "8", "--partitions", "5"],
+    );
     init.args(["--cluster-id", &id, "--yes", "--longest-lease", "5s"]);
-    assert!(init.output().unwrap().status.success());
+    run_command(&mut init).expect_code(0);
     let other = Instance::start_at(&instance.url, &["--store", "sled", "--data", &new]);
     assert_eq!(other.until_held().served, 40);
     drop(nodes);
@@ -251,8 +254,6 @@ fn partitions_of_a_silent_node_are_not_served_although_it_counts_as_up() {
 #[test]
 #[ignore = "slow"]
 fn availability_zones_of_the_nodes_are_listed_and_planned_for() {
-    use crate::queries::{run, text};
-
     let instance = Instance::start(&["--replicas", "2"]);
     let mut nodes = [("a", "east"), ("b", "east"), ("c", "west")]
         .map(|(name, zone)| Node::start(&instance, name, &["--availability-zone", zone]));
@@ -265,19 +266,18 @@ fn availability_zones_of_the_nodes_are_listed_and_planned_for() {
                 .count()
                 == 3
     });
-    let table = text(&run(&["nodes", "--url", &instance.url]));
+    let table = leasehold(".", &["nodes", "--url", &instance.url]).quiet_stdout();
     assert!(
         table.contains("availability zone") && table.contains("west"),
         "{table}"
     );
-    let plan = String::from_utf8(run(&["plan", "--all", "--url", &instance.url]).stdout).unwrap();
+    let plan = leasehold(".", &["plan", "--all", "--url", &instance.url]).stdout_text();
     assert!(
         plan.contains("availability zone east") && !plan.contains("without any replica"),
         "{plan}"
     );
 
-    nodes[0].signal("KILL");
-    nodes[0].wait();
+    nodes[0].kill();
     nodes[0] = Node::start(&instance, "a", &["--availability-zone", "north"]);
     instance.until(
         "the restarted node has its new availability zone",

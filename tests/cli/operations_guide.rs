@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 
 use crate::support::PROGRAM;
+use crate::support::command::{run_command, stdout_of};
 
 /// The first code block in a language.
 fn code_block(language: &str) -> &'static str {
@@ -13,20 +14,12 @@ fn code_block(language: &str) -> &'static str {
     begin.split("```").next().unwrap()
 }
 
-fn output_text(output: &Output) -> String {
-    String::from_utf8([&output.stderr[..], &output.stdout].concat()).unwrap()
-}
-
 #[test]
 fn config_file_is_valid() {
     let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("leasehold.toml");
-    fs::write(&file, code_block("toml")).unwrap();
-    let mut run = Command::new(PROGRAM);
-    run.args(["run", "--tables", "4", "--speed", "max", "--for", "5s"]);
-    run.args(["--listen", "127.0.0.1:0", "--config"]).arg(&file);
-    let output = run.current_dir(folder.path()).output().unwrap();
-    assert!(output.status.success(), "{}", output_text(&output));
+    fs::write(folder.path().join("leasehold.toml"), code_block("toml")).unwrap();
+    let run = "run --tables 4 --speed max --for 5s --listen 127.0.0.1:0 --config leasehold.toml";
+    stdout_of(folder.path(), 0, run);
 }
 
 #[test]
@@ -54,13 +47,9 @@ fn verify_unit(unit: &str) {
     let unit = unit.replace("/usr/bin/leasehold", PROGRAM);
     // systemd-analyze complains about users that do not exist.
     fs::write(&file, unit.replace("User=leasehold", "User=root")).unwrap();
-    let verify = Command::new("systemd-analyze")
-        .args(["verify", "--man=no"])
-        .arg(&file)
-        .output();
-    let output = verify.expect("systemd-analyze must be installed");
-    let text = output_text(&output);
-    assert!(output.status.success(), "{text}");
+    let mut verify = Command::new("systemd-analyze");
+    verify.args(["verify", "--man=no"]).arg(&file);
+    let text = run_command(&mut verify).expect_code(0).both_outputs();
     assert!(
         !text.lines().any(|line| line.contains("leasehold")),
         "{text}"
@@ -71,11 +60,11 @@ fn verify_unit(unit: &str) {
 #[cfg_attr(not(unix), ignore = "needs Unix")]
 fn restore_rehearsal_succeeds_and_removes_its_files() {
     let folder = tempfile::tempdir().unwrap();
-    let mut run = Command::new(PROGRAM);
-    run.args(["run", "--tables", "4", "--speed", "max", "--for", "1m"]);
-    run.args(["--listen", "127.0.0.1:0"]);
-    let output = run.current_dir(folder.path()).output().unwrap();
-    assert!(output.status.success(), "{}", output_text(&output));
+    stdout_of(
+        folder.path(),
+        0,
+        "run --tables 4 --speed max --for 1m --listen 127.0.0.1:0",
+    );
     let programs = Path::new(PROGRAM).parent().unwrap().display().to_string();
     let path = format!("{programs}:{}", std::env::var("PATH").unwrap());
     let mut rehearsal = Command::new("bash");
@@ -83,9 +72,9 @@ fn restore_rehearsal_succeeds_and_removes_its_files() {
         .args(["-c", code_block("bash")])
         .env("PATH", path)
         .env("TMPDIR", folder.path());
-    let output = rehearsal.current_dir(folder.path()).output().unwrap();
-    let text = output_text(&output);
-    assert!(output.status.success(), "{text}");
+    let text = run_command(rehearsal.current_dir(folder.path()))
+        .expect_code(0)
+        .both_outputs();
     assert!(text.contains("no outage"), "{text}");
     let files = fs::read_dir(folder.path()).unwrap().count();
     assert_eq!(files, 1, "only the original data directory is left");

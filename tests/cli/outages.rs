@@ -4,27 +4,21 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use leasehold_test_util::{RunningProcess, eventually, wait_until};
+use leasehold_test_util::{eventually, wait_until};
 use serde_json::{Value, json};
 use tempfile::tempdir;
 
-use crate::backup::{command, failure_of, output, stdout_of};
-use crate::support::wait_for_instance;
+use crate::support::background::BackgroundProcess;
+use crate::support::command::{command, json_of, leasehold, outputs_of, stdout_of};
+use crate::support::reports::{assert_fits_80_columns, column};
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data");
 
-fn json_of(folder: &Path, arguments: &str) -> Value {
-    let arguments: Vec<_> = arguments.split(' ').chain(["--json"]).collect();
-    serde_json::from_str(&stdout_of(folder, &arguments)).unwrap()
-}
-
-fn column(rows: &Value, name: &str) -> Value {
-    let rows = rows.as_array().unwrap().iter();
-    rows.map(|row| row[name].clone()).collect()
-}
-
 fn numbers(folder: &Path, arguments: &str) -> Value {
-    column(&json_of(folder, arguments)["outages"], "number")
+    column(
+        &json_of(folder, 0, &format!("{arguments} --json"))["outages"],
+        "number",
+    )
 }
 
 #[test]
@@ -32,8 +26,8 @@ fn new_cluster_at_full_speed_has_the_same_outages_whenever_it_starts() {
     let durations = || {
         let folder = tempdir().unwrap();
         let run = ["run", "incidents", "--speed=max", "--listen=127.0.0.1:0"];
-        stdout_of(folder.path(), &run);
-        let report = json_of(folder.path(), "outages");
+        stdout_of(folder.path(), 0, &run);
+        let report = json_of(folder.path(), 0, "outages --json");
         let outages = report["outages"].as_array().unwrap().iter();
         outages
             .map(|outage| outage["to_ms"].as_u64().unwrap() - outage["from_ms"].as_u64().unwrap())
@@ -56,7 +50,7 @@ fn night_has_three_outages_that_can_be_selected_and_explained() {
         "--log=info",
         "--listen=127.0.0.1:0",
     ];
-    let (_, log) = output(path, &run);
+    let log = leasehold(path, &run).both_outputs();
     assert!(log.contains("\nThere were 3 outages."), "{log}");
     for line in (1..=3).flat_map(|number| {
         [
@@ -67,7 +61,7 @@ fn night_has_three_outages_that_can_be_selected_and_explained() {
         assert_eq!(log.matches(&line).count(), 1, "{log}");
     }
     // The batches of the outages are compacted by now.
-    let outages = &json_of(path, "outages")["outages"];
+    let outages = &json_of(path, 0, "outages --json")["outages"];
     let causes = json!(["node-lost", "store-unavailable", "node-lost"]);
     assert_eq!(column(outages, "cause"), causes);
     assert_eq!(outages[0]["nodes"], json!(["node2"]));
@@ -78,7 +72,7 @@ fn night_has_three_outages_that_can_be_selected_and_explained() {
     assert_eq!(numbers(path, "outages table/7"), json!([1, 2, 3]));
     assert_eq!(numbers(path, "outages table/201/0"), json!([]));
 
-    let details = json_of(path, "outages --explain 1");
+    let details = json_of(path, 0, "outages --explain 1 --json");
     let steps = column(&details["timeline"], "step");
     let steps: Vec<_> = steps.as_array().unwrap().iter().collect();
     let end = ["node-left", "lease-expired", "skew-over", "served"];
@@ -86,22 +80,20 @@ fn night_has_three_outages_that_can_be_selected_and_explained() {
     let tables = details["tables"].as_array().unwrap().iter();
     let partitions = tables.map(|table| table["partitions"].as_u64().unwrap());
     assert_eq!(details["partitions"], partitions.sum::<u64>());
-    let text = stdout_of(path, &["outages", "--explain", "1"]) + &stdout_of(path, &["outages"]);
+    let text =
+        stdout_of(path, 0, &["outages", "--explain", "1"]) + &stdout_of(path, 0, &["outages"]);
     assert!(text.contains("max-skew = 500ms"), "{text}");
-    assert!(
-        text.lines().all(|line| line.chars().count() <= 80),
-        "{text}"
-    );
+    assert_fits_80_columns(&text);
 
-    assert!(failure_of(path, &["outages", "--explain", "4"], 1).contains("not stored"));
-    failure_of(path, &["outages", "--since", "1m", "--until", "2m"], 2);
-    failure_of(path, &["outages", "table"], 2);
-    failure_of(path, &["outages", "--node", "nodeX"], 2);
-    let (_, text) = output(path, &["outages", "table/201"]);
+    assert!(outputs_of(path, 1, &["outages", "--explain", "4"]).contains("not stored"));
+    outputs_of(path, 2, &["outages", "--since", "1m", "--until", "2m"]);
+    outputs_of(path, 2, &["outages", "table"]);
+    outputs_of(path, 2, &["outages", "--node", "nodeX"]);
+    let text = leasehold(path, &["outages", "table/201"]).both_outputs();
     assert!(text.contains("table/201 has no lease"), "{text}");
-    let (_, text) = output(path, &["outages", "table/7", "--since", "1s"]);
+    let text = leasehold(path, &["outages", "table/7", "--since", "1s"]).both_outputs();
     assert_eq!(text, "No recorded outage matches.\n");
-    stdout_of(path, &["verify"]);
+    stdout_of(path, 0, &["verify"]);
 }
 
 #[test]
@@ -112,25 +104,24 @@ fn open_outage_survives_kill_and_ends_in_a_later_run() {
         "[cluster]\ntables = 4\nreplicas = 1\n[[operation]]\nat = '10s'\ndo = 'crash-node'";
     fs::write(path.join("crash.toml"), scenario).unwrap();
     let run = ["run", "crash.toml", "--speed=20", "--listen=127.0.0.1:0"];
-    let mut process = RunningProcess(command(path, &run).spawn().unwrap());
-    wait_for_instance(&path.join("leasehold-data"), &mut process.0);
+    let mut process = BackgroundProcess::start(&mut command(path, &run));
+    process.wait_for_instance(&path.join("leasehold-data"));
     // The outage is stored long before it gets this cause.
     let open = eventually("the outage is listed", || {
-        let outage = json_of(path, "outages table/1")["outages"][0].clone();
+        let outage = json_of(path, 0, "outages table/1 --json")["outages"][0].clone();
         (outage["cause"] == "no-replica")
             .then_some(outage)
             .ok_or("not yet")
     });
     assert_eq!(open["to_ms"], Value::Null);
-    assert!(stdout_of(path, &["outages", "--explain", "1"]).contains("so far"));
-    drop(process);
+    assert!(stdout_of(path, 0, &["outages", "--explain", "1"]).contains("so far"));
+    process.kill();
 
     // The crashed node stays down for as long as its scenario continues.
     let run = "run --speed=max --for=1m --listen=127.0.0.1:0";
     for (flags, has_ended) in [("", false), ("--end-operations", true)] {
-        let arguments: Vec<_> = run.split(' ').chain(flags.split_whitespace()).collect();
-        stdout_of(path, &arguments);
-        let outages = &json_of(path, "outages")["outages"];
+        stdout_of(path, 0, &format!("{run} {flags}"));
+        let outages = &json_of(path, 0, "outages --json")["outages"];
         assert_eq!(column(outages, "from_ms"), json!([open["from_ms"]]));
         assert_eq!(outages[0]["to_ms"].is_u64(), has_ended, "{outages}");
     }
@@ -147,8 +138,8 @@ fn driver_that_becomes_active_finds_the_cause_of_a_listed_outage() {
         ]";
     fs::write(path.join("away.toml"), scenario).unwrap();
     let run = "run away.toml --speed=50 --for=90s --listen=127.0.0.1:0";
-    stdout_of(path, &run.split(' ').collect::<Vec<_>>());
-    let outages = &json_of(path, "outages")["outages"];
+    stdout_of(path, 0, run);
+    let outages = &json_of(path, 0, "outages --json")["outages"];
     assert_eq!(column(outages, "cause"), json!(["store-unavailable"]));
 }
 
@@ -160,25 +151,26 @@ fn outage_that_no_driver_can_record_is_listed_and_survives_kill() {
         "[cluster]\ntables = 4\n[[operation]]\nat = '10s'\ndo = 'restart-driver'\ndown = '9d'";
     fs::write(path.join("down.toml"), scenario).unwrap();
     let run = ["run", "down.toml", "--speed=50", "--listen=127.0.0.1:0"];
-    let mut process = RunningProcess(command(path, &run).spawn().unwrap());
-    wait_for_instance(&path.join("leasehold-data"), &mut process.0);
+    let mut process = BackgroundProcess::start(&mut command(path, &run));
+    process.wait_for_instance(&path.join("leasehold-data"));
     let outage = eventually("the outage is listed", || {
-        let outage = json_of(path, "outages")["outages"][0].clone();
+        let outage = json_of(path, 0, "outages --json")["outages"][0].clone();
         outage.is_object().then_some(outage).ok_or("not yet")
     });
     let found = ["cause", "partitions", "to_ms"].map(|name| outage[name].clone());
     assert_eq!(found, [json!("no-driver"), json!(100), Value::Null]);
 
     // It is stored before the next time in the status.
-    let shown = || stdout_of(path, &["outages"]);
+    let shown = || stdout_of(path, 0, &["outages"]);
     let first = shown();
     wait_until("cluster time advances", || shown() != first);
-    drop(process);
+    process.kill();
     stdout_of(
         path,
+        0,
         &["run", "--speed=max", "--for=1m", "--listen=127.0.0.1:0"],
     );
-    let outages = &json_of(path, "outages")["outages"];
+    let outages = &json_of(path, 0, "outages --json")["outages"];
     assert_eq!(column(outages, "from_ms"), json!([outage["from_ms"]]));
     let duration_ms = outages[0]["to_ms"].as_u64().unwrap() - outage["from_ms"].as_u64().unwrap();
     assert!(duration_ms > 2_000, "{outages}");
@@ -192,23 +184,24 @@ fn outage_of_the_store_keeps_its_duration_and_cause_after_kill() {
         operation = [{ at = '10s', do = 'stall-store', for = '9d' }]";
     fs::write(path.join("away.toml"), scenario).unwrap();
     let run = ["run", "away.toml", "--speed=100", "--listen=127.0.0.1:0"];
-    let mut process = RunningProcess(command(path, &run).spawn().unwrap());
-    wait_for_instance(&path.join("leasehold-data"), &mut process.0);
+    let mut process = BackgroundProcess::start(&mut command(path, &run));
+    process.wait_for_instance(&path.join("leasehold-data"));
     let has_lasted = |minutes: std::ops::Range<u32>| {
-        let table = stdout_of(path, &["outages"]);
+        let table = stdout_of(path, 0, &["outages"]);
         minutes
             .into_iter()
             .any(|minute| table.contains(&format!(">{minute}m")))
     };
     wait_until("it has lasted 4 minutes", || has_lasted(4..60));
-    drop(process);
+    process.kill();
     assert!(has_lasted(1..60));
 
     stdout_of(
         path,
+        0,
         &["run", "--speed=max", "--for=1m", "--listen=127.0.0.1:0"],
     );
-    let outage = &json_of(path, "outages")["outages"][0];
+    let outage = &json_of(path, 0, "outages --json")["outages"][0];
     let duration_ms = outage["to_ms"].as_u64().unwrap() - outage["from_ms"].as_u64().unwrap();
     assert!(duration_ms > 60_000, "{outage}");
     assert_eq!(outage["cause"], "store-unavailable");
@@ -254,9 +247,9 @@ fn histories_of_ignite_have_their_true_outages() {
         let truth = serde_json::from_slice(&truth).unwrap();
         let incidents = true_incidents(&truth);
         fs::copy(format!("{file}.ldb.txt"), folder.path().join("dump")).unwrap();
-        let imported = json_of(folder.path(), "import dump");
+        let imported = json_of(folder.path(), 0, "import dump --json");
         assert_eq!(imported["outages"], incidents.len(), "{name}");
-        let outages = json_of(folder.path(), "outages");
+        let outages = json_of(folder.path(), 0, "outages --json");
         for (outage, (from, to, groups)) in
             outages["outages"].as_array().unwrap().iter().zip(incidents)
         {
@@ -278,7 +271,7 @@ fn missing_lines_of_a_dump_are_no_outage() {
     let (start, end) = (&lines[..lines.len() - 20], &lines[lines.len() - 4..]);
     let folder = tempdir().unwrap();
     fs::write(folder.path().join("dump"), [start, end].concat().concat()).unwrap();
-    let (_, text) = output(folder.path(), &["import", "dump"]);
+    let text = leasehold(folder.path(), &["import", "dump"]).both_outputs();
     assert!(text.contains("1 interval without a batch"), "{text}");
     assert_eq!(numbers(folder.path(), "outages"), json!([]));
 }

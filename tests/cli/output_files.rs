@@ -8,8 +8,8 @@ use std::os::unix::net::UnixStream;
 
 use tempfile::TempDir;
 
-use crate::check::{folder, stdout_of};
-use crate::tls::{assert_output, leasehold};
+use crate::support::command::{assert_output, command, run_command, stdout_of};
+use crate::support::folders::folder;
 
 /// A folder with `small.toml`, the data directory `data`, and its `leases`.
 fn folder_with_store() -> TempDir {
@@ -35,8 +35,8 @@ fn no_output_is_written_into_a_store() {
     let assert_refused = |command: &str, target: &str| {
         assert_output(
             path,
-            &format!("{command} {target}"),
             2,
+            &format!("{command} {target}"),
             "belongs to a store",
         );
     };
@@ -93,12 +93,12 @@ fn input_is_replaced_only_by_a_file_of_its_kind() {
         "check --replay 1 --save new --html data/../new",
         "plan small.toml --sweep lease-interval=5s..10s:2 --html small.toml",
     ] {
-        assert_output(path, &format!("{command} --force"), 2, "the same file");
+        assert_output(path, 2, &format!("{command} --force"), "the same file");
     }
-    let mut encode = leasehold(path, "encode --format compact --force -o leases");
+    let mut encode = command(path, "encode --format compact --force -o leases");
     encode.stdin(File::open(path.join("leases")).unwrap());
     if cfg!(target_os = "linux") {
-        assert_eq!(encode.output().unwrap().status.code(), Some(2));
+        run_command(&mut encode).expect_code(2);
     }
     stdout_of(
         path,
@@ -112,10 +112,10 @@ fn input_is_replaced_only_by_a_file_of_its_kind() {
 fn backup_to_a_stream_can_be_restored_or_fails() {
     let folder = folder_with_store();
     let path = folder.path();
-    let backup = |target: &str| leasehold(path, &format!("backup --data data {target}"));
+    let backup = |target: &str| command(path, &format!("backup --data data {target}"));
     let piped = path.join("piped");
     for target in ["/dev/stdout", "/dev/fd/1"] {
-        fs::write(&piped, backup(target).output().unwrap().stdout).unwrap();
+        fs::write(&piped, run_command(&mut backup(target)).stdout).unwrap();
         stdout_of(path, 0, "restore piped --dry-run");
     }
     stdout_of(path, 2, "backup --data data /dev/stdout --json");
@@ -123,22 +123,14 @@ fn backup_to_a_stream_can_be_restored_or_fails() {
     stdout_of(path, 2, "backup --data data /dev/null");
 
     let appended = File::options().append(true).open(&piped).unwrap();
-    assert_eq!(
-        backup("-").stdout(appended).output().unwrap().status.code(),
-        Some(2)
-    );
+    run_command(backup("-").stdout(appended)).expect_code(2);
 
     let both = File::create(&piped).unwrap();
-    let mixed = backup("-")
-        .stdout(both.try_clone().unwrap())
-        .stderr(both)
-        .status();
-    assert_eq!(mixed.unwrap().code(), Some(2));
+    run_command(backup("-").stdout(both.try_clone().unwrap()).stderr(both)).expect_code(2);
 
     // Closing the reader of a pipe would not be enough, because a child of another test can briefly
     // have a copy of it.
     let (closed, _reader) = UnixStream::pair().unwrap();
     closed.shutdown(Shutdown::Write).unwrap();
-    let cut = backup("-").stdout(OwnedFd::from(closed)).output();
-    assert_eq!(cut.unwrap().status.code(), Some(1));
+    run_command(backup("-").stdout(OwnedFd::from(closed))).expect_code(1);
 }

@@ -1,12 +1,11 @@
 //! The module `leasehold::compare`, and that it agrees with the command.
 
-use std::path::Path;
-
 use leasehold::compare::{Codec, CodecErrorKind, Subject, measure};
 use leasehold::{Format, HybridTimestamp, Lease, LeaseBatch, decode, encode};
 use leasehold_test_util::vectors::vectors;
 
-use crate::check::json;
+use crate::support::command::json_of;
+use crate::support::reports::assert_fits_80_columns;
 
 #[allow(dead_code, reason = "its `main` would read the arguments of the tests")]
 #[path = "../../docs/examples/codec.rs"]
@@ -48,7 +47,7 @@ fn example_adds_a_row_to_those_of_the_command() {
         names.join(" "),
         "naive naive+zstd compact compact+zstd columnar json"
     );
-    let command = json(Path::new("."), 0, &format!("compare {CSV} --json"));
+    let command = json_of(".", 0, &format!("compare {CSV} --json"));
     for (name, measured) in report.iter().take(5) {
         let mut formats = command["formats"].as_array().unwrap().iter();
         assert_eq!(
@@ -70,10 +69,7 @@ fn example_adds_a_row_to_those_of_the_command() {
         text.contains("warning: this is a debug build"),
         cfg!(debug_assertions)
     );
-    assert!(
-        text.lines().all(|line| line.chars().count() <= 80),
-        "{text}"
-    );
+    assert_fits_80_columns(&text);
 }
 
 #[test]

@@ -2,21 +2,19 @@
 //! in other ways.
 
 use std::fs;
-use std::path::Path;
 
 use leasehold_format::codec::Format;
 use leasehold_format::model::workload::WorkloadConfig;
 use serde_json::Value;
 
-use crate::check::{folder, json, leasehold, stdout_of, text};
 use crate::support::browser::Browser;
-
-/// For tests that read neither tolerances nor outages. With such a slow store leases lapse at once,
-/// so `plan` finds the tolerances quickly and simulates no failure.
-pub const SLOW_STORE: &str = "--store-latency=3s";
+use crate::support::command::{json_of, leasehold, stdout_of};
+use crate::support::flags::SLOW_STORE;
+use crate::support::folders::folder;
+use crate::support::reports::assert_fits_80_columns;
 
 fn plan(flags: &str) -> Value {
-    json(Path::new("."), 0, &format!("plan {flags} --json"))
+    json_of(".", 0, &format!("plan {flags} --json"))
 }
 
 fn number(value: &Value) -> u64 {
@@ -27,7 +25,7 @@ fn number(value: &Value) -> u64 {
 fn unserved(scenario: &str, flags: &str) -> Value {
     let folder = folder();
     fs::write(folder.path().join("my.toml"), scenario).unwrap();
-    json(
+    json_of(
         folder.path(),
         0,
         &format!("check my.toml {flags} --balance off --json"),
@@ -118,16 +116,12 @@ fn ignite_has_leases_per_zone_and_no_limits() {
     let (storage, compact) = (&report["storage"], &report["storage"]["formats"][0]);
     assert_eq!(report["settings"]["leases"], 24);
     assert_eq!(
-        json(Path::new("."), 0, &format!("compare {cluster} --json"))["leases"],
+        json_of(".", 0, &format!("compare {cluster} --json"))["leases"],
         24
     );
     assert_eq!(compact["bookkeeping_bytes_per_day"], 0);
     assert!(storage["tables_per_day"].is_null() && compact["quota"].is_null());
-    stdout_of(
-        Path::new("."),
-        2,
-        &format!("check {cluster} --do create-tables"),
-    );
+    stdout_of(".", 2, &format!("check {cluster} --do create-tables"));
 }
 
 #[test]
@@ -138,7 +132,7 @@ fn store_of_ignite_stops_with_half_of_its_nodes() {
     let [ignite, ours] = [0, 1].map(|model| &both["models"][model]["failures"][1]);
     assert_eq!([&ignite["worst"]["lost"], &ours["worst"]["lost"]], [100, 0]);
     assert_eq!(ignite["without_replica"], 0);
-    let text = |command: &str| stdout_of(Path::new("."), 0, &format!("{command} --all"));
+    let text = |command: &str| stdout_of(".", 0, &format!("{command} --all"));
     assert!(text(&format!("plan {flags}")).contains("zone 1\" stops the store of ignite-3"));
     assert!(
         text("plan --tables 4 --model ignite-3 --nodes 9 --availability-zone node1,node4,node7")
@@ -156,7 +150,7 @@ fn store_of_ignite_stops_with_half_of_its_nodes() {
 
 #[test]
 fn check_says_that_the_store_of_ignite_stops_with_half_of_its_nodes() {
-    let text = |command: &str| stdout_of(Path::new("."), 0, command);
+    let text = |command: &str| stdout_of(".", 0, command);
     let check = "check --tables 4 --model ignite-3 --do crash-node+node1";
     assert!(!text(check).contains("NOT SIMULATED"));
     assert!(
@@ -171,7 +165,7 @@ fn batch_has_the_size_of_the_limit_at_the_forecast_number_of_tables() {
     let assert_size = |forecast: &Value, tables: u64, age: &str| {
         let compare =
             format!("compare --workload steady --json --changed 0 --tables {tables} --age {age}");
-        let sizes = json(Path::new("."), 0, &compare);
+        let sizes = json_of(".", 0, &compare);
         let mut formats = sizes["formats"].as_array().unwrap().iter();
         let measured = formats.find(|entry| entry["format"] == forecast["format"]);
         let size = measured.unwrap()["bytes"].as_u64().unwrap();
@@ -221,7 +215,7 @@ fn sweep_and_single_forecast_agree() {
         let cell = &sweep["cells"][1];
         assert_eq!(cell["verdict"], verdict);
         let command = format!("plan {cluster} --lease-interval {interval}");
-        let single = stdout_of(Path::new("."), 0, &command).replace('\n', " ");
+        let single = stdout_of(".", 0, &command).replace('\n', " ");
         let megabytes = number(&cell["bytes_per_day"]) as f64 / 1e6;
         let mut parts = vec![sentence.to_owned(), format!("stores {megabytes:.2} MB")];
         if let Some(outage) = cell["node_outage_us"].as_f64() {
@@ -244,22 +238,19 @@ fn reports_fit_80_columns() {
         "--model ignite-3,leasehold --store-latency p50=8500us,p99=2200ms,max=3100ms --clock-skew 0s",
         "--sweep lease-interval=100s..2m:2,store-latency=10us..15s:9",
     ] {
-        assert_fits_80_columns(flags);
+        assert_report_fits(flags);
     }
 }
 
 #[test]
 #[ignore = "slow"]
 fn default_report_fits_80_columns() {
-    assert_fits_80_columns("--format naive");
+    assert_report_fits("--format naive");
 }
 
-fn assert_fits_80_columns(flags: &str) {
-    let report = stdout_of(Path::new("."), 0, &format!("plan --all --tables 9 {flags}"));
-    assert!(
-        report.lines().all(|line| line.chars().count() <= 80),
-        "{report}"
-    );
+fn assert_report_fits(flags: &str) {
+    let report = stdout_of(".", 0, &format!("plan --all --tables 9 {flags}"));
+    assert_fits_80_columns(&report);
 }
 
 const SWEEP: &str = "--tables 2 --sweep lease-interval=2s..18s:3,store-latency=750ms..3s:3";
@@ -337,21 +328,15 @@ fn wrong_flags_are_usage_errors() {
         ),
     ] {
         let output = leasehold(folder().path(), &format!("plan {flags}"));
-        assert_eq!(output.status.code(), Some(2), "{flags}");
-        assert!(text(&output.stderr).contains(reason), "{output:?}");
+        assert_eq!(output.code, 2, "{flags}");
+        assert!(output.stderr.contains(reason), "{output:?}");
     }
 }
 
 #[test]
 #[ignore = "slow"]
 fn crash_affects_as_many_partitions_as_in_check_and_a_loss_has_no_duration() {
-    let text = |command: &str| {
-        stdout_of(
-            Path::new("."),
-            0,
-            &format!("{command} --nodes 6 --tables 10"),
-        )
-    };
+    let text = |command: &str| stdout_of(".", 0, &format!("{command} --nodes 6 --tables 10"));
     let report = text("plan --all");
     let crash = report.lines().find(|line| line.starts_with("crash of"));
     let crash: Vec<_> = crash.unwrap().split_whitespace().collect();

@@ -3,7 +3,9 @@
 
 use std::fs;
 
-use crate::check::{folder, stdout_of};
+use crate::support::command::{leasehold, stdout_of};
+use crate::support::folders::folder;
+use crate::support::reports::assert_fits_80_columns;
 
 /// Checks that the answer fits on one screen and has these parts in this order. Returns it in one
 /// line.
@@ -12,10 +14,7 @@ fn assert_verdict(flags: &str, parts: &[&str]) -> String {
     fs::write(folder.path().join("drift.toml"), "clock-drift = 5000").unwrap();
     fs::write(folder.path().join("election.toml"), "election = '500ms'").unwrap();
     let report = stdout_of(folder.path(), 0, &format!("plan {flags} --tables 1"));
-    assert!(
-        report.lines().all(|line| line.chars().count() <= 80),
-        "{report}"
-    );
+    assert_fits_80_columns(&report);
     assert!(report.lines().count() <= 24, "{report}");
     assert!(report.contains("Use --all"), "{report}");
     let verdict = report.replace('\n', " ");
@@ -122,7 +121,7 @@ fn warnings_about_ignite() {
 
 #[test]
 fn operations_that_a_forecast_leaves_out_are_named() {
-    let folder = crate::check::folder();
+    let folder = folder();
     let path = folder.path();
     let scenario = "tables = 1\noperation = [{ at = '1m', every = '1m', do = 'create-tables' }]";
     std::fs::write(path.join("my.toml"), scenario).unwrap();
@@ -138,7 +137,7 @@ fn operations_that_a_forecast_leaves_out_are_named() {
     ] {
         // Each case of this sweep is invalid, which saves the simulations.
         let plan = format!("plan {cluster} --sweep lease-interval=1s..2s:2");
-        let messages = crate::check::text(&crate::check::leasehold(path, &plan).stderr);
+        let messages = leasehold(path, &plan).stderr;
         assert_eq!(
             messages.contains("leaves out the operations"),
             has_operations,

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::Stdio;
 
 use leasehold_daemon::live_event::{LeaseInfo, LiveEvent};
 use leasehold_daemon::recovery::{Instance, store_path};
@@ -13,53 +13,13 @@ use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::{BATCH_KEY, sizes};
 use leasehold_test_util::{free_port, send_signal, wait_until};
 use serde_json::Value;
-use tempfile::TempDir;
 
+use crate::support::command::{
+    command, leasehold, leasehold_on, run_command, stderr_of, wait_for_outcome,
+};
+use crate::support::folders::stored_cluster;
 use crate::support::server::serve_simulation;
-use crate::support::{cluster, exchange, load, program};
-
-/// A data directory with a cluster after two minutes.
-pub fn stored_cluster() -> TempDir {
-    let directory = tempfile::tempdir().unwrap();
-    let (_, store) = cluster::run(120, &mut ());
-    cluster::save(directory.path(), &store);
-    directory
-}
-
-fn command(arguments: &[&str]) -> Command {
-    let mut command = program();
-    command.args(arguments);
-    command
-}
-
-pub fn run(arguments: &[&str]) -> Output {
-    command(arguments).output().unwrap()
-}
-
-/// Runs a command on a data directory.
-pub fn run_on(data: &Path, arguments: &[&str]) -> Output {
-    let data = data.to_str().unwrap();
-    run(&[arguments, &["--data", data]].concat())
-}
-
-/// The output of a successful command.
-pub fn text(output: &Output) -> String {
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(0), "{error}");
-    assert_eq!(error, "");
-    String::from_utf8(output.stdout.clone()).unwrap()
-}
-
-pub fn json(output: &Output) -> Value {
-    serde_json::from_str(&text(output)).unwrap()
-}
-
-/// The standard error of a command with an exit code.
-pub fn failure(output: &Output, code: i32) -> String {
-    let error = String::from_utf8(output.stderr.clone()).unwrap();
-    assert_eq!(output.status.code(), Some(code), "{error}");
-    error
-}
+use crate::support::{cluster, exchange, load};
 
 fn names(object: &Value) -> Vec<&str> {
     let names = object.as_object().unwrap().keys();
@@ -70,7 +30,7 @@ fn names(object: &Value) -> Vec<&str> {
 fn sizes_are_read_from_a_directory() {
     let data = stored_cluster();
     let data = data.path();
-    let all = json(&run_on(data, &["sizes", "--json"]));
+    let all = leasehold_on(data, &["sizes", "--json"]).quiet_json();
     assert_eq!(names(&all), ["formats", "rows", "summary"]);
     let rows = all["rows"].as_array().unwrap();
     assert!(rows.len() > 40);
@@ -92,14 +52,14 @@ fn sizes_are_read_from_a_directory() {
     ];
     assert_eq!(names(&rows[0]), fields);
 
-    let last = json(&run_on(data, &["sizes", "--json", "--last", "2"]));
+    let last = leasehold_on(data, &["sizes", "--json", "--last", "2"]).quiet_json();
     assert_eq!(last["rows"].as_array().unwrap()[..], rows[rows.len() - 2..]);
-    let minute = json(&run_on(data, &["sizes", "--json", "--since", "60s"]));
+    let minute = leasehold_on(data, &["sizes", "--json", "--since", "60s"]).quiet_json();
     let minute = &minute["summary"];
     let span = minute["last_time"].as_u64().unwrap() - minute["first_time"].as_u64().unwrap();
     assert!((57_000..=60_000).contains(&span), "{span}");
 
-    let csv = text(&run_on(data, &["sizes", "--csv"]));
+    let csv = leasehold_on(data, &["sizes", "--csv"]).quiet_stdout();
     let lines: Vec<_> = csv.lines().collect();
     assert_eq!(lines.len(), rows.len() + 1);
     assert!(lines[0].starts_with("revision,time,cause,leases"));
@@ -109,11 +69,11 @@ fn sizes_are_read_from_a_directory() {
         lines[1]
     );
 
-    let table = text(&run_on(data, &["sizes", "--last", "3"]));
+    let table = leasehold_on(data, &["sizes", "--last", "3"]).quiet_stdout();
     assert!(table.contains("2026-03-20 09:48:3"), "{table}");
     assert!(table.starts_with("3 batches stored as deltas: "), "{table}");
     assert!(!table.contains("cause"), "{table}");
-    let wide = text(&run_on(data, &["sizes", "--last", "3", "--wide"]));
+    let wide = leasehold_on(data, &["sizes", "--last", "3", "--wide"]).quiet_stdout();
     assert!(wide.contains("cause") && wide.contains("renewal"), "{wide}");
 }
 
@@ -121,26 +81,26 @@ fn sizes_are_read_from_a_directory() {
 fn leases_are_read_from_a_directory() {
     let data = stored_cluster();
     let data = data.path();
-    let all = json(&run_on(data, &["leases", "--json"]));
+    let all = leasehold_on(data, &["leases", "--json"]).quiet_json();
     assert_eq!(names(&all), ["leases", "revision", "time"]);
     let leases = all["leases"].as_array().unwrap();
     assert_eq!(leases.len(), cluster::GROUPS);
     assert!(leases.iter().all(|entry| entry["state"] == "accepted"));
-    let held = json(&run_on(data, &["leases", "--json", "--holder", "node1"]));
+    let held = leasehold_on(data, &["leases", "--json", "--holder", "node1"]).quiet_json();
     let held = held["leases"].as_array().unwrap().len();
     assert!((1..cluster::GROUPS).contains(&held));
 
-    let table = json(&run_on(data, &["leases", "table/7", "--json"]));
+    let table = leasehold_on(data, &["leases", "table/7", "--json"]).quiet_json();
     let of_table = leases
         .iter()
         .filter(|entry| entry["lease"]["group"]["object_id"] == 7);
     assert_eq!(table["leases"], of_table.cloned().collect::<Value>());
-    failure(&run_on(data, &["leases", "table/7000"]), 1);
+    leasehold_on(data, &["leases", "table/7000"]).expect_code(1);
 
-    let one = json(&run_on(data, &["leases", "table/7/3", "--json"]));
+    let one = leasehold_on(data, &["leases", "table/7/3", "--json"]).quiet_json();
     assert_eq!(names(&one), ["lease", "revision", "state", "time", "valid"]);
     assert_eq!(one["valid"], true);
-    let printed = text(&run_on(data, &["leases", "table/7/3"]));
+    let printed = leasehold_on(data, &["leases", "table/7/3"]).quiet_stdout();
     for part in [
         "holder         node",
         "expiration     in ",
@@ -149,25 +109,33 @@ fn leases_are_read_from_a_directory() {
     ] {
         assert!(printed.contains(part), "{part} in {printed}");
     }
-    let earlier = text(&run_on(data, &["leases", "table/7/3", "--at", "1m"]));
+    let earlier = leasehold_on(data, &["leases", "table/7/3", "--at", "1m"]).quiet_stdout();
     assert!(earlier.contains("\nat 2026-03-20 09:47:3"), "{earlier}");
     let time = "2026-03-20 09:47:30.000 UTC";
-    let exact = text(&run_on(data, &["leases", "table/7/3", "--at", time]));
+    let exact = leasehold_on(data, &["leases", "table/7/3", "--at", time]).quiet_stdout();
     assert!(exact.contains(&format!("\nat {time}")), "{exact}");
-    let before = failure(&run_on(data, &["leases", "table/7/3", "--at", "1h"]), 1);
+    let before = leasehold_on(data, &["leases", "table/7/3", "--at", "1h"])
+        .expect_code(1)
+        .stderr;
     assert!(
         before.contains("no leases had been stored at 2026-03-20 08:48:3"),
         "{before}"
     );
-    let listed = text(&run_on(data, &["leases"]));
+    let listed = leasehold_on(data, &["leases"]).quiet_stdout();
     assert!(listed.contains("accepted  1m "), "{listed}");
     assert!(listed.contains("52 leases: 52 accepted, "), "{listed}");
 
-    let missing = failure(&run_on(data, &["leases", "table/99/0"]), 1);
+    let missing = leasehold_on(data, &["leases", "table/99/0"])
+        .expect_code(1)
+        .stderr;
     assert_eq!(missing, "error: table/99/0 has no lease\n");
-    let malformed = failure(&run_on(data, &["leases", "table/x/0"]), 2);
+    let malformed = leasehold_on(data, &["leases", "table/x/0"])
+        .expect_code(2)
+        .stderr;
     assert!(malformed.contains("is not a group"), "{malformed}");
-    let beyond = failure(&run_on(data, &["leases", "table/99999999999/0"]), 2);
+    let beyond = leasehold_on(data, &["leases", "table/99999999999/0"])
+        .expect_code(2)
+        .stderr;
     let expected = "table or distribution zone 99999999999 is outside";
     assert!(beyond.contains(expected), "{beyond}");
 }
@@ -177,23 +145,20 @@ fn queries_do_not_create_directories() {
     let parent = tempfile::tempdir().unwrap();
     for command in ["sizes", "leases", "verify"] {
         let nowhere = parent.path().join("nowhere");
-        let printed = failure(&run_on(&nowhere, &[command]), 1);
+        let printed = leasehold_on(&nowhere, &[command]).expect_code(1).stderr;
         assert!(printed.contains("there is no directory"), "{printed}");
         assert!(printed.contains("leasehold run --data"), "{printed}");
         assert!(!nowhere.exists());
 
         let empty = parent.path().join("empty");
         fs::create_dir_all(&empty).unwrap();
-        let printed = failure(&run_on(&empty, &[command]), 1);
+        let printed = leasehold_on(&empty, &[command]).expect_code(1).stderr;
         assert!(printed.contains("nothing is stored in"), "{printed}");
         assert_eq!(fs::read_dir(&empty).unwrap().count(), 0);
     }
     // The default is `leasehold-data` in the current directory.
-    let output = command(&["sizes"])
-        .current_dir(parent.path())
-        .output()
-        .unwrap();
-    let printed = failure(&output, 1);
+    let output = leasehold(parent.path(), "sizes");
+    let printed = output.expect_code(1).stderr;
     assert!(
         printed.contains("there is no directory leasehold-data"),
         "{printed}"
@@ -204,28 +169,30 @@ fn queries_do_not_create_directories() {
 #[test]
 fn url_selects_a_running_instance() {
     let server = serve_simulation(120);
-    let ask = |arguments: &[&str]| run(&[arguments, &["--url", &server.url]].concat());
-    let all = json(&ask(&["sizes", "--json"]));
+    let ask = |arguments: &[&str]| leasehold(".", &[arguments, &["--url", &server.url]].concat());
+    let all = ask(&["sizes", "--json"]).quiet_json();
     let directory = stored_cluster();
-    let same = json(&run_on(directory.path(), &["sizes", "--json"]));
+    let same = leasehold_on(directory.path(), &["sizes", "--json"]).quiet_json();
     assert_eq!(all, same, "HTTP and directory");
     let minute = ["sizes", "--json", "--since", "1m"];
     assert_eq!(
-        json(&ask(&minute)),
-        json(&run_on(directory.path(), &minute))
+        ask(&minute).quiet_json(),
+        leasehold_on(directory.path(), &minute).quiet_json()
     );
 
-    let leases = json(&ask(&["leases", "--json", "--holder", "node3"]));
+    let leases = ask(&["leases", "--json", "--holder", "node3"]).quiet_json();
     assert!(!leases["leases"].as_array().unwrap().is_empty());
     // Adds the nodes to the status.
     load::show(&server.view);
     for argument in ["--json", "--watch", "zone/1", "zone/1/0"] {
-        let unknown = failure(&ask(&["leases", argument, "--holder", "node9"]), 2);
+        let unknown = ask(&["leases", argument, "--holder", "node9"])
+            .expect_code(2)
+            .stderr;
         assert!(unknown.contains("no node `node9`"), "{unknown}");
     }
-    let one = json(&ask(&["leases", "zone/1/0", "--json"]));
+    let one = ask(&["leases", "zone/1/0", "--json"]).quiet_json();
     assert_eq!(one["valid"], true);
-    let missing = failure(&ask(&["leases", "zone/9/0"]), 1);
+    let missing = ask(&["leases", "zone/9/0"]).expect_code(1).stderr;
     assert_eq!(missing, "error: zone/9/0 has no lease\n");
 }
 
@@ -234,7 +201,7 @@ fn query_of_a_locked_directory_asks_its_instance() {
     let data = stored_cluster();
     let data = data.path();
     let store = cluster::open(data);
-    let printed = failure(&run_on(data, &["sizes"]), 1);
+    let printed = leasehold_on(data, &["sizes"]).expect_code(1).stderr;
     assert!(
         printed.contains("another process") && printed.contains("--url"),
         "{printed}"
@@ -250,58 +217,52 @@ fn query_of_a_locked_directory_asks_its_instance() {
         tls: None,
     };
     instance.write(data).unwrap();
-    assert!(json(&run_on(data, &["sizes", "--json"]))["rows"].is_array());
-    assert!(json(&run_on(data, &["leases", "--json"]))["leases"].is_array());
-    let decoded = text(&run_on(data, &["decode"]));
+    assert!(leasehold_on(data, &["sizes", "--json"]).quiet_json()["rows"].is_array());
+    assert!(leasehold_on(data, &["leases", "--json"]).quiet_json()["leases"].is_array());
+    let decoded = leasehold_on(data, &["decode"]).quiet_stdout();
     assert_eq!(decoded.lines().count(), cluster::GROUPS);
     // A delta that changes leases, with the names of their groups and holders.
-    let sizes = json(&run_on(data, &["sizes", "--json"]));
+    let sizes = leasehold_on(data, &["sizes", "--json"]).quiet_json();
     let mut rows = sizes["rows"].as_array().unwrap().iter().rev();
     let delta = rows.find(|row| row["format"] == "delta" && row["changed"] != 0);
     let revision = delta.unwrap()["revision"].to_string();
     let inspect = ["inspect", "--json", "--revision", &revision];
-    let inspected = json(&run_on(data, &inspect));
-    let table = text(&run_on(data, &["inspect", "--revision", &revision]));
+    let inspected = leasehold_on(data, &inspect).quiet_json();
+    let table = leasehold_on(data, &["inspect", "--revision", &revision]).quiet_stdout();
     assert!(table.lines().all(|line| line.len() <= 80), "{table}");
     // On a slow machine, `plan` also prints its progress to standard error.
     let plan = || {
-        let mut output = run_on(data, &["plan"]);
-        let messages = String::from_utf8(output.stderr).unwrap();
+        let output = leasehold_on(data, "plan").expect_code(0);
         let is_progress = |line: &str| line.starts_with("simulated ") && line.contains(" of ");
-        output.stderr = messages
-            .lines()
-            .filter(|line| !is_progress(line))
-            .collect::<Vec<_>>()
-            .join("\n")
-            .into_bytes();
-        text(&output)
+        assert!(output.stderr.lines().all(is_progress), "{output:?}");
+        output.stdout_text()
     };
     let forecast = plan();
-    let printed = failure(&run_on(data, &["verify"]), 1);
+    let printed = leasehold_on(data, &["verify"]).expect_code(1).stderr;
     assert!(
         printed.contains("process 4711") && printed.contains("end it"),
         "{printed}"
     );
 
     server.stop();
-    let printed = failure(&run_on(data, &["leases"]), 1);
+    let printed = leasehold_on(data, &["leases"]).expect_code(1).stderr;
     assert!(printed.contains("in use by process 4711"), "{printed}");
     assert!(printed.contains("does not answer"), "{printed}");
     // An outdated instance file is ignored.
     drop(store);
-    assert_eq!(json(&run_on(data, &inspect)), inspected);
-    assert_eq!(text(&run_on(data, &["decode"])), decoded);
+    assert_eq!(leasehold_on(data, &inspect).quiet_json(), inspected);
+    assert_eq!(leasehold_on(data, &["decode"]).quiet_stdout(), decoded);
     assert_eq!(plan(), forecast);
-    assert!(json(&run_on(data, &["sizes", "--json"]))["rows"].is_array());
+    assert!(leasehold_on(data, &["sizes", "--json"]).quiet_json()["rows"].is_array());
 }
 
 #[test]
 fn decode_prints_stored_leases_as_json_lines() {
     let data = stored_cluster();
     let data = data.path();
-    let all = json(&run_on(data, &["leases", "--json"]));
+    let all = leasehold_on(data, &["leases", "--json"]).quiet_json();
     let lines = |arguments: &[&str]| -> Vec<Value> {
-        let lines = text(&run_on(data, arguments));
+        let lines = leasehold_on(data, arguments).quiet_stdout();
         let lines = lines.lines().map(serde_json::from_str);
         lines.map(Result::unwrap).collect()
     };
@@ -316,7 +277,9 @@ fn decode_prints_stored_leases_as_json_lines() {
     let then = lines(&["decode", "--revision", &revision.to_string()]);
     assert_eq!(then.len(), now.len());
     assert_ne!(then, now, "renewed since");
-    let none = failure(&run_on(data, &["decode", "--revision", "1"]), 1);
+    let none = leasehold_on(data, &["decode", "--revision", "1"])
+        .expect_code(1)
+        .stderr;
     let expected = "at or before revision 1";
     assert!(none.contains(expected), "{none}");
 }
@@ -332,7 +295,7 @@ fn endless_files_are_refused() {
             1 << 20,
         ),
     ] {
-        let printed = failure(&run(&[arguments, &["/dev/zero"]].concat()), 2);
+        let printed = stderr_of(".", 2, &[arguments, &["/dev/zero"]].concat());
         assert!(
             printed.contains(&format!("more than {limit} bytes")),
             "{printed}"
@@ -354,10 +317,10 @@ fn invalid_arguments_exit_with_code_2_and_failures_with_1() {
         &["leases", "--token-file", "token", "--data", "x"],
         &["leases", "table/7/3", "--at", "yesterday"],
     ] {
-        failure(&run(arguments), 2);
+        leasehold(".", arguments).expect_code(2);
     }
     let url = format!("http://127.0.0.1:{}", free_port());
-    let printed = failure(&run(&["sizes", "--url", &url]), 1);
+    let printed = stderr_of(".", 1, &["sizes", "--url", &url]);
     assert!(printed.starts_with(&format!("error: {url}: ")), "{printed}");
 }
 
@@ -377,14 +340,17 @@ fn info(lease: Lease) -> LeaseInfo {
 #[test]
 fn watch_prints_events_of_the_selected_group() {
     let mut server = serve_simulation(120);
-    let mut child = command(&[
-        "leases",
-        "table/7/3",
-        "--watch",
-        "--json",
-        "--url",
-        &server.url,
-    ])
+    let mut child = command(
+        ".",
+        &[
+            "leases",
+            "table/7/3",
+            "--watch",
+            "--json",
+            "--url",
+            &server.url,
+        ],
+    )
     .stdout(Stdio::piped())
     .stderr(Stdio::piped())
     .spawn()
@@ -401,7 +367,7 @@ fn watch_prints_events_of_the_selected_group() {
     assert_eq!(event["lease"]["group"]["partition_id"], 3);
     server.stop();
     drop(lines);
-    let printed = failure(&child.wait_with_output().unwrap(), 1);
+    let printed = wait_for_outcome(child).expect_code(1).stderr;
     assert!(printed.contains("the instance has ended"), "{printed}");
 }
 
@@ -409,21 +375,23 @@ fn watch_prints_events_of_the_selected_group() {
 fn nodes_prints_why_a_connection_has_ended() {
     let server = serve_simulation(120);
     exchange::show(&server.view, 10);
-    let printed = text(&run(&["nodes", "--url", &server.url]));
+    let printed = leasehold(".", &["nodes", "--url", &server.url]).quiet_stdout();
     assert!(
         printed.ends_with("node8 is disconnected: nothing was heard for 3000 ms\n"),
         "{printed}"
     );
 
     let data = stored_cluster();
-    let printed = failure(&run_on(data.path(), &["nodes"]), 1);
+    let printed = leasehold_on(data.path(), &["nodes"]).expect_code(1).stderr;
     assert!(printed.contains("no instance runs on"), "{printed}");
 }
 
 #[test]
 fn watch_requires_a_running_instance() {
     let data = stored_cluster();
-    let printed = failure(&run_on(data.path(), &["leases", "--watch"]), 1);
+    let printed = leasehold_on(data.path(), &["leases", "--watch"])
+        .expect_code(1)
+        .stderr;
     assert!(printed.contains("no instance runs on"), "{printed}");
 }
 
@@ -431,8 +399,9 @@ fn watch_requires_a_running_instance() {
 #[cfg_attr(not(unix), ignore = "needs Unix")]
 fn interrupt_ends_watch() {
     let server = serve_simulation(120);
-    let mut child = command(&["leases", "--watch", "--url", &server.url])
+    let mut child = command(".", &["leases", "--watch", "--url", &server.url])
         .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     let lease = server
@@ -454,7 +423,7 @@ fn interrupt_ends_watch() {
         "{first}"
     );
     send_signal(child.id(), "INT");
-    assert_eq!(child.wait().unwrap().code(), Some(0));
+    wait_for_outcome(child).expect_code(0);
 }
 
 /// A query reads a copy of the directory. Here it blocks on its output, because the socket is full.
@@ -478,7 +447,7 @@ fn interrupted_query_removes_its_copy_of_a_read_only_store() {
     full.set_nonblocking(true).unwrap();
     while full.write(b"\n").is_ok() {}
     full.set_nonblocking(false).unwrap();
-    let mut query = command(&["leases", "--data", data.path().to_str().unwrap()]);
+    let mut query = command(".", &["leases", "--data", data.path().to_str().unwrap()]);
     let query = query.env("TMPDIR", temporary.path());
     let query = query.stdout(OwnedFd::from(full)).stderr(Stdio::piped());
     let query = query.spawn().unwrap();
@@ -489,9 +458,9 @@ fn interrupted_query_removes_its_copy_of_a_read_only_store() {
     let conf = copy().unwrap().unwrap().path().join("conf");
     assert!(!fs::metadata(conf).unwrap().permissions().readonly());
     send_signal(query.id(), "INT");
-    let ended = query.wait_with_output().unwrap();
+    let ended = wait_for_outcome(query);
     assert_eq!(
-        failure(&ended, 130),
+        ended.expect_code(130).stderr,
         "interrupted: temporary files are removed\n"
     );
     assert!(copy().is_none());
@@ -501,19 +470,22 @@ fn interrupted_query_removes_its_copy_of_a_read_only_store() {
 #[test]
 fn verify_finds_no_damage_and_changes_nothing() {
     let data = stored_cluster();
-    let before = json(&run_on(data.path(), &["sizes", "--json"]));
-    let report = json(&run_on(data.path(), &["verify", "--json"]));
+    let before = leasehold_on(data.path(), &["sizes", "--json"]).quiet_json();
+    let report = leasehold_on(data.path(), &["verify", "--json"]).quiet_json();
     assert_eq!(report["damaged"], 0);
     let rows = before["rows"].as_array().unwrap().len();
     assert_eq!(report["batches"], rows);
     assert_eq!(report["size_records"], rows);
-    let printed = text(&run_on(data.path(), &["verify"]));
+    let printed = leasehold_on(data.path(), &["verify"]).quiet_stdout();
     assert!(printed.contains("no damage found"), "{printed}");
     assert!(
         printed.contains("Checked all changes up to revision "),
         "{printed}"
     );
-    assert_eq!(json(&run_on(data.path(), &["sizes", "--json"])), before);
+    assert_eq!(
+        leasehold_on(data.path(), &["sizes", "--json"]).quiet_json(),
+        before
+    );
 }
 
 /// Flips a bit in the middle of the selected rows. Returns their number.
@@ -554,8 +526,8 @@ fn verify_reports_flipped_bits() {
     let size = |row: &[u8]| contains(row, b"sizes/") && row.ends_with(&late);
     assert_eq!(corrupt(data, size), 1);
 
-    let output = run_on(data, &["verify", "--json"]);
-    assert!(failure(&output, 1).contains("2 problems found"));
+    let output = leasehold_on(data, &["verify", "--json"]).expect_code(1);
+    assert!(output.stderr.contains("2 problems found"));
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     let damage = report["damage"].as_array().unwrap();
     assert_eq!(damage.len(), 2, "{damage:?}");
@@ -568,28 +540,27 @@ fn verify_reports_flipped_bits() {
     assert_eq!(report["size_records"], 0, "their page is damaged");
     assert_eq!(report["has_unread_size_records"], true);
 
-    let printed = failure(&run_on(data, &["sizes"]), 1);
+    let printed = leasehold_on(data, &["sizes"]).expect_code(1).stderr;
     assert!(
         printed.contains("damaged") && printed.contains("leasehold verify"),
         "{printed}"
     );
-    assert!(json(&run_on(data, &["leases", "--json"]))["leases"].is_array());
+    assert!(leasehold_on(data, &["leases", "--json"]).quiet_json()["leases"].is_array());
 }
 
 #[test]
 fn verify_reports_a_store_with_only_damaged_rows() {
     let data = stored_cluster();
     assert!(corrupt(data.path(), |row| row.starts_with(b"k")) > 100);
-    let output = run_on(data.path(), &["verify"]);
-    failure(&output, 1);
-    let printed = String::from_utf8(output.stdout).unwrap();
+    let output = leasehold_on(data.path(), &["verify"]).expect_code(1);
+    let printed = output.stdout_text();
     assert!(
         printed.contains("0 batches and 0 size records read"),
         "{printed}"
     );
     let data = stored_cluster();
     assert!(corrupt(data.path(), |row| row.starts_with(b"m")) > 0);
-    failure(&run_on(data.path(), &["verify", "--json"]), 1);
+    leasehold_on(data.path(), &["verify", "--json"]).expect_code(1);
 }
 
 #[test]
@@ -600,10 +571,10 @@ fn panic_of_sled_at_damaged_files_is_printed_as_one_error() {
         &["leases"][..],
         &["run", "--for", "1s", "--listen", "127.0.0.1:0"],
     ] {
-        let mut command = command(arguments);
+        let mut command = command(".", arguments);
         command.arg("--data").arg(data.path());
-        let output = command.env("RUST_BACKTRACE", "1").output().unwrap();
-        let printed = failure(&output, 1);
+        let output = run_command(command.env("RUST_BACKTRACE", "1"));
+        let printed = output.expect_code(1).stderr;
         let expected = "error: the store is damaged: sled failed to read its files: ";
         assert!(printed.starts_with(expected), "{printed}");
         assert_eq!(printed.lines().count(), 1, "{printed}");

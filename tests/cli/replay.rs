@@ -7,9 +7,9 @@ use std::time::Duration;
 use leasehold_test_util::{eventually, send_signal, wait_until};
 use serde_json::{Value, json};
 
-use crate::formats::assert_load_is_judged;
+use crate::support::command::{command, json_of, wait_for_outcome};
 use crate::support::processes::{Instance, Node};
-use crate::support::program;
+use crate::support::reports::assert_load_is_judged;
 use crate::support::server::serve_simulation;
 
 /// The command, reading from standard input.
@@ -20,10 +20,8 @@ struct Replay {
 
 impl Replay {
     fn start(url: &str, more: &[&str]) -> Self {
-        let mut command = program();
-        command
-            .args(["replay", "-", "--json", "--url", url])
-            .args(more);
+        let mut command = command(".", &["replay", "-", "--json", "--url", url]);
+        command.args(more);
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -55,13 +53,9 @@ impl Replay {
 
     /// Ends the input. Returns exit code, summary and messages.
     fn finish(self) -> (i32, Value, String) {
-        let output = self.process.wait_with_output().unwrap();
+        let output = wait_for_outcome(self.process);
         let summary = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        (
-            output.status.code().unwrap(),
-            summary,
-            String::from_utf8(output.stderr).unwrap(),
-        )
+        (output.code, summary, output.stderr)
     }
 }
 
@@ -147,8 +141,7 @@ fn each_row_is_counted_once_during_a_drain() {
 #[test]
 fn chunk_is_repeated_only_if_it_was_not_sent() {
     let (instance, mut nodes) = cluster();
-    nodes[2].signal("KILL");
-    nodes[2].wait();
+    nodes[2].kill();
     let mut replay = Replay::start(&instance.url, &["--min-rows", "10"]);
     replay.write_rows();
     wait_until("the other nodes count all rows", || {
@@ -239,12 +232,7 @@ fn simulated_cluster_is_refused() {
 
 #[test]
 fn comparison_has_each_encoding_of_leases_and_requests() {
-    let mut command = program();
-    let output = command
-        .args(["compare", "--exchange", "--tables", "40", "--json"])
-        .output()
-        .unwrap();
-    let results: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let results = json_of(".", 0, "compare --exchange --tables 40 --json");
     assert_eq!(results["leases"]["rows"], 1_000);
     for kind in ["leases", "requests"] {
         assert_load_is_judged(&results[kind]);

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use leasehold_daemon::recovery::{Instance, store_path};
@@ -14,28 +14,21 @@ use leasehold_stores::backup;
 use leasehold_stores::sled::SledStore;
 use leasehold_test_util::{RunningProcess, send_signal, wait_until};
 
-use crate::support::{PROGRAM, program, wait_for_instance};
+use crate::support::background::BackgroundProcess;
+use crate::support::command::{command, leasehold_on, run_command, wait_for_outcome};
+use crate::support::{PROGRAM, wait_for_instance};
 
 fn run(data: &Path, arguments: &[&str]) -> Command {
-    let mut command = program();
-    command.args(["run", "--listen", "127.0.0.1:0", "--tables", "20", "--data"]);
+    let mut command = command(".", "run --listen 127.0.0.1:0 --tables 20 --data");
     command.arg(data).args(arguments);
-    command.stdin(Stdio::null());
     command
 }
 
-/// Also returns the text of both outputs.
-fn output(mut command: Command) -> (Output, String) {
-    let output = command.output().unwrap();
-    let text = [&output.stderr[..], &output.stdout].concat();
-    let text = String::from_utf8(text).unwrap();
-    (output, text)
-}
-
-fn verify(data: &Path) -> (Output, String) {
-    let mut command = program();
-    command.args(["verify", "--data"]).arg(data);
-    output(command)
+/// Both outputs of a run, which must end with this exit code.
+#[track_caller]
+fn outputs_of_run(data: &Path, code: i32, arguments: &[&str]) -> String {
+    let outcome = run_command(&mut run(data, arguments));
+    outcome.expect_code(code).both_outputs()
 }
 
 /// Waits until the process has stored a batch.
@@ -59,8 +52,7 @@ fn rows(data: &Path) -> Vec<SizeRecord> {
 fn restarted_cluster_continues_with_its_leases() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
-    let (first, text) = output(run(&data, &["--speed", "max", "--for", "60s"]));
-    assert!(first.status.success(), "{text}");
+    let text = outputs_of_run(&data, 0, &["--speed", "max", "--for", "60s"]);
     assert!(text.contains("500 of 500 partitions served"), "{text}");
     let before = rows(&data);
     let store = SledStore::open_existing(store_path(&data)).unwrap();
@@ -68,8 +60,7 @@ fn restarted_cluster_continues_with_its_leases() {
     let leases: Vec<_> = decode_batch(&entry).unwrap().batch.owned_leases().collect();
     drop(store);
 
-    let (second, text) = output(run(&data, &["--speed", "max", "--for", "60s"]));
-    assert!(second.status.success(), "{text}");
+    let text = outputs_of_run(&data, 0, &["--speed", "max", "--for", "60s"]);
     assert!(text.contains("continuing from"), "{text}");
     assert!(
         text.contains("no outage"),
@@ -102,7 +93,7 @@ fn stored_cluster_changes_only_with_a_flag() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let short = ["--speed", "max", "--for", "20s"];
-    assert!(output(run(&data, &short)).0.status.success());
+    outputs_of_run(&data, 0, &short);
     let before = rows(&data);
     for (arguments, stored, requested) in [
         (["--partitions", "5"], "partitions = 25", "partitions = 5"),
@@ -110,8 +101,7 @@ fn stored_cluster_changes_only_with_a_flag() {
         (["--seed", "7"], "seed = 1", "seed = 7"),
         (["--nodes", "4"], "nodes = 3", "nodes = 4"),
     ] {
-        let (refused, text) = output(run(&data, &[&short[..], &arguments].concat()));
-        assert_eq!(refused.status.code(), Some(2), "{text}");
+        let text = outputs_of_run(&data, 2, &[&short[..], &arguments].concat());
         for part in [
             &format!("stored:    {stored}\n"),
             &format!("requested: {requested}\n"),
@@ -123,7 +113,7 @@ fn stored_cluster_changes_only_with_a_flag() {
     }
     assert_eq!(rows(&data), before);
     let fewer = ["--partitions", "5", "--change-cluster"];
-    let (_, text) = output(run(&data, &[&short[..], &fewer].concat()));
+    let text = run_command(&mut run(&data, &[&short[..], &fewer].concat())).both_outputs();
     let dropped = "drops 400 partitions of existing tables";
     assert!(text.contains(dropped), "{text}");
     assert!(text.contains("100 of 100 partitions served"), "{text}");
@@ -135,15 +125,13 @@ fn signals_end_the_process_cleanly() {
     for name in ["INT", "TERM", "HUP"] {
         let folder = tempfile::tempdir().unwrap();
         let mut child = run(folder.path(), &[])
-            .stderr(Stdio::null())
+            .stderr(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
         wait_for_instance(folder.path(), &mut child);
         send_signal(child.id(), name);
-        let ended = child.wait_with_output().unwrap();
-        let text = String::from_utf8(ended.stdout).unwrap();
-        assert!(ended.status.success(), "{text}");
+        let text = wait_for_outcome(child).expect_code(0).stdout_text();
         assert!(text.contains("of cluster time"), "{text}");
         assert_eq!(
             Instance::read(folder.path()),
@@ -159,16 +147,14 @@ fn cluster_continues_when_its_log_cannot_be_written() {
     let folder = tempfile::tempdir().unwrap();
     let mut command = run(folder.path(), &["--speed", "max", "--for", "1m"]);
     let full = std::fs::File::options().write(true).open("/dev/full");
-    let output = command.stderr(full.unwrap()).output().unwrap();
-    assert_eq!(output.status.code(), Some(0));
+    run_command(command.stderr(full.unwrap())).expect_code(0);
 }
 
 #[test]
 fn unfinished_restore_is_not_a_new_cluster() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::create_dir(folder.path().join(".restoring-1")).unwrap();
-    let (refused, text) = output(run(folder.path(), &["--for", "1s"]));
-    assert_eq!(refused.status.code(), Some(1));
+    let text = outputs_of_run(folder.path(), 1, &["--for", "1s"]);
     assert!(text.contains("an unfinished restore"), "{text}");
 }
 
@@ -176,18 +162,13 @@ fn unfinished_restore_is_not_a_new_cluster() {
 #[cfg_attr(not(unix), ignore = "needs Unix")]
 fn second_process_on_a_directory_names_the_first() {
     let folder = tempfile::tempdir().unwrap();
-    let mut first = run(folder.path(), &[])
-        .stderr(Stdio::null())
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
-    let instance = wait_for_instance(folder.path(), &mut first);
-    let (second, text) = output(run(folder.path(), &["--for", "1s"]));
-    assert_eq!(second.status.code(), Some(1));
+    let mut first = BackgroundProcess::start(run(folder.path(), &[]).stdout(Stdio::null()));
+    let instance = first.wait_for_instance(folder.path());
+    let text = outputs_of_run(folder.path(), 1, &["--for", "1s"]);
     assert!(text.contains(&format!("process {}", first.id())), "{text}");
     assert!(text.contains(&instance.url), "{text}");
-    send_signal(first.id(), "TERM");
-    assert!(first.wait().unwrap().success());
+    first.signal("TERM");
+    assert_eq!(first.wait(), 0);
 }
 
 #[test]
@@ -195,22 +176,17 @@ fn killed_process_loses_no_batch() {
     let folder = tempfile::tempdir().unwrap();
     let mut last = Vec::new();
     for round in 0..8 {
-        let mut child = run(folder.path(), &["--speed", "max"])
-            .stderr(Stdio::null())
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
-        let instance = wait_for_instance(folder.path(), &mut child);
+        let mut command = run(folder.path(), &["--speed", "max"]);
+        let mut process = BackgroundProcess::start(command.stdout(Stdio::null()));
+        let instance = process.wait_for_instance(folder.path());
         wait_for_batches(&instance);
         std::thread::sleep(Duration::from_millis(37 * round));
-        child.kill().unwrap();
-        child.wait().unwrap();
+        process.kill();
         let now = rows(folder.path());
         assert_eq!(now[..last.len()], last, "an earlier row is gone");
         assert!(now.len() > last.len(), "nothing was stored");
         last = now;
-        let (verified, text) = verify(folder.path());
-        assert!(verified.status.success(), "{text}");
+        leasehold_on(folder.path(), "verify").expect_code(0);
     }
 }
 
@@ -252,7 +228,7 @@ fn all_that_was_shown_is_stored_after_a_kill() {
                 .revision(),
             _ => first_revision(process.0.stderr.as_mut().unwrap(), 1),
         };
-        drop(process);
+        process.kill();
         let stored = SledStore::open_existing(store_path(folder.path())).unwrap();
         let stored = stored.revision().unwrap();
         assert!(0 < shown && shown <= stored, "{path}: {shown} of {stored}");
@@ -265,12 +241,10 @@ fn stored_data_is_intact_after_store_faults() {
     let data = folder.path().join("data");
     let faults = "delay=1ms,fail=2,lose=5,corrupt=8";
     let arguments = ["--speed", "max", "--for", "5m", "--store-faults", faults];
-    let (run, text) = output(run(&data, &arguments));
-    assert!(run.status.success(), "{text}");
+    let text = outputs_of_run(&data, 0, &arguments);
     assert!(text.contains("500 of 500 partitions served"), "{text}");
     assert!(text.contains("read again"), "{text}");
-    let (verified, text) = verify(&data);
-    assert!(verified.status.success(), "{text}");
+    let text = leasehold_on(&data, "verify").expect_code(0).both_outputs();
     assert!(text.contains("no damage found"), "{text}");
 }
 
@@ -295,8 +269,7 @@ fn invalid_arguments_exit_with_code_2() {
         (&["stedy"], "did you mean `steady`?"),
         (&["missing.toml"], "can't read the scenario missing.toml"),
     ] {
-        let (refused, text) = output(run(&folder.path().join("none"), arguments));
-        assert_eq!(refused.status.code(), Some(2), "{arguments:?}: {text}");
+        let text = outputs_of_run(&folder.path().join("none"), 2, arguments);
         assert!(text.contains(hint), "{arguments:?}: {text}");
     }
     assert!(!folder.path().join("none").exists(), "nothing was made");
@@ -310,11 +283,9 @@ fn invalid_arguments_exit_with_code_2() {
         [&[file][..], &short, rest].concat()
     };
     let none = folder.path().join("none");
-    let (refused, text) = output(run(&none, &arguments(&[])));
-    assert_eq!(refused.status.code(), Some(2), "{text}");
+    let text = outputs_of_run(&none, 2, &arguments(&[]));
     assert!(text.contains("zones.toml: zones = 3, but naive"), "{text}");
-    let (done, text) = output(run(&none, &arguments(&["--format", "columnar"])));
-    assert_eq!(done.status.code(), Some(0), "{text}");
+    outputs_of_run(&none, 0, &arguments(&["--format", "columnar"]));
 }
 
 /// A limit for the size of files makes a write fail.
@@ -345,21 +316,12 @@ fn fail_write_and_open_again(tables: &str) {
         "max",
     ]);
     limited.args(["--format", "naive", "--layout", "full", "--for", "1d"]);
-    let (failed, output_text) = output(limited);
-    assert_eq!(failed.status.code(), Some(1), "{output_text}");
-    assert!(
-        output_text.contains("error: the store has failed"),
-        "{output_text}"
-    );
+    let text = run_command(&mut limited).expect_code(1).both_outputs();
+    assert!(text.contains("error: the store has failed"), "{text}");
     let arguments = ["--speed", "max", "--for", "10s", "--change-cluster"];
-    let (again, output_text) = output(run(&data, &arguments));
-    assert!(again.status.success(), "{output_text}");
-    assert!(
-        output_text.contains("500 of 500 partitions served"),
-        "{output_text}"
-    );
-    let (verified, text) = verify(&data);
-    assert!(verified.status.success(), "{text}");
+    let text = outputs_of_run(&data, 0, &arguments);
+    assert!(text.contains("500 of 500 partitions served"), "{text}");
+    leasehold_on(&data, "verify").expect_code(0);
 }
 
 fn copy_folder(from: &Path, to: &Path) {
@@ -379,8 +341,7 @@ fn leases_in_a_stored_directory_are_read() {
     let data = folder.path().join("data");
     copy_folder(&stored.join("store"), &store_path(&data));
 
-    let mut leases = program();
-    leases.args(["leases", "--json", "--data"]).arg(&data);
+    let leases = leasehold_on(&data, "leases --json");
     let expected = std::fs::read_to_string(stored.join("leases.json")).unwrap();
-    assert!(output(leases).1 == expected);
+    assert!(leases.both_outputs() == expected);
 }

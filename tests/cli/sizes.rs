@@ -11,8 +11,10 @@ use leasehold_scenario::Scenario;
 use leasehold_sim::Simulation;
 use serde_json::Value;
 
-use crate::queries::{failure, json, run, run_on, stored_cluster, text};
 use crate::support::cluster;
+use crate::support::command::{leasehold, leasehold_on};
+use crate::support::folders::stored_cluster;
+use crate::support::reports::assert_fits_80_columns;
 use crate::support::server::{TestServer, serve_simulation};
 
 /// 45 minutes from 2026-03-20 09:46:40. The rows before 10:20 are merged. The layout is full,
@@ -44,18 +46,12 @@ fn sum(items: &Value, field: &str) -> u64 {
 #[test]
 fn buckets_and_rows_cover_merged_history() {
     let (data, server) = merged_history();
-    let sizes = |flags: &str| {
-        let arguments: Vec<_> = ["sizes"]
-            .into_iter()
-            .chain(flags.split_whitespace())
-            .collect();
-        run_on(data.path(), &arguments)
-    };
-    let mut report = json(&sizes("--by 10m --json"));
+    let sizes = |flags: &str| leasehold_on(data.path(), &format!("sizes {flags}"));
+    let mut report = sizes("--by 10m --json").quiet_json();
     // The server has no present leases to measure.
     report.as_object_mut().unwrap().remove("formats").unwrap();
     let by_url = ["sizes", "--by", "10m", "--json", "--url", &server.url];
-    let mut served = json(&run(&by_url));
+    let mut served = leasehold(".", &by_url).quiet_json();
     served.as_object_mut().unwrap().remove("formats");
     assert_eq!(served, report);
     let summary = &report["summary"];
@@ -64,28 +60,29 @@ fn buckets_and_rows_cover_merged_history() {
     for field in ["stored_bytes", "naive_bytes", "bookkeeping_bytes"] {
         assert_eq!(summary[field], sum(&report["buckets"], field));
     }
-    let csv = text(&sizes("--by 10m --csv"));
+    let csv = sizes("--by 10m --csv").quiet_stdout();
     assert!(csv.starts_with("from,to,batches,") && csv.lines().count() == 7);
 
-    let single = json(&sizes("--json"));
+    let single = sizes("--json").quiet_json();
     let rows = single["rows"].as_array().unwrap().len();
     assert_eq!(single["summary"], *summary);
     let merged = single["merged"]["batches"].as_u64().unwrap();
     assert_eq!(summary["rows"], merged + rows as u64);
-    let csv = sizes("--csv");
-    assert!(failure(&csv, 0).contains("until 2026-03-20 10:19:5"));
-    assert_eq!(
-        String::from_utf8(csv.stdout).unwrap().lines().count(),
-        rows + 1
-    );
+    let csv = sizes("--csv").expect_code(0);
+    assert!(csv.stderr.contains("until 2026-03-20 10:19:5"));
+    assert_eq!(csv.stdout_text().lines().count(), rows + 1);
 
-    let table = text(&sizes(""));
+    let table = sizes("").quiet_stdout();
     for expected in ["2026-03-20 09:50  ", "█", "stored as columnar: "] {
         assert!(table.contains(expected), "{table}");
     }
     assert!(table.lines().count() <= 24, "{table}");
-    assert!(text(&sizes("--all")).contains("new and dropped tables"));
-    let mut recent = json(&sizes("--since 8m --until 2m --by 2m --json"));
+    assert!(
+        sizes("--all")
+            .quiet_stdout()
+            .contains("new and dropped tables")
+    );
+    let mut recent = sizes("--since 8m --until 2m --by 2m --json").quiet_json();
     recent.as_object_mut().unwrap().remove("formats");
     let response = ureq::get(format!("{}/v1/sizes?since=8m&until=2m&by=2m", server.url)).call();
     assert_eq!(
@@ -93,24 +90,22 @@ fn buckets_and_rows_cover_merged_history() {
         recent
     );
 
-    let table = text(&sizes("--by 5m"));
+    let table = sizes("--by 5m").quiet_stdout();
     let note = "until 2026-03-20 10:19:58 are merged, so buckets there span 10m";
     assert!(table.contains(note), "{table}");
-    let warning = String::from_utf8(sizes("--by 5m --csv").stderr).unwrap();
+    let warning = sizes("--by 5m --csv").stderr;
     assert!(warning.contains(note), "{warning}");
-    assert!(
-        table.lines().all(|line| line.chars().count() <= 80),
-        "{table}"
-    );
+    assert_fits_80_columns(&table);
 
-    let whole = json(&sizes(
-        "--since 2026-03-20T10:00 --until 2026-03-20T10:25 --by 1d --json",
-    ));
+    let whole =
+        sizes("--since 2026-03-20T10:00 --until 2026-03-20T10:25 --by 1d --json").quiet_json();
     assert_eq!(whole["summary"]["rows"], 600);
-    let inside = failure(&sizes("--since 2026-03-20T10:05 --by 1h"), 0);
+    let inside = sizes("--since 2026-03-20T10:05 --by 1h")
+        .expect_code(0)
+        .stderr;
     assert!(inside.contains("from 2026-03-20 10:00:0"), "{inside}");
     assert_eq!(
-        text(&sizes("--since 2027-01-01")),
+        sizes("--since 2027-01-01").quiet_stdout(),
         "No batch is stored in this range.\n"
     );
     for (flags, expected) in [
@@ -122,33 +117,32 @@ fn buckets_and_rows_cover_merged_history() {
         ("--by 1month", "such as 30d"),
         ("--since 1m --until 5m", "the range is empty"),
     ] {
-        let printed = failure(&sizes(flags), 2);
+        let printed = sizes(flags).expect_code(2).stderr;
         assert!(printed.contains(expected), "{printed}");
     }
-    let deleted = failure(&run_on(data.path(), &["leases", "--at", "30m"]), 1);
+    let deleted = leasehold_on(data.path(), &["leases", "--at", "30m"])
+        .expect_code(1)
+        .stderr;
     assert!(deleted.contains("is deleted"), "{deleted}");
 }
 
 #[test]
 fn tables_add_up_to_the_batch() {
     let data = stored_cluster();
-    let sizes = |arguments: &str| run_on(data.path(), &arguments.split(' ').collect::<Vec<_>>());
-    let all = json(&sizes("sizes --by table --json"));
+    let sizes = |arguments: &str| leasehold_on(data.path(), arguments);
+    let all = sizes("sizes --by table --json").quiet_json();
     let server = serve_simulation(120);
     assert_eq!(
-        json(&run(&[
-            "sizes",
-            "--by",
-            "table",
-            "--json",
-            "--url",
-            &server.url
-        ])),
+        leasehold(
+            ".",
+            &["sizes", "--by", "table", "--json", "--url", &server.url]
+        )
+        .quiet_json(),
         all
     );
 
-    let encoded = &json(&sizes("sizes --json"))["formats"]["bytes"];
-    let zone = json(&sizes("sizes zone/1 --json"));
+    let encoded = &sizes("sizes --json").quiet_json()["formats"]["bytes"];
+    let zone = sizes("sizes zone/1 --json").quiet_json();
     for answer in [&all, &zone] {
         for format in ["naive", "compact"] {
             let field = format!("{format}_bytes");
@@ -174,14 +168,30 @@ fn tables_add_up_to_the_batch() {
     );
 
     assert_eq!(
-        json(&sizes("sizes --by table --revision 8 --json"))["revision"],
+        sizes("sizes --by table --revision 8 --json").quiet_json()["revision"],
         8
     );
-    assert!(text(&sizes("sizes --by table")).contains("\n3 others "));
-    assert!(!text(&sizes("sizes --by table --all")).contains("others"));
+    assert!(
+        sizes("sizes --by table")
+            .quiet_stdout()
+            .contains("\n3 others ")
+    );
+    assert!(
+        !sizes("sizes --by table --all")
+            .quiet_stdout()
+            .contains("others")
+    );
     assert_eq!(
-        text(&sizes("sizes --by table --csv")).lines().count(),
+        sizes("sizes --by table --csv")
+            .quiet_stdout()
+            .lines()
+            .count(),
         1 + 13 + 2
     );
-    assert!(failure(&sizes("sizes table/99"), 1).contains("table/99 has no lease"));
+    assert!(
+        sizes("sizes table/99")
+            .expect_code(1)
+            .stderr
+            .contains("table/99 has no lease")
+    );
 }

@@ -1,22 +1,17 @@
 //! `leasehold store-bench`.
 
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 
 use leasehold_test_util::etcd::Etcd;
 use leasehold_test_util::{send_signal, wait_until};
 use serde_json::Value;
 
-use crate::support::program;
+use crate::support::command::{command, run_command, wait_for_outcome};
 
 fn store_bench(address: &str, arguments: &[&str]) -> Command {
-    let mut command = program();
-    command.args(["store-bench", "--store", address]);
-    command.args(arguments).env_remove("ETCDCTL_USER");
+    let mut command = command(".", &["store-bench", "--store", address]);
+    command.args(arguments);
     command
-}
-
-fn errors(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 /// Starts an etcd with a limit of 100 operations per transaction.
@@ -36,10 +31,8 @@ fn batches_are_measured_and_leave_no_data() {
     let server = start_etcd();
     // More size records than one transaction can delete.
     let few = ["--leases", "50,10000", "--renewals", "140", "--time", "0s"];
-    let output = store_bench(&server.address("bench"), &[&few[..], &["--json"]].concat())
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", errors(&output));
+    let output = run_command(store_bench(&server.address("bench"), &few).arg("--json"));
+    assert_eq!(output.code, 0, "{}", output.stderr);
     assert_is_empty(&server);
 
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -71,9 +64,9 @@ fn batches_are_measured_and_leave_no_data() {
 fn prefix_in_use_is_refused_and_unchanged() {
     let server = start_etcd();
     server.etcdctl(&["put", "bench/other", "theirs"]);
-    let output = store_bench(&server.address("bench"), &[]).output().unwrap();
-    assert_eq!(output.status.code(), Some(1));
-    assert!(errors(&output).contains("the prefix bench/ is in use"));
+    let output = run_command(&mut store_bench(&server.address("bench"), &[]));
+    assert_eq!(output.code, 1, "{output:?}");
+    assert!(output.stderr.contains("the prefix bench/ is in use"));
     assert!(output.stdout.is_empty());
     let there = server.etcdctl(&["get", "--prefix", "", "--print-value-only"]);
     assert_eq!(there, "theirs\n");
@@ -97,8 +90,12 @@ fn interrupted_benchmark_leaves_no_data() {
             .is_empty()
     });
     send_signal(running.id(), "INT");
-    let output = running.wait_with_output().unwrap();
-    assert_eq!(output.status.code(), Some(130), "{}", errors(&output));
-    assert!(errors(&output).contains("interrupted: removing all written keys"));
+    let output = wait_for_outcome(running);
+    assert_eq!(output.code, 130, "{}", output.stderr);
+    assert!(
+        output
+            .stderr
+            .contains("interrupted: removing all written keys")
+    );
     assert_is_empty(&server);
 }

@@ -1,16 +1,16 @@
 //! `leasehold store-bench --store sled`.
 
-use leasehold_test_util::{RunningProcess, send_signal, wait_until};
-use serde_json::Value;
+use leasehold_test_util::wait_until;
 
-use crate::backup::{command, failure_of, file_names, stdout_of};
+use crate::support::background::BackgroundProcess;
+use crate::support::command::{command, json_of, outputs_of};
+use crate::support::folders::file_names;
 
 #[test]
 fn batches_are_measured_and_leave_no_files() {
     let folder = tempfile::tempdir().unwrap();
     let arguments = "store-bench --store sled --leases 50 --renewals 2 --time 0s --json";
-    let report = stdout_of(folder.path(), &arguments.split(' ').collect::<Vec<_>>());
-    let report: Value = serde_json::from_str(&report).unwrap();
+    let report = json_of(folder.path(), 0, arguments);
     let ways = report["runs"][0]["ways"].as_array().unwrap();
     let renewals: Vec<_> = ways.iter().map(|way| way["renewals"].clone()).collect();
     assert_eq!(renewals, [2, 2, 2, 2]);
@@ -20,13 +20,13 @@ fn batches_are_measured_and_leave_no_files() {
     assert!(latency.is_sorted());
     assert!(file_names(folder.path()).is_empty());
 
-    let text = failure_of(
+    let text = outputs_of(
         folder.path(),
-        &["store-bench", "--store=sled", "--dir=x"],
         1,
+        &["store-bench", "--store=sled", "--dir=x"],
     );
     assert!(text.contains("can't create a directory in x"), "{text}");
-    failure_of(folder.path(), &["store-bench", "--store=memory"], 2);
+    outputs_of(folder.path(), 2, &["store-bench", "--store=memory"]);
 }
 
 #[test]
@@ -34,9 +34,9 @@ fn batches_are_measured_and_leave_no_files() {
 fn interrupted_benchmark_leaves_no_files() {
     let folder = tempfile::tempdir().unwrap();
     let arguments = ["store-bench", "--store=sled", "--renewals=100000"];
-    let mut bench = RunningProcess(command(folder.path(), &arguments).spawn().unwrap());
+    let mut bench = BackgroundProcess::start(&mut command(folder.path(), &arguments));
     wait_until("a store", || !file_names(folder.path()).is_empty());
-    send_signal(bench.0.id(), "INT");
-    assert_eq!(bench.0.wait().unwrap().code(), Some(130));
+    bench.signal("INT");
+    assert_eq!(bench.wait(), 130);
     assert!(file_names(folder.path()).is_empty());
 }

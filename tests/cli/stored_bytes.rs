@@ -8,9 +8,9 @@ use leasehold_test_util::send_signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::check::{folder, json, stdout_of};
+use crate::support::command::{command, json_of, stdout_of};
+use crate::support::folders::folder;
 use crate::support::processes::start_run;
-use crate::support::program;
 
 const RUN: &str = "run cluster.toml --speed max --listen 127.0.0.1:0";
 
@@ -75,7 +75,7 @@ impl Cluster {
     }
 
     fn json(&self, command: &str) -> Value {
-        json(self.folder.path(), 0, &format!("{command} --json"))
+        json_of(self.folder.path(), 0, &format!("{command} --json"))
     }
 
     /// Runs the cluster in its format into the directory `data`.
@@ -98,9 +98,8 @@ impl Cluster {
             "{RUN} {place} {} --lease-interval {}s --format {format} --layout full",
             self.size, self.lease_seconds
         );
-        let mut command = program();
-        command.current_dir(self.folder.path());
-        let (process, url, log) = start_run(command.args(arguments.split(' ')));
+
+        let (process, url, log) = start_run(&mut command(self.folder.path(), &arguments));
         // The server answers only after the announcement.
         ureq::get(format!("{url}/livez")).call().unwrap();
         // The announcement can still be in the queue of the log, which only a clean exit empties.
@@ -332,7 +331,7 @@ fn limit_is_exceeded_when_the_leases_get_older() {
     );
 
     stdout_of(path, 0, &format!("{RUN} --data old --for 36m"));
-    let rows = json(path, 0, "sizes --data old --since 3m --json")["rows"].take();
+    let rows = json_of(path, 0, "sizes --data old --since 3m --json")["rows"].take();
     let is_exceeded = |row: &Value| number(row, "record_bytes") > 6_800.0;
     let rows = rows.as_array().unwrap();
     assert!(!is_exceeded(&rows[0]) && is_exceeded(rows.last().unwrap()));

@@ -12,7 +12,8 @@ use leasehold_metastorage::store::{Metastorage, Transaction};
 use leasehold_stores::sled::SledStore;
 use serde_json::{Value, json};
 
-use crate::check::{folder, json, leasehold, stdout_of, text};
+use crate::support::command::{json_of, leasehold, stderr_of, stdout_of};
+use crate::support::folders::folder;
 
 const RUN: &str = "run --speed max --listen 127.0.0.1:0 --log error --data d";
 const UNUSUAL: &str =
@@ -20,14 +21,12 @@ const UNUSUAL: &str =
 
 /// Runs the cluster of the directory `d`. Returns the messages.
 fn run(folder: &Path, flags: &str) -> String {
-    let output = leasehold(folder, &format!("{RUN} {flags}"));
-    assert!(output.status.success(), "{output:?}");
-    text(&output.stderr)
+    stderr_of(folder, 0, &format!("{RUN} {flags}"))
 }
 
 /// The settings of a forecast for that directory.
 fn settings(folder: &Path, flags: &str) -> Value {
-    json(
+    json_of(
         folder,
         0,
         &format!("check --data d --do resign --for 1m --json{flags}"),
@@ -81,7 +80,7 @@ fn every_answer_shows_the_stored_settings() {
         assert!(settings.lines().all(|line| line.len() <= 80), "{settings}");
     }
     assert!(stdout_of(path, 0, "compare --tables 1 --all").contains("lease-interval 5s*"));
-    let crash = json(path, 0, "check --data d --do crash-node+node2 --json");
+    let crash = json_of(path, 0, "check --data d --do crash-node+node2 --json");
     // The rest of the lease and the skew, but not the wait of a new term.
     assert!(
         (20_000_000..21_000_000)
@@ -203,7 +202,7 @@ fn directory_of_an_earlier_build_is_refused_and_not_changed() {
     ] {
         let output = leasehold(path, command);
         assert!(
-            output.status.code() == Some(1) && text(&output.stderr).contains("of another build"),
+            output.code == 1 && output.stderr.contains("of another build"),
             "{output:?}"
         );
     }
@@ -225,11 +224,9 @@ fn setting_without_an_effect_is_refused() {
         )
         .unwrap();
         let output = leasehold(folder.path(), &format!("{command} --config my.toml"));
-        let error = text(&output.stderr);
+        let error = output.stderr;
         assert!(
-            output.status.code() == Some(2)
-                && error.contains("my.toml:2: ")
-                && error.contains("has no effect"),
+            output.code == 2 && error.contains("my.toml:2: ") && error.contains("has no effect"),
             "{error}"
         );
     }
@@ -252,7 +249,7 @@ fn repeating_operations_keep_their_schedule_until_they_are_ended() {
     }
     let refused = leasehold(path, &format!("{RUN} --nodes 2 --change-cluster --for 1s"));
     assert!(
-        text(&refused.stderr).contains("add --end-operations"),
+        refused.stderr.contains("add --end-operations"),
         "{refused:?}"
     );
     assert!(run(path, "--end-operations --for 1s").contains("remaining operations are dropped"));
@@ -311,6 +308,6 @@ fn continued_operation_goes_on_with_the_next_node() {
     fs::write(folder.path().join("my.toml"), scenario).unwrap();
     run(folder.path(), "my.toml --for 1m");
     run(folder.path(), "--for 1m");
-    let leases = json(folder.path(), 0, "leases --data d --holder node2 --json");
+    let leases = json_of(folder.path(), 0, "leases --data d --holder node2 --json");
     assert_eq!(leases["leases"], json!([]));
 }

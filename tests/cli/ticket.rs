@@ -3,22 +3,17 @@
 use std::fs;
 use std::path::Path;
 
-use leasehold_test_util::{RunningProcess, eventually, send_signal};
+use leasehold_test_util::eventually;
 use serde_json::{Value, json};
 
-use crate::check::{folder, json, leasehold, stdout_of, text};
-use crate::plan::SLOW_STORE;
+use crate::support::background::BackgroundProcess;
+use crate::support::command::{command, json_of, leasehold, stdout_of};
+use crate::support::flags::SLOW_STORE;
+use crate::support::folders::folder;
 use crate::support::processes::start_run;
-use crate::support::program;
+use crate::support::reports::assert_fits_80_columns;
 
 const RUN: &str = "run --tables 4 --speed max --for 1m --listen 127.0.0.1:0";
-
-fn assert_fits_80_columns(text: &str) {
-    assert!(
-        text.lines().all(|line| line.chars().count() <= 80),
-        "{text}"
-    );
-}
 
 /// The words of the first line that starts with `name`, after that name.
 fn cells<'a>(text: &'a str, name: &str) -> Vec<&'a str> {
@@ -30,7 +25,7 @@ fn cells<'a>(text: &'a str, name: &str) -> Vec<&'a str> {
 
 #[test]
 fn bench_says_that_its_batch_is_fitted_and_quotes_only_the_times_of_the_ticket() {
-    let report = stdout_of(Path::new("."), 0, "bench");
+    let report = stdout_of(".", 0, "bench");
     assert_fits_80_columns(&report);
     assert!(report.lines().count() <= 23, "{report}");
     assert!(report.starts_with("The workload reference, generated and fitted to"));
@@ -73,7 +68,7 @@ fn other_batches_have_no_figures_of_the_ticket_and_all_fits_80_columns() {
         "--workload restart-storm --lease-interval 20s --all",
         "--zones 2 --tables 1 --all",
     ] {
-        let report = stdout_of(Path::new("."), 0, &format!("compare {flags}"));
+        let report = stdout_of(".", 0, &format!("compare {flags}"));
         assert_fits_80_columns(&report);
         assert!(
             !report.contains("Java") && report.contains("columnar+zstd"),
@@ -89,7 +84,7 @@ fn other_batches_have_no_figures_of_the_ticket_and_all_fits_80_columns() {
         );
     }
     for flags in ["--brief", "--wide", "--steps --all", "--steps --sketches"] {
-        stdout_of(Path::new("."), 2, &format!("compare {flags}"));
+        stdout_of(".", 2, &format!("compare {flags}"));
     }
 }
 
@@ -97,8 +92,8 @@ fn other_batches_have_no_figures_of_the_ticket_and_all_fits_80_columns() {
 fn steps_lead_from_naive_to_compact() {
     let here = Path::new(".");
     let flags = "--tables 3 --nodes 12 --churn 20";
-    let steps = json(here, 0, &format!("compare {flags} --steps --json"));
-    let compared = json(here, 0, &format!("compare {flags} --json"));
+    let steps = json_of(here, 0, &format!("compare {flags} --steps --json"));
+    let compared = json_of(here, 0, &format!("compare {flags} --json"));
     let compact = &compared["formats"][2];
     assert_eq!(compact["format"], "compact");
     assert_eq!(compact["variant"], "compact-v1-tables-only");
@@ -127,7 +122,7 @@ fn csv_is_measured_without_its_gaps_and_their_cost_follows() {
     let folder = folder();
     let csv = |last: u32| format!("1,0,a,1700000000,\n1,{last},b,1700000001,NULL\n");
     fs::write(folder.path().join("dense.csv"), csv(1)).unwrap();
-    let dense = json(folder.path(), 0, "compare dense.csv --steps --json");
+    let dense = json_of(folder.path(), 0, "compare dense.csv --steps --json");
     assert_eq!(dense["gaps"], Value::Null);
     let dense_bytes = dense["compact_bytes"].as_u64().unwrap();
     // The last gap is too large for compact.
@@ -136,7 +131,7 @@ fn csv_is_measured_without_its_gaps_and_their_cost_follows() {
         (2_000_000_000, Value::Null),
     ] {
         fs::write(folder.path().join("gaps.csv"), csv(last)).unwrap();
-        let gaps = &json(folder.path(), 0, "compare gaps.csv --json")["gaps"];
+        let gaps = &json_of(folder.path(), 0, "compare gaps.csv --json")["gaps"];
         assert_eq!(gaps["partitions"], last - 1);
         assert_eq!(
             gaps["formats"]["compact"],
@@ -192,12 +187,12 @@ fn formats_of_ignite_store_whole_batches_unless_deltas_are_chosen() {
     ] {
         let folder = folder();
         let output = leasehold(folder.path(), format!("{RUN} {flags}").trim_end());
-        let messages = text(&output.stderr);
+        let messages = output.stderr;
         let forecast = "this run stores about 427.03 kB in 1m";
         assert_eq!(messages.contains(forecast), format == "naive", "{messages}");
         // The stored cluster continues in the same way, and needs no new snapshot.
         stdout_of(folder.path(), 0, RUN);
-        let sizes = json(folder.path(), 0, "sizes --json");
+        let sizes = json_of(folder.path(), 0, "sizes --json");
         assert_eq!(sizes["rows"][0]["format"], format, "{flags}");
         let summary = &sizes["summary"];
         assert_eq!(summary["deltas"] != 0, has_deltas, "{flags}");
@@ -219,7 +214,7 @@ fn layout_of_a_stored_cluster_follows_a_new_format() {
         ("", "columnar with a delta"),
         (" --format compact", "one compact batch"),
     ] {
-        let messages = text(&leasehold(folder.path(), &format!("{RUN}{flag}")).stderr);
+        let messages = leasehold(folder.path(), &format!("{RUN}{flag}")).stderr;
         assert!(
             messages.contains(&format!("{stored} every 2.5s")),
             "{messages}"
@@ -230,22 +225,16 @@ fn layout_of_a_stored_cluster_follows_a_new_format() {
 #[test]
 fn long_run_at_full_speed_says_how_much_it_will_store() {
     let folder = folder();
-    let mut command = program();
-    command.args("run --tables 10 --speed max --for 300d --listen 127.0.0.1:0".split(' '));
-    let log = folder.path().join("log");
-    command
-        .current_dir(folder.path())
-        .stderr(fs::File::create(&log).unwrap());
-    let mut child = command.spawn().unwrap();
+    let run = "run --tables 10 --speed max --for 300d --listen 127.0.0.1:0";
+    let mut process = BackgroundProcess::start(&mut command(folder.path(), run));
     let messages = eventually("the run has started", || {
-        let messages = fs::read_to_string(&log).unwrap();
+        let messages = process.stderr();
         messages
             .contains("driver is active")
             .then_some(messages)
             .ok_or("not yet")
     });
-    child.kill().unwrap();
-    child.wait().unwrap();
+    process.kill();
     let messages = messages.replace('\n', " ");
     assert!(
         messages.contains("stores about 22.76 GB in 300d")
@@ -260,7 +249,7 @@ fn repeated_warning_is_printed_once_unless_a_log_filter_is_given() {
     let scenario = "operation = [{ at = '20s', every = '1m', do = 'stall-store', for = '20s' }]";
     fs::write(folder.path().join("my.toml"), scenario).unwrap();
     let run = "run my.toml --tables 1 --store memory --speed max --for 3m --listen 127.0.0.1:0";
-    let messages = text(&leasehold(folder.path(), run).stderr);
+    let messages = leasehold(folder.path(), run).stderr;
     assert!(
         messages.contains("outage 1 began") && !messages.contains("outage 2 began"),
         "{messages}"
@@ -269,7 +258,7 @@ fn repeated_warning_is_printed_once_unless_a_log_filter_is_given() {
         messages.contains("warning, 3 times: outage … began"),
         "{messages}"
     );
-    let messages = text(&leasehold(folder.path(), &format!("{run} --log warn")).stderr);
+    let messages = leasehold(folder.path(), &format!("{run} --log warn")).stderr;
     assert_eq!(messages.matches(" began").count(), 3, "{messages}");
 }
 
@@ -278,7 +267,7 @@ fn summary_and_sizes_begin_with_the_same_result() {
     let folder = folder();
     let summary = stdout_of(folder.path(), 0, RUN);
     let table = stdout_of(folder.path(), 0, "sizes");
-    let sizes = json(folder.path(), 0, "sizes --json");
+    let sizes = json_of(folder.path(), 0, "sizes --json");
     let [naive, stored] =
         ["naive_bytes", "stored_bytes"].map(|name| sizes["summary"][name].as_f64().unwrap());
     assert!(summary.lines().take(2).eq(table.lines().take(2)), "{table}");
@@ -313,23 +302,21 @@ fn summary_and_sizes_begin_with_the_same_result() {
 #[cfg_attr(not(unix), ignore = "needs Unix")]
 fn summary_names_all_formats_of_the_run_as_sizes_does() {
     let folder = folder();
-    let [log, summary] = ["log", "summary"].map(|name| folder.path().join(name));
-    let mut command = program();
-    command
-        .args("run --tables 4 --speed 20 --listen 127.0.0.1:0".split(' '))
-        .current_dir(folder.path())
-        .stdout(fs::File::create(&summary).unwrap())
-        .stderr(fs::File::create(&log).unwrap());
-    let mut process = RunningProcess(command.spawn().unwrap());
+    let summary = folder.path().join("summary");
+    let mut run = command(
+        folder.path(),
+        "run --tables 4 --speed 20 --listen 127.0.0.1:0",
+    );
+    let mut process = BackgroundProcess::start(run.stdout(fs::File::create(&summary).unwrap()));
     let url = eventually("the run has started", || {
-        let messages = fs::read_to_string(&log).unwrap();
+        let messages = process.stderr();
         let (_, rest) = messages.split_once("listening on ").ok_or("not yet")?;
         let (url, _) = rest.split_once('\n').ok_or("not yet")?;
         Ok::<_, &str>(url.to_owned())
     });
     let wait_for = |forms: Value| {
         eventually("batches are stored", || {
-            let sizes = json(folder.path(), 0, "sizes --json");
+            let sizes = json_of(folder.path(), 0, "sizes --json");
             let is_stored = sizes["summary"]["stored_as"] == forms;
             is_stored.then_some(()).ok_or("not yet")
         });
@@ -339,8 +326,8 @@ fn summary_names_all_formats_of_the_run_as_sizes_does() {
         .send_json(json!({"format": "naive"}))
         .unwrap();
     wait_for(json!(["naive", "compact"]));
-    send_signal(process.0.id(), "INT");
-    process.0.wait().unwrap();
+    process.signal("INT");
+    process.wait();
 
     let summary = fs::read_to_string(&summary).unwrap();
     assert!(summary.contains(" as naive and compact: "), "{summary}");
@@ -352,8 +339,8 @@ fn summary_names_all_formats_of_the_run_as_sizes_does() {
 fn summary_as_json_has_the_sums_of_sizes() {
     for flags in ["--json", "--json --log-format json"] {
         let folder = folder();
-        let summary = json(folder.path(), 0, &format!("{RUN} {flags}"));
-        let sizes = json(folder.path(), 0, "sizes --json");
+        let summary = json_of(folder.path(), 0, &format!("{RUN} {flags}"));
+        let sizes = json_of(folder.path(), 0, "sizes --json");
         for field in ["rows", "stored_bytes", "naive_bytes", "stored_as"] {
             assert_eq!(summary["stored"][field], sizes["summary"][field], "{field}");
         }
@@ -367,9 +354,8 @@ fn summary_as_json_has_the_sums_of_sizes() {
 #[test]
 fn running_cluster_is_compared_and_has_samples_and_metrics() {
     let folder = folder();
-    let mut command = program();
     let run = "run --tables 4 --data mine --lease-interval 8s --listen 127.0.0.1:0";
-    let (_process, url, _) = start_run(command.current_dir(folder.path()).args(run.split(' ')));
+    let (_process, url, _) = start_run(&mut command(folder.path(), run));
     let get = |path: &str| {
         let mut response = ureq::get(format!("{url}{path}")).call().unwrap();
         response.body_mut().read_to_string().unwrap()
@@ -393,7 +379,7 @@ fn running_cluster_is_compared_and_has_samples_and_metrics() {
     for source in ["mine", "--data mine", &format!("--url {url}")] {
         let csv = stdout_of(folder.path(), 0, &format!("compare {source} --csv"));
         assert!(csv.contains("\n100,naive,17704,"), "{csv}");
-        let compared = json(folder.path(), 0, &format!("compare {source} --json"));
+        let compared = json_of(folder.path(), 0, &format!("compare {source} --json"));
         assert_eq!(compared["naive_bytes"], 17_704);
         assert_eq!(compared["writes_per_day"], 86_400.0 / 4.0);
         assert_eq!(compared["settings"]["assumed"], json!([]));
@@ -430,7 +416,7 @@ fn batch_that_ignite_misreads_is_reported() {
 fn forecast_restarts_lead_to_a_misread_batch_and_fewer_do_not() {
     let here = Path::new(".");
     let cluster = "--model ignite-3 --tables 4 --nodes 6 --drivers 1";
-    let plan = json(here, 0, &format!("plan {cluster} {SLOW_STORE} --json"));
+    let plan = json_of(here, 0, &format!("plan {cluster} {SLOW_STORE} --json"));
     assert_eq!(plan["restarts_until_misread"], 3);
     for (restarts, is_misread) in [(2, false), (3, true)] {
         let faults = (0..restarts)
@@ -440,7 +426,7 @@ fn forecast_restarts_lead_to_a_misread_batch_and_fewer_do_not() {
             "check {cluster}{faults} --do create-tables+count+2+at+31500ms --for 1m --json"
         );
         assert_eq!(
-            json(here, 0, &check)["misread_batches"] != 0,
+            json_of(here, 0, &check)["misread_batches"] != 0,
             is_misread,
             "{check}"
         );

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use crate::check::{folder, json, leasehold, stdout_of, text};
+use crate::support::command::{json_of, leasehold, stdout_of};
+use crate::support::folders::folder;
 
 const RUN: &str = "run --speed max --for 1s --listen 127.0.0.1:0 --tables 1";
 
@@ -13,8 +14,8 @@ const RUN: &str = "run --speed max --for 1s --listen 127.0.0.1:0 --tables 1";
 fn follow_advice(folder: &Path, command: &str, flags: &str, file: &str) {
     fs::write(folder.join("my.toml"), file).unwrap();
     let output = leasehold(folder, format!("{command} --config my.toml {flags}").trim());
-    let error = text(&output.stderr);
-    assert_eq!(output.status.code(), Some(2), "{command}: {error}");
+    let error = output.stderr;
+    assert_eq!(output.code, 2, "{command}: {error}");
     let (_, advice) = error.split_once("This works:").expect(&error);
     for proposal in advice.split("Or this:") {
         let mut file: BTreeMap<_, _> = file.split_once(" = ").into_iter().collect();
@@ -73,7 +74,7 @@ fn each_command_accepts_the_timings_that_it_proposes() {
         follow_advice(path, command, flags, file);
     }
     // In a forecast, `max-skew` must also cover the clocks.
-    let error = text(&leasehold(path, "plan --lease-interval 2s --clock-skew 200ms").stderr);
+    let error = leasehold(path, "plan --lease-interval 2s --clock-skew 200ms").stderr;
     assert!(!error.contains("--max-skew 150ms"), "{error}");
     assert!(error.contains("--lease-interval 3750ms"), "{error}");
 }
@@ -85,7 +86,7 @@ fn compare_takes_any_lease_interval() {
     let file = "lease-interval = '200ms'\nmax-skew = '1h'\ndetection = '1d'";
     fs::write(path.join("my.toml"), file).unwrap();
     let command = "compare --tables 1 --partitions 1 --all";
-    let report = json(path, 0, &format!("{command} --config my.toml --json"));
+    let report = json_of(path, 0, &format!("{command} --config my.toml --json"));
     assert_eq!(report["settings"]["values"]["lease-interval"], "200ms");
     stdout_of(path, 0, &format!("{command} --lease-interval 1ms"));
     stdout_of(path, 2, &format!("{command} --lease-interval 0s"));

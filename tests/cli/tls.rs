@@ -1,26 +1,6 @@
 //! TLS between commands, instances and nodes.
 
-use std::path::Path;
-use std::process::Command;
-
-use crate::support::program;
-
-pub fn leasehold(directory: &Path, arguments: &str) -> Command {
-    let mut command = program();
-    command
-        .current_dir(directory)
-        .args(arguments.split_whitespace());
-    command
-}
-
-/// Checks the exit code of a command, and a part of its outputs.
-#[track_caller]
-pub fn assert_output(directory: &Path, arguments: &str, code: i32, part: &str) {
-    let output = leasehold(directory, arguments).output().unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert_eq!(output.status.code(), Some(code), "{arguments}: {text}");
-    assert!(text.contains(part), "{arguments}: {text}");
-}
+use crate::support::command::assert_output;
 
 #[test]
 fn plain_text_beyond_loopback_warns() {
@@ -28,22 +8,25 @@ fn plain_text_beyond_loopback_warns() {
     let path = directory.path();
     std::fs::write(path.join("token"), "0123456789abcdef").unwrap();
     let run = "run --store memory --tables 1 --speed max --for 1s --listen 0.0.0.0:0";
-    assert_output(path, &format!("{run} --token-file token"), 0, "plain text");
+    assert_output(path, 0, &format!("{run} --token-file token"), "plain text");
     let query = "sizes --url http://0.0.0.0:1 --token-file token";
-    assert_output(path, query, 1, "plain text");
+    assert_output(path, 1, query, "plain text");
 }
 
 mod enabled {
     use std::net::TcpStream;
+    use std::path::Path;
+    use std::process::Command;
 
     use leasehold_embed::http_client::{BlockingHttpClient, HttpClient, ServerUrl};
     use leasehold_embed::tls::{Tls, TlsFiles};
     use leasehold_test_util::{TIMEOUT, wait_until};
     use tempfile::TempDir;
 
-    use super::*;
-    use crate::access::{SMALL_CLUSTER, assert_role_on_every_route, status};
+    use crate::support::command::{assert_output, command};
+    use crate::support::flags::SMALL_CLUSTER;
     use crate::support::processes::{Node, start_run};
+    use crate::support::roles::{assert_role_on_every_route, status};
 
     /// Creates the authorities `ca` and `other-ca`, and certificates of both.
     fn certificates() -> TempDir {
@@ -88,7 +71,7 @@ mod enabled {
 
     fn run(directory: &Path, name: &str, more: &str) -> Command {
         let arguments = format!("run --tables 1 --listen 127.0.0.1:0 {} {more}", flags(name));
-        leasehold(directory, &arguments)
+        command(directory, &arguments)
     }
 
     #[test]
@@ -100,22 +83,22 @@ mod enabled {
         // A handshake that never starts blocks no other.
         let _silent = TcpStream::connect(url.strip_prefix("https://").unwrap()).unwrap();
         let backup = |flags: &str| format!("backup --force copy --url {url} {flags}");
-        assert_output(path, &backup("--trusted-ca-file ca.pem"), 0, "copy has");
+        assert_output(path, 0, &backup("--trusted-ca-file ca.pem"), "copy has");
         assert_output(
             path,
-            &backup("--trusted-ca-file other-ca.pem"),
             1,
+            &backup("--trusted-ca-file other-ca.pem"),
             "no CA of --trusted-ca-file",
         );
-        assert_output(path, &backup(""), 2, "requires --trusted-ca-file");
+        assert_output(path, 2, &backup(""), "requires --trusted-ca-file");
         assert_output(
             path,
-            &backup("").replace("https", "http"),
             1,
+            &backup("").replace("https", "http"),
             "may require https://",
         );
         let wrong_name = backup("--trusted-ca-file ca.pem").replace("127.0.0.1", "localhost");
-        assert_output(path, &wrong_name, 1, "not valid for name");
+        assert_output(path, 1, &wrong_name, "not valid for name");
     }
 
     #[test]
@@ -132,8 +115,8 @@ mod enabled {
         ] {
             assert_output(
                 path,
-                &format!("import --data mine --ignite {url} {flags}"),
                 code,
+                &format!("import --data mine --ignite {url} {flags}"),
                 why,
             );
         }
@@ -146,14 +129,14 @@ mod enabled {
         let path = directory.path();
         let (_process, url, _) = start_run(&mut run(path, "server", "--client-cert-auth"));
         let sizes = |flags: &str| format!("sizes --json --url {url} {flags}");
-        assert_output(path, &sizes(&flags("node1")), 0, "rows");
+        assert_output(path, 0, &sizes(&flags("node1")), "rows");
         assert_output(
             path,
-            &sizes("--trusted-ca-file ca.pem"),
             1,
+            &sizes("--trusted-ca-file ca.pem"),
             "requires --cert-file",
         );
-        assert_output(path, &sizes(&flags("stranger")), 1, "does not trust the CA");
+        assert_output(path, 1, &sizes(&flags("stranger")), "does not trust the CA");
     }
 
     #[test]
@@ -162,7 +145,7 @@ mod enabled {
         let directory = certificates();
         let _instance = start_run(&mut run(directory.path(), "named", "--client-cert-auth"));
         let data = directory.path().join("leasehold-data");
-        assert_output(&data, "sizes --json --data .", 0, "rows");
+        assert_output(&data, 0, "sizes --json --data .", "rows");
     }
 
     #[test]
@@ -174,15 +157,15 @@ mod enabled {
             "driver --store memory --tables 1 --nodes 1 --listen 127.0.0.1:0 --client-cert-auth {}",
             flags("server")
         );
-        let (_driver, url, _) = start_run(&mut leasehold(path, &driver));
+        let (_driver, url, _) = start_run(&mut command(path, &driver));
         let node = |name| {
             format!(
                 "node --name {name} --driver {url} --client-cert-auth {}",
                 flags("node1")
             )
         };
-        assert_output(path, &node("node2"), 1, "node1, not for `node2`");
-        let _node = start_run(&mut leasehold(path, &node("node1")));
+        assert_output(path, 1, &node("node2"), "node1, not for `node2`");
+        let _node = start_run(&mut command(path, &node("node1")));
         let client = BlockingHttpClient::new(None, &load(path, "node1"), TIMEOUT).unwrap();
         // The driver fetches the second from the node's server.
         for (path, part) in [
@@ -203,9 +186,9 @@ mod enabled {
         let path = directory.path();
         std::fs::write(path.join("token"), "0123456789abcdef").unwrap();
         std::fs::write(path.join("rows.csv"), "1,a,1\n1,b,2\n").unwrap();
-        let start = |command: &str, name| {
+        let start = |arguments: &str, name| {
             let access = format!("--client-cert-auth --token-file token {}", flags(name));
-            start_run(&mut leasehold(path, &format!("{command} {access}")))
+            start_run(&mut command(path, &format!("{arguments} {access}")))
         };
         let (_driver, url, _) = start(
             "driver --store memory --tables 1 --nodes 1 --listen 127.0.0.1:0",
@@ -222,11 +205,11 @@ mod enabled {
             })
         });
         let replay = format!("replay rows.csv --url {url} {}", flags("named"));
-        assert_output(path, &replay, 1, "--token-file");
+        assert_output(path, 1, &replay, "--token-file");
         assert_output(
             path,
-            &format!("{replay} --token-file token"),
             0,
+            &format!("{replay} --token-file token"),
             "2 counted",
         );
     }
@@ -240,7 +223,7 @@ mod enabled {
             "driver {SMALL_CLUSTER} --client-cert-auth {}",
             flags("server")
         );
-        let (_driver, url, _) = start_run(&mut leasehold(path, &driver));
+        let (_driver, url, _) = start_run(&mut command(path, &driver));
         for (name, role) in [
             ("named", "reader"),
             ("reader", "reader"),
@@ -355,7 +338,7 @@ mod enabled {
             ("--trusted-ca-file ca.pem", "", "requires --trusted-ca-file"),
         ] {
             let arguments = format!("run {}", flags("server").replace(old, new));
-            assert_output(path, &arguments, 2, error);
+            assert_output(path, 2, &arguments, error);
         }
         for (arguments, error) in [
             ("run --client-cert-auth", "requires --cert-file"),
@@ -366,7 +349,7 @@ mod enabled {
                 "use https://",
             ),
         ] {
-            assert_output(path, arguments, 2, error);
+            assert_output(path, 2, arguments, error);
         }
         assert!(!path.join("leasehold-data").exists());
     }

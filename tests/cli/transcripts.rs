@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use leasehold_test_util::golden::golden_file;
 
-use crate::support::program;
+use crate::support::command::leasehold;
 
 fn files() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("sims/transcripts");
@@ -19,10 +19,8 @@ fn files() -> Vec<PathBuf> {
 fn rerun(text: &str) -> String {
     let command = text.lines().next().unwrap();
     let arguments = command.strip_prefix("$ leasehold ").expect("a command");
-    let output = program().args(arguments.split(' ')).output().unwrap();
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command}: {error}");
-    format!("{command}\n{}", String::from_utf8(output.stdout).unwrap())
+    let output = leasehold(".", &arguments.split(' ').collect::<Vec<_>>()).expect_code(0);
+    format!("{command}\n{}", output.stdout_text())
 }
 
 #[test]

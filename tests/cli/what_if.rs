@@ -8,7 +8,8 @@ use leasehold::{Format, Lease, LeaseBatch, encode};
 use leasehold_format::model::time::MILLISECOND;
 use tempfile::TempDir;
 
-use crate::check::{folder, json, leasehold, stdout_of, text};
+use crate::support::command::{json_of, leasehold, stdout_of};
+use crate::support::folders::folder;
 
 const RUN: &str = "run --speed max --for 30s --listen 127.0.0.1:0 --data mine";
 
@@ -72,7 +73,7 @@ fn crash_affects_exactly_the_partitions_of_the_node() {
         for lease in before.iter().filter(|lease| *lease.holder_name == *node) {
             *expected.entry(i64::from(lease.group.object())).or_insert(0) += 1;
         }
-        let report = json(
+        let report = json_of(
             folder.path(),
             0,
             &format!("check --data mine --do crash-node+{node} --balance off --seeds 3 --json"),
@@ -152,7 +153,7 @@ fn leases_in_every_state_can_be_continued() {
     for (model, max_us) in [("leasehold", 2_000_000), ("ignite-3", 2_500_000)] {
         let check = format!("check --data mine --model {model}");
         stdout_of(folder.path(), 0, &format!("{check} small.toml --seeds 20"));
-        let measures = &json(
+        let measures = &json_of(
             folder.path(),
             0,
             &format!("{check} steady --for 20s --json"),
@@ -197,7 +198,7 @@ fn forecast_of_a_day_allows_for_leases_that_get_older() {
     let folder = ignite();
     fs::write(folder.path().join("day.toml"), "duration = '24h'").unwrap();
     let run = |command: &str| {
-        json(
+        json_of(
             folder.path(),
             0,
             &format!("{command} day.toml --data mine --lease-interval 1m --json"),
@@ -251,11 +252,11 @@ fn expectations_decide_the_exit_code() {
             "check my.toml --tables 1 --format columnar --for 1m --seeds 2",
         );
         assert_eq!(
-            output.status.code(),
-            Some(i32::from(!error.is_empty())),
+            output.code,
+            i32::from(!error.is_empty()),
             "{file}\n{output:?}"
         );
-        assert!(text(&output.stderr).contains(error), "{file}\n{output:?}");
+        assert!(output.stderr.contains(error), "{file}\n{output:?}");
     }
 }
 
@@ -263,7 +264,7 @@ fn expectations_decide_the_exit_code() {
 #[ignore = "slow"]
 fn built_in_scenarios_meet_their_expectations() {
     let folder = folder();
-    for scenario in json(folder.path(), 0, "scenarios --json")
+    for scenario in json_of(folder.path(), 0, "scenarios --json")
         .as_array()
         .unwrap()
     {
@@ -279,7 +280,7 @@ fn built_in_scenarios_meet_their_expectations() {
         } else {
             ""
         };
-        let report = json(
+        let report = json_of(
             folder.path(),
             0,
             &format!("check my.toml --seeds 1..2{shortened} --json"),

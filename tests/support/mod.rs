@@ -3,15 +3,24 @@
 
 #![allow(dead_code, reason = "each binary uses a part")]
 
+pub mod background;
 pub mod browser;
 pub mod cluster;
+pub mod command;
 pub mod exchange;
+pub mod flags;
+pub mod folders;
+pub mod ignite;
 pub mod live;
 pub mod load;
 pub mod processes;
+pub mod reports;
+pub mod roles;
 pub mod server;
 pub mod slow_clients;
 pub mod stall;
+#[cfg(target_os = "linux")]
+pub mod terminal;
 
 use std::path::Path;
 use std::process::{Child, Command};
@@ -61,10 +70,11 @@ fn catch_ignored_signals() {
 /// Waits until a `leasehold run` process has written its instance file.
 pub fn wait_for_instance(data: &Path, process: &mut Child) -> recovery::Instance {
     eventually("the process writes its instance file", || {
-        assert!(
-            process.try_wait().unwrap().is_none(),
-            "the process has ended"
-        );
+        if let Some(status) = process.try_wait().unwrap() {
+            let stderr = process.stderr.take().map(std::io::read_to_string);
+            let stderr = stderr.and_then(Result::ok).unwrap_or_default();
+            panic!("process {} ended with {status}\n{stderr}", process.id());
+        }
         let instance = recovery::Instance::read(data);
         let instance = instance.filter(|instance| instance.pid == process.id());
         instance.ok_or("there is none")

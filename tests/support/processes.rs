@@ -9,7 +9,7 @@ use leasehold_daemon::status::Status;
 use leasehold_test_util::{RunningProcess, eventually, send_signal};
 use serde_json::{Value, json};
 
-use super::program;
+use super::command::{command, run_command};
 
 /// Short timings keep the tests fast.
 const SCENARIO: &str = "
@@ -38,18 +38,21 @@ pub fn start_run(command: &mut Command) -> (RunningProcess, String, JoinHandle<V
     let stderr = BufReader::new(child.stderr.take().unwrap());
     let lines = stderr.lines().map_while(Result::ok);
     let mut lines = lines.inspect(|line| println!("driver: {line}"));
+    let mut process = RunningProcess(child);
     let url = lines.find_map(|line| Some(line.split_once("listening on ")?.1.to_owned()));
+    let Some(url) = url else {
+        let status = process.0.wait().unwrap();
+        panic!("{command:?} ended with {status} before it listened");
+    };
     let log = std::thread::spawn(move || lines.collect());
-    (RunningProcess(child), url.unwrap(), log)
+    (process, url, log)
 }
 
 /// Creates the cluster for a driver with these flags, unless it exists. Removes the flags for its
 /// size.
 fn initialize(config: &std::path::Path, flags: &mut Vec<&str>) {
-    let mut init = program();
-    init.env_remove("ETCDCTL_USER")
-        .args(["init", "--config"])
-        .arg(config);
+    let mut init = command(".", "init --config");
+    init.arg(config);
     let is_place = |pair: &&[&str]| {
         [
             "--store",
@@ -69,9 +72,9 @@ fn initialize(config: &std::path::Path, flags: &mut Vec<&str>) {
     {
         init.args(flags.drain(at..at + 2));
     }
-    let output = init.output().unwrap();
+    let output = run_command(&mut init);
     assert!(
-        output.status.success() || String::from_utf8_lossy(&output.stderr).contains("already"),
+        output.code == 0 || output.stderr.contains("already"),
         "{output:?}"
     );
 }
@@ -107,9 +110,8 @@ impl Instance {
         if more.contains(&"--store") && !more.contains(&"memory") {
             initialize(scenario.path(), &mut more);
         }
-        let mut command = program();
-        command.env_remove("ETCDCTL_USER");
-        command.args(["driver", "--config"]).arg(scenario.path());
+        let mut command = command(".", "driver --config");
+        command.arg(scenario.path());
         command.arg("--listen");
         command.arg(url.strip_prefix("http://").unwrap());
         if !more.contains(&"--store") {
@@ -178,8 +180,7 @@ impl Instance {
     }
 
     pub fn kill(&mut self) {
-        self.process.0.kill().unwrap();
-        self.process.0.wait().unwrap();
+        self.process.kill();
     }
 }
 
@@ -196,8 +197,7 @@ impl Node {
     }
 
     pub fn start_at(url: &str, name: &str, more: &[&str]) -> Self {
-        let mut command = program();
-        command.args(["node", "--driver", url, "--name", name]);
+        let mut command = command(".", &["node", "--driver", url, "--name", name]);
         command.args(["--log-format", "json"]).args(more);
         command.stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
@@ -265,15 +265,21 @@ impl Node {
         send_signal(self.id(), name);
     }
 
-    /// Waits until the process has ended. Returns its exit code and its log.
-    pub fn wait(&mut self) -> (Option<i32>, String) {
-        let status = eventually("the process ends", || {
+    /// Kills the process, and waits until it has ended.
+    pub fn kill(&mut self) {
+        self.process.kill();
+    }
+
+    /// Waits until the process has ended. Returns its exit code and its log. Fails the test if a
+    /// signal has killed the process.
+    pub fn wait(&mut self) -> (i32, String) {
+        eventually("the process ends", || {
             let ended = self.process.0.try_wait().unwrap();
             ended.ok_or_else(|| self.lines().join("\n"))
         });
         if let Some(reader) = self.reader.take() {
             reader.join().unwrap();
         }
-        (status.code(), self.lines().join("\n"))
+        (self.process.wait(), self.lines().join("\n"))
     }
 }

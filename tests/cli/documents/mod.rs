@@ -4,7 +4,6 @@
 mod comparison;
 mod links;
 mod session;
-pub mod terminal;
 
 use std::collections::BTreeSet;
 use std::fs;

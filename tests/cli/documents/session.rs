@@ -9,8 +9,9 @@ use leasehold_test_util::TIMEOUT;
 use tempfile::TempDir;
 
 use super::comparison::{INTERRUPT, Varying, corrected, matches};
-use super::terminal::TerminalCommand;
+use crate::support::ignite::serve_recorded;
 use crate::support::program;
+use crate::support::terminal::TerminalCommand;
 
 /// The ports of the documents without their last digit. `leasehold run` has 7117. Another process
 /// may use them, so the commands get other ones.
@@ -108,7 +109,8 @@ impl Session {
             shorten(command)
         };
         let mut process = self.start(&shortened);
-        let code = process.wait(HANG_TIMEOUT);
+        let status = process.wait(HANG_TIMEOUT);
+        let code = status.and_then(|status| status.code());
         let output = self.screen(&process);
         let fails = expected.iter().any(|line| line.starts_with("error: "));
         let exit_code_is_right = code.is_some_and(|code| (code != 0) == fails);
@@ -116,13 +118,13 @@ impl Session {
             return Ok(());
         }
         Err(Failure {
-            reason: match code {
+            reason: match status {
                 None => format!(
-                    "the command was killed, or has not ended after {} s",
+                    "the command has not ended after {} s",
                     HANG_TIMEOUT.as_secs()
                 ),
                 Some(_) if exit_code_is_right => OTHER_OUTPUT.to_owned(),
-                Some(code) => format!("exit code {code}"),
+                Some(status) => format!("the command has ended with {status}"),
             },
             output: corrected(expected, &output, varying),
             exit_code_is_right,
@@ -147,9 +149,10 @@ impl Session {
                 && TcpStream::connect(format!("127.0.0.1{}7", self.ports)).is_ok();
         }
         let has_ended = !process.is_running();
+        let mut status = None;
         if interrupt.is_some() || has_ended {
             process.interrupt();
-            process.wait(TIMEOUT);
+            status = process.wait(TIMEOUT);
             output = self.screen(&process);
             is_right &= matches(expected, &output, Varying::All);
         } else {
@@ -160,10 +163,11 @@ impl Session {
             return Ok(());
         }
         Err(Failure {
-            reason: if has_ended {
-                "the command has ended".to_owned()
-            } else {
-                OTHER_OUTPUT.to_owned()
+            reason: match status {
+                Some(status) if has_ended || status.code().is_none() => {
+                    format!("the command has ended with {status}")
+                }
+                _ => OTHER_OUTPUT.to_owned(),
             },
             output: corrected(expected, &output, Varying::All),
             exit_code_is_right: !has_ended,
@@ -190,7 +194,7 @@ impl Session {
         let has = |flags: &[&str]| flags.iter().any(|flag| command.contains(flag));
         let mut command = command.replace(DOCUMENTED_PORTS, &self.ports);
         if has(&[DOCUMENTED_IGNITE]) {
-            command = command.replace(DOCUMENTED_IGNITE, &crate::ignite::serve_recorded("three"));
+            command = command.replace(DOCUMENTED_IGNITE, &serve_recorded("three"));
         }
         if !has(&["--listen"]) {
             for server in ["leasehold run", "leasehold driver"] {

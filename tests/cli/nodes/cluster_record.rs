@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use leasehold_daemon::status::NodeState;
 use leasehold_test_util::eventually;
 
-use crate::plan::SLOW_STORE;
-use crate::queries::{run, text};
+use crate::support::command::leasehold;
+use crate::support::flags::SLOW_STORE;
 use crate::support::processes::{Instance, Node};
 
 #[test]
@@ -37,7 +37,10 @@ fn forecast_names_the_partitions_that_three_dead_nodes_leave_unserved() {
         "--do",
         "crash-node f",
     ];
-    let forecast = run(&[&["check", "--url", &driver.url, "--json"], &crashes[..]].concat());
+    let forecast = leasehold(
+        ".",
+        &[&["check", "--url", &driver.url, "--json"], &crashes[..]].concat(),
+    );
     let forecast: serde_json::Value = serde_json::from_slice(&forecast.stdout).unwrap();
     let objects = forecast["measures"]["affected_objects"]
         .as_array()
@@ -48,9 +51,9 @@ fn forecast_names_the_partitions_that_three_dead_nodes_leave_unserved() {
         .map(|object| object["object_id"].as_i64().unwrap())
         .collect();
     assert!(!expected.is_empty());
-    let plan = run(&["plan", "--all", SLOW_STORE, "--url", &driver.url]);
+    let plan = leasehold(".", &["plan", "--all", SLOW_STORE, "--url", &driver.url]);
     assert!(
-        plan.status.success() && String::from_utf8_lossy(&plan.stdout).contains("nodes 6 "),
+        plan.code == 0 && plan.stdout_text().contains("nodes 6 "),
         "{plan:?}"
     );
 
@@ -90,14 +93,11 @@ fn drain_and_settings_survive_a_kill_and_a_simulated_run() {
                 .count()
                 == 2
     });
-    text(&run(&[
-        "nodes",
-        "drain",
-        "b",
-        "--no-wait",
-        "--url",
-        &driver.url,
-    ]));
+    leasehold(
+        ".",
+        &["nodes", "drain", "b", "--no-wait", "--url", &driver.url],
+    )
+    .quiet_stdout();
     driver.kill();
     drop(nodes);
 
@@ -105,24 +105,23 @@ fn drain_and_settings_survive_a_kill_and_a_simulated_run() {
     let [backup, copy] =
         ["backup", "copy"].map(|name| other_folder.path().join(name).display().to_string());
     let copy_store = ["--store", "sled", "--data", &copy];
-    assert!(
-        run(&["backup", &backup, "--data", store[3]])
-            .status
-            .success()
-    );
-    assert!(
-        run(&["restore", &backup, "--data", &copy, "--new-cluster-id"])
-            .status
-            .success()
-    );
+    leasehold(".", &["backup", &backup, "--data", store[3]]).expect_code(0);
+    leasehold(
+        ".",
+        &["restore", &backup, "--data", &copy, "--new-cluster-id"],
+    )
+    .expect_code(0);
     // Only the copy may be simulated.
     for (store, exit_code) in [(store, 1), (copy_store, 0)] {
-        let output = run(&[
-            &["run", "--for", "1s", "--listen", "127.0.0.1:0"],
-            &store[..],
-        ]
-        .concat());
-        assert_eq!(output.status.code(), Some(exit_code), "{output:?}");
+        let output = leasehold(
+            ".",
+            &[
+                &["run", "--for", "1s", "--listen", "127.0.0.1:0"],
+                &store[..],
+            ]
+            .concat(),
+        );
+        assert_eq!(output.code, exit_code, "{output:?}");
         let driver = Instance::start(&store);
         driver.until("b is draining", |status| {
             status

@@ -1,20 +1,20 @@
 //! `leasehold init`, the id of a cluster, and its generations.
 
-use crate::queries::{failure, json, run, text};
+use crate::support::command::{command, leasehold, run_command, stderr_of};
 use crate::support::processes::{Instance, Node, start_run};
-use crate::support::program;
 
 #[test]
 fn driver_waits_until_its_cluster_is_created_once() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().to_str().unwrap();
     assert!(
-        failure(&run(&["driver", "--tables", "1", "--data", data]), 2)
+        stderr_of(".", 2, &["driver", "--tables", "1", "--data", data])
             .contains("`leasehold init --tables 1`")
     );
     // What `run` has stored is no cluster for a driver.
-    assert!(
-        run(&[
+    leasehold(
+        ".",
+        &[
             "run",
             "--tables",
             "1",
@@ -23,13 +23,14 @@ fn driver_waits_until_its_cluster_is_created_once() {
             "--listen",
             "127.0.0.1:0",
             "--data",
-            data
-        ])
-        .status
-        .success()
-    );
-    let (_driver, url, _) =
-        start_run(program().args(["driver", "--listen", "127.0.0.1:0", "--data", data]));
+            data,
+        ],
+    )
+    .expect_code(0);
+    let (_driver, url, _) = start_run(&mut command(
+        ".",
+        &["driver", "--listen", "127.0.0.1:0", "--data", data],
+    ));
     let node = Node::start_at(&url, "a", &[]);
     node.until("it logs the reason", |line| {
         line.to_string().contains("leasehold init")
@@ -51,12 +52,12 @@ fn driver_waits_until_its_cluster_is_created_once() {
         );
     }
 
-    let cluster = json(&run(&["init", "--nodes", "1", "--json", "--url", &url]));
+    let cluster = leasehold(".", &["init", "--nodes", "1", "--json", "--url", &url]).quiet_json();
     node.until("it follows", |line| {
         line["cluster"] == cluster["cluster_id"]
     });
     node.until("it serves", |line| line["groups"] == 25);
-    assert!(failure(&run(&["init", "--data", data]), 1).contains("already"));
+    assert!(stderr_of(".", 1, &["init", "--data", data]).contains("already"));
 }
 
 #[test]
@@ -70,7 +71,7 @@ fn node_follows_only_the_cluster_of_its_flag() {
         .to_string();
     let (code, log) = Node::start(&drivers[0], "a", &["--cluster-id", &id]).wait();
     assert!(
-        code == Some(1) && log.contains(&format!("the node of cluster {id}")),
+        code == 1 && log.contains(&format!("the node of cluster {id}")),
         "{log}"
     );
     let _node = Node::start(
@@ -90,19 +91,20 @@ fn lost_cluster_is_brought_back_only_after_a_confirmation() {
     let mut driver = Instance::start(&["--store", "sled", "--data", &first, "--nodes", "1"]);
     let _node = Node::start(&driver, "a", &[]);
     let mut last = driver.until_held().cluster.unwrap();
-    text(&run(&["backup", &backup, "--url", &driver.url]));
+    leasehold(".", &["backup", &backup, "--url", &driver.url]).quiet_stdout();
     let id = last.id.to_string();
     for (data, command) in [
         (&second, &["restore", &backup][..]),
         (&third, &["init", "--tables", "1", "--cluster-id", &id]),
     ] {
         driver.kill();
-        assert!(failure(&run(&[command, &["--data", data]].concat()), 2).contains("--yes"));
+        assert!(stderr_of(".", 2, &[command, &["--data", data]].concat()).contains("--yes"));
         assert!(!std::path::Path::new(data).exists());
         assert!(
-            failure(
-                &run(&[command, &["--data", data, "--yes", "--longest-lease", "2s"]].concat()),
-                0
+            stderr_of(
+                ".",
+                0,
+                &[command, &["--data", data, "--yes", "--longest-lease", "2s"]].concat()
             )
             .contains("no --lease-interval above 2s")
         );
@@ -121,22 +123,26 @@ fn restored_cluster_waits_for_the_longest_leases_and_a_copy_is_another_cluster()
     let production = Instance::start(&[]);
     let _node = Node::start(&production, "a", &[]);
     let original = production.until_held().cluster.unwrap();
-    text(&run(&["backup", &backup, "--url", &production.url]));
-    assert!(failure(&run(&["restore", &backup, "--data", &copy]), 2).contains("--new-cluster-id"));
+    leasehold(".", &["backup", &backup, "--url", &production.url]).quiet_stdout();
+    assert!(stderr_of(".", 2, &["restore", &backup, "--data", &copy]).contains("--new-cluster-id"));
 
-    let result = json(&run(&[
-        "restore",
-        &backup,
-        "--data",
-        &copy,
-        "--new-cluster-id",
-        "--json",
-    ]));
+    let result = leasehold(
+        ".",
+        &[
+            "restore",
+            &backup,
+            "--data",
+            &copy,
+            "--new-cluster-id",
+            "--json",
+        ],
+    )
+    .quiet_json();
     assert!(result["cluster_id"] != original.id.to_string() && result["wait_ms"].is_null());
     let drill = Instance::start(&["--store", "sled", "--data", &copy]);
     drill.until("it has read its cluster", |status| status.cluster.is_some());
     let (code, log) = Node::start(&drill, "b", &["--driver", &production.url]).wait();
-    assert_eq!(code, Some(1), "{log}");
+    assert_eq!(code, 1, "{log}");
     assert_eq!(production.until_held().error, None);
 
     let too_short = [
@@ -148,9 +154,9 @@ fn restored_cluster_waits_for_the_longest_leases_and_a_copy_is_another_cluster()
         "--longest-lease",
         "1500ms",
     ];
-    assert!(failure(&run(&too_short), 2).contains("the backup has a lease interval of 2s"));
-    let output = run(&["restore", &backup, "--data", &restored, "--yes"]);
-    assert!(failure(&output, 0).contains("until the longest"));
+    assert!(stderr_of(".", 2, &too_short).contains("the backup has a lease interval of 2s"));
+    let output = leasehold(".", &["restore", &backup, "--data", &restored, "--yes"]);
+    assert!(output.expect_code(0).stderr.contains("until the longest"));
     // A further generation does not shorten the unfinished wait.
     let id = original.id.to_string();
     let init = [
@@ -163,7 +169,7 @@ fn restored_cluster_waits_for_the_longest_leases_and_a_copy_is_another_cluster()
         "--longest-lease",
         "2s",
     ];
-    assert!(failure(&run(&init), 0).contains("wait for 150s"));
+    assert!(stderr_of(".", 0, &init).contains("wait for 150s"));
     let driver = Instance::start(&["--store", "sled", "--data", &restored]);
     let _node = Node::start(&driver, "c", &[]);
     driver.until("it says why it grants nothing", |status| {
@@ -183,24 +189,44 @@ fn simulation_refuses_a_store_whose_real_nodes_may_hold_leases() {
     let mut driver = Instance::start(&["--store", "sled", "--data", &original]);
     let _node = Node::start(&driver, "a", &[]);
     let id = driver.until_held().cluster.unwrap().id.to_string();
-    text(&run(&["backup", &backup, "--url", &driver.url]));
+    leasehold(".", &["backup", &backup, "--url", &driver.url]).quiet_stdout();
     driver.kill();
-    failure(&run(&["restore", &backup, "--data", &restored, "--yes"]), 0);
-    failure(
-        &run(&["init", "--data", &recreated, "--cluster-id", &id, "--yes"]),
-        0,
+    leasehold(".", &["restore", &backup, "--data", &restored, "--yes"]).expect_code(0);
+    leasehold(
+        ".",
+        &["init", "--data", &recreated, "--cluster-id", &id, "--yes"],
+    )
+    .expect_code(0);
+    let output = leasehold(
+        ".",
+        &["restore", &backup, "--data", &copy, "--new-cluster-id"],
     );
-    let output = run(&["restore", &backup, "--data", &copy, "--new-cluster-id"]);
-    assert!(failure(&output, 0).contains("with its --cluster-id"));
+    assert!(
+        output
+            .expect_code(0)
+            .stderr
+            .contains("with its --cluster-id")
+    );
 
     let run_on = |command: &[&str], data: &str| {
-        run(&[command, &["--listen", "127.0.0.1:0", "--data", data]].concat())
+        leasehold(
+            ".",
+            &[command, &["--listen", "127.0.0.1:0", "--data", data]].concat(),
+        )
     };
     let simulate = |data| run_on(&["run", "--speed", "max", "--for", "20s"], data);
-    assert!(failure(&simulate(&copy), 0).contains("continuing from the stored state"));
-    failure(&run_on(&["driver", "--for", "1ms"], &copy), 0);
+    assert!(
+        simulate(&copy)
+            .expect_code(0)
+            .stderr
+            .contains("continuing from the stored state")
+    );
+    run_on(&["driver", "--for", "1ms"], &copy).expect_code(0);
     for data in [&original, &restored, &recreated, &copy] {
-        assert!(failure(&simulate(data), 1).contains("real nodes"), "{data}");
+        assert!(
+            simulate(data).expect_code(1).stderr.contains("real nodes"),
+            "{data}"
+        );
     }
 }
 
@@ -208,7 +234,7 @@ fn simulation_refuses_a_store_whose_real_nodes_may_hold_leases() {
 fn driver_warns_of_older_snapshots_when_leases_can_last_longer() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().to_str().unwrap();
-    failure(&run(&["init", "--tables", "1", "--data", data]), 0);
+    leasehold(".", &["init", "--tables", "1", "--data", data]).expect_code(0);
     let driver = [
         "driver",
         "--for",
@@ -224,7 +250,7 @@ fn driver_warns_of_older_snapshots_when_leases_can_last_longer() {
         (["--max-skew", "600ms"], false),
         (["--lease-interval", "6s"], false),
     ] {
-        let log = failure(&run(&[&driver[..], &setting].concat()), 0);
+        let log = stderr_of(".", 0, &[&driver[..], &setting].concat());
         assert_eq!(log.contains("init --cluster-id"), is_longer, "{log}");
     }
 }
@@ -252,7 +278,7 @@ fn imported_cluster_needs_no_init() {
         env!("CARGO_MANIFEST_DIR"),
         "/tests/data/metastorage/head-tables.ldb.txt"
     );
-    assert!(run(&["import", dump, "--data", data]).status.success());
+    leasehold(".", &["import", dump, "--data", data]).expect_code(0);
     let driver = [
         "driver",
         "--data",
@@ -262,31 +288,27 @@ fn imported_cluster_needs_no_init() {
         "--for",
         "1ms",
     ];
-    assert!(failure(&run(&driver), 2).contains("add --model leasehold"));
-    let output = run(&[&driver[..], &["--model", "leasehold"]].concat());
+    assert!(stderr_of(".", 2, &driver).contains("add --model leasehold"));
+    let output = leasehold(".", &[&driver[..], &["--model", "leasehold"]].concat());
     assert!(
-        String::from_utf8_lossy(&output.stderr).contains("driver for 240 leases"),
+        output.stderr.contains("driver for 240 leases"),
         "{output:?}"
     );
 }
 
 #[test]
 fn driver_in_memory_begins_no_generation() {
-    let mut driver = program();
-    driver.args([
-        "driver",
-        "--store",
-        "memory",
-        "--listen",
-        "127.0.0.1:0",
-        "--for",
-        "1s",
-    ]);
+    let mut driver = command(".", "driver --store memory --listen 127.0.0.1:0 --for 1s");
     driver.env(
         "LEASEHOLD_CLUSTER_ID",
         "11111111-1111-1111-1111-111111111111",
     );
-    assert!(failure(&driver.output().unwrap(), 2).contains("unset LEASEHOLD_CLUSTER_ID"));
+    assert!(
+        run_command(&mut driver)
+            .expect_code(2)
+            .stderr
+            .contains("unset LEASEHOLD_CLUSTER_ID")
+    );
 }
 
 #[test]

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use leasehold_embed::sockets::{CONNECT_PATH, PROTOCOL};
 
+use crate::support::command::{command, run_command};
 use crate::support::processes::{Instance, Node};
-use crate::support::program;
 
 #[test]
 fn refused_node_exits_with_the_reason() {
     let instance = Instance::start(&["--max-exchange-version", "0"]);
     let (code, printed) = Node::start(&instance, "node1", &["--exchange-version", "1"]).wait();
-    assert_eq!(code, Some(1), "{printed}");
+    assert_eq!(code, 1, "{printed}");
     let why = "the driver speaks exchange versions 0, the node 1: upgrade the driver";
     assert!(
         printed.contains(why) && printed.contains("\"ERROR\""),
@@ -25,7 +25,7 @@ fn refused_node_exits_with_the_reason() {
     first.until("it is connected", |line| line["message"] == "connected");
     let second = Node::start(&instance, "node1", &[]);
     let (code, printed) = first.wait();
-    assert_eq!(code, Some(1), "{printed}");
+    assert_eq!(code, 1, "{printed}");
     assert!(
         printed.contains("another process is `node1` now"),
         "{printed}"
@@ -44,11 +44,9 @@ fn invalid_arguments_exit_with_code_2() {
         ),
         (&["--driver", "http://a,http://a"], "twice"),
     ] {
-        let mut command = program();
-        command.args(["node", "--name", "node1"]).args(arguments);
-        let refused = command.output().unwrap();
-        let printed = String::from_utf8_lossy(&refused.stderr);
-        assert_eq!(refused.status.code(), Some(2), "{arguments:?}: {printed}");
+        let refused = run_command(command(".", "node --name node1").args(arguments));
+        let printed = refused.stderr;
+        assert_eq!(refused.code, 2, "{arguments:?}: {printed}");
         assert!(printed.contains(hint), "{arguments:?}: {printed}");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
-use std::process::{Child, Command};
+use std::process::{Child, Command, ExitStatus};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -82,9 +82,9 @@ impl TerminalCommand {
         let _ = self.terminal.write_all(b"\x03");
     }
 
-    /// Waits until the command has ended and all its output is read. Returns its exit code, or
-    /// `None` if it has not ended in time or was killed.
-    pub fn wait(&mut self, timeout: Duration) -> Option<i32> {
+    /// Waits until the command has ended and all its output is read. Returns its exit status, or
+    /// `None` if it has not ended in time.
+    pub fn wait(&mut self, timeout: Duration) -> Option<ExitStatus> {
         let start = Instant::now();
         while self.is_running()
             || self
@@ -97,7 +97,7 @@ impl TerminalCommand {
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        self.process.wait().unwrap().code()
+        Some(self.process.wait().unwrap())
     }
 }
 
