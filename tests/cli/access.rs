@@ -8,6 +8,7 @@ use leasehold_embed::http_client::BlockingHttpClient;
 use leasehold_test_util::{TIMEOUT, send_signal, wait_until};
 use tempfile::TempDir;
 
+use crate::support::background::BackgroundProcess;
 use crate::support::command::{assert_output, command};
 use crate::support::flags::SMALL_CLUSTER;
 use crate::support::processes::{Node, start_run};
@@ -135,10 +136,9 @@ fn named_token_joins_only_as_its_node_and_loses_its_connection_when_it_is_delete
     let line = |name| format!("{} {name}\n", token(name));
     fs::write(path.join("all"), line("a") + &line("b")).unwrap();
     fs::write(path.join("b"), line("b")).unwrap();
-    let (driver, url, log) = start_run(&mut command(
-        path,
-        &format!("driver {SMALL_CLUSTER} --token-file all"),
-    ));
+    let driver = format!("driver {SMALL_CLUSTER} --token-file all");
+    let driver = BackgroundProcess::start(&mut command(path, &driver));
+    let url = driver.wait_for_log("listening on ");
     assert_output(
         path,
         1,
@@ -154,18 +154,11 @@ fn named_token_joins_only_as_its_node_and_loses_its_connection_when_it_is_delete
     let mut events = client("b")
         .get(&url.parse().unwrap(), "/v1/events")
         .unwrap();
-    let skipped = node.lines().len();
+
     fs::write(path.join("all"), line("a")).unwrap();
     // It returns when the server ends the stream.
     std::io::copy(&mut events, &mut std::io::sink()).unwrap();
-    node.until_after(skipped, "its leases have expired", |line| {
-        line["message"] == "serving" && line["groups"] == 0
-    });
-    drop(driver);
-    let log = log.join().unwrap().join("\n");
-    assert!(
-        log.contains("a node is refused: the client's token"),
-        "{log}"
-    );
-    assert!(log.contains("is no longer valid node=b"), "{log}");
+    driver.wait_for_log("is no longer valid node=b");
+    driver.wait_for_log("a node is refused: the client's token");
+    node.until_serving("its leases have expired", |groups| groups == 0);
 }

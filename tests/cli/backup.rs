@@ -79,8 +79,18 @@ fn running_cluster_is_backed_up_and_restored() {
         first["file_bytes"].as_u64(),
         Some(fs::metadata(path.join("1")).unwrap().len())
     );
+    let wait_for_revision_after = |file: &str| {
+        let backup = json_of(path, 0, &["restore", file, "--dry-run", "--json"]);
+        wait_until("a later revision is stored", || {
+            let response = ureq::get(format!("{url}/v1/status")).call();
+            let status: Value = response.unwrap().body_mut().read_json().unwrap();
+            status["revision"].as_u64().unwrap() > backup["revision"].as_u64().unwrap()
+        });
+    };
+    wait_for_revision_after("1");
     let text = stdout_of(path, 0, &["backup", "--url", &url, "2"]);
     assert!(text.contains("500 leases; 2 has"), "{text}");
+    wait_for_revision_after("2");
     let piped = leasehold(path, "backup --data data -").expect_code(0);
     fs::write(path.join("3"), piped.stdout).unwrap();
     instance.signal("INT");

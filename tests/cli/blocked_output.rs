@@ -13,6 +13,7 @@ use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{Action, tcflow};
 
 use crate::support::command::command;
+use crate::support::stall::repeat_if_stalled;
 use crate::support::wait_for_instance;
 
 /// A pipe in which each write blocks.
@@ -72,15 +73,18 @@ fn full_pipe_costs_only_log_lines() {
 
 #[test]
 fn queued_lines_precede_the_summary() {
-    let data = tempfile::tempdir().unwrap();
-    let (mut reader, writer) = full_pipe();
-    let (process, _) = start(data.path(), writer, &["--speed", "50"]);
-    send_signal(process.0.id(), "TERM");
-    let mut text = String::new();
-    reader.read_to_string(&mut text).unwrap();
-    let parts = ["listening on", "terminated, ending", "of cluster time"];
-    let positions = parts.map(|part| text.find(part).expect(part));
-    assert!(positions.is_sorted(), "{}", text.trim());
+    // After the signal, the process waits only 2 s for its output to be read.
+    repeat_if_stalled(|| {
+        let data = tempfile::tempdir().unwrap();
+        let (mut reader, writer) = full_pipe();
+        let (process, _) = start(data.path(), writer, &["--speed", "50"]);
+        send_signal(process.0.id(), "TERM");
+        let mut text = String::new();
+        reader.read_to_string(&mut text).unwrap();
+        let parts = ["listening on", "terminated, ending", "of cluster time"];
+        let positions = parts.map(|part| text.find(part).expect(part));
+        assert!(positions.is_sorted(), "{}", text.trim());
+    });
 }
 
 #[test]

@@ -5,7 +5,7 @@ mod identity;
 mod membership;
 mod refusals;
 
-use std::time::Duration;
+use std::time::SystemTime;
 
 use leasehold_daemon::status::{NodeState, Status};
 use leasehold_test_util::{eventually, wait_until};
@@ -28,13 +28,17 @@ fn until_held_with_nodes(instance: &Instance, count: usize) -> Status {
     })
 }
 
+fn logged_at(line: &Value) -> SystemTime {
+    humantime::parse_rfc3339(line["timestamp"].as_str().unwrap()).unwrap()
+}
+
 fn serves(line: &Value) -> bool {
     line["message"] == "serving" && line["groups"] != 0
 }
 
 #[test]
 fn leases_of_a_killed_or_paused_node_move_to_others() {
-    let instance = Instance::start(&[]);
+    let instance = Instance::start_stall_tolerant(&[]);
     let versions = ["0", "1", "1"];
     let mut nodes = Vec::new();
     for (name, version) in ["node1", "node2", "node3"].iter().zip(versions) {
@@ -67,18 +71,16 @@ fn leases_of_a_killed_or_paused_node_move_to_others() {
     // The leases of a paused node go to the other one, without the paused node's knowledge.
     let before = instance.status().renewals;
     let paused = &nodes[1];
-    paused.until("it serves", serves);
+    paused.until_serving("it serves", |groups| groups > 0);
     paused.signal("STOP");
     instance.until("the other one has all leases", |status| {
         leases(status, "node1") == status.groups && status.renewals > before + 3
     });
-    std::thread::sleep(Duration::from_secs(3));
-    // All lines from before the pause have arrived by now.
-    let skipped = paused.lines().len();
+    let resumed_at = SystemTime::now();
     paused.signal("CONT");
     // The first report after the pause is that the node serves no groups.
-    let first = paused.until_after(skipped, "the node checks its leases", |line| {
-        line["message"] == "serving"
+    let first = paused.until("the node checks its leases", |line| {
+        line["message"] == "serving" && logged_at(line) >= resumed_at
     });
     assert_eq!(first["groups"], 0);
     // A node that was away gets leases only if no other one can.
@@ -106,8 +108,9 @@ fn nodes_can_be_upgraded_and_rolled_back_one_by_one() {
             assert!(printed.contains("leases accepted"), "{printed}");
             *node = start(name, version);
             node.until("it is connected", |line| line["message"] == "connected");
-            let status = instance.until_held();
-            assert!(status.error.is_none(), "{status:?}");
+            instance.until("all leases are held without an error", |status| {
+                are_leases_held(status) && status.error.is_none()
+            });
         }
     }
 }
@@ -120,12 +123,10 @@ fn node_serves_until_its_leases_expire_or_a_second_signal() {
     node.until("it serves", serves);
     // If it joined first, it could get all leases.
     let mut other = Node::start(&instance, "node2", &[]);
-    let skipped = node.lines().len();
     node.signal("INT");
     let (code, printed) = node.wait();
     assert_eq!(code, 0, "{printed}");
-    let none = |line: &Value| line["message"] == "serving" && line["groups"] == 0;
-    node.until_after(skipped, "the node serves no groups", none);
+    node.until_serving("the node serves no groups", |groups| groups == 0);
 
     // Without the driver the node continues. A second signal ends it at once.
     other.until("it serves", serves);
@@ -172,7 +173,7 @@ fn nodes_reconnect_to_a_restarted_driver() {
 
 #[test]
 fn fourth_node_joins_and_gets_leases_of_new_tables() {
-    let instance = Instance::start(&["--lease-interval", "12s", "--detection", "1m"]);
+    let instance = Instance::start_with_long_leases(&[]);
     let _nodes = ["b", "c", "d"].map(|name| Node::start(&instance, name, &[]));
     until_held_with_nodes(&instance, 3);
     let _fourth = Node::start(&instance, "a", &[]);
@@ -196,7 +197,8 @@ fn fourth_node_joins_and_gets_leases_of_new_tables() {
 
 #[test]
 fn partitions_of_a_stopped_node_are_unknown_until_its_leases_expire() {
-    let instance = Instance::start(&["--nodes", "1", "--lease-interval", "12s"]);
+    // The partitions are unknown for at least 9 s, so the test sees that state even after a stall.
+    let instance = Instance::start(&["--nodes", "1", "--lease-interval", "20s"]);
     let node = Node::start(&instance, "a", &[]);
     let counts = |status: &Status| (status.served, status.unknown, status.nodes[0].state);
     assert_eq!(counts(&instance.until_held()), (40, 0, NodeState::Up));
@@ -213,7 +215,7 @@ fn partitions_of_a_stopped_node_are_unknown_until_its_leases_expire() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn address_with_another_ip_than_the_connection_is_not_used() {
-    let instance = Instance::start(&["--nodes", "2"]);
+    let instance = Instance::start_with_long_leases(&["--nodes", "2"]);
     let nodes = [("a", "127.0.0.1:0"), ("b", "127.0.0.2:0")]
         .map(|(name, address)| Node::start(&instance, name, &["--listen", address]));
     instance.until_held();
@@ -237,7 +239,7 @@ fn address_with_another_ip_than_the_connection_is_not_used() {
 
 #[test]
 fn partitions_of_a_silent_node_are_not_served_although_it_counts_as_up() {
-    let instance = Instance::start(&["--detection", "1m"]);
+    let instance = Instance::start(&["--lease-interval", "12s", "--detection", "1m"]);
     let node = Node::start(&instance, "a", &[]);
     instance.until_held();
     node.signal("STOP");

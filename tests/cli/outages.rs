@@ -100,8 +100,9 @@ fn night_has_three_outages_that_can_be_selected_and_explained() {
 fn open_outage_survives_kill_and_ends_in_a_later_run() {
     let folder = tempdir().unwrap();
     let path = folder.path();
-    let scenario =
-        "[cluster]\ntables = 4\nreplicas = 1\n[[operation]]\nat = '10s'\ndo = 'crash-node'";
+    // A replacement of the node would end the outage after some real seconds.
+    let scenario = "tables = 4\nreplicas = 1\nreplace-after = 'never'\n\
+                    operation = [{ at = '10s', do = 'crash-node' }]";
     fs::write(path.join("crash.toml"), scenario).unwrap();
     let run = ["run", "crash.toml", "--speed=20", "--listen=127.0.0.1:0"];
     let mut process = BackgroundProcess::start(&mut command(path, &run));

@@ -112,7 +112,7 @@ fn driver_stays_healthy_with_many_slow_clients() {
 fn node_stays_healthy_with_many_half_open_connections() {
     raise_file_limit();
     repeat_if_stalled(|| {
-        let instance = Instance::start(&[]);
+        let instance = Instance::start_with_long_leases(&[]);
         let node = Node::start(&instance, "node1", &[]);
         instance.until_held();
         let exchange = ureq::get(format!("{}/v1/peers", instance.url)).call();

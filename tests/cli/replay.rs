@@ -2,15 +2,18 @@
 
 use std::io::Write;
 use std::process::{Child, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use leasehold_test_util::{eventually, send_signal, wait_until};
 use serde_json::{Value, json};
 
 use crate::support::command::{command, json_of, wait_for_outcome};
-use crate::support::processes::{Instance, Node};
+use crate::support::processes::{Instance, Node, are_leases_held};
 use crate::support::reports::assert_load_is_judged;
 use crate::support::server::serve_simulation;
+
+/// How long `leasehold replay` waits for the reply to a chunk.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The command, reading from standard input.
 struct Replay {
@@ -80,23 +83,36 @@ fn counted(nodes: &[Node]) -> u64 {
     metric(nodes, "requests_served_total")
 }
 
-/// A remote node, a local one, and one with version 0.
-fn cluster() -> (Instance, [Node; 3]) {
-    let instance = Instance::start(&[]);
+/// Starts a remote node, a local one, and one with version 0. Returns when all are connected, and
+/// all leases are held.
+fn start_nodes(instance: &Instance) -> [Node; 3] {
     let nodes = [
         ("node1", &["--host", "far"][..]),
         ("node2", &[]),
         ("node3", &["--host", "far", "--exchange-version", "0"]),
     ];
-    let nodes = nodes.map(|(name, flags)| Node::start(&instance, name, flags));
-    instance.until_held();
+    let nodes = nodes.map(|(name, flags)| Node::start(instance, name, flags));
+    instance.until("all nodes are connected", |status| {
+        let connected = status.nodes.iter().filter(|node| node.id.is_some());
+        connected.count() == nodes.len() && are_leases_held(status)
+    });
+    nodes
+}
+
+/// A cluster in which each node has leases.
+fn cluster() -> (Instance, [Node; 3]) {
+    let instance = Instance::start_stall_tolerant(&[]);
+    let nodes = start_nodes(&instance);
+    instance.until("each node has leases", |status| {
+        status.nodes.iter().all(|node| node.leases > 0)
+    });
     (instance, nodes)
 }
 
 #[test]
 fn each_row_is_counted_once_during_a_drain() {
     let (instance, nodes) = cluster();
-    let mut replay = Replay::start(&instance.url, &["--min-rows", "200"]);
+    let mut replay = Replay::start(&instance.url, &["--min-rows", "200", "--wait", "10m"]);
     replay.write_rows();
     wait_until("the first rows are counted", || counted(&nodes) == 1_000);
     ureq::post(format!("{}/v1/nodes/node2/drain", instance.url))
@@ -142,7 +158,7 @@ fn each_row_is_counted_once_during_a_drain() {
 fn chunk_is_repeated_only_if_it_was_not_sent() {
     let (instance, mut nodes) = cluster();
     nodes[2].kill();
-    let mut replay = Replay::start(&instance.url, &["--min-rows", "10"]);
+    let mut replay = Replay::start(&instance.url, &["--min-rows", "10", "--wait", "10m"]);
     replay.write_rows();
     wait_until("the other nodes count all rows", || {
         counted(&nodes[..2]) == 1_000
@@ -152,23 +168,33 @@ fn chunk_is_repeated_only_if_it_was_not_sent() {
     });
 
     let before = counted(&nodes[..1]);
+    let stopped_at = Instant::now();
     nodes[1].signal("STOP");
     replay.write_rows();
     let (code, summary, messages) = replay.finish();
+    // One chunk is lost with each time-out, until the leases of the stopped node have moved.
+    let timeouts = stopped_at.elapsed().as_secs() / REPLY_TIMEOUT.as_secs();
+    let unknown = summary["rows"]["unknown"].as_u64().expect(&messages);
+    assert!(
+        (1..=timeouts).any(|chunks| unknown == 10 * chunks),
+        "{timeouts} time-outs: {summary}"
+    );
     assert_eq!(
         summary["rows"],
-        json!({"read": 2_000, "counted": 1_990, "refused": 0, "unknown": 10})
+        json!({"read": 2_000, "counted": 2_000 - unknown, "refused": 0, "unknown": unknown})
     );
-    assert_eq!((code, counted(&nodes[..1]) - before), (1, 990));
+    assert_eq!((code, counted(&nodes[..1]) - before), (1, 1_000 - unknown));
     assert!(
-        messages.contains("error: 10 rows got no reply"),
+        messages.contains(&format!("error: {unknown} rows got no reply")),
         "{messages}"
     );
 }
 
 #[test]
 fn errors_and_signals_end_the_command_with_a_summary() {
-    let (instance, nodes) = cluster();
+    // No lease may expire or move, because its rows would be refused like those of a dropped table.
+    let instance = Instance::start_with_long_leases(&["--balance", "off"]);
+    let nodes = start_nodes(&instance);
     for (row, expected) in [
         ("1,a,x\n1,a,1\n", "cost `x`"),
         ("99,a,1\n1,a,1\n", "the cluster has no table/99"),

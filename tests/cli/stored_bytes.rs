@@ -101,7 +101,7 @@ impl Cluster {
 
         let (process, url, log) = start_run(&mut command(self.folder.path(), &arguments));
         // The server answers only after the announcement.
-        ureq::get(format!("{url}/livez")).call().unwrap();
+        ureq::get(format!("{url}/v1/status")).call().unwrap();
         // The announcement can still be in the queue of the log, which only a clean exit empties.
         if cfg!(unix) {
             send_signal(process.0.id(), "TERM");

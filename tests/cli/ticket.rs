@@ -308,12 +308,9 @@ fn summary_names_all_formats_of_the_run_as_sizes_does() {
         "run --tables 4 --speed 20 --listen 127.0.0.1:0",
     );
     let mut process = BackgroundProcess::start(run.stdout(fs::File::create(&summary).unwrap()));
-    let url = eventually("the run has started", || {
-        let messages = process.stderr();
-        let (_, rest) = messages.split_once("listening on ").ok_or("not yet")?;
-        let (url, _) = rest.split_once('\n').ok_or("not yet")?;
-        Ok::<_, &str>(url.to_owned())
-    });
+    let url = process
+        .wait_for_instance(&folder.path().join("leasehold-data"))
+        .url;
     let wait_for = |forms: Value| {
         eventually("batches are stored", || {
             let sizes = json_of(folder.path(), 0, "sizes --json");

@@ -38,6 +38,18 @@ impl BackgroundProcess {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
+    /// Waits until the standard error contains a text. Returns the rest of that line.
+    pub fn wait_for_log(&self, text: &str) -> String {
+        eventually(text, || {
+            let log = self.stderr();
+            let rest = log
+                .split_once(text)
+                .and_then(|(_, rest)| rest.split_once('\n'));
+            rest.map(|(line, _)| line.to_owned())
+                .ok_or("it is not logged")
+        })
+    }
+
     /// Sends a signal, such as `TERM`.
     pub fn signal(&self, name: &str) {
         send_signal(self.id(), name);

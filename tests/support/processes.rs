@@ -102,6 +102,12 @@ impl Instance {
         Self::start(&flags)
     }
 
+    /// Starts a driver that loses no lease and no node if the machine stalls for 9 s. A lease takes
+    /// up to 20 s to move.
+    pub fn start_with_long_leases(more: &[&str]) -> Self {
+        Self::start(&[&["--lease-interval", "20s", "--detection", "1m"], more].concat())
+    }
+
     /// Listens on a given address, for example that of an earlier instance.
     pub fn start_at(url: &str, more: &[&str]) -> Self {
         let scenario = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
@@ -129,10 +135,16 @@ impl Instance {
         serde_json::from_value(self.get("/v1/status")).unwrap()
     }
 
+    /// Waits for a status that meets a condition. Skips the statuses of a stalled event loop, which
+    /// count all partitions as unknown.
     pub fn until(&self, what: &str, condition: impl Fn(&Status) -> bool) -> Status {
         eventually(what, || {
             let status = self.status();
-            if condition(&status) {
+            let is_stalled = status
+                .error
+                .as_ref()
+                .is_some_and(|error| error.contains("the event loop has stood still"));
+            if !is_stalled && condition(&status) {
                 Ok(status)
             } else {
                 Err(format!("{status:?}"))
@@ -244,6 +256,19 @@ impl Node {
     /// Waits for a log line.
     pub fn until(&self, what: &str, matches: impl Fn(&Value) -> bool) -> Value {
         self.until_after(0, what, matches)
+    }
+
+    /// Waits until the number of served groups that the node has logged last meets a condition.
+    pub fn until_serving(&self, what: &str, condition: impl Fn(u64) -> bool) {
+        eventually(what, || {
+            let lines = self.lines();
+            let mut parsed = lines.iter().filter_map(|line| line.parse::<Value>().ok());
+            let last = parsed.rfind(|line| line["message"] == "serving");
+            let groups = last.and_then(|line| line["groups"].as_u64());
+            groups
+                .filter(|&groups| condition(groups))
+                .ok_or_else(|| lines.join("\n"))
+        });
     }
 
     /// Waits for a log line after the first `skipped` lines.

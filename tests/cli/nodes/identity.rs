@@ -1,5 +1,7 @@
 //! `leasehold init`, the id of a cluster, and its generations.
 
+use leasehold_test_util::wait_until;
+
 use crate::support::command::{command, leasehold, run_command, stderr_of};
 use crate::support::processes::{Instance, Node, start_run};
 
@@ -36,10 +38,8 @@ fn driver_waits_until_its_cluster_is_created_once() {
         line.to_string().contains("leasehold init")
     });
     let is_ok = |path| ureq::get(format!("{url}{path}")).call().is_ok();
-    assert_eq!(
-        ["/livez", "/readyz", "/healthz"].map(is_ok),
-        [true, false, false]
-    );
+    wait_until("the driver is live", || is_ok("/livez"));
+    assert_eq!(["/readyz", "/healthz"].map(is_ok), [false, false]);
     for body in [
         r#"{"settings": {"replicas": 0}}"#,
         r#"{"settings": {"x": 1}}"#,
@@ -120,7 +120,7 @@ fn restored_cluster_waits_for_the_longest_leases_and_a_copy_is_another_cluster()
     let folder = tempfile::tempdir().unwrap();
     let [restored, copy, backup] =
         ["restored", "copy", "backup"].map(|name| folder.path().join(name).display().to_string());
-    let production = Instance::start(&[]);
+    let production = Instance::start_with_long_leases(&[]);
     let _node = Node::start(&production, "a", &[]);
     let original = production.until_held().cluster.unwrap();
     leasehold(".", &["backup", &backup, "--url", &production.url]).quiet_stdout();
@@ -152,9 +152,9 @@ fn restored_cluster_waits_for_the_longest_leases_and_a_copy_is_another_cluster()
         &restored,
         "--yes",
         "--longest-lease",
-        "1500ms",
+        "19500ms",
     ];
-    assert!(stderr_of(".", 2, &too_short).contains("the backup has a lease interval of 2s"));
+    assert!(stderr_of(".", 2, &too_short).contains("the backup has a lease interval of 20s"));
     let output = leasehold(".", &["restore", &backup, "--data", &restored, "--yes"]);
     assert!(output.expect_code(0).stderr.contains("until the longest"));
     // A further generation does not shorten the unfinished wait.
@@ -167,7 +167,7 @@ fn restored_cluster_waits_for_the_longest_leases_and_a_copy_is_another_cluster()
         &id,
         "--yes",
         "--longest-lease",
-        "2s",
+        "20s",
     ];
     assert!(stderr_of(".", 0, &init).contains("wait for 150s"));
     let driver = Instance::start(&["--store", "sled", "--data", &restored]);

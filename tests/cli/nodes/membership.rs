@@ -3,10 +3,16 @@
 use crate::support::command::leasehold;
 use crate::support::processes::{Instance, Node};
 
+/// Starts a driver for two nodes, which keep their leases if the machine stalls for 5 s. With
+/// longer leases, the tests would wait too long for each move.
+fn start_driver(detection: &str) -> Instance {
+    let flags = format!("--nodes 2 --replicas 2 --lease-interval 12s --detection {detection}");
+    Instance::start(&flags.split(' ').collect::<Vec<_>>())
+}
+
 #[test]
 fn nodes_are_drained_resumed_removed_and_added_again() {
-    let instance =
-        Instance::start_stall_tolerant(&["--nodes", "2", "--replicas", "2", "--detection", "1m"]);
+    let instance = start_driver("1m");
     let nodes = |arguments: &[&str]| {
         leasehold(
             ".",
@@ -90,7 +96,7 @@ fn nodes_are_drained_resumed_removed_and_added_again() {
 
 #[test]
 fn node_that_has_crashed_is_listed_with_the_time_until_it_gets_leases() {
-    let instance = Instance::start_stall_tolerant(&["--nodes", "2", "--replicas", "2"]);
+    let instance = start_driver("10s");
     let nodes = |arguments: &[&str]| {
         leasehold(
             ".",
