@@ -1,11 +1,12 @@
 //! The decoders with their samples.
 
+use std::ops::RangeInclusive;
 use std::sync::{Arc, LazyLock};
 
 use leasehold_exchange::chunk::Chunk;
 use leasehold_exchange::compression::{CompressionLevel, Locality};
 use leasehold_exchange::message::PacketEncoding;
-use leasehold_exchange::packet::{PacketReader, SUPPORTED_VERSIONS, encode_packet};
+use leasehold_exchange::packet::{PacketReader, SUPPORTED_VERSIONS, Version, encode_packet};
 use leasehold_format::codec::delta::update_checksum;
 use leasehold_format::codec::{
     self, DecodeLimits, DeltaError, DeltaFrame, DeltaLog, EncodeError, Format, LeaseBatchView,
@@ -29,6 +30,9 @@ use leasehold_sketch::statistics::{KeyStatistics, StatisticsMode};
 use leasehold_test_util::vectors::vectors;
 
 use crate::sketch_samples;
+
+/// The versions of the exchange in which a chunk is a packet. In version 0 it is JSON.
+const BINARY_CHUNK_VERSIONS: RangeInclusive<Version> = 1..=SUPPORTED_VERSIONS.max;
 
 pub struct Decoder {
     pub name: &'static str,
@@ -135,10 +139,10 @@ pub fn decoders() -> Vec<Decoder> {
             correct_checksum: Some(correct_packet),
             min_accepted: 100,
         },
-        chunks::<0, 0>("chunk, JSON"),
-        chunks::<2, 0>("chunk"),
-        chunks::<2, 1>("chunk, LZ4"),
-        chunks::<2, 2>("chunk, Zstandard"),
+        chunks::<0>("chunk, JSON", 0..=0),
+        chunks::<0>("chunk", BINARY_CHUNK_VERSIONS),
+        chunks::<1>("chunk, LZ4", BINARY_CHUNK_VERSIONS),
+        chunks::<2>("chunk, Zstandard", BINARY_CHUNK_VERSIONS),
     ]
 }
 
@@ -318,9 +322,9 @@ fn reencode_statistics(encoding: Encoding, bytes: &[u8]) -> Option<Vec<u8>> {
 
 /// A packet of each kind and version.
 fn packets() -> Vec<Vec<u8>> {
-    let transcripts =
-        [0, 1].map(|version| read_data(&format!("src/exchange/tests/data/version-{version}.txt")));
-    let text = String::from_utf8(transcripts.concat()).unwrap();
+    let transcripts = (SUPPORTED_VERSIONS.min..=SUPPORTED_VERSIONS.max)
+        .map(|version| read_data(&format!("src/exchange/tests/data/version-{version}.txt")));
+    let text = String::from_utf8(transcripts.flatten().collect()).unwrap();
     let packets = text
         .lines()
         .map(|line| line.split(' ').next_back().unwrap());
@@ -338,7 +342,7 @@ fn reencode_packet(bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// `LEVEL` is an index into [`CompressionLevel::ALL`].
-fn chunks<const VERSION: u8, const LEVEL: usize>(name: &'static str) -> Decoder {
+fn chunks<const LEVEL: usize>(name: &'static str, versions: RangeInclusive<Version>) -> Decoder {
     fn encode(chunk: &Chunk, version: u8, level: usize) -> Vec<u8> {
         let (level, locality) = (CompressionLevel::ALL[level], Locality::Remote);
         chunk
@@ -355,10 +359,11 @@ fn chunks<const VERSION: u8, const LEVEL: usize>(name: &'static str) -> Decoder 
         key,
         cost,
     };
+    let is_binary = *versions.start() > 0;
     // Enough rows for two parts, and enough bytes to be compressed.
     let repeated = vec![
         row("table/1/0", if LEVEL > 0 { "a" } else { "" }, 1);
-        if VERSION > 0 { 1024 } else { 0 }
+        if is_binary { 1024 } else { 0 }
     ];
     let others = [
         row("table/7/3", "user42", 2),
@@ -370,16 +375,29 @@ fn chunks<const VERSION: u8, const LEVEL: usize>(name: &'static str) -> Decoder 
     ];
     Decoder {
         name,
-        samples: samples.map(|chunk| encode(&chunk, VERSION, LEVEL)).into(),
+        samples: versions
+            .flat_map(|version| {
+                samples
+                    .each_ref()
+                    .map(|chunk| encode(chunk, version, LEVEL))
+            })
+            .collect(),
         reencode: |bytes| {
-            Some(encode(
-                &Chunk::decode(bytes, SUPPORTED_VERSIONS).ok()?.0,
-                VERSION,
-                LEVEL,
-            ))
+            let (chunk, _) = Chunk::decode(bytes, SUPPORTED_VERSIONS).ok()?;
+            Some(encode(&chunk, chunk_version(bytes), LEVEL))
         },
-        correct_checksum: (VERSION > 0).then_some(correct_packet),
+        correct_checksum: is_binary.then_some(correct_packet),
         min_accepted: 50,
+    }
+}
+
+/// The version of a valid chunk. JSON has no packet header, and is version 0.
+fn chunk_version(bytes: &[u8]) -> Version {
+    let mut reader = PacketReader::default();
+    reader.feed(bytes);
+    match reader.next_packet() {
+        Ok(Some(packet)) => packet.version,
+        _ => 0,
     }
 }
 

@@ -14,7 +14,8 @@ fn with_valid_header(data: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = data.to_vec();
     let len = u32::try_from(bytes.len()).ok()?;
     let (header, columns) = bytes.split_first_chunk_mut::<HEADER_SIZE>()?;
-    header[..5].copy_from_slice(b"\x89LHC\x03");
+    header[..4].copy_from_slice(b"\x89LHC");
+    header[4] = codec::columnar::header::VERSION;
     header[5..9].copy_from_slice(&len.to_le_bytes());
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&header[..9]);

@@ -9,6 +9,8 @@ use leasehold_format::model::lease::Request;
 use leasehold_test_util::golden::documented_bytes;
 use proptest::prelude::*;
 
+use crate::harness::VERSIONS;
+
 /// Bytes of the header and the compression method.
 const BEFORE_COLUMNS: usize = 17;
 
@@ -130,7 +132,7 @@ proptest! {
     fn any_rows_are_read_as_written(
         rows in prop::collection::vec((any::<u64>(), "(?s).{0,9}", any::<u64>()), 0..40),
         count in 0..3_000_usize,
-        version in 0..=2_u8,
+        version in VERSIONS,
         level in prop::sample::select(&CompressionLevel::ALL[..]),
     ) {
         let rows = rows.iter().cycle().take(count).filter_map(|(group, key, cost)| {

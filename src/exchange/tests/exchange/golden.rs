@@ -11,7 +11,9 @@ use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::lease::{LeaseId, Prepare, StopProlongation};
 use leasehold_test_util::golden::golden_file;
 
-use crate::harness::{Harness, at, incarnation, leases, offer, offer_answer, stop_prolongation};
+use crate::harness::{
+    Harness, VERSIONS, at, incarnation, leases, offer, offer_answer, stop_prolongation,
+};
 
 /// A transcript with every kind of packet.
 fn transcript(version: u8) -> String {
@@ -101,7 +103,7 @@ fn transcript(version: u8) -> String {
 
 #[test]
 fn packets_equal_the_golden_files() {
-    for version in [0, 1, 2] {
+    for version in VERSIONS {
         let current = transcript(version);
         let path = format!("tests/data/version-{version}.txt");
         let golden = String::from_utf8(golden_file(&path, current.as_bytes())).unwrap();

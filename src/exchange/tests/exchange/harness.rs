@@ -1,5 +1,6 @@
 //! A driver endpoint and a node connection in one process, connected without a network.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use leasehold_exchange::compression::CompressionLevel;
@@ -8,7 +9,7 @@ use leasehold_exchange::driver_connection::StoredLeases;
 use leasehold_exchange::endpoint::Endpoint;
 use leasehold_exchange::message::{Hello, NodeMessage, Offer};
 use leasehold_exchange::node_connection::{NodeConnection, NodeEvent};
-use leasehold_exchange::packet::{SUPPORTED_VERSIONS, VersionRange};
+use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version, VersionRange};
 use leasehold_exchange::stats::Direction;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::LeaseUpdate;
@@ -21,6 +22,10 @@ use leasehold_format::model::time::{ClusterTime, LocalTime};
 
 /// The driver's id of the connection to the node.
 pub(crate) const CONNECTION: u64 = 1;
+
+/// All protocol versions of this release.
+pub(crate) const VERSIONS: RangeInclusive<Version> =
+    SUPPORTED_VERSIONS.min..=SUPPORTED_VERSIONS.max;
 
 const START: LocalTime = LocalTime::from_millis(1_000);
 

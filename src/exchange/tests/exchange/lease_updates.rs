@@ -1,11 +1,12 @@
 //! A node receives exactly its own stored leases, as snapshots or as changes.
 
+use leasehold_exchange::packet::SUPPORTED_VERSIONS;
 use leasehold_exchange::stats::Direction;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::lease::Lease;
 use proptest::prelude::*;
 
-use crate::harness::{CONNECTION, Harness, at, incarnation, leases, offer, stored};
+use crate::harness::{CONNECTION, Harness, VERSIONS, at, incarnation, leases, offer, stored};
 
 fn leases_of_node_1(batch: &LeaseBatch) -> Vec<Lease> {
     let leases = batch.rows().iter().map(|row| batch.lease(row));
@@ -22,7 +23,7 @@ fn batch(leases: &[Lease]) -> LeaseBatch {
 fn renewal_without_changes_is_one_packet_of_constant_size() {
     let mut sizes = Vec::new();
     for leases_held in [4, 40_000] {
-        let mut harness = Harness::new(1);
+        let mut harness = Harness::new(SUPPORTED_VERSIONS.max);
         let mut stored = batch(&leases(&vec![1; leases_held], 5_000));
         harness.publish(10, &stored);
         harness.packets.clear();
@@ -43,7 +44,7 @@ fn renewal_without_changes_is_one_packet_of_constant_size() {
 
 #[test]
 fn lease_that_is_not_prolonged_keeps_its_expiration() {
-    let mut harness = Harness::new(1);
+    let mut harness = Harness::new(SUPPORTED_VERSIONS.max);
     let before = leases(&[1, 1, 2], 5_000);
     harness.publish(10, &batch(&before));
     let mut after = leases(&[1, 1, 2], 7_500);
@@ -54,7 +55,7 @@ fn lease_that_is_not_prolonged_keeps_its_expiration() {
 
 #[test]
 fn slow_node_gets_missed_revisions_as_one_update() {
-    let mut harness = Harness::new(1);
+    let mut harness = Harness::new(SUPPORTED_VERSIONS.max);
     harness.publish(10, &batch(&leases(&[1, 1, 2], 5_000)));
     for revision in 11..500 {
         let holders = [1, 1 + revision % 2, 2];
@@ -92,7 +93,7 @@ fn packet_larger_than_the_send_queue_is_delivered() {
 
 #[test]
 fn large_update_is_split_and_reassembled() {
-    for version in [0, 1] {
+    for version in VERSIONS {
         let mut harness = Harness::new(version);
         let all = batch(&leases(&vec![1; 150_000], 5_000));
         let update = harness.publish(10, &all).unwrap();
@@ -114,7 +115,7 @@ proptest! {
 
     #[test]
     fn update_contains_the_stored_leases(
-        version in 0..=1u8,
+        version in VERSIONS,
         steps in proptest::collection::vec((batch_rows(), 0..3u64, any::<bool>()), 1..12),
     ) {
         let mut harness = Harness::new(version);

@@ -11,12 +11,12 @@ use leasehold_format::model::ids::Incarnation;
 use leasehold_format::model::time::ClusterTime;
 
 use crate::harness::{
-    CONNECTION, Harness, incarnation, leases, offer, offer_answer, stop_prolongation,
+    CONNECTION, Harness, VERSIONS, incarnation, leases, offer, offer_answer, stop_prolongation,
 };
 
 #[test]
 fn offers_answers_and_stop_requests_are_delivered() {
-    for version in [0, 1] {
+    for version in VERSIONS {
         let mut harness = Harness::new(version);
         harness.deliver_packets();
         assert_eq!(harness.node.version(), Some(version));
@@ -53,7 +53,7 @@ fn offers_answers_and_stop_requests_are_delivered() {
 
 #[test]
 fn standby_driver_sends_no_leases() {
-    let mut harness = Harness::new(1);
+    let mut harness = Harness::new(SUPPORTED_VERSIONS.max);
     harness.driver.set_active(false);
     let batch = LeaseBatch::from_leases(&leases(&[1], 9)).unwrap();
     assert!(harness.publish(5, &batch).is_none());
@@ -92,7 +92,7 @@ fn new_connection_replaces_the_earlier_one_of_the_node() {
         ..incarnation(1)
     };
     for (node, earlier_is_notified) in [(incarnation(1), false), (restarted, true)] {
-        let mut harness = Harness::new(1);
+        let mut harness = Harness::new(SUPPORTED_VERSIONS.max);
         harness.deliver_packets();
         let mut second = Harness::connect(node, SUPPORTED_VERSIONS, SUPPORTED_VERSIONS);
         harness
@@ -126,7 +126,7 @@ fn replaced_process_does_not_replace_its_successor() {
         id: incarnation(7).id,
         ..incarnation(1)
     };
-    let mut harness = Harness::new(1);
+    let mut harness = Harness::new(SUPPORTED_VERSIONS.max);
     harness.deliver_packets();
     let mut connect = |node, id| {
         let mut other = Harness::connect(node, SUPPORTED_VERSIONS, SUPPORTED_VERSIONS);
@@ -152,7 +152,7 @@ fn replaced_process_does_not_replace_its_successor() {
 
 #[test]
 fn idle_connection_times_out_on_both_sides() {
-    let mut harness = Harness::new(1);
+    let mut harness = Harness::new(SUPPORTED_VERSIONS.max);
     harness.run_for_ms(20_000);
     assert_eq!(
         (
