@@ -117,25 +117,45 @@ fn nodes_can_be_upgraded_and_rolled_back_one_by_one() {
 
 #[test]
 fn node_serves_until_its_leases_expire_or_a_second_signal() {
-    let mut instance = Instance::start(&[]);
+    let instance = Instance::start(&[]);
     let mut node = Node::start(&instance, "node1", &[]);
     instance.until_held();
     node.until("it serves", serves);
     // If it joined first, it could get all leases.
-    let mut other = Node::start(&instance, "node2", &[]);
+    let other = Node::start(&instance, "node2", &[]);
     node.signal("INT");
     let (code, printed) = node.wait();
     assert_eq!(code, 0, "{printed}");
     node.until_serving("the node serves no groups", |groups| groups == 0);
 
-    // Without the driver the node continues. A second signal ends it at once.
     other.until("it serves", serves);
+
+    // These leases last longer than the test waits for the end of a process.
+    let mut instance = Instance::start(&[
+        "--nodes",
+        "1",
+        "--lease-interval",
+        "2m",
+        "--detection",
+        "1m",
+    ]);
+    let mut node = Node::start(&instance, "node1", &[]);
+    node.until("it serves", serves);
+    // Without the driver the node continues.
     instance.kill();
-    other.until("the connection is lost", |line| line["level"] == "WARN");
-    other.signal("TERM");
-    other.signal("TERM");
-    let (code, printed) = other.wait();
+    node.until("the connection is lost", |line| line["level"] == "WARN");
+    // Two signals can arrive as one, unless the node has already handled the first.
+    node.signal("TERM");
+    node.until("it begins to hand over", |line| {
+        line["message"] == "terminated, ending when its leases are handed over"
+    });
+    node.signal("TERM");
+    let (code, printed) = node.wait();
     assert_eq!(code, 0, "{printed}");
+    assert!(
+        printed.contains("terminated again, ending immediately"),
+        "{printed}"
+    );
 }
 
 #[test]
