@@ -2,8 +2,8 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::time::Duration;
 
+use leasehold_test_util::TIMEOUT;
 use serde_json::Value;
 
 #[derive(Debug)]
@@ -57,9 +57,7 @@ pub fn assert_errors(url: &str, expected: &[(&str, u16, &str)]) {
 /// Sends a request without a body. Returns the head of the response and the connection.
 pub fn open(url: &str, path: &str, host: &str) -> (String, BufReader<TcpStream>) {
     let mut stream = TcpStream::connect(url.trim_start_matches("http://")).unwrap();
-    stream
-        .set_read_timeout(Some(Duration::from_secs(10)))
-        .unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n");
     stream.write_all(request.as_bytes()).unwrap();
     let mut stream = BufReader::new(stream);

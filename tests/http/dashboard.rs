@@ -171,7 +171,8 @@ const COUNT_BLANK_FRAMES: &str = "(window.blankFrames = 0, (function check() {
 #[ignore = "needs chromedriver"]
 fn page_follows_the_cluster_and_injects_faults() {
     let browser = Browser::open();
-    let cluster = Cluster::start(&[]);
+    // With these leases a crash causes an outage of at least 20 s, which even a slow browser shows.
+    let cluster = Cluster::start(&["--lease-interval", "40s"]);
     browser.visit(&cluster.url);
     let is_healthy = format!("{} === 'All 1,000 partitions served'", text("health"));
     browser.wait(&is_healthy);
@@ -191,10 +192,11 @@ fn page_follows_the_cluster_and_injects_faults() {
     browser.value(SELECT_NODE2);
     browser.value(&format!("{KILL}.click()"));
     let health = text("health");
-    browser.wait(&format!("{health}.endsWith(' partitions not served')"));
-    browser.wait(&format!("{}.startsWith('for ')", text("outage-time")));
-    let level = browser.value("document.documentElement.dataset.level");
-    assert_eq!(level, "bad");
+    let outage_time = text("outage-time");
+    browser.wait(&format!(
+        "{health}.endsWith(' partitions not served') && {outage_time}.startsWith('for ')
+            && document.documentElement.dataset.level === 'bad'"
+    ));
     // The other nodes take over.
     browser.wait(&format!("{} === 'node2 is down'", text("health")));
     // The outage is listed, and has ended.

@@ -6,7 +6,7 @@ use leasehold_daemon::status::Status;
 use leasehold_daemon::view::View;
 use leasehold_embed::sockets::CONNECT_PATH;
 use leasehold_metastorage::memory::MemoryStore;
-use leasehold_test_util::wait_until;
+use leasehold_test_util::{eventually, wait_until};
 use serde_json::json;
 
 use crate::client::{assert_errors, call, get};
@@ -48,22 +48,30 @@ fn starting_driver_is_not_taken_for_a_simulation() {
 
 #[test]
 fn node_has_metrics_and_lists_its_leases_in_pages() {
-    let driver = Instance::start(&["--nodes", "1"]);
+    // A stall of the machine ends none of these leases.
+    let driver = Instance::start(&[
+        "--nodes",
+        "1",
+        "--lease-interval",
+        "60s",
+        "--detection",
+        "60s",
+    ]);
     let node = Node::start(&driver, "a", &[]);
     driver.until_held();
     let url = node.url();
-    let metrics = call(&url, "GET", "/metrics", "").body;
     let connected = format!("leasehold_node_connected{{driver=\"{}\"}} 1", driver.url);
-    for line in [
+    let expected = [
         "leasehold_node_partitions_served 40",
         "leasehold_degraded 0",
         &connected,
-    ] {
-        assert!(
-            metrics.lines().any(|other| other == line),
-            "{line}: {metrics}"
-        );
-    }
+    ];
+    // The node learns of its leases after the driver.
+    eventually(&format!("the metrics contain {expected:?}"), || {
+        let metrics = call(&url, "GET", "/metrics", "").body;
+        let has_line = |line: &&str| metrics.lines().any(|other| other == *line);
+        expected.iter().all(has_line).then_some(()).ok_or(metrics)
+    });
     let (mut after, mut pages) = (Some(String::new()), Vec::new());
     while let Some(query) = after {
         let page = get(&url, &format!("/v1/leases?limit=20{query}"));
@@ -110,14 +118,25 @@ fn driver_is_ready_without_nodes_and_node_is_alive_without_drivers() {
     wait_until("only /healthz fails", || {
         probes(&driver.url) == [200, 200, 503]
     });
-    let lines = call(&driver.url, "GET", "/readyz?verbose", "").body;
-    assert_eq!(lines, "[+]event_loop ok\n[+]store ok\nok\n");
+    // Each probe fails for a moment after a stall of the machine.
+    eventually("the driver lists its checks", || {
+        let lines = call(&driver.url, "GET", "/readyz?verbose", "").body;
+        let is_ready = lines == "[+]event_loop ok\n[+]store ok\nok\n";
+        is_ready.then_some(()).ok_or(lines)
+    });
     let node = Node::start(&driver, "a", &[]);
     let url = node.url();
     wait_until("the node is ready", || probes(&url) == [200; 3]);
     driver.kill();
     wait_until("the node is only alive", || probes(&url) == [200, 503, 503]);
-    let response = call(&url, "GET", "/readyz?verbose", "");
-    assert!(response.status == 503 && response.body.contains("[-]leases failed: no connection"));
-    get(&url, "/readyz?exclude=leases&exclude=store");
+    eventually("the node names the check that fails", || {
+        let response = call(&url, "GET", "/readyz?verbose", "");
+        let has_reason = response.body.contains("[-]leases failed: no connection");
+        (response.status == 503 && has_reason)
+            .then_some(())
+            .ok_or(response.body)
+    });
+    wait_until("the node is ready without that check", || {
+        call(&url, "GET", "/readyz?exclude=leases&exclude=store", "").status == 200
+    });
 }

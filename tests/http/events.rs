@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use leasehold_daemon::live_event::{LeaseInfo, LiveEvent};
 use leasehold_format::model::ids::{GroupId, NodeId};
@@ -55,9 +55,8 @@ fn events_are_streamed_until_the_server_shuts_down() {
     assert_eq!(next_field(&mut stream, "event"), "node-up");
     assert_eq!(next_field(&mut stream, "id"), "2");
 
-    let start = Instant::now();
-    server.stop();
-    assert!(start.elapsed() < Duration::from_secs(2));
+    // The server would wait 3 s for a stream that does not end.
+    server.stop_within(Duration::from_secs(2));
     stream.read_to_string(&mut String::new()).unwrap();
 }
 

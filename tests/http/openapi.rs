@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::io::BufRead;
 
 use leasehold_scenario::Action;
+use leasehold_test_util::{eventually, wait_until};
 use serde_json::{Value, json};
 
-use crate::client::{call, get, open};
+use crate::client::{Response, call, get, open};
 use crate::schema::Description;
 use crate::support::live::Live;
 use crate::support::processes::{Instance, Node};
@@ -195,20 +196,43 @@ fn integer_parameters_have_exactly_the_described_limits() {
     assert!(checked > 60, "{checked}");
 }
 
+/// Sends a request to a node, and repeats it if the node's own request to the driver has timed out.
+/// That takes a stall of only 1 s.
+fn call_until_available(url: &str, path: &str) -> Response {
+    eventually("the driver answers in time", || {
+        let response = call(url, "GET", path, "");
+        if response.status == 503 && response.body.contains("no answer within") {
+            Err(response.body)
+        } else {
+            Ok(response)
+        }
+    })
+}
+
 #[test]
 #[cfg_attr(not(unix), ignore = "needs Unix")]
 fn a_node_describes_its_routes_and_gives_tokens_routes_and_events() {
-    let driver = Instance::start(&["--tables", "1", "--partitions", "1", "--nodes", "1"]);
+    // The token must stay the same, so the lease must outlast any stall of the machine.
+    let flags = "--tables 1 --partitions 1 --nodes 1 --lease-interval 60s --detection 60s";
+    let driver = Instance::start(&flags.split(' ').collect::<Vec<_>>());
     let node = Node::start(&driver, "a", &["--advertise", "a:80"]);
-    driver.until_held();
     let url = &node.url();
+    wait_until("the node serves", || {
+        call(url, "GET", "/v1/leases/table/1/0", "").status == 200
+    });
     let description = Description(get(url, "/openapi.json"));
     for reference in description.0.to_string().split("\"$ref\":\"").skip(1) {
         description.resolve(&json!({"$ref": reference.split('"').next()}));
     }
     let checked = |path: &str| {
         let response = &description.0["paths"][path]["get"]["responses"]["200"];
-        let value = get(url, &fill_parameters(path));
+        let answer = call_until_available(url, &fill_parameters(path));
+        assert_eq!(
+            (answer.status, &*answer.content_type),
+            (200, "application/json"),
+            "{answer:?}"
+        );
+        let value: Value = serde_json::from_str(&answer.body).unwrap();
         assert_eq!(
             description.check(&response["content"]["application/json"]["schema"], &value),
             Ok(())
@@ -220,13 +244,13 @@ fn a_node_describes_its_routes_and_gives_tokens_routes_and_events() {
         .to_string();
     let lease = checked("/v1/leases/{kind}/{object}/{partition}");
     assert_eq!(lease["token"], token);
-    assert!(lease["remaining_ms"].as_u64().unwrap() <= 2_000);
+    assert!(lease["remaining_ms"].as_u64().unwrap() <= 60_000);
     assert_eq!(
         checked("/v1/route/{kind}/{object}/{partition}"),
         json!({"node": "a", "address": "a:80"})
     );
     for path in ["/v1/leases/table/2/0", "/v1/route/table/2/0"] {
-        assert_eq!(call(url, "GET", path, "").status, 404);
+        assert_eq!(call_until_available(url, path).status, 404);
     }
 
     let lines = open(url, "/v1/events", "localhost").1.lines();

@@ -55,11 +55,17 @@ fn node_can_be_paused() {
     let live = Live::start(SMALL);
     let pause = json!({"do": "pause-node", "node": "node1", "for": "60s"});
     send(&live, "POST", "/v1/operations", &pause, 202);
+    let end_ms = live.server.view.status().elapsed_ms + 60_000;
+    live.until("the node is up after its pause", |view| {
+        let status = view.status();
+        status.elapsed_ms >= end_ms && status.nodes[0].state == NodeState::Up
+    });
+
+    // This pause outlasts the test, so the test can't miss it.
+    let pause = json!({"do": "pause-node", "node": "node1", "for": "1d"});
+    send(&live, "POST", "/v1/operations", &pause, 202);
     live.until("the node is paused", |view| {
         view.status().nodes[0].state == NodeState::Paused
-    });
-    live.until("the node is up", |view| {
-        view.status().nodes[0].state == NodeState::Up
     });
 }
 
@@ -141,9 +147,10 @@ fn store_settings_change_while_running() {
     let delta = json!({"format": "columnar", "layout": "delta", "snapshot_every": 500});
     send(&live, "PATCH", "/v1/store", &delta, 202);
     live.until("deltas are stored", |_| newest_format() == "delta");
+    let requested_at = live.server.view.status().time;
     send(&live, "POST", "/v1/snapshot", &json!({}), 202);
     live.until("a snapshot is stored", |_| {
-        let rows = get(url, "/v1/batches?last=50");
+        let rows = get(url, &format!("/v1/batches?since={requested_at}"));
         let mut rows = rows["rows"].as_array().unwrap().iter();
         rows.any(|row| {
             row["cause"].as_str().unwrap().contains("snapshot") && row["format"] == "columnar"
@@ -265,8 +272,9 @@ fn changed_format_is_stored() {
 
 #[test]
 fn instance_is_degraded_as_soon_as_no_node_runs() {
-    // These leases last for at least 3 s of real time.
-    let live = Live::start(&format!("{SMALL}\n[timings]\nlease-interval = '120s'"));
+    // These leases last for at least 30 s of real time.
+    let scenario = format!("{SMALL}\n[timings]\nlease-interval = '120s'");
+    let live = Live::start_at_speed(&scenario, Speed::Times(2.0));
     for node in ["node1", "node2", "node3"] {
         let crash = json!({"do": "crash-node", "node": node});
         send(&live, "POST", "/v1/operations", &crash, 202);
@@ -283,8 +291,18 @@ fn instance_is_degraded_as_soon_as_no_node_runs() {
 fn full_store_leads_to_expired_leases() {
     let live = Live::start(SMALL);
     let url = &live.server.url;
-    assert_eq!(call(url, "GET", "/healthz", "").status, 200);
+    let is_healthy = || call(url, "GET", "/healthz", "").status == 200;
+    live.until("the server is healthy", |_| is_healthy());
     let full = json!({"do": "fill-store", "for": "60s"});
+    send(&live, "POST", "/v1/operations", &full, 202);
+    live.until("all leases count as expired", |view| {
+        view.status().expired >= 20
+    });
+    live.until_held();
+    live.until("the server is healthy again", |_| is_healthy());
+
+    // This fault outlasts the test, so the test can't miss it.
+    let full = json!({"do": "fill-store", "for": "1d"});
     send(&live, "POST", "/v1/operations", &full, 202);
     live.until("all leases have expired", |view| {
         view.status().accepted == 0
@@ -294,10 +312,6 @@ fn full_store_leads_to_expired_leases() {
     assert_eq!(primary.status, 404, "{primary:?}");
     let nodes = live.server.view.status().nodes;
     assert!(nodes.iter().all(|node| node.leases == 0));
-    live.until_held();
-    live.until("the server is healthy", |view| {
-        view.status().error.is_none()
-    });
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use leasehold_daemon::view::View;
 use leasehold_metastorage::memory::MemoryStore;
@@ -188,10 +188,9 @@ fn silent_connections_do_not_delay_the_shutdown() {
     let connect = || TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
     let (idle, mut half_open) = (connect(), connect());
     half_open.write_all(b"GET /v1/leases HTT").unwrap();
-    std::thread::sleep(Duration::from_millis(50));
-    let start = Instant::now();
-    server.stop();
-    assert!(start.elapsed() < Duration::from_secs(5));
+    // The server accepts connections in their order, so it has both when it answers a third one.
+    get(&server.url, "/healthz");
+    server.stop_within(Duration::from_secs(5));
     drop((idle, half_open));
 }
 

@@ -150,6 +150,11 @@ fn timeline_of_a_crash() {
         let nodes = view.status().nodes;
         nodes[1].state == NodeState::Down && nodes[0].leases + nodes[2].leases == 20
     });
+    // The timeline is updated after the status.
+    live.until("the timeline shows the node without leases", |_| {
+        let timeline = get(url, "/v1/timeline");
+        leases(timeline["holders"].as_array().unwrap().last().unwrap()) == 0
+    });
     // No events about leases and batches.
     let timeline = get(url, "/v1/timeline");
     let events = timeline["events"].as_array().unwrap().iter();
@@ -165,5 +170,4 @@ fn timeline_of_a_crash() {
     );
     let holders = timeline["holders"].as_array().unwrap();
     assert!(holders.iter().any(|entry| leases(entry) > 0), "{holders:?}");
-    assert_eq!(leases(&holders[holders.len() - 1]), 0, "{holders:?}");
 }

@@ -11,23 +11,44 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{env, thread};
 
-use leasehold::{EmbeddedNode, LeaseEvent, NodeError, NodeOptions};
-use leasehold_test_util::{TIMEOUT, wait_until};
+use leasehold::{EmbeddedNode, GroupId, LeaseEvent, NodeError, NodeOptions, Route};
+use leasehold_test_util::{TIMEOUT, eventually, send_signal, wait_until};
 use tokio::time::timeout;
 
 use crate::support::processes::Instance;
 
 const PARTITIONS: usize = 6;
 
-/// For tests of the order of events. A short stall of the machine ends none of these leases.
-const LONG_LEASES: &str = "--nodes 2 --lease-interval 6s --detection 6s";
+/// For tests of the order of events. A stall of 9 s ends none of these leases. Longer ones would
+/// slow the tests, because a handover waits until a lease expires.
+const LONG_LEASES: &str = "--nodes 2 --lease-interval 20s --detection 20s";
+
+/// The time-out of a test that waits for up to two of the [`LONG_LEASES`] to expire.
+const HANDOVER_TIMEOUT: Duration = TIMEOUT.saturating_add(Duration::from_secs(40));
+
+/// The first time-out of a client of the counter.
+const MIN_REQUEST_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// The time-out of a client doubles up to this limit while no increment succeeds.
+const MAX_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn start_driver(flags: &str) -> Instance {
     let flags = format!("--tables 1 --partitions {PARTITIONS} {flags}");
     Instance::start(&flags.split(' ').collect::<Vec<_>>())
+}
+
+/// Asks for the holder of a group, and repeats the request if it times out. That takes a stall of
+/// only 1 s.
+async fn find_holder(node: &EmbeddedNode, group: GroupId) -> Option<Route> {
+    loop {
+        match node.find_holder(group).await {
+            Err(NodeError::NoDriver(reason)) if reason.contains("no answer within") => {}
+            result => return result.unwrap(),
+        }
+    }
 }
 
 #[tokio::test]
@@ -40,8 +61,8 @@ async fn a_node_that_leaves_hands_its_leases_over_and_waits_for_its_requests() {
             panic!("the first event is another one");
         };
         let group = leases[0].group;
-        assert_eq!(&*a.find_holder(group).await.unwrap().unwrap().node, "a");
-        assert_eq!(a.find_holder("table/9/0".parse().unwrap()).await, Ok(None));
+        assert_eq!(&*find_holder(&a, group).await.unwrap().node, "a");
+        assert_eq!(find_holder(&a, "table/9/0".parse().unwrap()).await, None);
         let request = a.begin_request(group).unwrap();
         assert_eq!(request.lease(), leases[0]);
 
@@ -61,7 +82,7 @@ async fn a_node_that_leaves_hands_its_leases_over_and_waits_for_its_requests() {
             }
         };
         assert!(next.token() > request.token());
-        assert!(std::time::Instant::now() > request.deadline());
+        assert!(Instant::now() > request.deadline());
         assert!(a.begin_request(group).is_none() && !leaving.is_finished());
         drop(request);
         assert_eq!(leaving.await.unwrap(), Ok(()));
@@ -71,7 +92,7 @@ async fn a_node_that_leaves_hands_its_leases_over_and_waits_for_its_requests() {
         }
         assert!(matches!(last, Some(LeaseEvent::Ended(_))), "{last:?}");
     };
-    timeout(TIMEOUT, test).await.unwrap();
+    timeout(HANDOVER_TIMEOUT, test).await.unwrap();
 }
 
 #[tokio::test]
@@ -100,14 +121,8 @@ async fn a_node_gets_only_the_leases_that_its_program_is_ready_for() {
                 }
             };
             assert_eq!((leases.len(), Some(leases[0].group)), (1, chosen));
-            while node
-                .find_holder(leases[0].group)
-                .await
-                .unwrap()
-                .unwrap()
-                .address
-                != Some(format!("{name}:80"))
-            {}
+            let address = Some(format!("{name}:80"));
+            while find_holder(&node, leases[0].group).await.unwrap().address != address {}
             node.ready(&all);
             let next = events.next().await;
             assert!(
@@ -120,7 +135,7 @@ async fn a_node_gets_only_the_leases_that_its_program_is_ready_for() {
             nodes.push(node);
         }
     };
-    timeout(TIMEOUT, test).await.unwrap();
+    timeout(HANDOVER_TIMEOUT, test).await.unwrap();
 }
 
 #[tokio::test]
@@ -182,14 +197,7 @@ impl CounterProcess {
     }
 
     fn signal(&self, name: &str) {
-        let pid = self.child.id().to_string();
-        assert!(
-            Command::new("kill")
-                .args([name, &pid])
-                .status()
-                .unwrap()
-                .success()
-        );
+        send_signal(self.child.id(), name);
     }
 }
 
@@ -202,11 +210,9 @@ impl Drop for CounterProcess {
 
 /// Sends one increment. Without an answer in time the connection stays with the process, which may
 /// still execute it.
-fn increment(address: &str, partition: usize) -> Option<String> {
+fn increment(address: &str, partition: usize, timeout: Duration) -> Option<String> {
     let mut stream = TcpStream::connect(address).ok()?;
-    stream
-        .set_read_timeout(Some(Duration::from_millis(300)))
-        .ok()?;
+    stream.set_read_timeout(Some(timeout)).ok()?;
     stream.write_all(format!("{partition}\n").as_bytes()).ok()?;
     BufReader::new(stream).lines().next()?.ok()
 }
@@ -236,10 +242,17 @@ fn no_acknowledged_increment_is_lost() {
     let client = |partition: usize| {
         let mut others = addresses.iter().cycle();
         let mut address = addresses[0].clone();
+        let mut timeout = MIN_REQUEST_TIMEOUT;
         while !has_ended.load(Ordering::Relaxed) {
-            let answer = increment(&address, partition).unwrap_or_default();
+            let sent_at = Instant::now();
+            let answer = increment(&address, partition, timeout).unwrap_or_default();
+            // On a busy machine, every increment can take longer than the first time-out.
+            if sent_at.elapsed() >= timeout {
+                timeout = MAX_REQUEST_TIMEOUT.min(2 * timeout);
+            }
             match answer.split_once(' ') {
                 Some(("ok", value)) => {
+                    timeout = MIN_REQUEST_TIMEOUT;
                     let mut all = acknowledged.lock().unwrap();
                     all.entry(partition)
                         .or_default()
@@ -269,22 +282,30 @@ fn no_acknowledged_increment_is_lost() {
         for partition in 0..PARTITIONS {
             scope.spawn(move || client(partition));
         }
-        wait_until("all processes serve", || {
+        // On a busy machine some process may get no lease, so the test chooses each process for a
+        // fault among those that serve.
+        wait_until("all partitions are served", || {
+            last_servers().len() == PARTITIONS
+        });
+        let server = last_servers().remove(0);
+        let index = processes
+            .iter()
+            .position(|process| process.address == server);
+        let stopped = processes.remove(index.unwrap());
+        stopped.signal("STOP");
+        let servers = eventually("the others serve", || {
             let servers = last_servers();
-            servers.len() == PARTITIONS && addresses.iter().all(|address| servers.contains(address))
+            let has_moved = !servers.contains(&stopped.address);
+            has_moved.then_some(servers).ok_or("not yet")
         });
-        processes[0].signal("-STOP");
-        wait_until("the others serve", || {
-            !last_servers().contains(&addresses[0])
-        });
-        processes[0].signal("-CONT");
-        drop(processes.remove(1));
-        wait_until("the others serve", || {
-            !last_servers().contains(&addresses[1])
-        });
-        drop(processes.remove(1));
+        stopped.signal("CONT");
+        processes.retain(|process| process.address != servers[0]);
+        wait_until("the others serve", || !last_servers().contains(&servers[0]));
+        processes.clear();
         wait_until("the stopped one serves all", || {
-            last_servers().iter().all(|server| *server == addresses[0])
+            last_servers()
+                .iter()
+                .all(|server| *server == stopped.address)
         });
     });
     for (partition, values) in acknowledged.into_inner().unwrap() {

@@ -35,7 +35,8 @@ fn report_requests(instance: &Instance) -> Result<String, String> {
 
 #[test]
 fn driver_shows_the_key_statistics_of_a_node() {
-    let instance = Instance::start(&[]);
+    // A stall of the machine ends none of these leases, and disconnects no node.
+    let instance = Instance::start(&["--lease-interval", "60s", "--detection", "60s"]);
     let nodes = ["node1", "node2", "node3"].map(|name| Node::start(&instance, name, &[]));
     instance.until_held();
     let holder = eventually("the holder serves", || report_requests(&instance));

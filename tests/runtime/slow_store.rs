@@ -53,12 +53,14 @@ fn slow_disk_costs_no_lease() {
     });
 }
 
-/// Each call puts the simulation 4 s behind the clock. For the simulated nodes it takes only
-/// 200 ms.
+/// Each call puts the simulation 48 s behind the clock, while a renewal has only 30 s. For the
+/// simulated nodes the call takes 200 ms, and a stall of the machine can add some seconds.
 #[test]
 fn simulation_that_is_behind_its_speed_counts_no_lease_as_expired() {
-    let store = open(&StoreKind::Memory, Speed::Times(20.0)).unwrap();
-    let live = Live::start_with(store, SCENARIO, Speed::Times(20.0), |store| {
+    let speed = Speed::Times(240.0);
+    let store = open(&StoreKind::Memory, speed).unwrap();
+    let scenario = format!("{SCENARIO}\n[timings]\nlease-interval = '60s'");
+    let live = Live::start_with(store, &scenario, speed, |store| {
         store.with_faults("latency=200ms".parse().unwrap(), 1)
     });
     live.until("the leases are renewed", |view| view.status().renewals >= 5);
@@ -91,9 +93,12 @@ fn run_at_full_speed_does_not_wait_for_the_write_of_a_replaced_driver() {
         Speed::Max,
         |store| store,
     );
-    live.until("31 minutes have passed", |view| {
-        view.status().elapsed_ms > 31 * 60_000
-    });
+    // Each minute has its own time-out, so a slow machine only has to make progress.
+    for minutes in 1..=31 {
+        live.until(&format!("{minutes} minutes have passed"), |view| {
+            view.status().elapsed_ms > minutes * 60_000
+        });
+    }
 }
 
 #[test]

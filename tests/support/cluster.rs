@@ -10,6 +10,7 @@ use leasehold_metastorage::store::{Metastorage, Op, Transaction};
 use leasehold_scenario::Scenario;
 use leasehold_sim::{Observer, Simulation};
 use leasehold_stores::sled::{SledOptions, SledStore};
+use leasehold_test_util::TIMEOUT;
 
 /// 48 partitions of tables and 4 of a zone on three nodes. One node restarts.
 pub const SCENARIO: &str = r#"
@@ -63,7 +64,7 @@ pub fn save(data: &Path, store: &dyn Metastorage) {
 /// Opens the store of a data directory. Creates it if it is missing.
 pub fn open(data: &Path) -> SledStore {
     let options = SledOptions {
-        lock_timeout: Duration::from_secs(10),
+        lock_timeout: TIMEOUT,
         ..SledOptions::create_if_missing()
     };
     SledStore::open(store_path(data), options).unwrap()

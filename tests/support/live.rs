@@ -30,13 +30,21 @@ pub struct Live {
 impl Live {
     /// Runs a cluster 20 times as fast as real time, with a store in memory. Returns when all
     /// groups have leases.
+    ///
+    /// A minute of cluster time takes only 3 s, so a test on a busy machine can miss a state that
+    /// ends by itself.
     pub fn start(scenario: &str) -> Self {
+        Self::start_at_speed(scenario, Speed::Times(20.0))
+    }
+
+    /// Runs a cluster with a store in memory. Returns when all groups have leases.
+    pub fn start_at_speed(scenario: &str, speed: Speed) -> Self {
         let store = OpenStore {
             store: Arc::new(MemoryStore::new()),
             sled: None,
             is_shared: false,
         };
-        let live = Self::start_with(store, scenario, Speed::Times(20.0), |store| store);
+        let live = Self::start_with(store, scenario, speed, |store| store);
         live.until_held();
         live
     }

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use leasehold_daemon::commands::CommandQueue;
 use leasehold_daemon::server::auth::Access;
@@ -14,6 +15,8 @@ use leasehold_sim::Observer;
 use leasehold_sim::cluster::Cluster;
 use leasehold_sim::cluster::event::ClusterEvent;
 use leasehold_sim_runtime::{parse_operation, process_settings};
+use leasehold_test_util::TIMEOUT;
+use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
 use super::cluster;
@@ -22,7 +25,8 @@ use super::cluster;
 pub struct TestServer {
     pub view: Arc<View>,
     pub url: String,
-    shutdown: Option<oneshot::Sender<()>>,
+    /// Starts the shutdown, with a time limit.
+    shutdown: Option<oneshot::Sender<Duration>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -77,21 +81,17 @@ impl TestServer {
             parse_operation,
             access,
         };
-        let (shutdown, is_shutdown) = oneshot::channel();
+        let (shutdown, shutdown_request) = oneshot::channel();
         let (address_sender, address) = mpsc::channel();
         let thread = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_multi_thread()
-                .worker_threads(1)
+            let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()
                 .unwrap();
             runtime.block_on(async {
-                let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+                let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
                 address_sender.send(listener.local_addr().unwrap()).unwrap();
-                let shutdown = async {
-                    let _ = is_shutdown.await;
-                };
-                serve(listener, service, Box::pin(shutdown)).await;
+                serve_until(shutdown_request, listener, service).await;
             });
         });
         let url = format!("http://{}", address.recv().unwrap());
@@ -105,10 +105,43 @@ impl TestServer {
 
     /// Shuts the server down and waits until it has ended.
     pub fn stop(&mut self) {
-        drop(self.shutdown.take());
+        self.stop_within(TIMEOUT);
+    }
+
+    /// Shuts the server down, and fails if the server waits for longer than `limit`. A stall of the
+    /// machine does not count as waiting.
+    pub fn stop_within(&mut self, limit: Duration) {
+        if let Some(shutdown) = self.shutdown.take() {
+            let _ = shutdown.send(limit);
+        }
         if let Some(thread) = self.thread.take() {
             thread.join().unwrap();
         }
+    }
+}
+
+/// Serves until a shutdown is requested, and panics if the shutdown exceeds the requested limit.
+///
+/// The runtime must have only one thread. After a stall, the server then handles its ready tasks
+/// and its own expired timers before the limit is checked.
+async fn serve_until(
+    request: oneshot::Receiver<Duration>,
+    listener: TcpListener,
+    service: Service,
+) {
+    let (limit_sender, limit) = oneshot::channel();
+    let shutdown = async {
+        limit_sender.send(request.await.unwrap()).unwrap();
+    };
+    let time_limit = async {
+        let limit = limit.await.unwrap();
+        tokio::time::sleep(limit).await;
+        limit
+    };
+    tokio::select! {
+        biased;
+        () = serve(listener, service, Box::pin(shutdown)) => {}
+        limit = time_limit => panic!("the shutdown has taken longer than {limit:?}"),
     }
 }
 

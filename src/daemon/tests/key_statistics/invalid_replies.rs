@@ -149,12 +149,26 @@ impl Valid {
 /// The replies of a node, and the error that the driver reports.
 type Case = (fn(&Valid) -> Replies, &'static str);
 
-const CASES: &[Case] = &[
+/// Replies that only the time-out of a request ends.
+const SLOW_CASES: &[Case] = &[
     (|_| [(Vec::new(), Then::Wait), no_reply()], "took longer"),
     (
         |_| [(unfinished(JSON, b"{"), Then::SendSlowly), no_reply()],
         "took longer",
     ),
+    (
+        |sample| {
+            [
+                window_list(&sample.snapshot),
+                (unfinished(BINARY, sample.truncated()), Then::SendSlowly),
+            ]
+        },
+        "",
+    ),
+];
+
+/// Replies that the driver refuses without waiting for a time-out.
+const INVALID_CASES: &[Case] = &[
     (
         |_| [(unfinished(JSON, b"{"), Then::SendEndlessly), no_reply()],
         "length limit",
@@ -190,15 +204,6 @@ const CASES: &[Case] = &[
             ]
         },
         "can't be read",
-    ),
-    (
-        |sample| {
-            [
-                window_list(&sample.snapshot),
-                (unfinished(BINARY, sample.truncated()), Then::SendSlowly),
-            ]
-        },
-        "",
     ),
     (
         |sample| {
@@ -240,18 +245,25 @@ const CASES: &[Case] = &[
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_replies_are_reported_and_other_nodes_are_polled() {
-    let timeout = Duration::from_millis(1_500);
-    let driver = Driver::start(
-        None,
-        PollingConfig {
-            timeout,
-            ..config()
-        },
-    );
+    assert_errors_are_reported(INVALID_CASES, config()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_replies_are_reported_and_other_nodes_are_polled() {
+    let config = PollingConfig {
+        timeout: Duration::from_millis(1_500),
+        ..config()
+    };
+    assert_errors_are_reported(SLOW_CASES, config).await;
+}
+
+/// Polls one healthy node, and one node for each case.
+async fn assert_errors_are_reported(cases: &[Case], config: PollingConfig) {
+    let driver = Driver::start(None, config);
     let healthy = TestNode::start(1_000, true).await;
     healthy.add_window(9);
     let mut peers = vec![peer(&healthy)];
-    for (number, (replies, _)) in (1..).zip(CASES) {
+    for (number, (replies, _)) in (1..).zip(cases) {
         let valid = Valid::of(incarnation(number));
         peers.push(peer_at(&valid.node, serve(replies(&valid)).await));
         // The statistics of window 8 were received before.
@@ -264,7 +276,7 @@ async fn invalid_replies_are_reported_and_other_nodes_are_polled() {
     driver.set_peers(peers);
     driver.end_window(9);
     driver.wait_for_window("node1000", 9).await;
-    for (number, (_, expected)) in (1..).zip(CASES) {
+    for (number, (_, expected)) in (1..).zip(cases) {
         let name = incarnation(number).name;
         let load = driver.wait_for_error(&name, expected).await;
         assert_eq!(

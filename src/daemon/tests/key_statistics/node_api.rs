@@ -142,6 +142,11 @@ async fn invalid_requests_get_an_error_that_names_the_problem() {
     assert_eq!(send(&locked, "GET", "/v1/key-statistics", "").await.0, 401);
     assert_eq!(send(&locked, "POST", "/v1/requests", "[]").await.0, 401);
     assert_eq!(send(&locked, "GET", "/v1/leases", "").await.0, 401);
+    // This node has no event loop, and would count as standing still 3 s after its start.
+    locked
+        .handle
+        .summaries()
+        .send_modify(|summary| summary.updated_at += Duration::from_secs(3_600));
     assert_eq!(send(&locked, "GET", "/healthz", "").await.0, 200);
 }
 

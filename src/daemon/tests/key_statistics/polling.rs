@@ -25,6 +25,9 @@ use tokio::task::JoinHandle;
 
 use crate::test_node::TestNode;
 
+/// Longest wait for anything. Busy machines are slow.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The statistics poller of a driver. The test sets the time and the connected nodes.
 pub(crate) struct Driver {
     pub view: Arc<View>,
@@ -54,10 +57,10 @@ pub(crate) fn peer_at(node: &Incarnation, address: SocketAddr) -> Peer {
     }
 }
 
-/// Short delays keep the tests fast.
+/// Short delays keep the tests fast. No request times out because the machine is slow.
 pub(crate) fn config() -> PollingConfig {
     PollingConfig {
-        timeout: Duration::from_secs(2),
+        timeout: TIMEOUT,
         retry_delay: Duration::from_millis(20),
         ..PollingConfig::default()
     }
@@ -114,10 +117,7 @@ impl Driver {
             if let Some(load) = load.clone().filter(&condition) {
                 return load;
             }
-            assert!(
-                start.elapsed() < Duration::from_secs(30),
-                "{name}: {load:?}"
-            );
+            assert!(start.elapsed() < TIMEOUT, "{name}: {load:?}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -189,7 +189,7 @@ async fn all_combinations_of_binary_and_json_support_work() {
         }
         let mut reports = driver.load_reports();
         // The cluster receives a report shortly after the view shows its statistics.
-        let deadline = Instant::now() + Duration::from_secs(5);
+        let deadline = Instant::now() + TIMEOUT;
         while reports.len() < loads.len() && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(10)).await;
             reports.extend(driver.load_reports());

@@ -9,8 +9,8 @@ use std::time::Duration;
 use leasehold_format::model::random::SplitMix64;
 use leasehold_metastorage::store::{Metastorage, Op, Range, Revision};
 use leasehold_stores::sled::{SledOptions, SledStore, disk_size};
+use leasehold_test_util::TIMEOUT;
 use leasehold_test_util::database::open_database;
-use leasehold_test_util::wait_until;
 
 use super::{bytes, open, open_deferred, open_logged, put};
 use crate::contract::run;
@@ -81,15 +81,24 @@ fn deletion_continues_after_a_start_and_the_next_start_returns_the_space() {
         log_small_commits: true,
         ..super::options()
     };
-    wait_until("the history is deleted without a request", || {
+    // The store stays open for longer each time, so a slow machine needs only a few more starts.
+    let mut open_for = Duration::from_millis(200);
+    loop {
         let store = SledStore::open(path, little_space.clone()).unwrap();
-        std::thread::sleep(Duration::from_millis(200));
+        std::thread::sleep(open_for);
         // A slice ends with the revision that fills it, and moves to sled with the one before it at
         // the latest.
         assert!(store.max_slice_rows() < 4_500, "{}", store.max_slice_rows());
         drop(store);
-        count_rows(path) == ROWS_WITHOUT_HISTORY
-    });
+        if count_rows(path) == ROWS_WITHOUT_HISTORY {
+            break;
+        }
+        open_for *= 2;
+        assert!(
+            open_for < TIMEOUT,
+            "the history is not deleted without a request"
+        );
+    }
     assert!(disk_size(path).unwrap() > full_size / 2);
     let store = open_logged(path);
     let size = disk_size(path).unwrap();
