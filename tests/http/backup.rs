@@ -4,7 +4,7 @@ use leasehold_metastorage::store::{Entry, Metastorage, Op, Range, Transaction};
 use leasehold_stores::backup::{BackupReadError, BackupReader};
 use leasehold_test_util::wait_until;
 
-use crate::client::open;
+use crate::client::{get, open};
 use crate::support::server::{TestServer, serve_simulation};
 
 fn read_entries(mut reader: BackupReader<'_>) -> Vec<Entry> {
@@ -19,7 +19,7 @@ fn start_backup(url: &str) -> BackupReader<'static> {
 /// Waits until a backup pins the history, or until none does.
 fn wait_until_pinned(server: &TestServer, is_pinned: bool) {
     wait_until(&format!("history pinned: {is_pinned}"), || {
-        server.view.history_pins().is_pinned() == is_pinned
+        server.view.history_pins().oldest().is_some() == is_pinned
     });
 }
 
@@ -53,7 +53,7 @@ fn backup_contains_one_revision_during_writes() {
     // The server now waits for the client, but only until its time-out. So this write must be
     // quick.
     put(&**store, b"changed".to_vec());
-    assert!(server.view.history_pins().is_pinned());
+    assert_eq!(server.view.history_pins().oldest(), Some(revision));
     assert_eq!(reader.revision(), revision);
     assert!(read_entries(reader) == entries);
     wait_until_pinned(&server, false);
@@ -80,7 +80,8 @@ fn two_backups_run_at_a_time_until_their_clients_disconnect() {
     for ((head, _), status) in [(&first, "200"), (&second, "200"), (&third, "503")] {
         assert_eq!(head.split(' ').nth(1), Some(status));
     }
-    assert!(server.view.history_pins().is_pinned());
+    assert!(server.view.history_pins().oldest().is_some());
+    get(&server.url, "/v1/sizes");
     drop((first, second));
     wait_until_pinned(&server, false);
 }

@@ -44,11 +44,9 @@ fn batches_are_listed_oldest_first_with_a_summary() {
 }
 
 #[test]
-fn sizes_are_summed_up_in_buckets_also_during_backups() {
+fn sizes_are_summed_up_in_buckets() {
     let server = serve_simulation(180);
     let url = &server.url;
-    let pins = server.view.history_pins();
-    let _backups = [pins.pin().unwrap(), pins.pin().unwrap()];
     let summary = &get(url, "/v1/batches?since=0")["summary"];
     for (query, by_ms) in [("", 5_000), ("max_buckets=5", 60_000), ("by=7000", 7_000)] {
         let report = get(url, &format!("/v1/sizes?{query}"));

@@ -1,50 +1,56 @@
-//! [`HistoryPins`]: prevents the compaction of the store's history while it is being read.
+//! [`HistoryPins`]: keeps history compaction away from the revisions that are being read.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use leasehold_metastorage::store::{Metastorage, Revision, StoreError};
 
-/// Maximum number of pins for long reads at the same time.
-const MAX_PINS: usize = 2;
-
-/// Pins that prevent the compaction of the store's history. Clones share them.
-#[derive(Clone, Debug)]
+/// The revisions that must stay readable, one for each reader. Clones share them.
+#[derive(Clone, Debug, Default)]
 pub struct HistoryPins {
-    long_reads: Arc<Semaphore>,
-    short_reads: Arc<AtomicUsize>,
-}
-
-impl Default for HistoryPins {
-    fn default() -> Self {
-        Self {
-            long_reads: Arc::new(Semaphore::new(MAX_PINS)),
-            short_reads: Arc::default(),
-        }
-    }
+    revisions: Arc<Mutex<Vec<Revision>>>,
 }
 
 impl HistoryPins {
-    /// Prevents compaction until the result is dropped; `None` if there are too many pins.
-    pub fn pin(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.long_reads).try_acquire_owned().ok()
+    /// Keeps the latest revision of the store and all later ones readable, until the result is
+    /// dropped. Earlier revisions can still be compacted. May block.
+    ///
+    /// # Errors
+    /// If the store can't be read.
+    pub fn pin(&self, store: &dyn Metastorage) -> Result<HistoryPin, StoreError> {
+        let revision = store.revision()?;
+        self.lock().push(revision);
+        Ok(HistoryPin {
+            pins: self.clone(),
+            revision,
+        })
     }
 
-    /// Prevents compaction during a read that waits for no client. These pins have no limit.
-    pub fn pin_briefly(&self) -> impl Drop {
-        struct Pin<'a>(&'a AtomicUsize);
-        impl Drop for Pin<'_> {
-            fn drop(&mut self) {
-                self.0.fetch_sub(1, Ordering::SeqCst);
-            }
+    /// The oldest pinned revision. The history may be compacted up to it, because a compaction
+    /// leaves its own revision readable.
+    pub fn oldest(&self) -> Option<Revision> {
+        self.lock().iter().copied().min()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Revision>> {
+        self.revisions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Keeps one revision readable until it is dropped.
+#[derive(Debug)]
+#[must_use]
+pub struct HistoryPin {
+    pins: HistoryPins,
+    revision: Revision,
+}
+
+impl Drop for HistoryPin {
+    fn drop(&mut self) {
+        let mut revisions = self.pins.lock();
+        if let Some(index) = revisions.iter().position(|pinned| *pinned == self.revision) {
+            revisions.swap_remove(index);
         }
-        self.short_reads.fetch_add(1, Ordering::SeqCst);
-        Pin(&self.short_reads)
-    }
-
-    /// Whether history must not be compacted now.
-    pub fn is_pinned(&self) -> bool {
-        self.long_reads.available_permits() < MAX_PINS
-            || self.short_reads.load(Ordering::SeqCst) > 0
     }
 }

@@ -217,7 +217,7 @@ struct PendingCall {
 
 impl StoreClient {
     /// A client that runs all calls in place, and watches the store after `revision`, at which it
-    /// had these `leases`. Compaction is refused while there are `history_pins`.
+    /// had these `leases`. Compaction stops at the oldest of the `history_pins`.
     pub(crate) fn new(
         store: OpenStore,
         revision: Revision,
@@ -282,7 +282,7 @@ impl StoreClient {
 
     /// Carries out a driver's request. A repeated request is ignored while the first one is
     /// pending.
-    pub(crate) fn request(&mut self, call: StoreCall) -> Option<Box<CompletedCall>> {
+    pub(crate) fn request(&mut self, mut call: StoreCall) -> Option<Box<CompletedCall>> {
         let id = call.call_id();
         let is_optional = is_optional(&call.request);
         if self.pending_calls.iter().any(|pending| pending.id == id) {
@@ -290,6 +290,12 @@ impl StoreClient {
         }
         if let Some(reason) = self.refusal(&call.request) {
             return Some(CompletedCall::unavailable(&call, reason));
+        }
+        // The driver's next cleanup deletes the history that a reader still needs now.
+        if let StoreRequest::Compact(revision) = &mut call.request
+            && let Some(pinned) = self.history_pins.oldest()
+        {
+            *revision = pinned.min(*revision);
         }
         if self.has_threads() {
             self.pending_calls.push(PendingCall {
@@ -317,9 +323,6 @@ impl StoreClient {
         let pending = self.pending_calls.iter();
         let optional = pending.filter(|call| call.is_optional).count();
         match request {
-            StoreRequest::Compact(_) if self.history_pins.is_pinned() => {
-                Some("history is being read")
-            }
             StoreRequest::Compact(_)
             | StoreRequest::FindExpired(_)
             | StoreRequest::MergeSizes { .. }

@@ -27,6 +27,9 @@ const MAX_BLOCKING_REQUESTS: usize = 4;
 /// Connected node processes. Like the limit below, it is separate from that for other connections.
 pub(crate) const MAX_NODE_CONNECTIONS: usize = 1_024;
 
+/// Backups that are sent at the same time.
+const MAX_BACKUPS: usize = 2;
+
 /// Open event streams.
 const MAX_EVENT_STREAMS: usize = 128;
 
@@ -61,7 +64,7 @@ pub(crate) struct App {
     /// A permit of its own, so that `/metrics` answers while other requests block.
     pub metrics_permit: Arc<Semaphore>,
     pub node_permits: Arc<Semaphore>,
-
+    pub backup_permits: Arc<Semaphore>,
     pub stream_permits: Arc<Semaphore>,
 }
 
@@ -80,7 +83,7 @@ impl App {
             blocking_permits: permits(MAX_BLOCKING_REQUESTS),
             metrics_permit: permits(1),
             node_permits: permits(MAX_NODE_CONNECTIONS),
-
+            backup_permits: permits(MAX_BACKUPS),
             stream_permits: permits(MAX_EVENT_STREAMS),
         }
     }

@@ -1,6 +1,7 @@
 //! `GET /v1/backup`: a backup of all keys at one revision. The cluster continues to run.
 
 use std::io::{self, Write};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
@@ -22,8 +23,8 @@ use crate::server::extract::{ApiError, NoParameters, Query};
 /// Blocks that wait to be sent.
 const MAX_QUEUED_BLOCKS: usize = 4;
 
-/// Maximum time for which a backup prevents the compaction of the history. A slower backup
-/// continues until its revision is compacted.
+/// Maximum time for which a backup keeps its revision from being compacted. A slower backup
+/// continues until that happens.
 const MAX_PIN_DURATION: Duration = Duration::from_secs(15 * 60);
 
 /// `GET /v1/backup`. An interrupted backup lacks its end marker, by which readers detect it.
@@ -32,10 +33,14 @@ pub(crate) async fn backup(
     Extension(slot): Extension<ConnectionSlot>,
     Query(NoParameters {}): Query<NoParameters>,
 ) -> Result<Response, ApiError> {
-    let Some(pin) = app.view.history_pins().pin() else {
+    let Ok(permit) = Arc::clone(&app.backup_permits).try_acquire_owned() else {
         let detail = "too many backups are in progress: try again when one has ended";
         return Err(ApiError::unavailable(detail));
     };
+    let view = Arc::clone(&app.view);
+    let pin = tokio::task::spawn_blocking(move || view.history_pins().pin(&**view.store()))
+        .await
+        .map_err(|_| ApiError::internal("internal error: see the server's log"))??;
     let (sender, mut blocks) = mpsc::channel(MAX_QUEUED_BLOCKS);
     let writer = ChannelWriter {
         sender: sender.clone(),
@@ -50,7 +55,7 @@ pub(crate) async fn backup(
     });
     tokio::spawn(async move {
         let _ = timeout(MAX_PIN_DURATION, task).await;
-        drop(pin);
+        drop((permit, pin));
     });
     // Waits for the first block, so that a store error results in a problem response.
     let first = match blocks.recv().await {

@@ -110,7 +110,7 @@ pub(crate) async fn report(
     Query(query): Query<SizesQuery>,
 ) -> Result<Response, ApiError> {
     app.respond_json(move |view| {
-        let _pin = view.history_pins().pin_briefly();
+        let _pin = view.history_pins().pin(&**view.store())?;
         query.answer(&**view.store())
     })
     .await
