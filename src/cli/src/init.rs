@@ -15,6 +15,7 @@ use leasehold_metadata::config::Surroundings;
 use leasehold_metadata::start::{InitRequest, Initialized, initialize};
 
 use crate::args::given::Given;
+use crate::args::shell::{data_flag, flag};
 use crate::generation::{GenerationArgs, ask_drivers_stopped};
 use crate::live;
 use crate::output::{self, CommandError, counted};
@@ -91,16 +92,22 @@ impl Init {
         if let Some(id) = self.cluster_id.filter(|_| !self.yes) {
             ask_drivers_stopped(id, false)?;
         }
-        let (cluster, place): (Initialized, _) = match self.target.running_instance()? {
-            Some(driver) => (
-                driver.post("/v1/init", &request)?,
-                format!("the store of {}", driver.url()),
-            ),
-            None => {
-                let kind = self.target.store_kind()?;
-                (initialize_store(&kind, &request)?, kind.to_string())
-            }
-        };
+        let cluster: Initialized;
+        let place;
+        let next_command;
+        if let Some(driver) = self.target.running_instance()? {
+            cluster = driver.post("/v1/init", &request)?;
+            place = format!("the store of {}", driver.url());
+            next_command = format!("node --name NAME --driver {}", driver.url());
+        } else {
+            let kind = self.target.store_kind()?;
+            cluster = initialize_store(&kind, &request)?;
+            place = kind.to_string();
+            next_command = match &kind {
+                StoreKind::Sled(data) => format!("driver{}", data_flag(data)),
+                other => format!("driver{}", flag("store", &other.to_string())),
+            };
+        }
         if std::env::var("LEASEHOLD_CLUSTER_ID")
             .is_ok_and(|id| !id.is_empty() && id.parse() != Ok(cluster.cluster_id))
         {
@@ -119,7 +126,8 @@ impl Init {
             output::print_message(note);
         }
         output::print(&format!(
-            "cluster {}, generation {}\n{} with {} each\nbatches are stored as {}\nstored in {place}\n",
+            "cluster {}, generation {}\n{} with {} each\nbatches are stored as {}\nstored in {place}\n\
+             continue with `leasehold {next_command}`\n",
             cluster.cluster_id,
             cluster.generation,
             counted(cluster.groups, "partition"),

@@ -2,7 +2,7 @@
 
 use leasehold_test_util::wait_until;
 
-use crate::support::command::{command, leasehold, run_command, stderr_of};
+use crate::support::command::{assert_output, command, leasehold, run_command, stderr_of};
 use crate::support::processes::{Instance, Node, start_run};
 
 #[test]
@@ -228,6 +228,23 @@ fn simulation_refuses_a_store_whose_real_nodes_may_hold_leases() {
             "{data}"
         );
     }
+}
+
+#[test]
+fn messages_name_the_command_that_continues_the_stored_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path();
+    let driver = "`leasehold driver --data real`";
+    assert_output(path, 1, "nodes --data real", "`leasehold init --data real`");
+    assert_output(path, 0, "init --tables 1 --data real", driver);
+    assert_output(path, 1, "nodes --data real", driver);
+
+    let run = "run --tables 1 --speed max --for 10s --listen 127.0.0.1:0";
+    assert_output(path, 1, &format!("{run} --data real"), "`leasehold driver`");
+    assert_output(path, 0, "sizes --data real", "No batch is stored");
+
+    leasehold(path, run).expect_code(0);
+    assert_output(path, 1, "nodes", "Start one with `leasehold run`");
 }
 
 #[test]

@@ -207,7 +207,7 @@ fn find_revision(source: &Source, at: PastTime) -> Result<(u64, ClusterTime), Co
     Err(CommandError::Failed(match earlier.merged {
         None => format!("no leases had been stored at {} UTC", utc(time)),
         Some(_) => format!(
-            "the history of {} UTC is deleted. `leasehold run --retain` sets how long it is kept",
+            "the history of {} UTC is deleted.\nThe flag --retain of `run` and `driver` sets how long it is kept",
             utc(time)
         ),
     }))

@@ -42,13 +42,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::args::read_token;
+use crate::args::shell::{DEFAULT_DATA, data_flag};
 use crate::args::store::EtcdSource;
 use crate::args::tls::{TlsFileArgs, server_url};
 use crate::live::remove_on_signal;
 use crate::output::{CommandError, Context, warn};
-
-/// The default of `leasehold run --data`.
-const DEFAULT_DATA: &str = "leasehold-data";
 
 /// Selects a data directory or an etcd.
 #[derive(Debug, Args)]
@@ -246,27 +244,53 @@ impl InstanceArgs {
         if let Some(client) = self.client()? {
             return Ok(client);
         }
-        let not_running = |why: &str| {
-            let data = self.data.display();
-            CommandError::Failed(format!(
-                "no instance runs on {data}{why}.\nStart one with `leasehold run --data {data}`,\n\
-                 or set the URL of another with --url"
-            ))
-        };
+        let data = self.data.display();
         let instance = read_instance_file(&self.data)?;
-        let instance = instance.ok_or_else(|| not_running(""))?;
         // A killed process leaves its file behind. The program that has its address now must not
         // get the token.
-        if !is_in_use(&store_path(&self.data))? {
-            return Err(not_running(""));
-        }
-        Client::connect(&instance).map_err(|why| {
-            not_running(&format!(
-                ".\nProcess {} does not answer at {}:\n{why}",
-                instance.pid, instance.url
-            ))
-        })
+        let is_locked = is_in_use(&store_path(&self.data))?;
+        let why = match instance {
+            Some(instance) if is_locked => match Client::connect(&instance) {
+                Ok(client) => return Ok(client),
+                Err(why) => format!(
+                    "Process {} does not answer at {}:\n{why}\n{WAIT_FOR_START}",
+                    instance.pid, instance.url
+                ),
+            },
+            None if is_locked => format!("Another process has it open.\n{WAIT_FOR_START}"),
+            _ => how_to_start(&self.data),
+        };
+        Err(CommandError::Failed(format!(
+            "no instance runs on {data}.\n{why},\nor set the URL of another instance with --url"
+        )))
     }
+}
+
+/// The advice if a process has a data directory open, but can't be reached.
+const WAIT_FOR_START: &str = "If that process is starting, wait for it";
+
+/// Names the command that starts an instance on a data directory. That depends on whether the
+/// stored cluster is simulated or real.
+fn how_to_start(data: &Path) -> String {
+    let store = open_directory(data, INSTANCE_LOCK_TIMEOUT).ok();
+    let Some(catalog) = store.and_then(|store| read_catalog(&*store).ok()?) else {
+        return how_to_create(data);
+    };
+    let command = if catalog.record().is_for_real_processes() {
+        "driver"
+    } else {
+        "run"
+    };
+    format!("Start one with `leasehold {command}{}`", data_flag(data))
+}
+
+/// Names the commands that create a cluster in a data directory.
+fn how_to_create(data: &Path) -> String {
+    let flag = data_flag(data);
+    format!(
+        "Start a simulated cluster with `leasehold run{flag}`,\n\
+         create a real one with `leasehold init{flag}`"
+    )
 }
 
 impl DataArgs {
@@ -293,14 +317,13 @@ fn read_instance_file(data: &Path) -> Result<Option<Instance>, CommandError> {
     if data.is_dir() {
         return Ok(Instance::read(data));
     }
-    let exists = data.exists();
-    let data = data.display();
-    Err(CommandError::Failed(if exists {
-        format!("{data} is a file, not a data directory")
+    let name = data.display();
+    Err(CommandError::Failed(if data.exists() {
+        format!("{name} is a file, not a data directory")
     } else {
         format!(
-            "there is no directory {data}: create it with `leasehold run --data {data}`, or select \
-             another with --data DIR"
+            "there is no directory {name}.\n{},\nor select another directory with --data DIR",
+            how_to_create(data)
         )
     }))
 }
@@ -341,8 +364,8 @@ pub(crate) fn open_directory(
              Otherwise end it, or query it with --url"
         ),
         (Err(_), _) if is_empty(&store_path(data)) => format!(
-            "nothing is stored in {name}: start a cluster with `leasehold run --data {name}`, or \
-             select another directory with --data DIR"
+            "nothing is stored in {name}.\n{},\nor select another directory with --data DIR",
+            how_to_create(data)
         ),
         (Err(error), _) => error.to_string(),
     };

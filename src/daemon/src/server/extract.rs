@@ -97,7 +97,9 @@ impl From<StoreError> for ApiError {
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         let hint = match error {
-            StoreError::Compacted { .. } => ". `leasehold run --retain` sets how long it is kept",
+            StoreError::Compacted { .. } => {
+                ". The flag --retain of `run` and `driver` sets how long it is kept"
+            }
             _ if status == StatusCode::INTERNAL_SERVER_ERROR => DAMAGE_HINT,
             _ => "",
         };

@@ -151,13 +151,16 @@ impl ClusterRecord {
         }
     }
 
-    /// Whether real nodes may hold leases of this cluster. A simulation must then not change its
-    /// store: the next driver would take a wait that has passed in simulated time for one that has
-    /// passed for those nodes.
-    pub fn may_have_real_leases(&self) -> bool {
-        let has_real_nodes = self.kind == ClusterKind::Real && !self.members.names().is_empty();
+    /// Whether this cluster belongs to real drivers and nodes, so that a simulation must not change
+    /// its store.
+    ///
+    /// Simulated time can pass faster than real time. The next driver would continue from that
+    /// time, and would take a wait that has passed in the simulation for one that has passed for
+    /// the real nodes.
+    pub fn is_for_real_processes(&self) -> bool {
+        let is_real = self.kind == ClusterKind::Real && !self.is_unused_copy;
         let has_earlier_generation = self.identity.is_initialized() && self.earlier_lease.is_some();
-        (has_real_nodes && !self.is_unused_copy) || has_earlier_generation
+        is_real || has_earlier_generation
     }
 
     /// The latest version.

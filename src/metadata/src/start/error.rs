@@ -31,11 +31,12 @@ pub enum StartError {
         "the store has {0} leases, but no cluster record; nothing was changed. Restore a backup, give the --tables and --partitions of these leases, or add --change-cluster to replace them"
     )]
     RecordMissing(usize),
-    /// A simulation was to continue a cluster whose real nodes may hold leases.
+    /// A simulation was to continue a cluster of real processes.
     #[error(
-        "the store has a cluster of real nodes, and a simulation would\n\
-         make their leases unsafe. Nothing was changed. Use `leasehold driver`, or\n\
-         simulate a copy: `leasehold backup`, then `restore --new-cluster-id`"
+        "the store has a cluster for real nodes, and a simulation would change its\n\
+         time and its leases. Nothing was changed. Start it with `leasehold driver`, or\n\
+         give `run` another --data. To simulate a copy of this cluster, use\n\
+         `leasehold backup`, and then `leasehold restore --new-cluster-id`"
     )]
     RealCluster,
     /// The store is not in the state that the command needs.

@@ -72,8 +72,8 @@ impl Start {
     /// Plans the start of a simulated cluster, which is created if the store has none. May block.
     ///
     /// # Errors
-    /// If the store can't be read, the settings are invalid, or real nodes may hold leases of the
-    /// stored cluster. Unless `may_resize`, also if the settings have another size than that
+    /// If the store can't be read, the settings are invalid, or the stored cluster is one of real
+    /// processes. Unless `may_resize`, also if the settings have another size than that
     /// cluster.
     pub fn plan_simulation(
         store: &dyn Metastorage,
@@ -84,7 +84,7 @@ impl Start {
     ) -> Result<Self, StartError> {
         let stored = StoredRecord::read(store)?;
         let old = stored.catalog.as_ref();
-        if old.is_some_and(|old| old.record().may_have_real_leases()) {
+        if old.is_some_and(|old| old.record().is_for_real_processes()) {
             return Err(StartError::RealCluster);
         }
         Self::plan(store, stored, given, surroundings, may_resize, environment)

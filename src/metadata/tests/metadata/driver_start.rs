@@ -140,9 +140,10 @@ fn driver_keeps_the_wait_of_a_new_generation() {
 }
 
 #[test]
-fn simulation_is_refused_where_real_nodes_may_hold_leases() {
+fn simulation_is_refused_on_a_cluster_of_real_processes() {
+    let (without_nodes, _) = real_cluster();
+
     let (with_nodes, _) = real_cluster();
-    assert!(plan_simulation(&with_nodes).is_ok(), "no node has joined");
     let mut record = catalog(&with_nodes).record().clone();
     record.members = MemberStates::new(&["a".into()]);
     put(&with_nodes, RECORD_KEY, Catalog::new(record).encoded());
@@ -150,7 +151,7 @@ fn simulation_is_refused_where_real_nodes_may_hold_leases() {
     let brought_back = MemoryStore::new();
     init(&brought_back, &request_for(other_id())).unwrap();
 
-    for store in [with_nodes, brought_back] {
+    for store in [without_nodes, with_nodes, brought_back] {
         let error = refusal(&store, || plan_simulation(&store));
         assert!(matches!(error, StartError::RealCluster));
     }

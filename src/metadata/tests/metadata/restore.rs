@@ -78,11 +78,11 @@ fn copy_has_a_new_id_and_can_be_simulated_until_a_driver_starts_on_it() {
     let copy = catalog(&store);
     assert_ne!(copy.record().identity.id, id);
     assert_eq!(copy.earlier_generation_wait(), None);
-    assert!(!copy.record().may_have_real_leases());
+    assert!(!copy.record().is_for_real_processes());
 
     let environment = TestEnvironment::default();
     start_driver(&store, false, &Settings::default(), None, &environment).unwrap();
-    assert!(catalog(&store).record().may_have_real_leases());
+    assert!(catalog(&store).record().is_for_real_processes());
 }
 
 #[test]
