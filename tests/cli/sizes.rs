@@ -17,14 +17,18 @@ use crate::support::folders::stored_cluster;
 use crate::support::reports::assert_fits_80_columns;
 use crate::support::server::{TestServer, serve_simulation};
 
-/// 45 minutes from 2026-03-20 09:46:40. The rows before 10:20 are merged. The layout is full,
-/// because deltas refer to revisions, which the copy in the directory does not keep.
+/// A history of 45 minutes, in which the rows before 10:20 are merged.
 fn merged_history() -> (tempfile::TempDir, TestServer) {
+    history_of(Duration::from_secs(45 * 60))
+}
+
+/// A history from 2026-03-20 09:46:40 on, in a directory and in a server. The layout is full,
+/// because deltas refer to revisions, which the copy in the directory does not keep.
+fn history_of(time: Duration) -> (tempfile::TempDir, TestServer) {
     let scenario = "[cluster]\ntables = 2\n[store]\nformat = 'columnar'\nlayout = 'full'\nretain = '1m'\nretain-sizes = '10m'";
     let store = Arc::new(MemoryStore::new());
     let scenario = Scenario::parse(scenario).unwrap();
     let mut simulation = Simulation::new(scenario, store.clone()).unwrap();
-    let time = Duration::from_secs(45 * 60);
     simulation.run_for(time, &mut ()).unwrap();
     let entries = store.range(&Range::default()).unwrap().into_iter();
     let copy = Transaction {
@@ -194,4 +198,33 @@ fn tables_add_up_to_the_batch() {
             .stderr
             .contains("table/99 has no lease")
     );
+}
+
+#[test]
+fn each_output_says_that_it_lacks_the_batches_of_a_damaged_pack() {
+    let (data, server) = history_of(Duration::from_secs(48 * 60));
+    let stored = cluster::open(data.path());
+    for store in [&stored, &**server.view.store()] {
+        let packs = store.range(&Range::prefix(b"size-packs/")).unwrap();
+        let damage = Transaction::put(&*packs[0].key, b"damaged".to_vec());
+        store.invoke(damage).unwrap();
+    }
+    drop(stored);
+    let range = "between 2026-03-20 10:20:00 and 2026-03-20 10:30:00 UTC";
+    for source in ["--data .".to_owned(), format!("--url {}", server.url)] {
+        let sizes =
+            |flags: &str| leasehold(data.path(), &format!("sizes {flags} {source}")).expect_code(0);
+        for flags in ["", "--by 1h", "--last 200"] {
+            let text = sizes(flags).stdout_text();
+            assert!(text.contains(range), "{text}");
+            assert_fits_80_columns(&text);
+            let json = sizes(&format!("{flags} --json")).stdout;
+            let json: Value = serde_json::from_slice(&json).unwrap();
+            assert_eq!(json["damaged"]["from_ms"], 1_774_002_000_000_u64);
+            assert!(sizes(&format!("{flags} --csv")).stderr.contains(range));
+        }
+        for flags in ["--last 1", "--until 2026-03-20T10:20"] {
+            assert!(!sizes(flags).both_outputs().contains("damaged"));
+        }
+    }
 }

@@ -388,7 +388,7 @@ impl Verifier<'_> {
         self.check_each(SIZE_BUCKET_PREFIX, |verifier, entry| {
             verifier.report.size_buckets += 1;
             match decode_bucket(entry) {
-                Ok(sums) => merged_until = Some(sums.last_time()),
+                Ok(sums) => merged_until = merged_until.max(Some(sums.last_time())),
                 Err(error) => verifier.add_invalid(entry, error.to_string()),
             }
         })?;

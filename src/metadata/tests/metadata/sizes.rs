@@ -9,7 +9,8 @@ use leasehold_format::model::time::{ClusterTime, DEFAULT_MAX_SKEW, DurationExt};
 use leasehold_metadata::records::checksum::with_checksum;
 use leasehold_metadata::records::request::{RecordKind, StoreReply, StoreRequest, WriteCause};
 use leasehold_metadata::records::sizes::{
-    self, BucketWidth, FormatFigures, MERGED_BUCKET, ReportError, SizeReport, SizeSummary, SizeSums,
+    self, BucketWidth, DamagedRange, FormatFigures, MERGED_BUCKET, ReportError, SizeReport,
+    SizeSummary, SizeSums,
 };
 use leasehold_metadata::records::verify::verify;
 use leasehold_metadata::records::{
@@ -270,6 +271,65 @@ fn damaged_pack_is_reported_and_costs_only_its_rows() {
     assert_eq!(single_rows(&store).len(), 15);
     merge(&store, START + HOUR);
     assert_eq!(report(&store, HOUR).merged.unwrap().batches, 15);
+}
+
+/// Replaces the value of the second key with a prefix.
+fn damage_second(store: &MemoryStore, prefix: &[u8], value: &[u8]) {
+    let entry = store.range(&Range::prefix(prefix)).unwrap().remove(1);
+    put(store, &entry.key, value.to_vec());
+}
+
+#[test]
+fn report_names_damage_before_and_after_it_is_packed_and_merged() {
+    let second_bucket = DamagedRange {
+        from: START + MERGED_BUCKET,
+        to: START + 2 * MERGED_BUCKET,
+    };
+    let pack: fn(&MemoryStore) = |store| pack_and_merge(store, START + 35 * MINUTE, START);
+    let merge_all: fn(&MemoryStore) = |store| merge(store, START + HOUR);
+    let steps = [
+        (SIZE_PREFIX, pack),
+        (SIZE_PACK_PREFIX, merge_all),
+        (SIZE_BUCKET_PREFIX, merge_all),
+    ];
+    for damaged_step in 0..steps.len() {
+        for value in [&[][..], &[7; 20], &[7; 200]] {
+            let store = renewals(5, MERGED_BUCKET);
+            let assert_is_reported = || {
+                let all = report(&store, HOUR);
+                assert_eq!((all.summary.rows, all.damaged), (4, Some(second_bucket)));
+                for (since, until) in [(START, Some(second_bucket.from)), (second_bucket.to, None)]
+                {
+                    let part = SizeReport::read(&store, since, until, BucketWidth::Fixed(HOUR));
+                    assert_eq!(part.unwrap().damaged, None);
+                }
+            };
+            for (step, (prefix, advance)) in steps.iter().enumerate() {
+                if step == damaged_step {
+                    assert_eq!(report(&store, HOUR).damaged, None);
+                    damage_second(&store, prefix, value);
+                    assert_is_reported();
+                }
+                advance(&store);
+                if step >= damaged_step {
+                    assert_is_reported();
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn damaged_bucket_stays_incomplete_when_more_rows_are_merged_into_it() {
+    let store = renewals(15, MINUTE);
+    merge(&store, START + HOUR);
+    damage_second(&store, SIZE_BUCKET_PREFIX, b"damaged");
+    let late = renewal(START + 16 * MINUTE);
+    put(&store, &size_key(ts(late.time)), late.encode());
+    merge(&store, START + HOUR);
+    let report = report(&store, HOUR);
+    assert_eq!(report.merged.unwrap().batches, 11);
+    assert_eq!(report.damaged.unwrap().from, START + MERGED_BUCKET);
 }
 
 #[test]

@@ -154,7 +154,8 @@ impl HistoryCheck {
             .filter(|batch| batch.lost_at.is_none())
             .collect();
         intact.sort_by_key(|batch| batch.time);
-        let (merged, single) = intact.split_at(size_queries::check(store, &intact)?);
+        let damage = self.damage_of_sizes(batches);
+        let (merged, single) = intact.split_at(size_queries::check(store, &intact, &damage)?);
         let settings = &cluster.scenario().store;
         let retain_sizes = settings.retain_sizes.max(settings.retain).floor_micros();
         if let Some(batch) = merged.last()
@@ -165,6 +166,20 @@ impl HistoryCheck {
         self.check_merged(cluster, store, single, fault_model)?;
         counts.count(Invariant::StoreVerified);
         self.check_verify(cluster, store, single.len() as u64)
+    }
+
+    fn damage_of_sizes(&self, batches: &[LoggedBatch]) -> size_queries::Damage {
+        // A deletion removes a damaged size record without a trace.
+        let deletions = self.losses.iter().filter(|loss| !loss.is_damage);
+        let last_deletion = deletions.map(|loss| loss.revision).max();
+        size_queries::Damage {
+            is_possible: self.losses.iter().any(|loss| loss.is_damage),
+            certain: batches
+                .iter()
+                .filter(|batch| batch.lost_at > last_deletion)
+                .map(|batch| batch.time)
+                .collect(),
+        }
     }
 
     /// Checks that each cleanup packs and merges some size records, as long as any are due.

@@ -19,11 +19,20 @@ use crate::transcript::format_clock;
 /// Number of buckets or pages into which a query divides its range.
 const PARTS: usize = 5;
 
+/// What faults have done to the size records.
+pub(crate) struct Damage {
+    /// Whether a fault has damaged any value.
+    pub is_possible: bool,
+    /// The times of batches whose size records are damaged, and were not deleted afterwards.
+    pub certain: Vec<ClusterTime>,
+}
+
 /// Checks the rows and the sums of all time, and of a part of it. `batches` are those with an
 /// intact size record, ascending by time. Returns how many of them are merged.
 pub(crate) fn check(
     store: &dyn Metastorage,
     batches: &[&LoggedBatch],
+    damage: &Damage,
 ) -> Result<usize, CheckFailure> {
     let report = SizeReport::read(
         store,
@@ -33,6 +42,7 @@ pub(crate) fn check(
     )
     .map_err(unreadable)?;
     check_report(&report, batches)?;
+    check_damage(&report, damage)?;
     let merged = report
         .merged
         .map_or(0, |range| range.batches as usize)
@@ -57,6 +67,32 @@ pub(crate) fn check(
         )?;
     }
     Ok(merged)
+}
+
+/// Checks that a report of all time says that it lacks batches, exactly if it does.
+fn check_damage(report: &SizeReport, damage: &Damage) -> CheckResult {
+    if report.damaged.is_some() && !damage.is_possible {
+        return check_failed(
+            Invariant::ExactSizes,
+            None,
+            "no value was damaged",
+            "`sizes` reports damaged size records".to_owned(),
+        );
+    }
+    for time in &damage.certain {
+        if !report
+            .damaged
+            .is_some_and(|range| (range.from..range.to).contains(time))
+        {
+            return check_failed(
+                Invariant::ExactSizes,
+                None,
+                format!("the size record of {} was damaged", format_clock(*time)),
+                "`sizes` does not say that its sums lack this batch".to_owned(),
+            );
+        }
+    }
+    Ok(())
 }
 
 fn read_in_pages(store: &dyn Metastorage, limit: usize) -> Result<Vec<SizeRecord>, CheckFailure> {

@@ -20,7 +20,9 @@ use leasehold_metadata::catalog::error::SettingError;
 use leasehold_metadata::catalog::record::ClusterKind;
 use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::cluster::read_catalog;
-use leasehold_metadata::records::sizes::{BucketWidth, MergedRange, SizeReport, SizeSummary};
+use leasehold_metadata::records::sizes::{
+    BucketWidth, DamagedRange, MergedRange, SizeReport, SizeSummary,
+};
 use leasehold_text::size_records;
 use leasehold_text::time::PastTime;
 
@@ -174,21 +176,7 @@ impl Sizes {
             self.range.resolve(newest_time(&source)?)?
         };
         if let Some(last) = self.last {
-            let rows = source.last_size_records(last as usize, until)?;
-            if rows.len() < last as usize
-                && let Some(merged) = source
-                    .size_report(ClusterTime::ZERO, until, BucketWidth::ForCount(1))?
-                    .merged
-            {
-                warn_of_merged_rows(merged);
-            }
-            let summary = SizeSummary::of(&rows);
-            if self.is_text() {
-                return self.print_row_table(&source, &rows, &summary);
-            }
-            let mut export = RowExport::begin(self.json)?;
-            export.write(&rows)?;
-            return export.finish(&source, &summary, None);
+            return self.print_last(&source, last as usize, until);
         }
         let max_rows = if self.all { MAX_ROWS_OF_ALL } else { MAX_ROWS };
         let width = match self.by {
@@ -202,9 +190,58 @@ impl Sizes {
         }
         let is_long = report.summary.rows > max_rows || report.merged.is_some();
         if self.by.is_some() || (self.is_text() && is_long) {
-            self.print_buckets(&source, &report)
+            self.print_buckets(&source, &report)?;
         } else {
-            self.print_rows(&source, since, &report)
+            self.print_rows(&source, since, &report)?;
+        }
+        self.print_damage(report.damaged)
+    }
+
+    /// Prints the newest `count` rows before `until`.
+    fn print_last(
+        &self,
+        source: &Source,
+        count: usize,
+        until: Option<ClusterTime>,
+    ) -> Result<(), CommandError> {
+        let rows = source.last_size_records(count, until)?;
+        // The report of the same time says whether rows are missing, and why.
+        let is_short = rows.len() < count;
+        let since = match rows.first() {
+            Some(first) if !is_short => first.time,
+            _ => ClusterTime::ZERO,
+        };
+        let report = source.size_report(since, until, BucketWidth::ForCount(1))?;
+        if let Some(merged) = report.merged.filter(|_| is_short) {
+            warn_of_merged_rows(merged);
+        }
+        let summary = SizeSummary::of(&rows);
+        if self.is_text() {
+            self.print_row_table(source, &rows, &summary)?;
+        } else {
+            let mut export = RowExport::begin(self.json)?;
+            export.write(&rows)?;
+            let report = SizeReport {
+                summary,
+                merged: None,
+                ..report
+            };
+            export.finish(source, &report)?;
+        }
+        self.print_damage(report.damaged)
+    }
+
+    /// Says that the output lacks batches. With JSON and CSV, this is a warning.
+    fn print_damage(&self, damaged: Option<DamagedRange>) -> Result<(), CommandError> {
+        let Some(damaged) = damaged else {
+            return Ok(());
+        };
+        let note = text::describe_damage(damaged);
+        if self.is_text() {
+            print(&format!("Incomplete: {note}.\n"))
+        } else {
+            warn(note);
+            Ok(())
         }
     }
 
@@ -250,7 +287,7 @@ impl Sizes {
         if let Some(merged) = report.merged.filter(|_| self.csv) {
             warn_of_merged_rows(merged);
         }
-        export.finish(source, summary, report.merged)
+        export.finish(source, report)
     }
 
     fn print_row_table(
@@ -405,19 +442,14 @@ impl RowExport {
         })
     }
 
-    fn finish(
-        self,
-        source: &Source,
-        summary: &SizeSummary,
-        merged: Option<MergedRange>,
-    ) -> Result<(), CommandError> {
+    fn finish(self, source: &Source, report: &SizeReport) -> Result<(), CommandError> {
         if !self.is_json {
             return Ok(());
         }
         let formats = format_sizes(source);
         print_with(|out| {
             write!(out, "\n]")?;
-            write_json_end(out, summary, merged, formats.as_ref())
+            write_json_end(out, report, formats.as_ref())
         })
     }
 }
@@ -431,19 +463,25 @@ fn write_bucket_json(
 ) -> io::Result<()> {
     write!(out, "{{\"by_ms\":{},\"buckets\":", report.by.millis())?;
     write_json_array(out, &report.buckets)?;
-    write_json_end(out, &report.summary, report.merged, formats)
+    write_json_end(out, report, formats)
 }
 
 fn write_json_end(
     out: &mut impl Write,
-    summary: &SizeSummary,
-    merged: Option<MergedRange>,
+    report: &SizeReport,
     formats: Option<&Formats>,
 ) -> io::Result<()> {
     write!(out, ",\"formats\":{}", serde_json::to_string(&formats)?)?;
-    write!(out, ",\"summary\":{}", serde_json::to_string(summary)?)?;
-    if let Some(merged) = merged {
+    write!(
+        out,
+        ",\"summary\":{}",
+        serde_json::to_string(&report.summary)?
+    )?;
+    if let Some(merged) = report.merged {
         write!(out, ",\"merged\":{}", serde_json::to_string(&merged)?)?;
+    }
+    if let Some(damaged) = report.damaged {
+        write!(out, ",\"damaged\":{}", serde_json::to_string(&damaged)?)?;
     }
     writeln!(out, "}}")
 }

@@ -9,7 +9,7 @@ use leasehold_format::model::time::DurationExt;
 use leasehold_metadata::catalog::duration::duration_text;
 use leasehold_metadata::records::SizeRecord;
 use leasehold_metadata::records::sizes::{
-    FormatFigures, RangeEnd, SizeBucket, SizeReport, SizeSummary,
+    DamagedRange, FormatFigures, RangeEnd, SizeBucket, SizeReport, SizeSummary,
 };
 
 use crate::output::{
@@ -127,6 +127,15 @@ pub(super) fn describe_wider_buckets(report: &SizeReport) -> Option<String> {
         utc_seconds(report.merged.map_or(last.to, |merged| merged.last_time)),
         duration_text(bucket_width(last))
     ))
+}
+
+/// Says which batches the sums lack.
+pub(super) fn describe_damage(damaged: DamagedRange) -> String {
+    format!(
+        "these figures lack batches whose size records were damaged,\nbetween {} and {} UTC",
+        utc_seconds(damaged.from),
+        utc_seconds(damaged.to)
+    )
 }
 
 fn bucket_width(bucket: &SizeBucket) -> Duration {
@@ -411,6 +420,7 @@ mod tests {
                 buckets: vec![bucket],
                 summary: summary.clone(),
                 merged: None,
+                damaged: None,
             };
             write_buckets(&mut text, &report, false).unwrap();
         }

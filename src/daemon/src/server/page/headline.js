@@ -28,9 +28,10 @@ export function startHeadline() {
 /** Compares everything that was stored in the selected range with the naive format. */
 function updateSaving() {
   const summary = loaded.sizes?.summary;
+  const damage = loaded.sizes?.damaged ? 'Batches are missing, because their size records were damaged.' : '';
   if (!summary?.rows) {
     setText(element('saving'), summary ? 'No batches in this range' : 'Sizes unknown');
-    setText(element('saving-details'), '');
+    setText(element('saving-details'), damage);
     return;
   }
   const { rows, stored_bytes: stored, naive_bytes: naive } = summary;
@@ -40,7 +41,8 @@ function updateSaving() {
   const formats = summary.stored_as.filter((form) => form !== 'delta').join(' and ');
   const forms = [formats, summary.stored_as.includes('delta') && 'deltas'].filter(Boolean).join(' with ');
   setText(element('saving'), saving ? `${saving} than naive` : 'About as large as naive');
-  setText(element('saving-details'), `${batches}, stored as ${forms}: ${bytes(stored)} instead of ${bytes(naive)}`);
+  const details = `${batches}, stored as ${forms}: ${bytes(stored)} instead of ${bytes(naive)}`;
+  setText(element('saving-details'), damage ? `${details}. ${damage}` : details);
 }
 
 /** Shows how long the present outage has lasted. Not in the headline itself, which screen readers repeat. */

@@ -14,7 +14,7 @@ import { notify, onChange } from './redraw.js';
  *   naive_bytes: number, formats: Record<string, Figures> }} Bucket
  * @typedef {{ rows: number, first_time: number | null, last_time: number | null, stored_bytes: number,
  *   naive_bytes: number, stored_as: string[], formats: Record<string, Figures>, bytes_by_purpose: Record<string, number> }} Summary
- * @typedef {{ by_ms: number, buckets: Bucket[], summary: Summary }} Sizes
+ * @typedef {{ by_ms: number, buckets: Bucket[], summary: Summary, damaged?: { from_ms: number, to_ms: number } }} Sizes
  * @typedef {{ number: number, from_ms: number, to_ms: number | null, partitions: number, nodes: string[],
  *   unserved: number, cause: string, at_least: boolean }} Outage
  */

@@ -42,7 +42,7 @@ pub(crate) fn decode_bucket(entry: &Entry) -> Result<SizeSums, RecordError> {
     let sums = SizeSums::decode(value).map_err(|error| invalid(&error))?;
     let start = time_in_key(SIZE_BUCKET_PREFIX, &entry.key);
     let is_inside = |time| Some(bucket_start(time)) == start;
-    if is_inside(sums.first.time) && is_inside(sums.last.time) {
+    if sums.batches == 0 || (is_inside(sums.first.time) && is_inside(sums.last.time)) {
         Ok(sums)
     } else {
         Err(invalid(&"the key has another time"))
@@ -54,8 +54,8 @@ pub(crate) fn decode_bucket(entry: &Entry) -> Result<SizeSums, RecordError> {
 /// `merge_before`. So a bucket is usually written once. May block.
 ///
 /// The transaction fails if the oldest row or pack is gone. So repeated or concurrent merges count
-/// no row twice. Values that can't be decoded are dropped: they must not keep later rows from being
-/// merged.
+/// no row twice. Values that can't be decoded are dropped, because they must not keep later rows
+/// from being merged. Their bucket is then marked as incomplete.
 pub(crate) fn merge_transaction(
     store: &dyn Metastorage,
     pack_before: ClusterTime,
@@ -138,14 +138,26 @@ fn merge_packs(
             .push(Condition::Value(first.key.clone(), first.value.clone()));
     }
     let mut buckets = BTreeMap::<ClusterTime, SizeSums>::new();
+    let mut add = |time: Option<ClusterTime>, sums: SizeSums| {
+        if let Some(time) = time {
+            buckets.entry(bucket_start(time)).or_default().append(&sums);
+        }
+    };
     for pack in packs {
-        for entry in pack::unpack(&pack).unwrap_or_default() {
-            if let Ok(row) = SizeRecord::from_entry(&entry) {
-                buckets
-                    .entry(bucket_start(row.time))
-                    .or_default()
-                    .append(&(&row).into());
+        match pack::unpack(&pack) {
+            Ok(entries) => {
+                for entry in entries {
+                    let sums = match SizeRecord::from_entry(&entry) {
+                        Ok(row) => SizeSums::from(&row),
+                        Err(_) => SizeSums::of_damaged(),
+                    };
+                    add(time_in_key(SIZE_PREFIX, &entry.key), sums);
+                }
             }
+            Err(_) => add(
+                time_in_key(SIZE_PACK_PREFIX, &pack.key),
+                SizeSums::of_damaged(),
+            ),
         }
         transaction.success.push(Op::Delete(pack.key));
     }
@@ -153,8 +165,10 @@ fn merge_packs(
         let key = size_bucket_key(start);
         let stored = store.get(&key, None)?;
         let revision = stored.as_ref().map_or(0, |entry| entry.mod_revision);
-        let stored = stored.and_then(|entry| decode_bucket(&entry).ok());
-        let mut sums = stored.unwrap_or_default();
+        let mut sums = match stored {
+            Some(entry) => decode_bucket(&entry).unwrap_or_else(|_| SizeSums::of_damaged()),
+            None => SizeSums::default(),
+        };
         inject!(MergeOverwritesBucket, sums = SizeSums::default());
         sums.append(&rows);
         transaction

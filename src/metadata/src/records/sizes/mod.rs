@@ -27,7 +27,8 @@ pub(crate) use crate::records::sizes::merge::{decode_bucket, merge_transaction};
 pub(crate) use crate::records::sizes::read::{for_each_entry, read_last};
 pub use crate::records::sizes::read::{read, read_page};
 pub use crate::records::sizes::report::{
-    BucketWidth, MAX_BUCKETS, MIN_BUCKET, MergedRange, ReportError, SizeBucket, SizeReport,
+    BucketWidth, DamagedRange, MAX_BUCKETS, MIN_BUCKET, MergedRange, ReportError, SizeBucket,
+    SizeReport,
 };
 pub(crate) use crate::records::sizes::row::DELTA_FORMAT;
 pub use crate::records::sizes::row::SizeRecord;

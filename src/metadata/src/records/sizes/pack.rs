@@ -19,6 +19,10 @@ const MAX_PACKED_ROWS: usize = 2_000;
 /// No valid size record has more bytes.
 const MAX_ROW_BYTES: usize = 126;
 
+/// Replaces a damaged size record whose length does not fit into a pack. It has no checksum, so
+/// readers still find the damage.
+const DAMAGED_ROW: &[u8] = &[0];
+
 /// A size record in a pack.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PackedRow {
@@ -31,15 +35,17 @@ pub struct PackedRow {
 }
 
 impl PackedRow {
-    /// Returns `None` if the key or the length shows that the entry is no size record.
+    /// Returns `None` if the key is not that of a size record.
     pub(super) fn from_entry(entry: &Entry) -> Option<Self> {
-        if !(1..=MAX_ROW_BYTES).contains(&entry.value.len()) {
-            return None;
-        }
+        let value = if (1..=MAX_ROW_BYTES).contains(&entry.value.len()) {
+            entry.value.clone()
+        } else {
+            DAMAGED_ROW.into()
+        };
         Some(Self {
             time: timestamp_in_key(SIZE_PREFIX, &entry.key)?,
             revision: entry.mod_revision,
-            value: entry.value.clone(),
+            value,
         })
     }
 

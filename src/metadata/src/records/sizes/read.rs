@@ -113,17 +113,17 @@ pub(super) fn pack_range(since: ClusterTime, until: Option<ClusterTime>) -> Rang
     time_range(SIZE_PACK_PREFIX, since, end)
 }
 
-/// The rows of a pack whose keys are in a range, oldest first. A damaged pack has none.
-pub(super) fn rows_in_pack(pack: &Entry, range: &Range) -> Vec<Entry> {
-    let mut rows = unpack(pack).unwrap_or_default();
+/// The rows of a pack whose keys are in a range, oldest first.
+pub(super) fn rows_in_pack(pack: &Entry, range: &Range) -> Result<Vec<Entry>, RecordError> {
+    let mut rows = unpack(pack)?;
     rows.retain(|row| {
         *row.key >= *range.start && range.end.as_ref().is_none_or(|end| *row.key < **end)
     });
-    rows
+    Ok(rows)
 }
 
 /// Reads a range of rows from some packs, as a store would return it if the rows still had their
-/// keys.
+/// keys. Damaged packs are left out.
 fn read_packed(
     store: &dyn Metastorage,
     mut packs: Range,
@@ -136,7 +136,7 @@ fn read_packed(
     while entries.len() < limit {
         let page = store.range(&packs)?;
         for pack in &page {
-            let mut found = rows_in_pack(pack, rows);
+            let mut found = rows_in_pack(pack, rows).unwrap_or_default();
             if rows.reverse {
                 found.reverse();
             }

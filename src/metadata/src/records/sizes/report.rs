@@ -7,7 +7,9 @@ use leasehold_metastorage::store::{Entry, Metastorage, Range, StoreError};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::records::keys::{RecordError, SIZE_BUCKET_PREFIX, SIZE_PREFIX, time_range};
+use crate::records::keys::{
+    RecordError, SIZE_BUCKET_PREFIX, SIZE_PACK_PREFIX, SIZE_PREFIX, time_in_key, time_range,
+};
 use crate::records::read::ReadError;
 use crate::records::sizes::formats::ComparedFormats;
 use crate::records::sizes::merge::{MERGED_BUCKET, bucket_start, decode_bucket};
@@ -55,6 +57,10 @@ pub struct SizeReport {
     /// The batches whose size records have been merged. Absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub merged: Option<MergedRange>,
+    /// Present if the sums lack batches, because their size records are damaged, or were damaged
+    /// when they were merged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damaged: Option<DamagedRange>,
 }
 
 /// Sizes of the batches of a range that were written from `from_ms` until before `to_ms`.
@@ -106,6 +112,21 @@ pub struct MergedRange {
     pub batches: u64,
 }
 
+/// A range of time that contains all damaged size records of a report. It begins and ends at
+/// multiples of 10 minutes, and can also contain intact records.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+pub struct DamagedRange {
+    /// Start, milliseconds since the Unix epoch.
+    #[serde(rename = "from_ms", with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "u64"))]
+    pub from: ClusterTime,
+    /// End, milliseconds since the Unix epoch.
+    #[serde(rename = "to_ms", with = "as_millis")]
+    #[cfg_attr(feature = "schemars", schemars(with = "u64"))]
+    pub to: ClusterTime,
+}
+
 /// Why there is no report.
 #[derive(Debug, Error)]
 pub enum ReportError {
@@ -144,7 +165,7 @@ impl SizeReport {
         until: Option<ClusterTime>,
         width: BucketWidth,
     ) -> Result<Self, ReportError> {
-        let mut buckets = Buckets::new(width)?;
+        let mut buckets = Buckets::new(width, until)?;
         let at = Some(store.revision()?);
         let range = |prefix, since| Range {
             at,
@@ -153,10 +174,15 @@ impl SizeReport {
         let stored_buckets = range(SIZE_BUCKET_PREFIX, bucket_start(since));
         for_each_entry(store, stored_buckets, |entry| {
             let Some(sums) = RecordError::skip_lost(decode_bucket(entry)).transpose()? else {
+                buckets.add_damage(SIZE_BUCKET_PREFIX, entry);
                 return Ok(());
             };
-            let is_in_range =
-                sums.last.time >= since && until.is_none_or(|until| sums.first.time < until);
+            if sums.is_incomplete {
+                buckets.add_damage(SIZE_BUCKET_PREFIX, entry);
+            }
+            let is_in_range = sums.batches > 0
+                && sums.last.time >= since
+                && until.is_none_or(|until| sums.first.time < until);
             if is_in_range {
                 buckets.add(&sums, MERGED_BUCKET)
             } else {
@@ -168,25 +194,25 @@ impl SizeReport {
             last_time: buckets.total.last.time,
             batches: buckets.total.batches,
         });
-        let mut add_row =
-            |entry: &Entry| match RecordError::skip_lost(SizeRecord::from_entry(entry)) {
-                Some(row) => buckets.add(&(&row?).into(), MILLISECOND),
-                None => Ok(()),
-            };
         let rows = range(SIZE_PREFIX, since);
         let packs = Range {
             at,
             ..pack_range(since, until)
         };
-        for_each_entry(store, packs, |pack| {
-            rows_in_pack(pack, &rows).iter().try_for_each(&mut add_row)
+        for_each_entry(store, packs, |pack| match rows_in_pack(pack, &rows) {
+            Ok(entries) => entries.iter().try_for_each(|entry| buckets.add_row(entry)),
+            Err(_) => {
+                buckets.add_damage(SIZE_PACK_PREFIX, pack);
+                Ok(())
+            }
         })?;
-        for_each_entry(store, rows, add_row)?;
+        for_each_entry(store, rows, |entry| buckets.add_row(entry))?;
         Ok(Self {
             by: buckets.by,
             summary: SizeSummary::from(&buckets.total),
             buckets: buckets.list.iter().map(SizeBucket::from).collect(),
             merged,
+            damaged: buckets.damaged,
         })
     }
 }
@@ -198,6 +224,9 @@ struct Buckets {
     max_count: Option<u64>,
     list: Vec<Bucket>,
     total: SizeSums,
+    /// The end of the requested range.
+    until: Option<ClusterTime>,
+    damaged: Option<DamagedRange>,
 }
 
 struct Bucket {
@@ -207,7 +236,7 @@ struct Bucket {
 }
 
 impl Buckets {
-    fn new(width: BucketWidth) -> Result<Self, ReportError> {
+    fn new(width: BucketWidth, until: Option<ClusterTime>) -> Result<Self, ReportError> {
         let (by, max_count) = match width {
             BucketWidth::Fixed(by) if by < MIN_BUCKET => return Err(ReportError::TooNarrow),
             BucketWidth::Fixed(by) => (by, None),
@@ -218,7 +247,35 @@ impl Buckets {
             max_count,
             list: Vec::new(),
             total: SizeSums::default(),
+            until,
+            damaged: None,
         })
+    }
+
+    /// Adds the next size record.
+    fn add_row(&mut self, entry: &Entry) -> Result<(), ReportError> {
+        match RecordError::skip_lost(SizeRecord::from_entry(entry)) {
+            Some(row) => self.add(&SizeSums::from(&row?), MILLISECOND),
+            None => {
+                self.add_damage(SIZE_PREFIX, entry);
+                Ok(())
+            }
+        }
+    }
+
+    /// Notes that size records are missing in the 10 minutes around the time in a key.
+    fn add_damage(&mut self, prefix: &[u8], entry: &Entry) {
+        let Some(from) = time_in_key(prefix, &entry.key).map(bucket_start) else {
+            return;
+        };
+        // The report also reads the packs that begin at the end of its range.
+        if self.until.is_some_and(|until| from >= until) {
+            return;
+        }
+        let to = from + MERGED_BUCKET;
+        let damaged = self.damaged.get_or_insert(DamagedRange { from, to });
+        damaged.from = damaged.from.min(from);
+        damaged.to = damaged.to.max(to);
     }
 
     /// Adds later sums, which can be divided only at multiples of `step`.

@@ -12,6 +12,10 @@ use crate::records::sizes::row::SizeRecord;
 /// First byte of a stored bucket. Earlier builds have written lower ones.
 pub(super) const BUCKET_TAG: u8 = 4;
 
+/// The bits in the second byte of a stored bucket.
+const STARTUP_FLAG: u8 = 1;
+const INCOMPLETE_FLAG: u8 = 2;
+
 /// Sums, maxima and the first and last values of successive size records. The result does not
 /// depend on how the rows were grouped. Sums end at `u64::MAX`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -21,6 +25,8 @@ pub struct SizeSums {
     pub(super) last: RowValues,
     /// Whether the first row [is part of a start](SizeRecord::is_startup).
     first_is_startup: bool,
+    /// Whether size records were left out because they were damaged.
+    pub(super) is_incomplete: bool,
     pub(super) running: RunningSums,
     pub(super) max_leases: u64,
     pub(super) largest_bytes: u64,
@@ -120,6 +126,7 @@ impl From<&SizeRecord> for SizeSums {
             first: values,
             last: values,
             first_is_startup: row.is_startup,
+            is_incomplete: false,
             running: RunningSums::default(),
             max_leases: row.leases,
             largest_bytes: row.record_bytes,
@@ -170,8 +177,17 @@ impl SizeSums {
         sums
     }
 
+    /// The sums of size records that can't be read.
+    pub(super) fn of_damaged() -> Self {
+        Self {
+            is_incomplete: true,
+            ..Self::default()
+        }
+    }
+
     /// Adds the rows that follow these.
     pub fn append(&mut self, later: &Self) {
+        self.is_incomplete |= later.is_incomplete;
         if self.batches == 0 {
             self.first = later.first;
             self.first_is_startup = later.first_is_startup;
@@ -299,7 +315,14 @@ impl SizeSums {
 
     /// Returns the value of a stored bucket.
     pub fn encode(mut self) -> Vec<u8> {
-        let mut value = vec![BUCKET_TAG, self.first_is_startup.into()];
+        let mut flags = 0;
+        if self.first_is_startup {
+            flags |= STARTUP_FLAG;
+        }
+        if self.is_incomplete {
+            flags |= INCOMPLETE_FLAG;
+        }
+        let mut value = vec![BUCKET_TAG, flags];
         for number in self.numbers() {
             reader::put(&mut value, number.get() as i64);
         }
@@ -319,18 +342,15 @@ impl SizeSums {
             BUCKET_TAG => {}
             tag => return Err(invalid(0, "tag", format!("{tag} instead of {BUCKET_TAG}"))),
         }
-        let mut sums = Self::default();
-        match reader.u8("start flag")? {
-            0 => {}
-            1 => sums.first_is_startup = true,
-            flag => {
-                return Err(invalid(
-                    1,
-                    "start flag",
-                    format!("{flag} instead of 0 or 1"),
-                ));
-            }
+        let flags = reader.u8("flags")?;
+        if flags & !(STARTUP_FLAG | INCOMPLETE_FLAG) != 0 {
+            return Err(invalid(1, "flags", format!("{flags} has unknown bits")));
         }
+        let mut sums = Self {
+            first_is_startup: flags & STARTUP_FLAG != 0,
+            is_incomplete: flags & INCOMPLETE_FLAG != 0,
+            ..Self::default()
+        };
         for number in sums.numbers() {
             number.set(reader.varint("sums")? as u64);
         }
@@ -342,7 +362,8 @@ impl SizeSums {
         let is_consistent = purposes == sums.record_bytes()
             && sums.batches >= sums.whole.count.max(sums.renewals.count).max(1)
             && sums.first.time <= sums.last.time;
-        if is_consistent {
+        // A bucket has no batches only if all its size records were damaged.
+        if is_consistent || sums == Self::of_damaged() {
             Ok(sums)
         } else {
             Err(invalid(2, "sums", "they contradict each other"))
