@@ -577,6 +577,7 @@ fn panic_of_sled_at_damaged_files_is_printed_as_one_error() {
         let printed = output.expect_code(1).stderr;
         let expected = "error: the store is damaged: sled failed to read its files: ";
         assert!(printed.starts_with(expected), "{printed}");
-        assert_eq!(printed.lines().count(), 1, "{printed}");
+        let later_lines: Vec<_> = printed.lines().skip(1).collect();
+        assert_eq!(later_lines, [leasehold_stores::sled::RESTORE_ADVICE]);
     }
 }

@@ -33,7 +33,7 @@ pub enum DaemonError {
     )]
     EtcdUnsupported,
     /// The driver has found stored data that it can't read and must not overwrite.
-    #[error("the driver has stopped: {0}; nothing was changed")]
+    #[error("the driver has stopped, and has changed nothing: {0}")]
     Halted(String),
     /// No thread can be started.
     #[error("can't start a thread for store calls: {0}")]

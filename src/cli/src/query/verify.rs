@@ -11,7 +11,7 @@ use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::verify::{Finding, VerifyReport, verify};
 use leasehold_metastorage::store::{Metastorage, StoreError};
 use leasehold_stores::backup::export;
-use leasehold_stores::sled::REPAIR_ADVICE;
+use leasehold_stores::sled::{REPAIR_ADVICE, RESTORE_ADVICE};
 
 use crate::output::{CommandError, count, counted, print_with, write_json};
 use crate::query::{DataArgs, OpenStoreError};
@@ -59,7 +59,7 @@ impl Verify {
                 let mut report = verify(&*store, max_skew)?;
                 match sled.map_or(Ok(()), |sled| sled.check_pages()) {
                     Err(StoreError::Damaged(why)) => {
-                        add_unless_listed(&mut report, why.to_string());
+                        add_unless_listed(&mut report, why.message().to_owned());
                         advice = format!(".\n{}", repair_advice(&*store));
                     }
                     result => result?,
@@ -111,7 +111,7 @@ fn add_unless_listed(report: &mut VerifyReport, what: String) {
 fn repair_advice(store: &dyn Metastorage) -> &'static str {
     match export(store, io::sink(), |_, _| ()) {
         Ok(_) => REPAIR_ADVICE,
-        Err(_) => "Current values can't be read: use `leasehold restore` with an earlier backup.",
+        Err(_) => RESTORE_ADVICE,
     }
 }
 

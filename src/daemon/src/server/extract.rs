@@ -96,14 +96,18 @@ impl From<StoreError> for ApiError {
             }
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        let hint = match error {
+        let detail = match error {
             StoreError::Compacted { .. } => {
-                ". The flag --retain of `run` and `driver` sets how long it is kept"
+                format!("{error}. The flag --retain of `run` and `driver` sets how long it is kept")
             }
-            _ if status == StatusCode::INTERNAL_SERVER_ERROR => DAMAGE_HINT,
-            _ => "",
+            // The reason can end with lines of advice, so the hint belongs into its message.
+            StoreError::Damaged(reason) => {
+                let message = format!("{}{DAMAGE_HINT}", reason.message());
+                StoreError::Damaged(reason.with_message(message)).to_string()
+            }
+            _ => error.to_string(),
         };
-        Self::new(status, format!("{error}{hint}"))
+        Self::new(status, detail)
     }
 }
 

@@ -163,7 +163,7 @@ impl Verifier<'_> {
                     }
                 }
                 Err(StoreError::Damaged(what)) => {
-                    self.add_damage(damaged, Some(key), what.to_string());
+                    self.add_damage(damaged, Some(key), what.message().to_owned());
                     if is_batch_key(key) {
                         self.state = None;
                     }
@@ -192,7 +192,7 @@ impl Verifier<'_> {
                     let findings = self.report.damaged;
                     self.check_values(Some(next), next..=next, Some(next))?;
                     if self.report.damaged == findings {
-                        self.add_finding(Some(next), None, what.to_string());
+                        self.add_finding(Some(next), None, what.message().to_owned());
                     }
                     next = next.saturating_add(1);
                     watch = self.store.watch(b"", next)?;
@@ -373,7 +373,7 @@ impl Verifier<'_> {
         match read(self.store, None) {
             Ok(_) => {}
             Err(ReadError::Store(StoreError::Damaged(what))) => {
-                self.add_damage(None, None, what.to_string());
+                self.add_damage(None, None, what.message().to_owned());
             }
             Err(ReadError::Store(error)) => return Err(error),
             Err(error) => self.add_finding(None, None, error.to_string()),
@@ -442,7 +442,7 @@ impl Verifier<'_> {
         let Err(StoreError::Damaged(what)) = result else {
             return result;
         };
-        self.add_finding(None, Some(prefix), what.to_string());
+        self.add_finding(None, Some(prefix), what.message().to_owned());
         self.report.has_unread_size_records = true;
         Ok(())
     }

@@ -142,13 +142,14 @@ pub enum ReasonKind {
 }
 
 /// What has caused a [`StoreError`]: a kind, a message for people, and the underlying error if
-/// there is one.
+/// there is one. It can also have advice, which is displayed in the lines after the message.
 ///
 /// Two reasons are equal if their kinds and messages are.
 #[derive(Debug, Clone)]
 pub struct Reason {
     kind: ReasonKind,
     message: String,
+    advice: Option<&'static str>,
     source: Option<Arc<dyn Error + Send + Sync>>,
 }
 
@@ -158,6 +159,7 @@ impl Reason {
         Self {
             kind,
             message: message.into(),
+            advice: None,
             source: None,
         }
     }
@@ -170,7 +172,14 @@ impl Reason {
         self
     }
 
-    /// Replaces the message, and keeps the kind and the underlying error.
+    /// Adds what the user can do about the error, in whole sentences.
+    #[must_use]
+    pub const fn with_advice(mut self, advice: &'static str) -> Self {
+        self.advice = Some(advice);
+        self
+    }
+
+    /// Replaces the message, and keeps the kind, the advice and the underlying error.
     #[must_use]
     pub fn with_message(mut self, message: String) -> Self {
         self.message = message;
@@ -182,7 +191,7 @@ impl Reason {
         self.kind
     }
 
-    /// The message. Its words may change with any release.
+    /// The message, without the advice. Its words may change with any release.
     pub fn message(&self) -> &str {
         &self.message
     }
@@ -190,7 +199,10 @@ impl Reason {
 
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
+        match self.advice {
+            Some(advice) => write!(f, "{}.\n{advice}", self.message),
+            None => f.write_str(&self.message),
+        }
     }
 }
 

@@ -21,7 +21,7 @@ use crate::sled::chunks;
 use crate::sled::commit::Commit;
 use crate::sled::commit_log::CommitLog;
 use crate::sled::durability::{DurableRevision, RedoFile, StoreMarker, sync_directory};
-use crate::sled::error::{Health, file_error, read_error, with_repair_advice};
+use crate::sled::error::{Health, file_error, read_error};
 use crate::sled::guarded::{GuardedDb, SledError};
 use crate::sled::latest::LatestVersions;
 use crate::sled::obsolete::{ObsoleteRows, SupersededCache, SupersededVersions};
@@ -136,7 +136,8 @@ impl Database {
         if marker.is_suspect()
             && let Some(failed) = redo_file.read()?
         {
-            db.apply_batch(failed.into_batch()).map_err(read_error)?;
+            // The redo file stays until all its rows are synced, so they need no atomic batch.
+            failed.write_each_row(&db).map_err(read_error)?;
         }
         let rows = Rows(Tree {
             sled: &db,
@@ -448,10 +449,6 @@ impl Database {
                 position.compacted,
                 ROWS_PER_SLICE,
             )
-        });
-        let obsolete = obsolete.map_err(|error| match error {
-            StoreError::Damaged(reason) => StoreError::Damaged(with_repair_advice(reason)),
-            error => error,
         })?;
         if obsolete.rows.is_empty() {
             return Ok(false);
@@ -507,8 +504,12 @@ impl Database {
         self.options.log_small_commits && !self.options.defer_sync
     }
 
-    /// Moves all rows to sled. Logged ones stay in the log if the disk is almost full.
+    /// Moves all rows to sled. Logged ones stay in the log if the disk is almost full. A temporary
+    /// database needs nothing, because it is deleted.
     pub(crate) fn close(&self) -> Result<(), StoreError> {
+        if self.temporary_directory.is_some() {
+            return Ok(());
+        }
         if !self.logs_commits() {
             return self.sync_deferred();
         }

@@ -16,6 +16,10 @@ pub const REPAIR_ADVICE: &str = "To repair the store, copy its current values in
     leasehold restore FILE --data NEW_DIR\n\
     This drops the history. If the backup fails, restore an earlier backup.";
 
+/// What to do if the damage is so bad that no backup can be made.
+pub const RESTORE_ADVICE: &str =
+    "Current values can't be read: use `leasehold restore` with an earlier backup.";
+
 /// Whether a write has failed. From then on memory and disk may differ and sled may hang, so the
 /// store rejects all reads and writes until it is opened again.
 #[derive(Debug, Default)]
@@ -47,10 +51,7 @@ impl Health {
             // Opening the store again would not help, because the same write would meet the same
             // damage.
             error @ (SledError::Failed(::sled::Error::Corruption { .. })
-            | SledError::Panicked(_)) => self.block(
-                with_repair_advice(reason_of(error)),
-                StoreError::Unavailable,
-            ),
+            | SledError::Panicked(_)) => self.block(reason_of(error), StoreError::Unavailable),
             error => self.record_failure(reason_of(error), StoreError::Unavailable),
         }
     }
@@ -74,12 +75,6 @@ impl Health {
     }
 }
 
-/// Adds the [`REPAIR_ADVICE`] to the description of damage.
-pub(crate) fn with_repair_advice(reason: Reason) -> Reason {
-    let message = format!("{reason}.\n{REPAIR_ADVICE}");
-    reason.with_message(message)
-}
-
 /// Converts an error of sled during a read.
 pub(crate) fn read_error(error: SledError) -> StoreError {
     match &error {
@@ -90,6 +85,7 @@ pub(crate) fn read_error(error: SledError) -> StoreError {
     }
 }
 
+/// Describes an error of sled. Each kind of damage gets the [`REPAIR_ADVICE`].
 fn reason_of(error: SledError) -> Reason {
     let message = error.to_string();
     match error {
@@ -97,10 +93,14 @@ fn reason_of(error: SledError) -> Reason {
             Reason::new(ReasonKind::Io, message).with_source(error)
         }
         SledError::Failed(error @ ::sled::Error::Corruption { .. }) => {
-            Reason::new(ReasonKind::Backend, describe_corruption(&error)).with_source(error)
+            Reason::new(ReasonKind::Backend, describe_corruption(&error))
+                .with_advice(REPAIR_ADVICE)
+                .with_source(error)
         }
         SledError::Failed(error) => Reason::new(ReasonKind::Backend, message).with_source(error),
-        SledError::Panicked(_) => Reason::new(ReasonKind::Panic, message),
+        SledError::Panicked(_) => {
+            Reason::new(ReasonKind::Panic, message).with_advice(REPAIR_ADVICE)
+        }
     }
 }
 

@@ -87,6 +87,26 @@ fn guard<T>(call: impl FnOnce() -> ::sled::Result<T>) -> Result<T, SledError> {
     }
 }
 
+/// Runs a call that has the same effect if it runs twice, and fails only for damage that the call
+/// itself needs to read.
+///
+/// In any call, sled may also move an unrelated page out of a segment that it is cleaning. If that
+/// page is damaged, the call fails. sled tries each such page only once, so the damage concerns the
+/// call only if it is found twice in a row.
+fn guard_repeatable<T>(mut call: impl FnMut() -> ::sled::Result<T>) -> Result<T, SledError> {
+    let mut last_damage = None;
+    loop {
+        match guard(&mut call) {
+            Err(SledError::Failed(damage @ ::sled::Error::Corruption { .. }))
+                if last_damage.as_ref() != Some(&damage) =>
+            {
+                last_damage = Some(damage);
+            }
+            result => return result,
+        }
+    }
+}
+
 fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
@@ -132,11 +152,11 @@ impl GuardedDb {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<IVec>, SledError> {
-        guard(|| self.db().get(key))
+        guard_repeatable(|| self.db().get(key))
     }
 
     pub(crate) fn get_lt(&self, key: &[u8]) -> Result<Option<Row>, SledError> {
-        guard(|| self.db().get_lt(key))
+        guard_repeatable(|| self.db().get_lt(key))
     }
 
     /// The rows of a range of keys. sled reads nothing before the first row is taken.
@@ -150,11 +170,11 @@ impl GuardedDb {
 
     pub(crate) fn insert(&self, key: &[u8], record: impl Into<IVec>) -> Result<(), SledError> {
         let record = record.into();
-        guard(|| self.db().insert(key, record).map(drop))
+        guard_repeatable(|| self.db().insert(key, record.clone()).map(drop))
     }
 
     pub(crate) fn remove(&self, key: &[u8]) -> Result<(), SledError> {
-        guard(|| self.db().remove(key).map(drop))
+        guard_repeatable(|| self.db().remove(key).map(drop))
     }
 
     pub(crate) fn apply_batch(&self, batch: Batch) -> Result<(), SledError> {
@@ -172,10 +192,10 @@ impl GuardedDb {
         if changes == 0 {
             return Ok(());
         }
-        let tree = guard(|| self.db().open_tree(SCRATCH_TREE))?;
+        let tree = guard_repeatable(|| self.db().open_tree(SCRATCH_TREE))?;
         // sled ignores a write that changes nothing, so the value alternates.
         for value in [0_u8, 1].into_iter().cycle().take(changes) {
-            guard(|| tree.insert([], &[value]))?;
+            guard_repeatable(|| tree.insert([], &[value]))?;
         }
         Ok(())
     }
@@ -204,19 +224,21 @@ impl Iterator for GuardedIter {
     type Item = Result<Row, SledError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        guard(|| self.0.next().transpose()).transpose()
+        guard_repeatable(|| self.0.next().transpose()).transpose()
     }
 }
 
 impl DoubleEndedIterator for GuardedIter {
     fn next_back(&mut self) -> Option<Self::Item> {
-        guard(|| self.0.next_back().transpose()).transpose()
+        guard_repeatable(|| self.0.next_back().transpose()).transpose()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
+
+    use leasehold_test_util::eventually;
 
     use super::*;
 
@@ -227,6 +249,48 @@ mod tests {
         assert!(error.contains("no page 7"), "{error}");
         assert!(!is_catching_panic());
         assert!(guard(|| Ok(is_catching_panic())).unwrap());
+    }
+
+    #[test]
+    fn damage_fails_only_the_calls_that_need_the_damaged_page() {
+        const KEYS: u32 = 4_000;
+        const DAMAGED_KEY: u32 = 1_000;
+        const DAMAGED_VALUE: [u8; 500] = [2; 500];
+        /// A page has fewer rows than this.
+        const MAX_PAGE_ROWS: u32 = 64;
+
+        let directory = tempfile::tempdir().unwrap();
+        let open = || eventually("the lock is released", || GuardedDb::open(directory.path()));
+        let db = open();
+        for key in 0..KEYS {
+            let value = if key == DAMAGED_KEY {
+                DAMAGED_VALUE
+            } else {
+                [1; 500]
+            };
+            db.insert(&key.to_be_bytes(), &value[..]).unwrap();
+        }
+        drop(db);
+        // This writes a snapshot, after which sled does not read the pages when it opens.
+        drop(open());
+        let path = directory.path().join("db");
+        let mut bytes = std::fs::read(&path).unwrap();
+        for part in bytes.chunks_mut(100) {
+            if *part == DAMAGED_VALUE[..100] {
+                part.fill(0);
+            }
+        }
+        std::fs::write(&path, bytes).unwrap();
+
+        // These writes leave the damaged page almost alone in its segment, so sled tries to move
+        // it.
+        let db = open();
+        for value in 3..6 {
+            for key in (0..KEYS).filter(|key| key.abs_diff(DAMAGED_KEY) > MAX_PAGE_ROWS) {
+                db.insert(&key.to_be_bytes(), vec![value; 500]).unwrap();
+            }
+        }
+        assert!(db.get(&DAMAGED_KEY.to_be_bytes()).is_err());
     }
 
     #[test]

@@ -17,7 +17,9 @@ use crate::sled::database::Database;
 use crate::sled::defragment::{defragment_if_due, files_in, is_snapshot};
 use crate::sled::directory::{BLOBS, check_links, is_own_name, own_files};
 use crate::sled::durability::{StoreMarker, share_access_of_db, sync_directory};
-use crate::sled::error::{describe_corruption, file_error, is_disk_full, read_error};
+use crate::sled::error::{
+    RESTORE_ADVICE, describe_corruption, file_error, is_disk_full, read_error,
+};
 use crate::sled::guarded::{GuardedDb, SledError};
 use crate::sled::options::SledOptions;
 use crate::sled::overlay::{Overlay, Tree};
@@ -98,6 +100,13 @@ pub(crate) fn open_to_read(
         let message = reason.message().replace(&copy, &original);
         reason.with_message(message)
     };
+    // The logged commits stay in the log. Writing them to sled could meet damage that the reader
+    // would not meet.
+    let options = SledOptions {
+        log_small_commits: true,
+        defer_sync: false,
+        ..options
+    };
     // The original has the same damage, and the same format.
     let mut database = open_as_it_is(copy.path(), options).map_err(|error| match error {
         StoreError::Damaged(reason) => StoreError::Damaged(rename(reason)),
@@ -157,7 +166,10 @@ fn open_sled(path: &Path, exists: bool, options: &SledOptions) -> Result<Guarded
         let error = match GuardedDb::open(path) {
             Ok(db) => return Ok(db),
             Err(SledError::Failed(error)) => error,
-            Err(panic) => return Err(read_error(panic)),
+            Err(panic) => {
+                let reason = Reason::new(ReasonKind::Panic, panic.to_string());
+                return Err(StoreError::Damaged(reason.with_advice(RESTORE_ADVICE)));
+            }
         };
         match error {
             ::sled::Error::Io(error) if error.to_string().contains("acquire lock") => {

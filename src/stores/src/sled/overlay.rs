@@ -10,7 +10,7 @@ use leasehold_metastorage::store::StoreError;
 use parking_lot::Mutex;
 
 use crate::sled::error::read_error;
-use crate::sled::guarded::{GuardedDb, Row};
+use crate::sled::guarded::{GuardedDb, Row, SledError};
 
 /// Memory that an overlay takes for a row besides its key and record, bytes.
 const ROW_OVERHEAD_BYTES: usize = 100;
@@ -117,6 +117,15 @@ impl Overlay {
             }
         }
         Some(overlay)
+    }
+
+    /// Writes the changes one by one. Unlike a batch, this is not atomic, and does not fail because
+    /// of damage in a page that has none of these rows.
+    pub(crate) fn write_each_row(self, sled: &GuardedDb) -> Result<(), SledError> {
+        for (key, record) in self.inserted {
+            sled.insert(&key, record)?;
+        }
+        self.removed.iter().try_for_each(|key| sled.remove(key))
     }
 
     pub(crate) fn into_batch(self) -> Batch {

@@ -13,7 +13,7 @@ use leasehold_metastorage::mvcc::{History, KeyVersion, Version};
 use leasehold_metastorage::store::{Bytes, Range, Reason, ReasonKind, Revision, StoreError};
 
 use crate::sled::chunks::ChunkedValue;
-use crate::sled::error::read_error;
+use crate::sled::error::{REPAIR_ADVICE, read_error};
 use crate::sled::guarded::Row;
 use crate::sled::overlay::{Overlay, Tree};
 
@@ -413,10 +413,8 @@ pub(crate) fn decode_number(row: &[u8], record: &[u8]) -> Result<u64, StoreError
 }
 
 fn damaged(row: &[u8], reason: &str) -> StoreError {
-    StoreError::Damaged(Reason::new(
-        ReasonKind::InvalidData,
-        format!("row `{}`: {reason}", row.escape_ascii()),
-    ))
+    let message = format!("row `{}`: {reason}", row.escape_ascii());
+    StoreError::Damaged(Reason::new(ReasonKind::InvalidData, message).with_advice(REPAIR_ADVICE))
 }
 
 pub(crate) fn append_checksum(row: &[u8], mut content: Vec<u8>) -> Vec<u8> {

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use leasehold_metastorage::store::{Metastorage, Range, StoreError};
+use leasehold_stores::sled::REPAIR_ADVICE;
 
 use super::{large_value, open, open_database, put};
 
@@ -19,8 +20,9 @@ fn rows(db: &::sled::Db, table: u8) -> Vec<(sled::IVec, sled::IVec)> {
     db.scan_prefix([table]).map(Result::unwrap).collect()
 }
 
+/// Whether a read has failed because of damage, and says how to repair the store.
 fn is_damaged<T: std::fmt::Debug>(result: Result<T, StoreError>) -> bool {
-    matches!(result, Err(StoreError::Damaged(_)))
+    matches!(result, Err(StoreError::Damaged(why)) if why.to_string().ends_with(REPAIR_ADVICE))
 }
 
 #[test]
