@@ -272,16 +272,19 @@ const WAIT_FOR_START: &str = "If that process is starting, wait for it";
 /// Names the command that starts an instance on a data directory. That depends on whether the
 /// stored cluster is simulated or real.
 fn how_to_start(data: &Path) -> String {
-    let store = open_directory(data, INSTANCE_LOCK_TIMEOUT).ok();
-    let Some(catalog) = store.and_then(|store| read_catalog(&*store).ok()?) else {
+    if is_empty(&store_path(data)) {
         return how_to_create(data);
-    };
-    let command = if catalog.record().is_for_real_processes() {
-        "driver"
-    } else {
-        "run"
-    };
-    format!("Start one with `leasehold {command}{}`", data_flag(data))
+    }
+    let flag = data_flag(data);
+    let store = open_directory(data, INSTANCE_LOCK_TIMEOUT).ok();
+    match store.and_then(|store| read_catalog(&*store).ok()?) {
+        Some(catalog) if catalog.record().is_for_real_processes() => {
+            format!("Start one with `leasehold driver{flag}`")
+        }
+        Some(_) => format!("Start one with `leasehold run{flag}`"),
+        // Both commands say why they can't read the cluster.
+        None => format!("Start one with `leasehold run{flag}` or `leasehold driver{flag}`"),
+    }
 }
 
 /// Names the commands that create a cluster in a data directory.

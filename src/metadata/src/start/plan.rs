@@ -10,6 +10,7 @@ use leasehold_format::model::time::{ClusterTime, MILLISECOND};
 use leasehold_metastorage::store::{Bytes, Metastorage, Revision, StoreError};
 
 use crate::catalog::Catalog;
+use crate::catalog::duration::duration_text;
 use crate::catalog::error::SettingError;
 use crate::catalog::members::MemberStates;
 use crate::catalog::record::{ClusterKind, ClusterRecord};
@@ -133,6 +134,10 @@ impl Start {
             notes = change_record(&mut record, &stored_settings, &settings, &given, may_resize)?;
             if kind == ClusterKind::Real {
                 notes.extend(describe_real_changes(old, &config));
+                let ahead = time - environment.wall_clock().to_cluster_time();
+                if !old.record().is_for_real_processes() && ahead > config.timings.max_skew {
+                    notes.push(describe_time_ahead(ahead));
+                }
             }
         } else {
             stored_settings = Settings::default();
@@ -343,6 +348,17 @@ fn describe_real_changes(old: &Catalog, config: &ClusterConfig) -> Vec<String> {
         notes.push(LONGER_LEASES_NOTE.to_owned());
     }
     notes
+}
+
+/// The note for a cluster that becomes real while its stored time is ahead of the wall clock.
+/// Cluster time never goes back, so the difference stays.
+fn describe_time_ahead(ahead: Duration) -> String {
+    format!(
+        "the stored time is {} ahead of the clock, as after a fast simulation.\n\
+         The real cluster keeps that time, and the stored history and outages.\n\
+         For a cluster without them, use `leasehold init` with another --data",
+        duration_text(Duration::from_secs(ahead.as_secs().max(1)))
+    )
 }
 
 /// Whether a record has exactly the groups of a batch.

@@ -16,7 +16,8 @@ use leasehold_metastorage::store::Metastorage;
 use serde_json::{Value, json};
 
 use crate::support::{
-    TestEnvironment, catalog, flags, init, other_id, put, real_cluster, refusal, request_for,
+    NOW, TestEnvironment, catalog, flags, init, other_id, put, real_cluster, refusal, request_for,
+    write_leases,
 };
 
 fn start(store: &MemoryStore, given: Value) -> Result<Started, StartError> {
@@ -175,4 +176,26 @@ fn simulated_cluster_loses_its_nodes_and_its_scenario_when_it_becomes_real() {
     let catalog = catalog(&store);
     assert_eq!(catalog.members().count(), 0);
     assert_eq!(catalog.record().settings.operations_from, ClusterTime::ZERO);
+}
+
+#[test]
+fn init_says_if_a_simulation_has_put_the_time_ahead() {
+    for (ahead, is_noted) in [(Duration::ZERO, false), (Duration::from_secs(3_600), true)] {
+        let store = MemoryStore::new();
+        let simulation = plan_simulation(&store).unwrap();
+        simulation
+            .commit(&store, &TestEnvironment::default())
+            .unwrap();
+        write_leases(&store, NOW + ahead);
+        let notes = init(&store, &InitRequest::default())
+            .unwrap()
+            .notes
+            .concat();
+        assert_eq!(
+            notes.contains("is 1h ahead of the clock"),
+            is_noted,
+            "{notes}"
+        );
+        assert_eq!(notes.contains("ahead"), is_noted, "{notes}");
+    }
 }

@@ -90,11 +90,17 @@ pub fn init(store: &MemoryStore, request: &InitRequest) -> Result<Initialized, S
 pub fn real_cluster() -> (MemoryStore, ClusterId) {
     let store = MemoryStore::new();
     let id = init(&store, &request()).unwrap().cluster_id;
+    write_leases(&store, NOW);
+    (store, id)
+}
+
+/// Stores the first batch, with leases for the two partitions of [`request`].
+pub fn write_leases(store: &MemoryStore, time: ClusterTime) {
     let holder = Incarnation {
         name: "a".into(),
         id: NodeId::from_halves(1, 2),
     };
-    let time = HybridTimestamp::from_time(NOW);
+    let time = HybridTimestamp::from_time(time);
     let leases = ["table/1/0", "table/1/1"].map(|group| {
         Lease::new(
             group.parse().unwrap(),
@@ -105,9 +111,8 @@ pub fn real_cluster() -> (MemoryStore, ClusterId) {
     });
     let batch = LeaseBatch::from_leases(&leases).unwrap();
     let write = BatchWrite::first(batch, StorageFormat::default(), time);
-    let reply = execute_request(&store, StoreRequest::Write(Box::new(write)), None);
+    let reply = execute_request(store, StoreRequest::Write(Box::new(write)), None);
     assert!(matches!(reply, StoreReply::Written { .. }), "{reply:?}");
-    (store, id)
 }
 
 pub fn catalog(store: &MemoryStore) -> Catalog {
