@@ -11,6 +11,7 @@ use leasehold_daemon::view::View;
 use leasehold_format::model::lease::Lease;
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::records::{BATCH_KEY, sizes};
+use leasehold_stores::backup::RESTORE_ADVICE;
 use leasehold_test_util::{free_port, send_signal, wait_until};
 use serde_json::Value;
 
@@ -564,6 +565,30 @@ fn verify_reports_a_store_with_only_damaged_rows() {
 }
 
 #[test]
+fn backup_is_not_recommended_where_it_must_fail() {
+    // Damage in the rows `m` keeps the store from opening, and the rows `k` have its values.
+    for (table, commands) in [
+        (b"m", &["backup file", "verify", "leases"][..]),
+        (b"k", &["backup file"]),
+    ] {
+        let data = stored_cluster();
+        assert!(corrupt(data.path(), |row| row.starts_with(table)) > 0);
+        for command in commands {
+            let output = leasehold(data.path(), &format!("{command} --data ."));
+            let output = output.expect_code(1);
+            assert!(
+                output.stderr.trim_end().ends_with(RESTORE_ADVICE),
+                "{output:?}"
+            );
+            assert!(
+                !output.both_outputs().contains("leasehold backup"),
+                "{output:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn panic_of_sled_at_damaged_files_is_printed_as_one_error() {
     let data = stored_cluster();
     leasehold_test_util::database::make_sled_panic(&store_path(data.path()));
@@ -577,7 +602,7 @@ fn panic_of_sled_at_damaged_files_is_printed_as_one_error() {
         let printed = output.expect_code(1).stderr;
         let expected = "error: the store is damaged: sled failed to read its files: ";
         assert!(printed.starts_with(expected), "{printed}");
-        let later_lines: Vec<_> = printed.lines().skip(1).collect();
-        assert_eq!(later_lines, [leasehold_stores::sled::RESTORE_ADVICE]);
+        let (_, later_lines) = printed.split_once('\n').unwrap();
+        assert_eq!(later_lines.trim_end(), RESTORE_ADVICE);
     }
 }

@@ -206,7 +206,7 @@ fn each_output_says_that_it_lacks_the_batches_of_a_damaged_pack() {
     let stored = cluster::open(data.path());
     for store in [&stored, &**server.view.store()] {
         let packs = store.range(&Range::prefix(b"size-packs/")).unwrap();
-        let damage = Transaction::put(&*packs[0].key, b"damaged".to_vec());
+        let damage = Transaction::put(&packs[0].key, b"damaged".to_vec());
         store.invoke(damage).unwrap();
     }
     drop(stored);

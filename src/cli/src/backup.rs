@@ -29,6 +29,7 @@ use leasehold_stores::sled::{RestoreError, SledOptions, SledStore};
 use serde_json::{Value, json};
 
 use crate::args::files::NamedFiles;
+use crate::args::shell;
 use crate::args::store::EtcdSource;
 use crate::generation::{GenerationArgs, ask_drivers_stopped};
 use crate::input::Input;
@@ -398,15 +399,16 @@ impl Restore {
             print_message(COPY_NOTE);
         }
         let contents = contents.text();
+        let place = shell::flag(flag, &place);
         output::print(&match (real_identity, flag) {
             (Some(identity), _) => format!(
-                "{contents}\ncluster {}, generation {}\ncontinue with `leasehold driver --{flag} {place}`\n",
+                "{contents}\ncluster {}, generation {}\ncontinue with `leasehold driver{place}`\n",
                 identity.id, identity.generation
             ),
-            (_, "store") => format!(
-                "{contents}\ncontinue with `leasehold init --change-cluster --store {place}`\n"
-            ),
-            _ => format!("{contents}; continue with `leasehold run --data {place}`\n"),
+            (_, "store") => {
+                format!("{contents}\ncontinue with `leasehold init --change-cluster{place}`\n")
+            }
+            _ => format!("{contents}; continue with `leasehold run{place}`\n"),
         })
     }
 

@@ -13,6 +13,7 @@ use leasehold_ignite::{
 use leasehold_stores::sled::{SledOptions, SledStore};
 
 use crate::args::ignite::IgniteArgs;
+use crate::args::shell;
 use crate::backup::NewDataDirectory;
 use crate::input::{Input, Payload, read_limited};
 use crate::live;
@@ -281,7 +282,8 @@ fn describe(summary: &Summary, data: &str) -> String {
         None => "Single batches have no times, so the times above are derived from the leases.",
     };
     let objects = list_objects(&summary.objects);
-    format!("{text}\n{objects}\n{note}\nContinue with `leasehold plan --data {data}`.\n")
+    let data = shell::flag("data", data);
+    format!("{text}\n{objects}\n{note}\nContinue with `leasehold plan{data}`.\n")
 }
 
 /// A row for each zone, and one for all tables with the same size.

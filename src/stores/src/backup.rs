@@ -53,6 +53,21 @@ impl BackupSummary {
     }
 }
 
+/// What to do if a store is so damaged that no backup can be made of it.
+pub const RESTORE_ADVICE: &str = "The damage may include current values, so no backup can be made.\n\
+    Use `leasehold restore` with an earlier backup.";
+
+/// Corrects an error that has prevented a backup, or would prevent one. The usual advice for damage
+/// is to make a backup.
+pub(crate) fn with_restore_advice(error: StoreError) -> StoreError {
+    match error {
+        StoreError::Damaged(reason) if reason.advice().is_some() => {
+            StoreError::Damaged(reason.with_advice(RESTORE_ADVICE))
+        }
+        error => error,
+    }
+}
+
 /// Why a backup can't be written.
 #[derive(Debug, Error)]
 pub enum WriteError {
@@ -128,7 +143,7 @@ fn write_entries(
         ..Range::default()
     };
     loop {
-        let page = store.range(&range)?;
+        let page = store.range(&range).map_err(with_restore_advice)?;
         let Some(last) = page.last() else {
             return writer.finish().map(|(summary, _)| summary);
         };

@@ -244,6 +244,19 @@ fn messages_name_the_command_that_continues_the_stored_cluster() {
     assert_output(path, 0, "sizes --data real", "No batch is stored");
 
     leasehold(path, run).expect_code(0);
+    leasehold(path, "backup file").expect_code(0);
+    assert_output(
+        path,
+        0,
+        "restore file --data a+b",
+        "`leasehold run --data 'a b'`",
+    );
+    assert_output(
+        path,
+        0,
+        "restore file --data=-d",
+        "`leasehold run --data=-d`",
+    );
     assert_output(path, 1, "nodes", "Start one with `leasehold run`");
 }
 

@@ -16,7 +16,9 @@ pub(crate) fn data_flag(data: &Path) -> String {
 
 /// A flag and its value for a shell command, after a space.
 pub(crate) fn flag(name: &str, value: &str) -> String {
-    format!(" --{name} {}", quoted(value))
+    // As an argument of its own, such a value would be taken for another flag.
+    let separator = if value.starts_with('-') { '=' } else { ' ' };
+    format!(" --{name}{separator}{}", quoted(value))
 }
 
 /// An argument for a shell command. It is in quotes if it has special characters.

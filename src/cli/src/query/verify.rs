@@ -10,8 +10,8 @@ use leasehold_metadata::catalog::timings::Timings;
 use leasehold_metadata::records::cluster::read_catalog;
 use leasehold_metadata::records::verify::{Finding, VerifyReport, verify};
 use leasehold_metastorage::store::{Metastorage, StoreError};
-use leasehold_stores::backup::export;
-use leasehold_stores::sled::{REPAIR_ADVICE, RESTORE_ADVICE};
+use leasehold_stores::backup::{RESTORE_ADVICE, export};
+use leasehold_stores::sled::REPAIR_ADVICE;
 
 use crate::output::{CommandError, count, counted, print_with, write_json};
 use crate::query::{DataArgs, OpenStoreError};
@@ -66,15 +66,20 @@ impl Verify {
                 }
                 report
             }
-            Err(OpenStoreError::Damaged(why)) => VerifyReport {
-                damaged: 1,
-                damage: vec![Finding {
-                    revision: None,
-                    key: None,
-                    what: why.to_string(),
-                }],
-                ..VerifyReport::default()
-            },
+            Err(OpenStoreError::Damaged(why)) => {
+                if let Some(text) = why.advice() {
+                    advice = format!(".\n{text}");
+                }
+                VerifyReport {
+                    damaged: 1,
+                    damage: vec![Finding {
+                        revision: None,
+                        key: None,
+                        what: why.message().to_owned(),
+                    }],
+                    ..VerifyReport::default()
+                }
+            }
             Err(error) => return Err(error.into()),
         };
         print_with(|out| {

@@ -34,8 +34,8 @@ pub enum StartError {
     /// A simulation was to continue a cluster of real processes.
     #[error(
         "the store has a cluster for real nodes, and a simulation would change its\n\
-         time and its leases. Nothing was changed. Start it with `leasehold driver`, or\n\
-         give `run` another --data. To simulate a copy of this cluster, use\n\
+         time and its leases. Nothing was changed. Start `leasehold driver` with the same\n\
+         --data, or give `run` another directory. To simulate a copy of this cluster, use\n\
          `leasehold backup`, and then `leasehold restore --new-cluster-id`"
     )]
     RealCluster,
@@ -74,12 +74,12 @@ pub enum Refusal {
     UnfinishedRestore,
     /// A driver has found no record.
     #[error(
-        "the store has no cluster: check --store and --data, or create the cluster with `leasehold init`"
+        "the store has no cluster: check --store and --data, or give them to `leasehold init` to create the cluster"
     )]
     NoCluster,
     /// A driver has found the record of a simulation.
     #[error(
-        "the store has only a simulated cluster: check --store and --data, or create the cluster with `leasehold init`"
+        "the store has only a simulated cluster: check --store and --data, or give them to `leasehold init` to create the cluster"
     )]
     OnlySimulated,
     /// `init` has found a cluster, and was not asked to change it.

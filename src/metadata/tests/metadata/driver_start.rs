@@ -169,10 +169,9 @@ fn simulated_cluster_loses_its_nodes_and_its_scenario_when_it_becomes_real() {
     assert_eq!(catalog(&store).members().count(), 3);
 
     let notes = init(&store, &InitRequest::default()).unwrap().notes;
-    assert!(
-        notes.concat().contains("ending the stored scenario"),
-        "{notes:?}"
-    );
+    for expected in ["becomes a real one", "ending the stored scenario"] {
+        assert!(notes.concat().contains(expected), "{notes:?}");
+    }
     let catalog = catalog(&store);
     assert_eq!(catalog.members().count(), 0);
     assert_eq!(catalog.record().settings.operations_from, ClusterTime::ZERO);

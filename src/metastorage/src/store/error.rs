@@ -191,6 +191,11 @@ impl Reason {
         self.kind
     }
 
+    /// What the user can do about the error, unless the message says that.
+    pub const fn advice(&self) -> Option<&'static str> {
+        self.advice
+    }
+
     /// The message, without the advice. Its words may change with any release.
     pub fn message(&self) -> &str {
         &self.message

@@ -16,10 +16,6 @@ pub const REPAIR_ADVICE: &str = "To repair the store, copy its current values in
     leasehold restore FILE --data NEW_DIR\n\
     This drops the history. If the backup fails, restore an earlier backup.";
 
-/// What to do if the damage is so bad that no backup can be made.
-pub const RESTORE_ADVICE: &str =
-    "Current values can't be read: use `leasehold restore` with an earlier backup.";
-
 /// Whether a write has failed. From then on memory and disk may differ and sled may hang, so the
 /// store rejects all reads and writes until it is opened again.
 #[derive(Debug, Default)]

@@ -43,7 +43,7 @@ use crate::backup::{BackupReader, BackupSummary};
 use crate::sled::database::Database;
 use crate::sled::deleter::Deleter;
 pub use crate::sled::directory::{is_database_file, is_in_use, is_store};
-pub use crate::sled::error::{REPAIR_ADVICE, RESTORE_ADVICE};
+pub use crate::sled::error::REPAIR_ADVICE;
 pub use crate::sled::guarded::is_catching_panic;
 pub use crate::sled::history_writer::HistoryWriter;
 pub use crate::sled::options::SledOptions;

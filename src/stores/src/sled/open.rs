@@ -11,15 +11,14 @@ use fs2::FileExt;
 use leasehold_metastorage::store::{Reason, ReasonKind, StoreError};
 use tempfile::TempDir;
 
+use crate::backup::with_restore_advice;
 use crate::files::{NewDirectories, create_private_directory};
 use crate::links::{check_regular, open_regular};
 use crate::sled::database::Database;
 use crate::sled::defragment::{defragment_if_due, files_in, is_snapshot};
 use crate::sled::directory::{BLOBS, check_links, is_own_name, own_files};
 use crate::sled::durability::{StoreMarker, share_access_of_db, sync_directory};
-use crate::sled::error::{
-    RESTORE_ADVICE, describe_corruption, file_error, is_disk_full, read_error,
-};
+use crate::sled::error::{describe_corruption, file_error, is_disk_full, read_error};
 use crate::sled::guarded::{GuardedDb, SledError};
 use crate::sled::options::SledOptions;
 use crate::sled::overlay::{Overlay, Tree};
@@ -59,7 +58,7 @@ fn open_as_it_is(path: &Path, options: SledOptions) -> Result<Database, StoreErr
             share_access_of_db(&file);
         }
     }
-    result
+    result.map_err(with_restore_advice)
 }
 
 /// `exists` is false while the store is being created.
@@ -166,10 +165,7 @@ fn open_sled(path: &Path, exists: bool, options: &SledOptions) -> Result<Guarded
         let error = match GuardedDb::open(path) {
             Ok(db) => return Ok(db),
             Err(SledError::Failed(error)) => error,
-            Err(panic) => {
-                let reason = Reason::new(ReasonKind::Panic, panic.to_string());
-                return Err(StoreError::Damaged(reason.with_advice(RESTORE_ADVICE)));
-            }
+            Err(panic) => return Err(read_error(panic)),
         };
         match error {
             ::sled::Error::Io(error) if error.to_string().contains("acquire lock") => {
