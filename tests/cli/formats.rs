@@ -2,7 +2,7 @@
 
 use std::io::Read;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use leasehold_format::codec::samples::Sample;
 use leasehold_format::codec::{self, Format};
@@ -13,8 +13,7 @@ use leasehold_format::model::workload::Workload;
 use leasehold_test_util::vectors::{malformed, vectors};
 use serde_json::Value;
 
-use crate::support::background::BackgroundProcess;
-use crate::support::command::{Outcome, command, run_command, run_with_input, wait_for_outcome};
+use crate::support::command::{Outcome, command, run_with_input, wait_for_outcome};
 use crate::support::reports::assert_load_is_judged;
 
 fn run(arguments: &[&str], input: &[u8]) -> Outcome {
@@ -550,6 +549,11 @@ fn compare_reports_formats_that_do_not_support_the_leases() {
 #[cfg(unix)]
 #[test]
 fn output_can_be_a_link_or_a_pipe() {
+    use std::process::Command;
+
+    use crate::support::background::BackgroundProcess;
+    use crate::support::command::run_command;
+
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     let leases = "{\"group\":{\"kind\":\"table\",\"object_id\":1,\"partition_id\":0},\
