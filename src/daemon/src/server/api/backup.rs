@@ -37,10 +37,11 @@ pub(crate) async fn backup(
         let detail = "too many backups are in progress: try again when one has ended";
         return Err(ApiError::unavailable(detail));
     };
-    let view = Arc::clone(&app.view);
-    let pin = tokio::task::spawn_blocking(move || view.history_pins().pin(&**view.store()))
-        .await
-        .map_err(|_| ApiError::internal("internal error: see the server's log"))??;
+    let pin = app
+        .run_blocking(Box::new(|view| {
+            Ok(view.history_pins().pin(&**view.store())?)
+        }))
+        .await?;
     let (sender, mut blocks) = mpsc::channel(MAX_QUEUED_BLOCKS);
     let writer = ChannelWriter {
         sender: sender.clone(),
