@@ -298,7 +298,7 @@ pub(crate) struct Restore {
     #[arg(
         long,
         value_name = "DIR",
-        default_value = "leasehold-data",
+        default_value = shell::DEFAULT_DATA,
         group = "source"
     )]
     data: PathBuf,

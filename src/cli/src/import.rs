@@ -55,7 +55,7 @@ pub(crate) struct Import {
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Data directory to create. An existing directory must be empty
-    #[arg(long, value_name = "DIR", default_value = "leasehold-data")]
+    #[arg(long, value_name = "DIR", default_value = shell::DEFAULT_DATA)]
     data: PathBuf,
     /// Skip damaged lines of a dump with a warning, instead of failing at the first one
     #[arg(long)]

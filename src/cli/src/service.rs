@@ -33,6 +33,7 @@ use tracing::info;
 
 use crate::args::AccessArgs;
 use crate::args::given::Given;
+use crate::args::shell::DEFAULT_DATA;
 use crate::args::store::StoreArgs;
 use crate::continuation::Position;
 use crate::live::{self, LogArgs};
@@ -47,7 +48,7 @@ use crate::status_text::{self, Caveats};
 #[derive(Debug, Args)]
 pub(crate) struct ServiceArgs {
     /// Data directory
-    #[arg(long, value_name = "DIR", default_value = "leasehold-data")]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA)]
     data: PathBuf,
 
     #[command(flatten)]
