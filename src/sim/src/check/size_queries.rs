@@ -69,7 +69,8 @@ pub(crate) fn check(
     Ok(merged)
 }
 
-/// Checks that a report of all time says that it lacks batches, exactly if it does.
+/// Checks that a report of all time covers each size record that is certainly damaged, and names
+/// no damage if no fault has caused any.
 fn check_damage(report: &SizeReport, damage: &Damage) -> CheckResult {
     if report.damaged.is_some() && !damage.is_possible {
         return check_failed(
