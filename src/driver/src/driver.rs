@@ -688,6 +688,7 @@ impl Driver {
     /// its connections, which makes the nodes stop following it.
     fn check_for_freeze(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
         inject!(FrozenDriverGivesTime, return);
+        // The successor of a single driver starts only when this process has ended.
         if !self.config.has_other_drivers {
             return;
         }
@@ -762,6 +763,9 @@ impl Driver {
             self.placement.timings().due_within(),
             may_change,
         );
+        if self.clock.added < added {
+            self.placement.on_clock_set_back();
+        }
         if self.clock.added != added {
             self.on_clock_set(clocks);
             out.push(DriverOutput::ClockMoved(self.clock.added));
@@ -951,6 +955,11 @@ impl Driver {
         let mut outputs = Vec::new();
         self.placement.step(readings, input, &mut outputs);
         self.update_withheld_time(clocks);
+        let is_silent = self.must_be_silent();
+        let sends_leases = self.placement.role().is_active() && !is_silent;
+        if self.endpoint.set_active(sends_leases) {
+            self.ready.extend(self.endpoint.connections());
+        }
         if outputs.is_empty() {
             return;
         }
@@ -960,6 +969,7 @@ impl Driver {
             .any(|output| matches!(output, Output::Event(DriverEvent::Active { .. })));
         for output in outputs {
             let connection = match &output {
+                Output::Offers(..) | Output::Prepare(..) if is_silent => continue,
                 Output::Offers(node, leases) => {
                     // A node has no consensus groups: it leads the groups that it is offered.
                     let mut members = self.membership.members().iter();
@@ -987,18 +997,30 @@ impl Driver {
         }
     }
 
+    /// Whether the driver must send its nodes no leases, offers or Prepares until it has stored
+    /// another write.
+    ///
+    /// A driver that is cut off from the store does not learn that it was replaced. Its messages
+    /// carry its time, which is ahead of the cluster's if its successor was frozen. The nodes would
+    /// then seem to have slow clocks, and get no leases (`replaced-driver-ahead.toml`). The silence
+    /// costs nothing if no other driver has taken over, because the leases have expired by then,
+    /// and new ones must wait anyway.
+    fn must_be_silent(&self) -> bool {
+        inject!(ReplacedDriverKeepsSending, return false);
+        self.placement.may_be_replaced()
+    }
+
     /// Sends the nodes what the store has acknowledged. That needs no watch.
     fn publish_leases(&mut self) {
-        let stored = self.placement.stored_leases();
-        let mut is_new = self.endpoint.set_active(stored.is_some());
-        if let Some((term, revision, time, batch)) = stored {
-            is_new |= self.endpoint.publish(StoredLeases {
-                term,
-                revision,
-                time,
-                batch: batch.clone(),
-            });
-        }
+        let Some((term, revision, time, batch)) = self.placement.stored_leases() else {
+            return;
+        };
+        let is_new = self.endpoint.publish(StoredLeases {
+            term,
+            revision,
+            time,
+            batch: batch.clone(),
+        });
         if is_new {
             self.ready.extend(self.endpoint.connections());
         }

@@ -376,22 +376,35 @@ impl Election {
 }
 
 /// By how much the driver's clock is behind the `stored` leases, if that is too much to become
-/// active. That happens after a freeze. The nodes would follow that clock, so their leases could
-/// outlast the wait of the next driver. `sent_at` is when the driver has requested the leases.
+/// active. The nodes would follow that clock, so their leases could outlast the wait of the next
+/// driver. `sent_at` is when the driver has requested the leases.
+///
+/// That happens if the driver was frozen, or if it has stamped its takeover and then adopted the
+/// older time of its nodes (`single-driver-sets-clock-back.toml`). So a single driver needs this
+/// check too. A driver that fails it tries again after the takeover time, and meanwhile
+/// [catches up](crate::clock) with the stored times.
 fn find_clock_lag(stored: &StoreContents, sent_at: LocalTime, step: &Step<'_>) -> Option<Duration> {
     inject!(ActiveWithOldClock, return None);
-    // A new cluster has only imported leases, which can be longer than its lease interval.
-    if !step.has_other_drivers() || step.unknown_leases.is_new_cluster {
+    inject!(
+        SingleDriverTrustsClock,
+        if !step.has_other_drivers() {
+            return None;
+        }
+    );
+    if step.trusts_store() {
         return None;
     }
     let waits = stored.waits.unwrap_or(step.in_force.waits());
     // The next driver may have begun its wait while the reply was on its way.
     let clock_at_request = step.physical - (step.now - sent_at);
     // The heartbeat can't show this lag, because it may be deleted, or be this driver's own.
-    let last_expiration = stored.delta_log.batch().expirations().max();
-    let behind_leases = last_expiration.map_or(Duration::ZERO, |expiration| {
-        expiration.time() - (clock_at_request + waits.lease_interval)
-    });
+    let behind_leases = match stored.delta_log.batch().expirations().max() {
+        // A new cluster has only imported leases, which can be longer than its lease interval.
+        Some(expiration) if !step.unknown_leases.is_new_cluster => {
+            expiration.time() - (clock_at_request + waits.lease_interval)
+        }
+        _ => Duration::ZERO,
+    };
     let next_batch_time = step
         .time()
         .max(latest_stored_time(stored, step.timings.max_skew));

@@ -273,6 +273,32 @@ impl PlacementDriver {
             .is_some_and(|leadership| !leadership.leases.ledger.lost().unmeasured.is_zero())
     }
 
+    /// Whether the driver is active, but has stored nothing for so long that another driver may
+    /// have taken over and granted leases.
+    pub(crate) fn may_be_replaced(&self) -> bool {
+        let Some(leadership) = self.election.leadership() else {
+            return false;
+        };
+        let lost = leadership.leases.ledger.lost();
+        self.config.has_other_drivers
+            && self.config.rules.waits_for_lost_leases
+            && lost.has_long_gap(self.clocks.monotonic, &self.timings())
+    }
+
+    /// Lets the timestamps of a standby follow its clock, which has been set back. Like a driver
+    /// that has restarted, it learns the stored times again when it takes over.
+    ///
+    /// A replaced driver can have issued later timestamps than any stored one, if its successor was
+    /// frozen. Its next takeover would store such a time, and all leases would expire at once
+    /// (`former-driver-keeps-later-time.toml`).
+    pub(crate) fn on_clock_set_back(&mut self) {
+        inject!(UnstoredTimeKept, return);
+        // A pending takeover already has its timestamp, and the batches after it need later ones.
+        if self.role() == Role::Standby && self.store.undecided_since().is_none() {
+            self.clock = HybridClock::new(self.timings().max_skew);
+        }
+    }
+
     /// Whether a node certainly holds no lease. Only the active driver can know that.
     pub fn holds_no_lease(&self, node: &NodeName) -> bool {
         self.election.leadership().is_some_and(|leadership| {

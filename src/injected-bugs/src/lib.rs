@@ -117,7 +117,9 @@ bugs! {
     RecordedWaitsIgnored "a driver ignores the longer timings that the cluster record has kept",
     FrozenDriverGivesTime "a driver trusts its clock after its machine was frozen",
     ActiveWithOldClock "a driver becomes active although its clock is behind the stored times",
-    OfferSetsClockBack "a node forgets that it was frozen when it gets an offer",
+    SingleDriverTrustsClock "a single driver becomes active although its clock is behind",
+    UnstoredTimeKept "a replaced driver takes over again with a time that it has never stored",
+    ReplacedDriverKeepsSending "a driver that is cut off from the store keeps sending to its nodes",
     EarlyGapIsShort "a driver assumes that a lost write can't be stored a second time",
     DenialTrusted "a driver assumes that no other driver can renew a lease that it has denied",
 }

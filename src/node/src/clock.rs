@@ -137,7 +137,6 @@ impl ClusterClock {
         };
         let rest = (old + self.unmeasured) - new;
         *self = other;
-        inject!(OfferSetsClockBack, return);
         self.unmeasured = self.unmeasured.max(rest);
     }
 
@@ -427,6 +426,19 @@ mod tests {
             );
             assert_eq!(clock.cluster_time(at), Some(time));
         }
+    }
+
+    /// A frozen node gets a late offer of a replaced driver, whose clock is behind the true time.
+    #[test]
+    fn catching_up_with_another_clock_keeps_the_rest_of_a_freeze() {
+        let now = second(1);
+        let mut frozen = exact_clock();
+        frozen.add_unmeasured(9 * SECOND);
+        let mut other = clock();
+        other.add_sample(now, cluster(now) + SECOND, now, Duration::ZERO);
+        frozen.catch_up_with(other, now);
+        assert_eq!(frozen.cluster_time(now), Some(cluster(now) + SECOND));
+        assert_eq!(frozen.unmeasured(), 8 * SECOND);
     }
 
     #[test]

@@ -642,10 +642,16 @@ impl Node {
                     link.pending = Some(PendingLeases { update, term });
                 }
             }
-            // The node ignores this driver. If it serves nothing any more, it ends this
-            // incarnation.
+            // The node can't follow this driver, so only a new incarnation can get leases from it.
+            // If its batch is the newest, it is the active driver, whose clock will stay behind.
+            // Waiting would then only let it renew leases that the node can't use
+            // (`frozen-driver-renews-in-vain.toml`).
             ClockVerdict::Behind { by } => {
-                if self.served_count(now) == 0 {
+                let is_newest = self
+                    .held
+                    .as_ref()
+                    .is_some_and(|held| held.replica.is_newer(&update));
+                if is_newest || self.served_count(now) == 0 {
                     self.failure = Some(format!("cluster time went back by {} ms", by.millis()));
                 }
             }

@@ -226,6 +226,53 @@ impl<'a> Incident<'a> {
         self.add(PauseDriver, length, cut).target = Some(ACTIVE.to_owned());
     }
 
+    /// A freeze of the active driver leaves cluster time behind the wall clocks. Later all drivers
+    /// restart together with a node, which then knows only its wall clock. The other nodes are cut
+    /// off, and connect for a moment during the takeover.
+    pub(crate) fn restart_after_freeze(&mut self) {
+        let nodes = self.nodes.clone();
+        let timings = self.scenario.timings;
+        let length = self.time(20..=400);
+        self.add(FreezeDriver, BEGIN, length).target = Some(ACTIVE.to_owned());
+
+        let at = length + self.time(300..=600);
+        let down = self.time(1..=4);
+        for driver in 1..=self.scenario.cluster.drivers {
+            self.add(CrashDriver, at, down).target = Some(format!("driver{driver}"));
+        }
+        self.add(RestartNode, at, down).node = nodes.first().cloned();
+        let slow_for = self.time(40..=80);
+        self.add(SlowStore, at + timings.takeover, slow_for).delay = Some(self.time(8..=16));
+        let cut = timings.takeover + down + timings.tick + self.time(0..=4);
+        for node in nodes.iter().skip(1) {
+            self.link(Partition, [node, "drivers"], at, cut);
+        }
+        // A node tries to connect once in this time.
+        let connected_for = timings.scaled(Duration::from_millis(250));
+        let again_at = at + cut + connected_for;
+        self.link(Partition, ["nodes", "drivers"], again_at, slow_for);
+    }
+
+    /// The active driver is cut off from the store for longer than any budget, but still reaches
+    /// the nodes. Its successor is frozen meanwhile, so their clocks differ.
+    pub(crate) fn frozen_successor(&mut self) {
+        let cut = self.time(1_200..=1_600);
+        let (action, mut ends) =
+            self.one_of(&[(Partition, [ACTIVE, "store"]), (Cut, [ACTIVE, "store"])]);
+        ends.rotate_left(self.one_of(&[0, 1]));
+        self.link(action, ends, BEGIN, cut);
+        let at = self.time(50..=400);
+        let length = self.time(12..=120);
+        // Two drivers are active by then, so either name can stand for the successor.
+        let target = self.one_of(&[ACTIVE, STANDBY]);
+        self.add(FreezeDriver, at, length).target = Some(target.to_owned());
+        if self.generator.is_one_in(2) {
+            let restart_at = at + self.time(0..=300);
+            let down = self.time(1..=20);
+            self.add(RestartNode, restart_at, down).node = self.nodes.first().cloned();
+        }
+    }
+
     /// A node stays connected, but its service is down for longer than the handover of its leases
     /// may take.
     pub(crate) fn long_service_failure(&mut self) {

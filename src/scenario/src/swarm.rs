@@ -572,6 +572,8 @@ impl Generator {
             16..18 => Incident::frozen_machine,
             18 => Incident::late_replies,
             19 => Incident::frozen_standby,
+            20..22 => Incident::restart_after_freeze,
+            22..24 => Incident::frozen_successor,
             _ => return Vec::new(),
         };
         let mut operations = Incident::draw(self, scenario, at, kind);

@@ -26,6 +26,7 @@ use leasehold_metadata::records::watch::WatchedRevision;
 use leasehold_metadata::start::{Environment, StartError};
 use leasehold_metastorage::store::{Metastorage, StoreError, Transaction};
 use leasehold_scenario::{Definition, Operation, Progress, Scenario, SimulationStart};
+use leasehold_sim::Observer;
 use leasehold_sim::assumptions::Assumptions;
 use leasehold_sim::cluster::event::{ClusterEvent, ClusterOutput};
 use leasehold_sim::cluster::operations::ClusterRequest;
@@ -153,7 +154,7 @@ impl SimulatedCluster {
                 self.assumptions.on_cluster_event(&self.cluster, event);
             }
         }
-        self.assumptions.after_step(&self.cluster);
+        self.assumptions.check_clocks(&self.cluster);
         outputs.into_iter().filter_map(translate_output).collect()
     }
 

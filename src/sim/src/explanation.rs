@@ -17,7 +17,7 @@ use serde::Serialize;
 use crate::assumptions::Assumptions;
 use crate::check::Violation;
 use crate::cluster::Cluster;
-use crate::cluster::event::{ClusterEvent, Event};
+use crate::cluster::event::ClusterEvent;
 use crate::guard_watch::GuardWatch;
 use crate::observer::Observer;
 use crate::transcript::{describe_guard, format_time};
@@ -141,10 +141,6 @@ fn entry(cluster: &Cluster, text: String) -> TimelineEntry {
 }
 
 impl Observer for Explanation {
-    fn before_event(&mut self, cluster: &Cluster, event: &Event) {
-        self.assumptions.before_event(cluster, event);
-    }
-
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
         self.assumptions.on_cluster_event(cluster, event);
         let text = match event {
@@ -232,6 +228,6 @@ impl Observer for Explanation {
     }
 
     fn after_step(&mut self, cluster: &Cluster, _store: &dyn Metastorage) {
-        self.assumptions.after_step(cluster);
+        self.assumptions.check_clocks(cluster);
     }
 }

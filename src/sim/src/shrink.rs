@@ -3,6 +3,10 @@
 //! This is delta debugging: Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing
 //! Input" (2002). All candidates have the seed of the violation, so one number names the violation,
 //! its file and its replay.
+//!
+//! The short schedule keeps each [assumption](crate::assumptions) that the original one has kept.
+//! Otherwise a bug could be reported as the result of a forbidden fault, such as a restore that was
+//! shortened too far.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,6 +14,7 @@ use std::time::Duration;
 use leasehold_format::model::time::{DurationExt, MILLISECOND};
 use leasehold_scenario::{Operation, Scenario};
 
+use crate::assumptions::Assumptions;
 use crate::campaign::{RunResult, StoreFactory, run, run_duration};
 use crate::check::{Invariant, Violation};
 
@@ -38,7 +43,8 @@ pub fn shrink(
     max_runs: u32,
     stop: &AtomicBool,
 ) -> Option<ShrinkResult> {
-    let outcome = run(scenario, store_factory, stop, &mut ()).ok()?;
+    let mut assumptions = Assumptions::default();
+    let outcome = run(scenario, store_factory, stop, &mut assumptions).ok()?;
     let violation = outcome.violation.clone()?;
     let mut search = Search {
         store_factory,
@@ -47,6 +53,7 @@ pub fn shrink(
         runs: 0,
         max_runs,
         invariant: violation.invariant,
+        assumptions,
         violation_time: Duration::ZERO,
         max_duration: run_duration(scenario),
         best: scenario.clone(),
@@ -77,6 +84,8 @@ struct Search<'a> {
     runs: u32,
     max_runs: u32,
     invariant: Invariant,
+    /// The assumptions of the best run.
+    assumptions: Assumptions,
     /// Simulated time from the start of the best run to its violation.
     violation_time: Duration,
     /// The duration of the first run. Some checks run at the end, so without this limit each
@@ -104,20 +113,25 @@ impl Search<'_> {
         self.outcome = outcome;
     }
 
-    /// Runs a candidate. If it violates the same invariant, it becomes the best schedule, and the
-    /// result is true.
+    /// Runs a candidate. If it violates the same invariant and breaks no further assumption, it
+    /// becomes the best schedule, and the result is true.
     fn try_candidate(&mut self, mut candidate: Scenario) -> bool {
         if candidate.validate().is_err() || self.is_over() {
             return false;
         }
         self.runs += 1;
         candidate.duration = Some(self.max_duration.min(self.violation_time + EXTRA_DURATION));
-        let Ok(outcome) = run(&candidate, self.store_factory, self.stop, &mut ()) else {
+        let mut assumptions = Assumptions::default();
+        let Ok(outcome) = run(&candidate, self.store_factory, self.stop, &mut assumptions) else {
             return false;
         };
         self.events += outcome.events;
+        if !assumptions.keeps_those_of(&self.assumptions) {
+            return false;
+        }
         match outcome.violation.clone() {
             Some(violation) if violation.invariant == self.invariant => {
+                self.assumptions = assumptions;
                 self.set_best(candidate, outcome, &violation);
                 true
             }

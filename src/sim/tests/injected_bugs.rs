@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use leasehold_injected_bugs::{Bug, enable_bug};
 use leasehold_metastorage::memory::MemoryStore;
@@ -134,8 +135,8 @@ fn scenario_of(bug: Bug) -> &'static str {
         Bug::WrongClockIgnored => FAST_CLOCK,
         Bug::RecordedWaitsIgnored => include_str!("data/safety/deleted-waits.toml"),
         Bug::DenialTrusted => include_str!("data/safety/deleted-denial.toml"),
-        Bug::OfferSetsClockBack => include_str!("data/safety/offer-sets-clock-back.toml"),
         Bug::EarlyGapIsShort => include_str!("data/safety/replayed-takeover.toml"),
+        Bug::UnstoredTimeKept => include_str!("data/safety/former-driver-keeps-later-time.toml"),
         _ => DEFAULT_SWARM,
     }
 }
@@ -166,6 +167,8 @@ fn seeds_for(bug: Bug) -> impl Iterator<Item = u64> {
         Bug::DowntimeNotContinued => 60,
         Bug::CommandRepeated => 127,
         Bug::DenialTrusted => 44,
+        Bug::SingleDriverTrustsClock => 369,
+        Bug::ReplacedDriverKeepsSending => 57,
         _ => 0,
     };
     (0..DEFAULT_SEEDS).map(move |offset| (first + offset) % DEFAULT_SEEDS)
@@ -203,7 +206,7 @@ fn find_with_many_nodes(bug: Bug, short: &Scenario) -> Option<u64> {
         | Bug::EarlierWaitsIgnored
         | Bug::RecordedWaitsIgnored
         | Bug::ActiveWithOldClock
-        | Bug::OfferSetsClockBack
+        | Bug::SingleDriverTrustsClock
         | Bug::EarlyGapIsShort
         | Bug::DenialTrusted => {
             return Some(0);
@@ -486,9 +489,19 @@ fn each_known_hole_is_found_without_its_mend_and_only_then() {
             Invariant::PhysicalTime,
         ),
         (
-            "safety/offer-sets-clock-back",
-            Bug::OfferSetsClockBack,
-            Invariant::OneServer,
+            "safety/single-driver-sets-clock-back",
+            Bug::SingleDriverTrustsClock,
+            Invariant::PhysicalTime,
+        ),
+        (
+            "safety/replaced-driver-ahead",
+            Bug::ReplacedDriverKeepsSending,
+            Invariant::ServedInTime,
+        ),
+        (
+            "safety/former-driver-keeps-later-time",
+            Bug::UnstoredTimeKept,
+            Invariant::ServedInTime,
         ),
         (
             "safety/replayed-takeover",
@@ -521,6 +534,24 @@ fn each_known_hole_is_found_without_its_mend_and_only_then() {
         });
         assert_eq!(found, [Some(invariant), None], "{name}");
     }
+}
+
+/// The bug shows after a restore of any length, so a shorter restore would seem to be its cause.
+#[test]
+fn shrinking_keeps_the_assumptions_of_the_schedule() {
+    let scenario = parse(
+        "
+        duration = '1m'
+        cluster = { tables = 1, partitions = 6, drivers = 2 }
+        operation = [{ at = '30s', do = 'restore-store', age = '10s', down = '16s' }]
+        ",
+    );
+    let stop = AtomicBool::new(false);
+    enable_bug(Some(Bug::CasWithoutRevision));
+    let shrunk = shrink(&scenario, MemoryStore::new_crashable, 100, &stop);
+    enable_bug(None);
+    let restore = &shrunk.expect("a violation").scenario.operations[0];
+    assert_eq!(restore.down(), Duration::from_secs(8));
 }
 
 /// Appends the code of all Rust files in a folder, without tests, comments and white space.

@@ -21,7 +21,8 @@
 //!    lease that had expired before the gap is not delayed, so repeated gaps can't block a
 //!    failover. But if the pending write already replaces a lease that may have been prolonged, the
 //!    driver does begin a term. A gap that begins soon after the driver has become active always
-//!    counts as long.
+//!    counts as long. This rule only matters after a restore that is shorter than the safety
+//!    argument allows.
 //!
 //! A new lease starts after the wait, so fencing tokens still grow. This crate's
 //! `tests/lost_writes_model.rs` checks the rule exhaustively. docs/ARCHITECTURE.md has the safety
@@ -265,6 +266,13 @@ impl LostLeases {
         }
     }
 
+    /// Whether the last stored write was sent a takeover time and a lease interval ago. Another
+    /// driver can then have taken over and ended its wait.
+    pub(crate) fn has_long_gap(&self, now: LocalTime, timings: &Timings) -> bool {
+        let since_sent = (now - self.confirmation.sent_at) + self.unmeasured;
+        since_sent >= with_margin(timings.takeover + timings.lease_interval)
+    }
+
     /// Looks for a gap: the store has not confirmed the epoch for the takeover time. Another driver
     /// may have been active meanwhile, and the store may have lost its takeover. Replies can be
     /// held back, so the time between requests counts too. Returns whether there is a gap.
@@ -273,17 +281,19 @@ impl LostLeases {
         between_requests: Duration,
         env: &mut Environment<'_>,
     ) -> bool {
-        let gap = between_requests.max(env.now - self.confirmation.answered_at);
-        if !env.has_other_drivers || gap + self.unmeasured < with_margin(env.timings.takeover) {
+        if !env.has_other_drivers {
             return false;
         }
-        let longest_gap = env.now - self.confirmation.sent_at;
+        // A long gap counts even if late replies to earlier writes have arrived during it.
+        let is_long = self.has_long_gap(env.now, env.timings);
+        let gap = between_requests.max(env.now - self.confirmation.answered_at);
+        if !is_long && gap + self.unmeasured < with_margin(env.timings.takeover) {
+            return false;
+        }
         let is_early = self.confirmation.sent_at < self.short_gaps_from;
         inject!(EarlyGapIsShort, let is_early = false);
         // After a freeze the driver's clock is behind, so it can't tell which batches are later.
-        let is_short = self.unmeasured.is_zero()
-            && !is_early
-            && longest_gap < with_margin(env.timings.takeover + env.timings.lease_interval);
+        let is_short = !is_long && !is_early && self.unmeasured.is_zero();
         inject!(LongGapConfirmed, let is_short = true);
         if is_short {
             self.record_short_gap(env);

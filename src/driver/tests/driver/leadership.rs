@@ -81,15 +81,17 @@ fn standby_takes_over_after_1500_ms_without_a_heartbeat_and_keeps_the_leases() {
 fn driver_whose_clock_is_behind_the_stored_leases_does_not_become_active() {
     // By how many milliseconds the last renewal is ahead when the driver sends its read, and how
     // long the reply takes.
-    for (ahead, delay, role) in [
-        (500, 0, Role::Active),
-        (501, 0, Role::Standby),
-        (501, 3_000, Role::Standby),
+    for (config, ahead, delay, role) in [
+        (default_config(), 500, 0, Role::Active),
+        (default_config(), 501, 0, Role::Standby),
+        (default_config(), 501, 3_000, Role::Standby),
+        (single_driver_config(), 500, 0, Role::Active),
+        (single_driver_config(), 501, 0, Role::Standby),
     ] {
         let mut active = Harness::with_leases(1);
         active.advance(ms(5_000));
         let expiration = active.lease(0).expiration;
-        let mut standby = Harness::new(1);
+        let mut standby = Harness::with_config(1, config, StorageFormat::default());
         standby.store = active.store;
         standby.store.stored.time = None;
         standby.time = (expiration.time() - START) - ms(5_000 + ahead) - TAKEOVER;
@@ -108,6 +110,10 @@ fn driver_whose_clock_is_behind_the_stored_leases_does_not_become_active() {
         assert_eq!(standby.driver.role(), role, "{ahead}, {delay}");
         let warning = DriverEvent::ClockBehindLeases(ms(ahead));
         assert_eq!(standby.events.contains(&warning), role == Role::Standby);
+
+        standby.held_requests = None;
+        standby.advance(2 * TAKEOVER);
+        assert_eq!(standby.driver.role(), Role::Active, "it tries again");
     }
 }
 

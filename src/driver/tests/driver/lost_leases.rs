@@ -10,6 +10,7 @@ use leasehold_metadata::catalog::rules::Model;
 use leasehold_metadata::catalog::settings::BalancePolicy;
 use leasehold_metadata::catalog::storage_policy::StorageFormat;
 use leasehold_metadata::catalog::timings::Waits;
+use leasehold_metadata::records::request::StoreRequest;
 
 use crate::harness::{
     Harness, START, TAKEOVER, TICK, at, default_config, group, ms, node, single_driver_config,
@@ -261,6 +262,27 @@ fn gap_counts_a_little_before_the_takeover_time_because_clocks_drift() {
         }
         assert_eq!(harness.lease(0).start == old.start, is_delayed);
     }
+}
+
+/// A reply from before a restore can arrive while the store is offline. It must not make the
+/// restore look shorter.
+#[test]
+fn long_gap_counts_from_the_sending_of_the_last_stored_write() {
+    let term_of = |harness: &Harness| harness.driver.stored_leases().unwrap().0;
+    let mut harness = Harness::with_leases(1);
+    let term = term_of(&harness);
+    harness.held_requests = Some(Vec::new());
+    harness.create_groups(1..2);
+    harness.advance(TICK);
+    let (id, grant) = harness.held_requests.as_mut().unwrap().remove(0);
+    assert!(matches!(grant, StoreRequest::Write(_)));
+
+    harness.advance(ms(5_500));
+    harness.execute(id, grant);
+    harness.advance(TICK);
+    assert_eq!(term_of(&harness), term);
+    harness.advance(TICK);
+    assert!(term_of(&harness) > term);
 }
 
 #[test]

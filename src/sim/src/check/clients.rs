@@ -447,17 +447,15 @@ impl ClientCheck {
     }
 
     /// Checks that a node's time has not gone back since its last guard, by more than it can
-    /// measure.
+    /// measure and than the drivers have lost in freezes.
     fn check_lag(&mut self, cluster: &Cluster, index: usize, guard: Guard) -> CheckResult {
         let timings = &cluster.first_scenario().timings;
-        // Cluster time stands still for a node that is frozen together with its driver.
-        let now = cluster.now();
+        // Cluster time stands still while the active driver is frozen. A node must follow that
+        // clock, also if it has counted on meanwhile (`freeze-turns-node-time-back.toml`).
         let drivers = cluster.drivers().iter();
-        let drivers_frozen = drivers.map(|driver| driver.monotonic.frozen_for(now)).sum();
-        let frozen = cluster.nodes()[index]
-            .monotonic
-            .frozen_for(now)
-            .min(drivers_frozen);
+        let frozen: Duration = drivers
+            .map(|driver| driver.monotonic.frozen_for(cluster.now()))
+            .sum();
         let lag = guard.deadline - (guard.expiration.time() + frozen);
         let last = self.node_views.entry(index).or_default().lag.replace(lag);
         match lag.saturating_sub(last.unwrap_or(lag)).floor_millis() {

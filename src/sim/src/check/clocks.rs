@@ -66,7 +66,7 @@ impl ClockCheck {
         index: usize,
         longest: &Timings,
     ) -> CheckResult {
-        if cluster.drivers().len() == 1 || !cluster.scenario().rules().waits_for_lost_leases {
+        if !cluster.scenario().rules().waits_for_lost_leases {
             return Ok(());
         }
         let running = cluster.drivers()[index].running.as_ref();
@@ -149,7 +149,7 @@ pub(crate) fn check_physical_time(
             .last_write
             .filter(|attempt| is_sender && attempt.id == call.id);
         if let Some(attempt) = attempt {
-            sender_clock = Some(attempt.latest_reading);
+            sender_clock = attempt.reading;
         }
         latest =
             latest.max(attempt.map_or(driver.latest_reading, |attempt| attempt.latest_reading));
@@ -173,7 +173,6 @@ pub(crate) fn check_physical_time(
     // The nodes follow the sender's clock, and the next driver waits only for leases of normal
     // length.
     if let Some(clock) = sender_clock
-        && cluster.drivers().len() > 1
         && cluster.scenario().rules().waits_for_lost_leases
         && write.time.time() > clock + longest.max_skew + MILLISECOND
     {
@@ -181,10 +180,7 @@ pub(crate) fn check_physical_time(
         return check_failed(
             Invariant::PhysicalTime,
             None,
-            format!(
-                "the clock of {sender} had not passed {}",
-                format_clock(clock)
-            ),
+            format!("the clock of {sender} showed {}", format_clock(clock)),
             format!("it wrote a batch of {}", format_time(write.time)),
         );
     }

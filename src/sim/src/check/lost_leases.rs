@@ -125,11 +125,14 @@ impl DriverWrites {
         if scenario.has_any(&[Action::FreezeDriver]) {
             takeover += longest.max_skew;
         }
-        if cluster.drivers().len() == 1 || silence < takeover {
+        if cluster.drivers().len() == 1 {
             return;
         }
         if now >= self.stored_at.time + takeover + longest.lease_interval {
             self.unknown_until = self.unknown_until.max(now + expiry(cluster));
+            return;
+        }
+        if silence < takeover {
             return;
         }
         let skew = scenario.timings.max_skew;

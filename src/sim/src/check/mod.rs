@@ -434,13 +434,9 @@ impl Observer for Checker {
                 .write_volume
                 .on_write(cluster, write, &self.fault_model);
             self.record(cluster, result);
-            let result = self.quiet.on_write(
-                cluster,
-                write,
-                call.sent_at,
-                &self.fault_model,
-                &self.counts,
-            );
+            let result = self
+                .quiet
+                .on_write(cluster, call, write, &self.fault_model, &self.counts);
             self.record(cluster, result);
         }
     }

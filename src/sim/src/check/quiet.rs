@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use leasehold_driver::store_call::StoreCall;
 use leasehold_format::model::batch::LeaseBatch;
 use leasehold_format::model::diff::LeaseUpdate;
 use leasehold_format::model::group_map::GroupMap;
@@ -107,18 +108,22 @@ impl QuietCheck {
     pub(crate) fn on_write(
         &self,
         cluster: &Cluster,
+        call: &StoreCall,
         write: &BatchWrite,
-        sent_at: ClusterTime,
         fault_model: &FaultModel,
         counts: &CheckCounts,
     ) -> CheckResult {
+        // The store refuses the write of a driver that was replaced while it was paused.
+        if call.driver != fault_model.active {
+            return Ok(());
+        }
         let old = write.delta_log.batch();
         let timings = &cluster.first_scenario().timings;
         if !old.shares_rows_with(&write.batch)
             || write.batch.common_expiration() <= old.common_expiration()
             || fault_model
                 .quiet_since()
-                .is_none_or(|since| sent_at <= since)
+                .is_none_or(|since| call.sent_at <= since)
         {
             return Ok(());
         }

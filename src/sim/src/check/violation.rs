@@ -92,7 +92,8 @@ invariants! {
          and the lease has started. It never again uses a lease that had expired when the \
          driver's term changed. The guard's deadline is not after the expiration on any clock",
     RightTime "right-time"
-        "a wrong wall clock neither moves the stored time ahead nor turns a running node's time back",
+        "a wrong wall clock neither moves the stored time ahead nor turns a running node's time back. \
+         That time goes back only as far as a frozen driver has fallen behind",
     Routed "routed"
         "while a node serves a partition, the look-up for requests names that node",
     StartsIncrease "starts-increase"

@@ -370,6 +370,11 @@ pub enum ConnectionEvent {
         connection: ConnectionId,
         driver: usize,
     },
+    /// A driver accepts a connection that a node has opened while the driver was paused.
+    Accepted {
+        connection: ConnectionId,
+        driver: usize,
+    },
     /// A packet arrives.
     Packet {
         connection: ConnectionId,
@@ -395,7 +400,9 @@ impl ConnectionEvent {
             Self::NodeTimer { index } => Some(Process::Node(*index)),
             Self::Packet { at, .. } | Self::Closed { at, .. } => Some(*at),
             Self::Retransmit { .. } => None,
-            Self::DriverTimer { driver, .. } => Some(Process::Driver(*driver)),
+            Self::DriverTimer { driver, .. } | Self::Accepted { driver, .. } => {
+                Some(Process::Driver(*driver))
+            }
         }
     }
 
@@ -408,6 +415,7 @@ impl ConnectionEvent {
             Self::DriverTimer { connection, .. } => (3, *connection, 0),
             Self::Retransmit { connection, .. } => (4, *connection, 0),
             Self::Closed { connection, .. } => (5, *connection, 0),
+            Self::Accepted { connection, .. } => (6, *connection, 0),
         };
         hash.add_words(&[24, kind, subject, detail]);
     }

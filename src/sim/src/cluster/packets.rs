@@ -21,6 +21,12 @@ impl Cluster {
             ConnectionEvent::DriverTimer { connection, driver } => {
                 self.transmit_from_driver(driver, connection);
             }
+            ConnectionEvent::Accepted { connection, driver } => {
+                let at = Process::Driver(driver);
+                if self.connections.ends(connection, at).is_some() {
+                    self.step_driver(driver, DriverInput::Connected(connection, None));
+                }
+            }
             ConnectionEvent::Packet {
                 connection,
                 at,
@@ -139,7 +145,15 @@ impl Cluster {
                 node.on_closed(now, driver);
             } else {
                 node.on_connected(now, driver, None);
-                opened.push((driver, self.connections.open(index, driver)));
+                let connection = self.connections.open(index, driver);
+                // A paused driver must not run until its pause ends, so it gets an event that waits
+                // in its mailbox (`frozen-driver-accepts-nothing.toml`).
+                if self.drivers[driver].mailbox.is_paused() {
+                    let accepted = ConnectionEvent::Accepted { connection, driver };
+                    self.ctx.schedule_on_connection(self.ctx.now, accepted);
+                } else {
+                    opened.push((driver, connection));
+                }
             }
         }
         let mut next_at = LocalTime::MAX;

@@ -12,18 +12,19 @@ use leasehold_sim::explanation::Explanation;
 
 /// These schedules are not safe. Each has a part of the message about the assumption that it
 /// breaks.
-const EXCLUDED: [(&str, &str); 8] = [
+const EXCLUDED: [(&str, &str); 9] = [
     ("deleted-heartbeat", SHORT_RESTORE),
     ("pause-is-no-heartbeat", SHORT_RESTORE),
     ("two-restores", SHORT_RESTORE),
     ("short-freeze-hides-restore", SHORT_RESTORE),
-    ("restores-in-a-row", "loses writes again"),
+    ("restores-in-a-row", SHORT_RESTORE),
+    ("late-batch-after-heartbeat", SHORT_RESTORE),
     ("standby-misses-timings", "has lost longer timings"),
     ("unread-record", "has lost longer timings"),
     ("restore-during-freeze", "a driver's clock may be behind"),
 ];
 
-const SHORT_RESTORE: &str = "less than takeover = 1500ms";
+const SHORT_RESTORE: &str = "less than takeover + lease-interval + max-skew";
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/safety");
 
@@ -66,10 +67,8 @@ fn assert_safe(offsets: Range<u64>) {
 
 /// Gives each restore the shortest downtime that the assumption allows.
 fn lengthen_restores(scenario: &mut Scenario) {
-    let mut downtime = scenario.timings.takeover + scenario.network.max_request();
-    if scenario.has_any(&[Action::FreezeDriver]) {
-        downtime += scenario.timings.max_skew;
-    }
+    let timings = scenario.timings;
+    let downtime = timings.takeover + timings.lease_interval + timings.max_skew;
     for operation in &mut scenario.operations {
         if operation.action == Action::RestoreStore {
             operation.down = Some(downtime);
@@ -91,11 +90,15 @@ fn schedules_are_safe_with_200_seeds() {
 }
 
 #[test]
-fn excluded_schedules_give_two_servers_and_name_the_broken_assumption() {
+fn excluded_schedules_fail_and_name_the_broken_assumption() {
     for (name, expected) in EXCLUDED {
         let (violation, broken) = check(&read(format!("{FOLDER}/{name}.toml")));
-        assert_eq!(violation.unwrap().invariant, Invariant::OneServer, "{name}");
-        assert!(broken[0].contains(expected), "{broken:?}");
+        let invariant = match name {
+            "late-batch-after-heartbeat" => Invariant::PrimaryKept,
+            _ => Invariant::OneServer,
+        };
+        assert_eq!(violation.unwrap().invariant, invariant, "{name}");
+        assert!(broken.concat().contains(expected), "{broken:?}");
     }
 }
 
@@ -113,7 +116,7 @@ fn broken_by(operations: &str) -> Vec<String> {
 #[test]
 fn loss_before_a_freeze_or_a_change_of_timings_breaks_no_assumption() {
     for later in ["freeze-driver at 20s", "scale-timings at 20s percent 200"] {
-        let broken = broken_by(&format!("restore-store at 10s age 1s down 2s, {later}"));
+        let broken = broken_by(&format!("restore-store at 10s age 1s down 7s, {later}"));
         assert!(broken.is_empty(), "{later}: {broken:?}");
     }
 }
@@ -121,14 +124,9 @@ fn loss_before_a_freeze_or_a_change_of_timings_breaks_no_assumption() {
 #[test]
 fn each_excluded_combination_of_faults_is_named() {
     for (operations, expected) in [
-        // The reply to a heartbeat waits for the paused driver.
         (
-            "pause-driver at 20001ms for 1s, restore-store at 20100ms age 1s down 2s",
-            "its slowest reply of 901ms",
-        ),
-        (
-            "restore-store at 10s age 1s down 2s, delete-keys at 15s",
-            "loses writes again",
+            "restore-store at 10s age 1s down 6999ms",
+            "offline for 6999ms, less than takeover + lease-interval + max-skew = 7s",
         ),
         (
             "freeze-driver at 10s, delete-keys at 20s",

@@ -57,7 +57,10 @@ pub(crate) struct SimulatedDriver {
 pub(crate) struct FirstAttempt {
     pub id: RequestId,
     sent_at: ClusterTime,
-    /// The driver's [`latest_reading`](SimulatedDriver::latest_reading) at that time.
+    /// The driver's reading of cluster time when it sent the write.
+    pub reading: Option<ClusterTime>,
+    /// The driver's [`latest_reading`](SimulatedDriver::latest_reading) at that time. It is later
+    /// than `reading` if the driver has set its clock back.
     pub latest_reading: ClusterTime,
 }
 
@@ -291,6 +294,7 @@ impl SimulatedDriver {
                     self.last_write = Some(FirstAttempt {
                         id,
                         sent_at: ctx.now,
+                        reading: self.cluster_time(ctx.now),
                         latest_reading: self.latest_reading,
                     });
                 }
