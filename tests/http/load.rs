@@ -109,3 +109,16 @@ fn metrics_contain_the_load_of_each_node() {
     }
     assert!(!metrics.contains(r#"leasehold_node_load{node="node3"}"#));
 }
+
+#[test]
+fn average_load_counts_only_the_nodes_that_can_take_leases() {
+    let server = serve_simulation(60);
+    load::show(&server.view);
+    server
+        .view
+        .update_status(|status| status.nodes[1].can_take_leases = false);
+    let metrics = call(&server.url, "GET", "/metrics", "").body;
+    // node1 has 700 of the 900, and would have to take it all.
+    let line = r#"leasehold_node_load_to_average{node="node1"} 0.77"#;
+    assert!(metrics.contains(line), "{metrics}");
+}

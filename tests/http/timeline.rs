@@ -27,6 +27,7 @@ fn show(view: &View, time: u64, nodes: [(NodeState, u64); 2]) {
         leases,
         starts: 1,
         membership: Default::default(),
+        can_take_leases: true,
         kept: None,
         trusted_in_ms: None,
         availability_zone: None,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use leasehold_daemon::environment::SystemEnvironment;
 use leasehold_daemon::state_machine::Recovered;
 use leasehold_metadata::catalog::command::RecordChange;
+use leasehold_metadata::catalog::members::Availability;
 use leasehold_metadata::config::Origin;
 use leasehold_metadata::records::cluster::{RECORD_KEY, read_catalog, swap_record};
 use leasehold_metadata::start::StartError;
@@ -95,7 +96,9 @@ fn store_with_changed_tables() -> MemoryStore {
         RecordChange::DropTables(5..=5),
     ] {
         let old = read_catalog(&store).unwrap().unwrap();
-        let new = old.apply(1, &command, &|_| true).unwrap();
+        let new = old
+            .apply(1, &command, &|_| Availability::TakesLeases)
+            .unwrap();
         swap_record(&store, Some(old.encoded().clone()), &new).unwrap();
     }
     store

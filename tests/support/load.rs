@@ -60,6 +60,7 @@ pub fn show(view: &View) {
             leases: 17,
             starts: 1,
             membership: Default::default(),
+            can_take_leases: true,
             kept: None,
             trusted_in_ms: None,
             availability_zone: None,

@@ -25,7 +25,7 @@ use leasehold_format::model::time::{
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::change::CatalogChange;
 use leasehold_metadata::catalog::command::{AdminError, CommandId};
-use leasehold_metadata::catalog::members::MemberState;
+use leasehold_metadata::catalog::members::{MemberState, MemberStates};
 use leasehold_metadata::catalog::settings::ClusterSettings;
 use leasehold_metadata::records::request::StoreReply;
 use leasehold_metadata::records::watch::WatchedRevision;
@@ -247,6 +247,7 @@ impl DriverRuntime {
         for change in CatalogChange::between(&old, &self.catalog) {
             self.emit(DaemonEvent::Catalog(change));
         }
+        warn_of_changed_zones(old.members(), self.catalog.members());
         self.settings = Arc::new(self.settings.with_catalog(&self.catalog));
     }
 
@@ -496,6 +497,7 @@ impl StateMachine for DriverRuntime {
                     .map(|member| member.id),
                 state,
                 membership: states.of(name),
+                can_take_leases: placement.can_take_leases(name),
                 availability_zone: states.availability_zone(name).cloned(),
                 leases: member.map_or(0, served),
                 kept: KeptLeases::of(self.driver.placement().kept_by(name)),
@@ -537,6 +539,19 @@ impl StateMachine for DriverRuntime {
 
     fn write_exchange(&self, view: &View) {
         view.set_exchange(self.peers(), self.driver.endpoint().counts());
+    }
+}
+
+/// Warns of each node that has returned with another availability zone, or with none. A forgotten
+/// flag is easy to miss, and can put all replicas of a partition into one real zone.
+fn warn_of_changed_zones(old: &MemberStates, new: &MemberStates) {
+    for name in new.zone_changes_since(old) {
+        warn!(
+            node = %name,
+            was = %old.availability_zone(name).map_or("none", |zone| zone),
+            now = %new.availability_zone(name).map_or("none", |zone| zone),
+            "a node has returned with another availability zone, so replicas move: check its --availability-zone"
+        );
     }
 }
 

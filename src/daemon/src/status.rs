@@ -299,6 +299,9 @@ pub struct NodeStatus {
     /// Its part in the cluster. A removed node is not listed.
     #[serde(default)]
     pub membership: MemberState,
+    /// Whether it can take leases: it is up, is not draining, and is able to serve. Shares and the
+    /// average load count only such nodes.
+    pub can_take_leases: bool,
     /// Its availability zone, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub availability_zone: Option<AvailabilityZone>,

@@ -387,8 +387,9 @@ impl Driver {
                         &self.endpoint,
                     )
                 };
+                let availability = |node: &NodeName| self.placement.availability(node);
                 self.record
-                    .on_reply(clocks.coarse_now(), id, reply, &self.topology, due_changes);
+                    .on_reply(clocks.coarse_now(), id, reply, &availability, due_changes);
             }
             DriverInput::Placement(Input::Topology(watchers)) => {
                 self.watchers = *watchers;

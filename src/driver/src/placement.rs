@@ -15,6 +15,7 @@ use leasehold_format::model::time::LocalTime;
 use leasehold_format::model::topology::{Assignment, Assignments};
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::limits::FixedLimits;
+use leasehold_metadata::catalog::members::Availability;
 use leasehold_metadata::catalog::rules::Rules;
 use leasehold_metadata::catalog::settings::{BalanceConfig, BalancePolicy};
 use leasehold_metadata::catalog::storage_policy::{RetentionConfig, StorageFormat};
@@ -225,6 +226,23 @@ impl PlacementDriver {
         self.roster.health.is_service_down(node)
     }
 
+    /// Whether a node can take leases: it is up, is not draining, and neither its clock, its
+    /// connection nor its service keeps it from serving. A standby knows that too.
+    pub fn can_take_leases(&self, node: &str) -> bool {
+        self.roster.can_take_leases(node)
+    }
+
+    /// Whether a node is up, and whether it [can take leases](Self::can_take_leases).
+    pub(crate) fn availability(&self, node: &str) -> Availability {
+        if self.can_take_leases(node) {
+            Availability::TakesLeases
+        } else if self.roster.up.id_of(node).is_some() {
+            Availability::Up
+        } else {
+            Availability::Down
+        }
+    }
+
     /// The driver's role.
     pub fn role(&self) -> Role {
         self.election.role()
@@ -355,6 +373,7 @@ impl PlacementDriver {
             has_even_shares: self.has_even_shares(),
             clock: &mut self.clock,
             timings,
+            detection: config.detection,
             in_force: &mut self.in_force,
             rules: config.rules,
             balance: &config.balance,
@@ -505,6 +524,7 @@ impl Dispatcher<'_> {
             step.timings.due_within()
         };
         step.store.resend_due(step.now, max_pause, step.outputs);
+        self.roster.leaving.retain(|_, gone_at| step.now < *gone_at);
         self.change_roster(Roster::expire_wrong_clocks);
         self.change_roster(|roster, step| roster.update_stalled(is_active, step));
         self.election.on_tick(self.roster, &mut self.step);
@@ -577,6 +597,11 @@ impl Dispatcher<'_> {
         roster
             .health
             .record_progress(report.node, is_valid, step.now);
+        if report.is_leaving && is_valid != Some(false) {
+            roster
+                .leaving
+                .insert(report.node, step.now + step.detection);
+        }
         if let Some(leadership) = self.election.leadership_mut() {
             leadership.on_leases(report, roster, step);
         }

@@ -14,14 +14,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_format::model::identity::ClusterId;
+use leasehold_format::model::ids::NodeName;
 use leasehold_format::model::time::LocalTime;
-use leasehold_format::model::topology::Topology;
 use leasehold_injected_bugs::inject;
 use leasehold_metadata::catalog::Catalog;
 use leasehold_metadata::catalog::command::{
     AdminError, AdminResult, Answer, CommandId, RecordChange,
 };
 use leasehold_metadata::catalog::error::InvalidRecord;
+use leasehold_metadata::catalog::members::Availability;
 use leasehold_metadata::catalog::record::ClusterRecord;
 use leasehold_metadata::records::RecordError;
 use leasehold_metadata::records::request::{RecordSwap, StoreReply, StoreRequest};
@@ -207,7 +208,7 @@ impl RecordSync {
         now: LocalTime,
         id: RequestId,
         reply: StoreReply,
-        topology: &Topology,
+        availability: &dyn Fn(&NodeName) -> Availability,
         due_changes: impl FnOnce(&Catalog) -> Option<ClusterRecord>,
     ) {
         let stored = match (self.pending.as_ref().filter(|_| id == self.id), reply) {
@@ -258,7 +259,7 @@ impl RecordSync {
         self.find_outcome();
         let next = due_changes(&self.catalog).map(|record| self.catalog.with_record(record));
         let is_command = next.is_none();
-        match next.or_else(|| self.apply_next(topology)) {
+        match next.or_else(|| self.apply_next(availability)) {
             Some(next) => {
                 let swap = RecordSwap {
                     expected: stored,
@@ -314,15 +315,16 @@ impl RecordSync {
     }
 
     /// The record after the next valid command. Refuses those before it.
-    fn apply_next(&mut self, topology: &Topology) -> Option<Catalog> {
+    fn apply_next(&mut self, availability: &dyn Fn(&NodeName) -> Availability) -> Option<Catalog> {
         loop {
             let command = self
                 .commands
                 .front_mut()
                 .filter(|command| command.arrived_after < self.id)?;
-            match self.catalog.apply(command.id, &command.change, &|node| {
-                topology.id_of(node).is_some()
-            }) {
+            match self
+                .catalog
+                .apply(command.id, &command.change, availability)
+            {
                 Ok(next) => {
                     command.sent_version = Some(next.record().version().number);
                     return Some(next);
@@ -380,7 +382,7 @@ mod tests {
             LocalTime::ZERO,
             sync.id,
             reply,
-            &Topology::default(),
+            &|_| Availability::TakesLeases,
             |_| None,
         );
     }
@@ -413,7 +415,7 @@ mod tests {
             LocalTime::ZERO,
             sync.id,
             conflict,
-            &Topology::default(),
+            &|_| Availability::TakesLeases,
             other_change,
         );
         reply_with(&mut sync, &swap.new);

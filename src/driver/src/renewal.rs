@@ -99,6 +99,10 @@ impl<'a> RenewalPlanner<'a> {
         debug_assert!(self.leases.is_ending_current(self.roster));
         let has_replaceable = self.draft.has_replaceable_leases();
         for group in self.leases.dirty.iter() {
+            if let Some(row) = self.lease_to_keep_during_wait(group) {
+                prolongable.push(row);
+                continue;
+            }
             // All leases of a failed node are ending for several ticks, and need no decision until
             // they expire.
             let is_ending = self.leases.ending.contains(&group);
@@ -149,6 +153,26 @@ impl<'a> RenewalPlanner<'a> {
         }
         plan.changes = self.draft.finish();
         plan
+    }
+
+    /// The lease of a group, if its holder has announced its end during the wait for lost leases.
+    /// No successor can be published until the wait is over, so the lease is prolonged meanwhile.
+    /// The node ends only when it is done with all its leases (`upgrade-costs-nothing.toml`).
+    fn lease_to_keep_during_wait(&self, group: GroupId) -> Option<&'a Row> {
+        let leases = self.leases;
+        if self.roster.leaving.is_empty() || leases.ledger.lost().wait.is_none() {
+            return None;
+        }
+        let row = leases.batch().get(group)?;
+        let (id, name) = leases.batch().dictionary().node(row.holder());
+        let holder = Incarnation {
+            name: name.clone(),
+            id,
+        };
+        let is_kept = self.roster.is_leaving_and_serving(&holder)
+            && self.roster.assignments.contains_key(&group)
+            && self.draft.may_prolong(row);
+        is_kept.then_some(row)
     }
 
     /// Whether a lease is denied already, in favour of this candidate. A repeated request then

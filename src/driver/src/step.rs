@@ -45,6 +45,8 @@ pub(crate) struct Step<'a> {
     pub clock: &'a mut HybridClock,
     /// What `in_force` has for the driver's role.
     pub timings: Timings,
+    /// Time until a silent node counts as down.
+    pub detection: Duration,
     pub in_force: &'a mut TimingsInForce,
     pub rules: Rules,
     pub balance: &'a BalanceConfig,

@@ -343,7 +343,8 @@ impl EmbeddedNode {
     }
 
     /// Hands all leases over, and ends the node. It serves until they expire, which takes up to one
-    /// lease interval, and waits for all [`RequestGuard`]s.
+    /// lease interval, and waits for all [`RequestGuard`]s. If a driver has just become active, the
+    /// node first serves until that driver may grant leases.
     ///
     /// # Errors
     /// Those of [`ended`](Self::ended).

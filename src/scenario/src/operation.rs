@@ -588,7 +588,7 @@ actions! {
     CrashDriver "crash-driver" [Target, Point, Down],
     /// The active driver crashes, and comes back without its state.
     RestartDriver "restart-driver" [Down],
-    /// Nodes and drivers restart, one after the other, with a release that has another exchange
+    /// Drivers and nodes restart, one after the other, with a release that has another exchange
     /// version.
     Upgrade "upgrade" [Target, Version, Down],
     /// A driver is paused.

@@ -318,6 +318,7 @@ impl StateMachine for SimulatedCluster {
                 id: node.id(),
                 state,
                 membership: self.cluster.member_states().of(&node.name),
+                can_take_leases: self.cluster.can_take_leases(&node.name),
                 availability_zone: self
                     .cluster
                     .member_states()

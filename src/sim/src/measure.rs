@@ -2,7 +2,7 @@
 //! messages, and the distribution of load. All times are simulated, so a seed gives the same values
 //! on every machine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
@@ -397,8 +397,9 @@ impl Observer for MetricsCollector {
         }
     }
 
-    fn on_key_snapshot(&mut self, _cluster: &Cluster, snapshot: &KeySnapshot) {
-        self.load_window.record(&snapshot.load, &mut self.metrics);
+    fn on_key_snapshot(&mut self, cluster: &Cluster, snapshot: &KeySnapshot) {
+        self.load_window
+            .record(cluster, &snapshot.load, &mut self.metrics);
     }
 
     fn on_cluster_event(&mut self, cluster: &Cluster, event: &ClusterEvent) {
@@ -495,25 +496,31 @@ impl LeaseGaps {
 struct LoadWindow {
     window: u64,
     loads: BTreeMap<NodeName, u64>,
+    /// The nodes that could take leases when they reported. They have to share the whole load.
+    takers: BTreeSet<NodeName>,
 }
 
 impl LoadWindow {
     /// Adds a node's report. All reports of a window arrive before those of the next.
-    fn record(&mut self, report: &LoadReport, metrics: &mut RunMetrics) {
+    fn record(&mut self, cluster: &Cluster, report: &LoadReport, metrics: &mut RunMetrics) {
         if report.window != self.window {
             self.finish(metrics);
             self.window = report.window;
         }
         self.loads.insert(report.node.name.clone(), report.total());
+        if cluster.can_take_leases(&report.node.name) {
+            self.takers.insert(report.node.name.clone());
+        }
     }
 
     /// Ends the current window.
     fn finish(&mut self, metrics: &mut RunMetrics) {
         let loads = std::mem::take(&mut self.loads);
+        let takers = std::mem::take(&mut self.takers);
         let total: u64 = loads.values().sum();
         let max = loads.values().max();
-        if let Some(max) = max.filter(|_| total > 0) {
-            let percent = max * 100 * loads.len() as u64 / total;
+        if let Some(max) = max.filter(|_| total > 0 && !takers.is_empty()) {
+            let percent = max * 100 * takers.len() as u64 / total;
             metrics.busiest_percent = metrics.busiest_percent.max(percent);
             metrics.busiest_at_end = percent;
         }

@@ -46,7 +46,7 @@ fn nodes_are_drained_resumed_removed_and_added_again() {
     );
     let refused = nodes(&["remove", "a"]).expect_code(1).stderr;
     assert!(
-        refused.contains("40 partitions would have no replica"),
+        refused.contains("no other node could take the leases of a"),
         "{refused}"
     );
     assert!(

@@ -31,8 +31,8 @@ const MAX_IDLE_INTERVALS: u32 = 4;
 
 /// List, drain, resume, add or remove the nodes of a running cluster
 ///
-/// In the list, "share" is a node's number of leases divided by the average of the nodes that are
-/// up and not draining.
+/// In the list, "share" is a node's number of leases divided by the average of the nodes that can
+/// take leases: those that are up, not draining, and able to serve.
 ///
 /// The commands that change a node wait until the leases have moved. Ctrl-C only ends the wait, and
 /// the change continues. If the instance uses tokens or client certificates, these commands need
@@ -117,7 +117,7 @@ impl Nodes {
                 }
                 let exchange: api::ExchangeStatus = client.get("/v1/peers", &[])?;
                 print_with(|out| {
-                    print_nodes(out, &nodes.nodes)?;
+                    print_nodes(out, &nodes.nodes, nodes.lease_wait.as_deref())?;
                     let mut ended = exchange
                         .peers
                         .iter()
@@ -354,16 +354,18 @@ fn describe_trust(node: &NodeStatus) -> Option<String> {
     ))
 }
 
-/// The number of leases that each node has which is up and not draining, if their shares are even.
+/// The number of leases of each node that can take leases, if their shares are even.
 fn average(nodes: &[NodeStatus]) -> Option<f64> {
     let leases: u64 = nodes.iter().map(|node| node.leases).sum();
-    let is_active =
-        |node: &&NodeStatus| node.state == NodeState::Up && node.membership == MemberState::Member;
-    let active = nodes.iter().filter(is_active).count();
-    (leases > 0 && active > 0).then(|| leases as f64 / active as f64)
+    let takers = nodes.iter().filter(|node| node.can_take_leases).count();
+    (leases > 0 && takers > 0).then(|| leases as f64 / takers as f64)
 }
 
-fn print_nodes(out: &mut impl Write, nodes: &[NodeStatus]) -> io::Result<()> {
+fn print_nodes(
+    out: &mut impl Write,
+    nodes: &[NodeStatus],
+    lease_wait: Option<&str>,
+) -> io::Result<()> {
     if nodes.is_empty() {
         return writeln!(
             out,
@@ -405,6 +407,13 @@ fn print_nodes(out: &mut impl Write, nodes: &[NodeStatus]) -> io::Result<()> {
             )?;
         }
     }
+    if let Some(wait) = lease_wait {
+        writeln!(out, "{wait}")?;
+        writeln!(
+            out,
+            "a node that you stop now hands over its leases after that"
+        )?;
+    }
     Ok(())
 }
 
@@ -421,6 +430,7 @@ mod tests {
             id: None,
             state,
             membership,
+            can_take_leases: state == NodeState::Up && membership == MemberState::Member,
             kept: None,
             trusted_in_ms: None,
             availability_zone: None,
@@ -444,8 +454,11 @@ mod tests {
             groups,
         });
         let mut text = Vec::new();
-        print_nodes(&mut text, &[node]).unwrap();
-        assert_fits_80_columns(&String::from_utf8(text).unwrap());
+        let wait = "new leases wait up to 126.0 s, because writes to the store were interrupted";
+        print_nodes(&mut text, &[node], Some(wait)).unwrap();
+        let text = String::from_utf8(text).unwrap();
+        assert!(text.contains(wait), "{text}");
+        assert_fits_80_columns(&text);
     }
 
     #[test]
@@ -465,6 +478,7 @@ mod tests {
                     time,
                     nodes,
                     drivers: Vec::new(),
+                    lease_wait: None,
                 }) {
                     Progress::Waiting(_) => 'w',
                     Progress::Complete(_) => 'c',

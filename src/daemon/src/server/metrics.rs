@@ -387,7 +387,7 @@ fn register_load(view: &View, registry: &mut Registry) {
     let ratios = nodes
         .iter()
         .filter_map(|node| Some((&node.name, node.times_average?)));
-    let help = "Load of a node divided by the average of all nodes";
+    let help = "Load of a node divided by the average of the nodes that can take leases";
     registry.register("node_load_to_average", help, gauges("node", ratios));
     let ages = nodes
         .iter()

@@ -284,7 +284,7 @@ fn changing() -> Vec<RouteMethod> {
         RouteMethod::new("delete", "/v1/nodes/{node}", delete(node(NodeCommand::Remove)))
             .summary("removeNode", "Remove a node")
             .details("Its replicas and leases move to other nodes first. The response is 409 if the node is up \
-             and a partition would have no replica that is up.")
+             and no other node can take leases.")
             .json::<Accepted>(202, IN_PROGRESS),
         RouteMethod::new("post", "/v1/snapshot", post(operations::request_snapshot))
             .summary("snapshot", "Store a full snapshot at the next tick")

@@ -159,7 +159,9 @@ impl Balancer {
         let config = &self.config;
         let mut nodes = self.node_loads(time, leases, roster);
         let total: u128 = nodes.values().map(|node| u128::from(node.load)).sum();
-        let count = nodes.len() as u128;
+        // The nodes that can take leases have to share the whole load.
+        let takers = nodes.keys().filter(|name| roster.can_take_leases(name));
+        let count = takers.count() as u128;
         if count < 2 || total < count * u128::from(config.min_load) * u128::from(COST_SCALE) {
             return None;
         }
@@ -276,23 +278,16 @@ fn best_move(
     best.map(|(_, index, to)| (index, to.clone()))
 }
 
-/// Returns the other candidate of a group with the least load, with that load. Nodes that are
-/// draining, have a wrong clock or were absent recently are left out.
+/// Returns the other candidate of a group with the least load, with that load. Nodes that can't
+/// take leases or were absent recently are left out.
 fn least_loaded<'a>(
     nodes: &BTreeMap<NodeName, PlannedNode>,
     from: &NodeName,
     group: GroupId,
     roster: &'a Roster,
 ) -> Option<(u64, &'a NodeName)> {
-    let topology = &roster.topology;
-    let health = &roster.health;
-    let others = candidates(roster.assignments.get(&group)?, topology).filter(|name| {
-        let id = topology.id_of(name);
-        let has_wrong_clock = id.is_some_and(|id| health.has_wrong_clock(id));
-        *name != from
-            && !roster.draining.contains(*name)
-            && health.absences(name, false) == 0
-            && !has_wrong_clock
+    let others = candidates(roster.assignments.get(&group)?, &roster.topology).filter(|name| {
+        *name != from && roster.can_take_leases(name) && roster.health.absences(name, false) == 0
     });
     let loads = others.filter_map(|name| Some((nodes.get(name)?.load, name)));
     loads.min()

@@ -329,7 +329,7 @@ impl Handovers {
     pub(crate) fn count_shares(&self, leases: &LeaseTable, roster: &Roster) -> Shares {
         let batch = leases.batch();
         let is_preferred = |node: &Incarnation| {
-            !roster.draining.contains(&node.name) && roster.health.absences(&node.name, true) == 0
+            roster.can_take_leases(&node.name) && roster.health.absences(&node.name, true) == 0
         };
         let nodes = roster.topology.nodes().filter(is_preferred).count();
         let mut shares = Shares {

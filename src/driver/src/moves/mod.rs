@@ -149,7 +149,7 @@ impl Moves {
             step.has_even_shares
                 && leases.misplaced.is_empty()
                 && step.now >= self.balances_from
-                && !roster.draining.contains(name)
+                && roster.can_take_leases(name)
                 && roster.health.is_trusted(name, id, step.now, &step.timings)
         });
         let mut trusted: Vec<_> = trusted.map(|(_, id)| id).collect();

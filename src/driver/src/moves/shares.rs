@@ -261,7 +261,7 @@ impl ShareBalancer {
                     )
                 })
                 .filter(|node| {
-                    !roster.draining.contains(&node.name) && roster.health.can_serve(node.id)
+                    roster.can_take_leases(&node.name) && roster.health.can_serve(node.id)
                 });
             match successor {
                 None => self.kept.entry(name.clone()).or_default().push(row.group()),

@@ -2,12 +2,12 @@
 
 pub(crate) mod health;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use leasehold_format::model::ids::{NodeId, NodeName};
+use leasehold_format::model::ids::{Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::NodeReport;
-use leasehold_format::model::time::SignedDuration;
+use leasehold_format::model::time::{LocalTime, SignedDuration};
 use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments, Topology};
 use leasehold_injected_bugs::inject;
 
@@ -31,9 +31,30 @@ pub(crate) struct Roster {
     pub health: NodeHealth,
     /// Nodes that get only the leases that no other node can take.
     pub draining: BTreeSet<NodeName>,
+    /// The nodes that have announced their end and still serve, each with the time from which it
+    /// counts as gone unless it reports again.
+    pub leaving: BTreeMap<NodeId, LocalTime>,
 }
 
 impl Roster {
+    /// **Decides whether a node can take leases**: it is up, is not draining, and neither its
+    /// clock, its connection nor its service keeps it from serving.
+    ///
+    /// New tables, removals, shares and the average load all go by this. Any other node gets a
+    /// lease only if the group has no replica on such a node.
+    pub(crate) fn can_take_leases(&self, name: &str) -> bool {
+        self.topology.id_of(name).is_some_and(|id| {
+            !self.draining.contains(name)
+                && !self.health.is_stalled(id)
+                && !self.health.has_wrong_clock(id)
+        })
+    }
+
+    /// Whether a node has announced its end, but still serves, and has not restarted yet.
+    pub(crate) fn is_leaving_and_serving(&self, node: &Incarnation) -> bool {
+        self.leaving.contains_key(&node.id) && self.up.is_leaving(node)
+    }
+
     /// Whether each group has a candidate that is not stalled.
     pub(crate) fn has_server_for_each_group(&self) -> bool {
         self.assignments

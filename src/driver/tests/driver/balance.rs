@@ -25,7 +25,7 @@ fn with_young_leases(partitions: i64) -> Harness {
 /// Leases that are old enough to move.
 fn with_movable_leases(partitions: i64) -> Harness {
     let mut harness = with_young_leases(partitions);
-    harness.advance(ms(60_000));
+    advance(&mut harness, ms(60_000));
     harness.store.writes.clear();
     harness
 }
@@ -54,9 +54,12 @@ fn report_all(harness: &mut Harness, cost: impl Fn(&Lease) -> u64) {
     (1..=3).for_each(|number| report(harness, number, window, &cost));
 }
 
-/// Lets time pass while the successors get ready.
+/// Lets time pass while the nodes report that they serve, and the successors get ready.
 fn advance(harness: &mut Harness, duration: Duration) {
     for _ in 0..duration.millis() / TICK.millis() {
+        for number in 1..=3 {
+            harness.report(node(number).id, None);
+        }
         harness.advance(TICK);
         harness.get_ready();
     }

@@ -73,6 +73,17 @@ impl MemberState {
     }
 }
 
+/// How a driver judges a node at the moment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Availability {
+    /// It is not running, or does not reach the driver.
+    Down,
+    /// It is running, but is draining or unable to serve.
+    Up,
+    /// It is running, and can take leases.
+    TakesLeases,
+}
+
 /// The nodes of a cluster, and those that are joining or were removed.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct MemberStates {
@@ -219,6 +230,20 @@ impl MemberStates {
         self.nodes
             .values()
             .any(|entry| entry.availability_zone.is_some())
+    }
+
+    /// The nodes that had another availability zone in `old`, or had none. That leaves out nodes
+    /// that have connected for the first time since.
+    pub fn zone_changes_since<'a>(&self, old: &'a Self) -> Vec<&'a NodeName> {
+        let mut changed = Vec::new();
+        for (name, before) in &old.nodes {
+            let has_connected = before.joins > 0;
+            let zone = self.nodes.get(name).map(|entry| &entry.availability_zone);
+            if has_connected && zone.is_some_and(|zone| *zone != before.availability_zone) {
+                changed.push(name);
+            }
+        }
+        changed
     }
 
     /// Sets the availability zone of a node. It has no effect for an unknown node.
@@ -424,6 +449,27 @@ fn natural_key(name: &str) -> Vec<(usize, &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn zone_counts_as_changed_only_if_the_node_has_connected_before() {
+        let mut old = MemberStates::new(&["dropped".into(), "moved".into(), "same".into()]);
+        for name in ["dropped", "moved", "same"] {
+            old.set_availability_zone(name, Some("east".into()));
+        }
+        old.set(&"added".into(), MemberState::Joining);
+        let mut new = old.clone();
+        for name in ["added", "new", "moved"] {
+            new.join(&name.into());
+            new.set_availability_zone(name, Some("west".into()));
+        }
+        new.set_availability_zone("dropped", None);
+        let changed: Vec<&str> = new
+            .zone_changes_since(&old)
+            .into_iter()
+            .map(|name| &**name)
+            .collect();
+        assert_eq!(changed, ["dropped", "moved"]);
+    }
 
     #[test]
     fn merge_keeps_a_join_that_only_the_other_version_has() {

@@ -31,7 +31,7 @@ use leasehold_format::model::topology::{AssignedReplica, Assignment, Assignments
 
 use crate::catalog::command::{AdminError, CommandId, NodeCommand, RecordChange};
 use crate::catalog::error::{InvalidRecord, SettingError};
-use crate::catalog::members::{MemberState, MemberStates, list_groups};
+use crate::catalog::members::{Availability, MemberState, MemberStates};
 use crate::catalog::placement::Placement;
 use crate::catalog::record::ClusterRecord;
 use crate::catalog::settings::ClusterSettings;
@@ -251,15 +251,16 @@ impl Catalog {
         record
     }
 
-    /// The version after a command.
+    /// The version after a command. `availability` is the driver's judgement of each node. Each
+    /// partition of a new table or of a removed node gets a replica that can take its lease.
     ///
     /// # Errors
-    /// If the command is invalid, or not possible in this version with the nodes that are up.
+    /// If the command is invalid, or not possible in this version.
     pub fn apply(
         &self,
         id: CommandId,
         change: &RecordChange,
-        is_up: &dyn Fn(&NodeName) -> bool,
+        availability: &dyn Fn(&NodeName) -> Availability,
     ) -> Result<Self, AdminError> {
         let mut record = self.record.clone();
         let rules = self.settings.model.rules();
@@ -304,12 +305,61 @@ impl Catalog {
         }
         record.add_version(id, &self.encoded);
         let next = self.with_record(record);
-        if let RecordChange::Node(NodeCommand::Remove, name) = change
-            && is_up(name)
-        {
-            self.check_removal(name, &next, is_up)?;
+        match change {
+            RecordChange::CreateTables { .. } if rules.hands_over_leases => {
+                let groups = next.tables().groups_not_in(Some(self.tables())).collect();
+                Ok(next.with_usable_replicas(groups, availability))
+            }
+            RecordChange::Node(NodeCommand::Remove, name) => {
+                let groups: Vec<_> = self
+                    .groups()
+                    .filter(|group| self.has_replica_on(*group, name))
+                    .collect();
+                if availability(name) != Availability::Down {
+                    self.check_removal(name, &groups, &next, availability)?;
+                }
+                Ok(next.with_usable_replicas(groups, availability))
+            }
+            _ => Ok(next),
         }
-        Ok(next)
+    }
+
+    /// The nodes with replicas that can take leases, ascending.
+    fn usable_nodes(&self, availability: &dyn Fn(&NodeName) -> Availability) -> Vec<NodeName> {
+        // This version can have a drain that the driver has only just read.
+        let is_usable = |node: &&NodeName| {
+            availability(node) == Availability::TakesLeases
+                && self.members().of(node) == MemberState::Member
+        };
+        self.nodes().iter().filter(is_usable).cloned().collect()
+    }
+
+    /// This version, in which each of these groups has a replica that can take its lease. If the
+    /// hash has chosen only other nodes, one replica is pinned to a usable node instead. Nothing
+    /// changes if no node is usable.
+    fn with_usable_replicas(
+        self,
+        groups: Vec<GroupId>,
+        availability: &dyn Fn(&NodeName) -> Availability,
+    ) -> Self {
+        let usable = self.usable_nodes(availability);
+        if usable.is_empty() || usable.len() == self.nodes().len() {
+            return self;
+        }
+        let zones = vec![None; usable.len()];
+        let substitutes = Placement::new(self.record.seed, usable, &zones, 1);
+        let is_usable = |node: &NodeName| substitutes.nodes.binary_search(node).is_ok();
+        let mut record = self.record.clone();
+        for group in groups {
+            let mut assignment = self.assignment(group);
+            if !assignment.has_voter(is_usable)
+                && let Some(substitute) = substitutes.replicas(group).first()
+            {
+                assignment.stable = self.placement.substitute(&assignment.stable, substitute);
+                Arc::make_mut(&mut record.pinned).insert(group, assignment);
+            }
+        }
+        self.with_record(record)
     }
 
     /// The replicas of a group while each moves to the next node of its availability zone.
@@ -330,40 +380,24 @@ impl Catalog {
         }
     }
 
-    /// Checks that each group of a running node that is to be removed will have a replica that can
-    /// take its lease.
+    /// Refuses to remove a running node if no other node could take the leases of its `groups`.
     fn check_removal(
         &self,
         name: &NodeName,
+        groups: &[GroupId],
         after: &Self,
-        is_up: &dyn Fn(&NodeName) -> bool,
+        availability: &dyn Fn(&NodeName) -> Availability,
     ) -> Result<(), AdminError> {
         if after.nodes().is_empty() && !self.nodes().is_empty() {
             return Err(AdminError::Conflict(format!(
                 "{name} is the last node, so no partition would have a replica: add another node first"
             )));
         }
-        let can_take =
-            |node: &NodeName| is_up(node) && after.members().of(node) == MemberState::Member;
-        let groups: Vec<_> = after
-            .groups()
-            .filter(|group| {
-                let assignment = after.assignment(*group);
-                !assignment
-                    .stable
-                    .iter()
-                    .any(|replica| can_take(&replica.name))
-                    && assignment != self.assignment(*group)
-            })
-            .collect();
-        let partitions = match groups.len() {
-            0 => return Ok(()),
-            1 => "1 partition".to_owned(),
-            count => format!("{count} partitions"),
-        };
+        if groups.is_empty() || !after.usable_nodes(availability).is_empty() {
+            return Ok(());
+        }
         Err(AdminError::Conflict(format!(
-            "without {name}, {partitions} would have no replica on a node that is up and not draining ({}): first start or resume a node, or remove those that are down",
-            list_groups(&groups, groups.len())
+            "no other node could take the leases of {name}, because all are down, draining or unable to serve: first start or resume a node"
         )))
     }
 }
@@ -409,7 +443,11 @@ mod tests {
         down: &str,
     ) -> Result<Catalog, AdminError> {
         catalog.apply(1, &RecordChange::Node(command, name.into()), &|node| {
-            **node != *down
+            if **node == *down {
+                Availability::Down
+            } else {
+                Availability::TakesLeases
+            }
         })
     }
 
@@ -439,11 +477,13 @@ mod tests {
             .apply(
                 1,
                 &RecordChange::StartMoves(hashed.groups().collect()),
-                &|_| true,
+                &|_| Availability::TakesLeases,
             )
             .unwrap();
         let pinned = moving
-            .apply(2, &RecordChange::FinishMoves, &|_| true)
+            .apply(2, &RecordChange::FinishMoves, &|_| {
+                Availability::TakesLeases
+            })
             .unwrap();
         assert_eq!(Catalog::decode(moving.encoded().clone()).unwrap(), moving);
         for old in [hashed, pinned] {
@@ -510,10 +550,10 @@ mod tests {
 
     #[test]
     fn only_the_removal_of_a_running_node_needs_another_to_take_its_leases() {
-        let single = catalog_with(3, 1, 25);
+        let pair = catalog_with(2, 1, 25);
         for (down, is_accepted) in [("", true), ("node1", true), ("node2", false)] {
             assert_eq!(
-                node(&single, NodeCommand::Remove, "node1", down).is_ok(),
+                node(&pair, NodeCommand::Remove, "node1", down).is_ok(),
                 is_accepted
             );
         }
@@ -526,6 +566,42 @@ mod tests {
             )
             .is_ok()
         );
+    }
+
+    #[test]
+    fn new_tables_and_removals_give_each_partition_a_replica_that_can_take_its_lease() {
+        let plain = catalog_with(6, 2, 25);
+        let mut members = plain.members().clone();
+        for (name, zone) in plain.nodes().iter().zip("ababab".chars()) {
+            members.set_availability_zone(name, Some(zone.to_string().into()));
+        }
+        members.set(&"node1".into(), MemberState::Draining);
+        let old = plain.with_record(plain.with_members(members));
+        let availability = |node: &NodeName| match &**node {
+            "node2" => Availability::Down,
+            _ => Availability::TakesLeases,
+        };
+        let create = RecordChange::CreateTables {
+            tables: 10,
+            partitions: 25,
+        };
+        let remove = RecordChange::Node(NodeCommand::Remove, "node3".into());
+        for change in [create, remove] {
+            let new = old.apply(1, &change, &availability).unwrap();
+            assert_eq!(Catalog::decode(new.encoded().clone()).unwrap(), new);
+            assert!(!new.record().pinned.is_empty());
+            for group in new.groups() {
+                let assignment = new.assignment(group);
+                let is_untouched = old.contains(group) && old.assignment(group) == assignment;
+                let is_usable = |node: &NodeName| !["node1", "node2"].contains(&&**node);
+                assert!(is_untouched || assignment.has_voter(is_usable), "{group}");
+                let zone_of = |index: usize| {
+                    new.members()
+                        .availability_zone(&assignment.stable[index].name)
+                };
+                assert!(assignment.stable.len() == 2 && zone_of(0) != zone_of(1));
+            }
+        }
     }
 
     #[test]

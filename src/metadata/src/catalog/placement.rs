@@ -115,6 +115,36 @@ impl Placement {
         chosen
     }
 
+    /// These replicas, with `new` in place of one of them. It replaces a replica on the same node
+    /// or in the same availability zone if there is one, so that no zone loses its replica
+    /// needlessly. Otherwise it replaces the last one.
+    pub(crate) fn substitute(
+        &self,
+        replicas: &[AssignedReplica],
+        new: &AssignedReplica,
+    ) -> Arc<[AssignedReplica]> {
+        let zone_of = |replica: &AssignedReplica| {
+            let node = self.nodes.binary_search(&replica.name).ok()?;
+            Some(self.zones[node])
+        };
+        let mut replicas = replicas.to_vec();
+        let replaced = replicas
+            .iter()
+            .position(|replica| replica.name == new.name)
+            .or_else(|| {
+                replicas
+                    .iter()
+                    .position(|replica| zone_of(replica) == zone_of(new))
+            });
+        if let Some(index) = replaced {
+            replicas.remove(index);
+        } else {
+            replicas.pop();
+        }
+        replicas.push(new.clone());
+        replicas.into()
+    }
+
     /// Fits replicas that were placed otherwise to a change of the nodes. A new node replaces one
     /// if the hash chooses it, and so does a node of an availability zone that has fewer replicas.
     pub(crate) fn refit(&self, group: GroupId, set: &mut Arc<[AssignedReplica]>, before: &Self) {

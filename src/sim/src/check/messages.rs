@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_format::model::group_map::GroupMap;
 use leasehold_format::model::hlc::HybridTimestamp;
-use leasehold_format::model::ids::{GroupId, NodeId, NodeName};
+use leasehold_format::model::ids::{GroupId, Incarnation, NodeId, NodeName};
 use leasehold_format::model::lease::{GrantDecision, Lease, LeaseGranted, LeaseGrantedResponse};
 use leasehold_format::model::time::ClusterTime;
 use leasehold_format::model::topology::Topology;
@@ -131,6 +131,12 @@ impl MessageLog {
     ) -> bool {
         let mut topologies = self.topologies_at(driver, at);
         topologies.any(|topology| topology.id_of(name) == Some(id))
+    }
+
+    /// Whether a driver knew at true time `at` that a node had announced its end.
+    pub(crate) fn was_leaving(&self, driver: usize, at: ClusterTime, node: &Incarnation) -> bool {
+        let mut topologies = self.topologies_at(driver, at);
+        topologies.any(|topology| topology.is_leaving(node))
     }
 
     /// The topologies that a driver may have used at true time `at`: the last one that arrived

@@ -212,12 +212,26 @@ impl Transition<'_> {
     }
 
     fn check_prolonged(&self, old: &Lease, new: &Lease) -> CheckResult {
-        let Some(DriverWrite { write, .. }) = self.write else {
+        let Some(DriverWrite {
+            write,
+            driver,
+            sent_at,
+            ..
+        }) = self.write
+        else {
             return self.fail(Invariant::NoLostUpdate);
         };
         self.counts.count(Invariant::LegalProlongation);
         if !old.accepted || self.rules.prolongable_until(old.expiration, self.skew) <= write.time {
             return self.fail(Invariant::LegalProlongation);
+        }
+        // A node that is stopping keeps its leases until it can hand them over. `drains-end` checks
+        // that it does so.
+        if self
+            .message_log
+            .was_leaving(*driver, *sent_at, &new.holder())
+        {
+            return Ok(());
         }
         self.check_holder_is_up(new, Invariant::LegalProlongation)
     }

@@ -103,7 +103,8 @@ invariants! {
         "an accepted lease stays accepted, its expiration never decreases, and a denied lease is never \
          renewed",
     LegalProlongation "legal-prolongation"
-        "only accepted, unexpired leases are renewed, and only if the holder is up under the same id",
+        "only accepted, unexpired leases are renewed, and only if the holder is up or stopping \
+         under the same id",
     RequestedDenial "requested-denial"
         "a driver denies a lease only if its holder has requested that or is draining, or if a successor is \
          ready",

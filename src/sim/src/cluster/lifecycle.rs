@@ -7,6 +7,7 @@ use leasehold_exchange::packet::{SUPPORTED_VERSIONS, Version};
 use leasehold_format::model::ids::{Incarnation, NodeId};
 use leasehold_format::model::time::ClusterTime;
 use leasehold_metadata::catalog::members::MemberState;
+use leasehold_metadata::catalog::timings::Waits;
 use leasehold_scenario::{Operation, Process, ProcessSelector};
 
 use crate::cluster::Cluster;
@@ -256,8 +257,8 @@ impl Cluster {
         }
     }
 
-    /// Schedules a restart of the nodes and then of the drivers, one after the other, with another
-    /// release.
+    /// Schedules a restart of the drivers and then of the nodes, one after the other, with another
+    /// release. That is the order of docs/OPERATIONS.md.
     ///
     /// Each waits until the previous process works again, and each driver also until another one
     /// could take over. Returns when the last process works again.
@@ -268,13 +269,10 @@ impl Cluster {
     ) -> ClusterTime {
         let exchange_version = operation.version.unwrap_or(SUPPORTED_VERSIONS.max);
         let downtime = operation.down();
-        let takeover = self.ctx.scenario.timings.takeover;
+        let timings = self.ctx.scenario.timings;
         let mut at = self.ctx.now;
-        for index in self.member_indexes() {
-            if target.covers(Process::Node(index)) {
-                at = self.schedule_restart(index, at, downtime, Some(exchange_version));
-            }
-        }
+        // The first node that stops after a driver has to outlast its wait for lost leases.
+        let mut driver_wait = Duration::ZERO;
         for index in 0..self.drivers.len() {
             let process = Process::Driver(index);
             if target.covers(process) {
@@ -286,7 +284,14 @@ impl Cluster {
                     },
                 );
                 self.ctx.schedule(at + downtime, Event::DriverUp(index));
-                at = at + downtime + self.settling_time() + takeover;
+                at = at + downtime + self.settling_time() + timings.takeover;
+                driver_wait = Waits::of(timings).expiry();
+            }
+        }
+        for index in self.member_indexes() {
+            if target.covers(Process::Node(index)) {
+                at = self.schedule_restart(index, at, downtime, Some(exchange_version));
+                at += std::mem::take(&mut driver_wait);
             }
         }
         at

@@ -737,6 +737,12 @@ impl Cluster {
             .map_or(&[], |driver| driver.placement().kept_by(node))
     }
 
+    /// Whether a node can take leases, as the active driver judges it.
+    pub fn can_take_leases(&self, node: &str) -> bool {
+        self.main_driver()
+            .is_some_and(|driver| driver.placement().can_take_leases(node))
+    }
+
     /// Time until leases move for even shares to a node that has returned.
     pub fn trusted_in(&self, node: &str) -> Option<Duration> {
         self.main_driver()?.placement().trusted_in(node)

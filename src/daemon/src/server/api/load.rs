@@ -134,7 +134,7 @@ pub(crate) fn node_costs(loads: &NodeLoads, status: Status) -> Vec<NodeCost> {
         .collect();
     let total = costs.values().copied().fold(0, u64::saturating_add);
     let ratio = |cost: u64, to: f64| (total > 0).then(|| cost as f64 / to);
-    let average = total as f64 / costs.len().max(1) as f64;
+    let average = average_cost(loads, &status);
     let now = status.cluster_time();
     let nodes = status.nodes.into_iter().map(|node| {
         let cost = costs.get(&node.name).copied();
@@ -152,6 +152,22 @@ pub(crate) fn node_costs(loads: &NodeLoads, status: Status) -> Vec<NodeCost> {
         }
     });
     nodes.collect()
+}
+
+/// The cost of each node that can take leases, if these shared the whole load evenly. While no node
+/// can take leases, all that have reported count.
+fn average_cost(loads: &NodeLoads, status: &Status) -> f64 {
+    let (mut total, mut reporting, mut takers) = (0_u64, 0_u32, 0_u32);
+    for (name, load) in recent_loads(loads, status) {
+        total = total.saturating_add(load.snapshot.load.total());
+        reporting += 1;
+        let mut nodes = status.nodes.iter();
+        if nodes.any(|node| node.name == *name && node.can_take_leases) {
+            takers += 1;
+        }
+    }
+    let count = if takers > 0 { takers } else { reporting.max(1) };
+    total as f64 / f64::from(count)
 }
 
 /// The loads that are not outdated. The load of a node without leases counts only in the newest
@@ -219,10 +235,10 @@ impl RecentCosts {
         Self {
             time: status.cluster_time(),
             next_report_in: has_node_processes.then(|| next_report_in(status.cluster_time())),
+            average: average_cost(&loads, &status),
             nodes: node_costs(&loads, status),
             newest_window: newest_window(&loads),
             total,
-            average: total as f64 / snapshots.len().max(1) as f64,
             groups,
             snapshots,
             batch: batch.unwrap_or_default(),

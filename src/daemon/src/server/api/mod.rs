@@ -243,6 +243,9 @@ pub struct Nodes {
     /// State of each placement driver: `active`, `standby`, `starting`, `down` or `halted`.
     #[schemars(with = "Vec<String>")]
     pub drivers: Vec<DriverState>,
+    /// Why new leases wait and for how long, as in `/v1/status`. No lease moves meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease_wait: Option<String>,
 }
 
 /// `GET /v1/nodes/{node}/key-statistics`
@@ -614,7 +617,7 @@ pub struct NodeCost {
     /// Share in the cost of all nodes, 0 to 1.
     #[schemars(range(min = 0, max = 1))]
     pub share: Option<f64>,
-    /// Cost divided by the average of all nodes.
+    /// Cost divided by the average of the nodes that can take leases.
     pub times_average: Option<f64>,
     /// Cluster time since its last report, milliseconds.
     pub age_ms: Option<u64>,

@@ -72,6 +72,7 @@ pub(crate) async fn nodes(State(app): State<App>) -> Json<Nodes> {
         time: status.time,
         nodes: status.nodes,
         drivers: status.drivers,
+        lease_wait: status.lease_wait,
     })
 }
 

@@ -5,6 +5,7 @@ import { notify } from './redraw.js';
 
 /**
  * @typedef {{ name: string, id: string | null, state: 'up' | 'wrong-clock' | 'paused' | 'unknown' | 'down', leases: number,
+ *   can_take_leases: boolean,
  *   membership: 'member' | 'joining' | 'draining' | 'removing' | 'replaced' | 'forgotten', kept?: { count: number }, trusted_in_ms?: number, starts: number, clock_ahead_ms: number }} NodeStatus
  * @typedef {{ from: number, to: number | null, groups: number, longest_ms: number, is_upper_bound: boolean }} Outage
  * @typedef {{ error: string | null, pid: number, version: string, store: string, data: string | null,

@@ -75,7 +75,7 @@ function updateNodes() {
  * @param {import('./cluster.js').Status} status
  */
 function updateLargestHolder({ nodes, groups }) {
-  const running = nodes.filter((node) => node.state === 'up' && node.membership === 'member').sort((a, b) => b.leases - a.leases);
+  const running = nodes.filter((node) => node.state === 'up' && node.can_take_leases).sort((a, b) => b.leases - a.leases);
   const share = running.length > 1 && groups > 0 ? running[0].leases / groups : 0;
   const isUneven = !cluster.isBalanced && share > MAX_TIMES_AVERAGE / running.length;
   element('uneven').hidden = !isUneven;

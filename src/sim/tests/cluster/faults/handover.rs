@@ -169,6 +169,28 @@ fn replicas_follow_added_and_removed_nodes_even_if_each_group_has_one() {
 }
 
 #[test]
+fn new_tables_and_a_removal_do_not_depend_on_drained_or_crashed_nodes() {
+    for action in ["drain-node", "crash-node"] {
+        let operations = [
+            &format!("at = '20s', do = '{action}', node = 'node1'"),
+            &format!("at = '20s', do = '{action}', node = 'node2'"),
+            "at = '40s', do = 'create-tables', count = 4",
+            "at = '60s', do = 'remove-node', node = 'node3'",
+        ];
+        let run = simulate(6, "replicas = 2", &operations);
+        assert_eq!(run.result.measures.first_refusal, None, "{action}");
+        let is_on_working_node = |lease: &&Lease| {
+            lease.accepted && ["node4", "node5", "node6"].contains(&&*lease.holder_name)
+        };
+        let first_new = "table/13/0".parse().unwrap();
+        let leases = run.leases();
+        let new = leases.iter().filter(|lease| lease.group >= first_new);
+        assert_eq!(new.filter(is_on_working_node).count(), 100, "{action}");
+        assert_eq!(run.lease_count("node3", 179.0), 0, "{action}");
+    }
+}
+
+#[test]
 fn with_leases_of_500_ms_a_crash_costs_less_than_a_second() {
     let settings = "lease-interval = '500ms'\nmax-skew = '20ms'";
     for at in (20_000..20_250).step_by(125) {
