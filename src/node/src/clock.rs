@@ -48,18 +48,6 @@ struct OffsetBounds {
     measured_at: LocalTime,
 }
 
-/// The result of adding a sample.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum SampleResult {
-    /// The sample is used.
-    Accepted,
-    /// The sample is invalid, or its round trip was too long.
-    Ignored,
-    /// The driver's clock was set, forwards or backwards, by at least this. The estimate follows
-    /// the sample.
-    Stepped(Duration),
-}
-
 impl ClusterClock {
     /// A clock that ignores replies which take longer than `max_round_trip`.
     pub(crate) fn new(max_round_trip: Duration) -> Self {
@@ -71,19 +59,20 @@ impl ClusterClock {
     }
 
     /// Adds a sample: cluster time was `time` at some moment between the local times `requested_at`
-    /// and `received_at`. The local clock may have missed `unmeasured` in between.
+    /// and `received_at`. The local clock may have missed `unmeasured` in between. Returns false if
+    /// the sample is ignored, because it is invalid or its round trip was too long.
     pub(crate) fn add_sample(
         &mut self,
         requested_at: LocalTime,
         time: ClusterTime,
         received_at: LocalTime,
         unmeasured: Duration,
-    ) -> SampleResult {
+    ) -> bool {
         let Some(round_trip) = received_at.checked_duration_since(requested_at) else {
-            return SampleResult::Ignored;
+            return false;
         };
         if round_trip > self.max_round_trip || time > ClusterTime::from_millis(MAX_PHYSICAL) {
-            return SampleResult::Ignored;
+            return false;
         }
         // The bounds are those at the request, and the clocks drift until the driver replies. The
         // lower bound only serves to compare clocks, so it does no harm that it can be too high by
@@ -102,26 +91,19 @@ impl ClusterClock {
         let old = self.bounds_at(measured_at);
         self.offset = Some(new);
         self.unmeasured = unmeasured;
-        let Some(old) = old else {
-            return SampleResult::Accepted;
-        };
-        let intersection = OffsetBounds {
-            min: min.max(old.min),
-            max: max.min(old.max),
-            measured_at,
-        };
-        if intersection.min <= intersection.max {
-            self.offset = Some(intersection);
-            return SampleResult::Accepted;
+        if let Some(old) = old {
+            let intersection = OffsetBounds {
+                min: min.max(old.min),
+                max: max.min(old.max),
+                measured_at,
+            };
+            // Without an intersection, one of the clocks has stood still or was set. The estimate
+            // then follows the new sample.
+            if intersection.min <= intersection.max {
+                self.offset = Some(intersection);
+            }
         }
-        // The driver may have answered after the time that the local clock has missed.
-        let step = new.ahead_of(old);
-        let missed = if step.is_positive() {
-            unmeasured
-        } else {
-            Duration::ZERO
-        };
-        SampleResult::Stepped(step.unsigned_abs().saturating_sub(missed))
+        true
     }
 
     /// Records that the local clock may have stood still for this time.
@@ -331,13 +313,13 @@ mod tests {
         request: Duration,
         reply: Duration,
     ) -> Duration {
-        let sample = clock.add_sample(
+        let is_used = clock.add_sample(
             at,
             cluster(at + request),
             at + request + reply,
             Duration::ZERO,
         );
-        assert_eq!(sample, SampleResult::Accepted);
+        assert!(is_used);
         clock
             .cluster_time(at)
             .unwrap()
@@ -383,8 +365,8 @@ mod tests {
             (cluster(at), at - MICROSECOND),
             (ClusterTime::MAX, at),
         ] {
-            let sample = clock.add_sample(at, time, received_at, Duration::ZERO);
-            assert_eq!(sample, SampleResult::Ignored);
+            let is_used = clock.add_sample(at, time, received_at, Duration::ZERO);
+            assert!(!is_used);
         }
         assert_eq!(clock.cluster_time(at), None);
     }
@@ -396,8 +378,8 @@ mod tests {
         let now = second(62);
         let latest = cluster(now) + 30_515 * MICROSECOND;
         assert_eq!(clock.cluster_time(now), Some(latest));
-        let late = clock.add_sample(second(2), cluster(second(2)), now, Duration::ZERO);
-        assert_eq!(late, SampleResult::Ignored);
+        let is_used = clock.add_sample(second(2), cluster(second(2)), now, Duration::ZERO);
+        assert!(!is_used);
         assert_eq!(clock.cluster_time(now), Some(latest));
     }
 
@@ -413,17 +395,14 @@ mod tests {
     }
 
     #[test]
-    fn clock_follows_jumps_and_reports_them() {
+    fn clock_follows_jumps() {
         let mut clock = exact_clock();
         for (at, time) in [
             (second(2), cluster(second(30))),
             (second(3), cluster(second(3))),
         ] {
-            let sample = clock.add_sample(at, time, at, Duration::ZERO);
-            assert_eq!(
-                sample,
-                SampleResult::Stepped(28 * SECOND - 501 * MICROSECOND)
-            );
+            let is_used = clock.add_sample(at, time, at, Duration::ZERO);
+            assert!(is_used);
             assert_eq!(clock.cluster_time(at), Some(time));
         }
     }
@@ -454,11 +433,8 @@ mod tests {
             (step_at + 5 * MICROSECOND, step, Duration::ZERO),
         ] {
             let time = cluster(at) + missed;
-            let sample = clock.add_sample(at, time, at + 10 * MICROSECOND, steps.since(at));
-            assert_eq!(
-                (sample, clock.unmeasured()),
-                (SampleResult::Accepted, unmeasured)
-            );
+            let is_used = clock.add_sample(at, time, at + 10 * MICROSECOND, steps.since(at));
+            assert_eq!((is_used, clock.unmeasured()), (true, unmeasured));
             assert_eq!(clock.cluster_time(at), Some(time));
         }
         assert_eq!(

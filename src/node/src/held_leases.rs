@@ -35,7 +35,7 @@ pub(crate) struct HeldLeases {
     pub replica: Replica,
     /// The node's start in cluster time.
     pub start_time: ClusterTime,
-    /// The driver that has sent them, while its connection is open and its clock does not step.
+    /// The driver that has sent them, while its connection is open.
     pub driver: Option<usize>,
     /// The driver that has sent the last offers or the last Prepare. It gets the answers, also if
     /// it has stored no newer leases.

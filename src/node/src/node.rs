@@ -34,7 +34,7 @@ use leasehold_sketch::statistics::KeySnapshot;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
-use crate::clock::{ClusterClock, SampleResult, WallClockSteps};
+use crate::clock::{ClusterClock, WallClockSteps};
 use crate::held_leases::{DriverTerm, DriverView, HeldLeases};
 use crate::load_meter::LoadMeter;
 use crate::pause::PauseDetector;
@@ -600,25 +600,22 @@ impl Node {
         let Some(link) = open_link(&mut self.links, driver) else {
             return;
         };
-        let Some(DriverView { welcome, clock }) = &mut link.driver else {
+        let Some(DriverView { clock, .. }) = &mut link.driver else {
             return;
         };
         let unmeasured = self.wall_clock_steps.since(requested_at);
-        let sample = clock.add_sample(requested_at, heartbeat.time, now, unmeasured);
-        if sample == SampleResult::Ignored {
+        if !clock.add_sample(requested_at, heartbeat.time, now, unmeasured) {
             return;
         }
+        // The node follows its driver's clock even if that has fallen behind in a freeze. Its
+        // leases expire on that clock, and a driver that was replaced meanwhile does not
+        // tell its time (`freeze-without-leases.toml`).
         if let Some(held) = self
             .held
             .as_mut()
             .filter(|held| held.driver == Some(driver))
         {
-            match sample {
-                SampleResult::Stepped(step) if step.floor_millis() > welcome.max_skew => {
-                    held.driver = None;
-                }
-                _ => held.clock = *clock,
-            }
+            held.clock = *clock;
         }
         if !had_time {
             link.connection.request_heartbeat(now);

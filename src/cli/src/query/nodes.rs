@@ -354,9 +354,14 @@ fn describe_trust(node: &NodeStatus) -> Option<String> {
     ))
 }
 
-/// The number of leases of each node that can take leases, if their shares are even.
+/// The number of leases of each node that can take leases, if their shares are even. It leaves out
+/// the leases that draining nodes must keep.
 fn average(nodes: &[NodeStatus]) -> Option<f64> {
-    let leases: u64 = nodes.iter().map(|node| node.leases).sum();
+    let movable = |node: &NodeStatus| {
+        let kept = node.kept.as_ref().map_or(0, |kept| kept.count);
+        node.leases.saturating_sub(kept)
+    };
+    let leases: u64 = nodes.iter().map(movable).sum();
     let takers = nodes.iter().filter(|node| node.can_take_leases).count();
     (leases > 0 && takers > 0).then(|| leases as f64 / takers as f64)
 }

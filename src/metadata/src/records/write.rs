@@ -48,13 +48,17 @@ pub fn execute_request(
                 .concat(),
                 ..Transaction::default()
             };
-            store.invoke(transaction).map(|mut outcome| {
+            store.invoke(transaction).and_then(|mut outcome| {
                 let record = outcome.reads.pop().flatten();
                 let mut reply = contents_reply(store, &outcome.reads, StoreReply::Read);
                 if let StoreReply::Read(contents) = &mut reply {
                     contents.record = record.map(|entry| entry.value);
+                    if let Some(heartbeat) = contents.time {
+                        let later = read_later_batch_time(store, heartbeat)?;
+                        contents.time = later.or(contents.time);
+                    }
                 }
-                reply
+                Ok(reply)
             })
         }
         StoreRequest::TakeEpoch {
@@ -314,6 +318,24 @@ fn done_and_waits(write: &BatchWrite) -> Vec<(&'static [u8], Bytes)> {
         values.push((WAITS_KEY, encode_waits(waits)));
     }
     values
+}
+
+/// The time of the last batch, if that is later than the time of the `heartbeat`.
+///
+/// A driver sends heartbeats from its takeover on, before it has read the store. If it was frozen,
+/// it so replaces the stored time by an earlier one (`own-heartbeat-hides-last-batch.toml`).
+fn read_later_batch_time(
+    store: &dyn Metastorage,
+    heartbeat: HybridTimestamp,
+) -> Result<Option<HybridTimestamp>, StoreError> {
+    let range = Range {
+        start: size_key(heartbeat).to_vec(),
+        limit: Some(1),
+        reverse: true,
+        ..Range::prefix(SIZE_PREFIX)
+    };
+    let row = store.range(&range)?.pop();
+    Ok(row.and_then(|row| timestamp_in_key(SIZE_PREFIX, &row.key)))
 }
 
 /// The time of the batch that was stored at a revision in place of `write`. `None` if it is older
