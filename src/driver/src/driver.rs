@@ -689,17 +689,16 @@ impl Driver {
     /// its connections, which makes the nodes stop following it.
     fn check_for_freeze(&mut self, clocks: DriverClocks, out: &mut Vec<DriverOutput>) {
         inject!(FrozenDriverGivesTime, return);
-        // The successor of a single driver starts only when this process has ended.
-        if !self.config.has_other_drivers {
-            return;
-        }
         let ahead = clocks
             .machine_clock
             .signed_duration_since(clocks.wall_clock);
-        if let Some(jump) = self
-            .clock
-            .detect_jump(ahead, self.placement.tolerated_lag())
-        {
+        let tolerated = self.placement.tolerated_lag();
+        let Some(jump) = self.clock.detect_jump(ahead, tolerated) else {
+            return;
+        };
+        self.endpoint.add_unmeasured(jump);
+        // The successor of a single driver starts only when this process has ended.
+        if self.config.has_other_drivers {
             self.step_placement(clocks, Input::ClockJumped(jump), out);
             if !self.placement.role().is_active() {
                 self.on_clock_set(clocks);

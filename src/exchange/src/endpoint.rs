@@ -124,6 +124,15 @@ impl Endpoint {
         active && !was_active
     }
 
+    /// Records that the driver's local clock may have stood still for this time. The known
+    /// processes are then older than that clock says. Otherwise a node that has restarted meanwhile
+    /// could seem older than its dead predecessor, and would be dismissed.
+    pub fn add_unmeasured(&mut self, missed: Duration) {
+        for process in self.processes.values_mut().flatten() {
+            process.started_at = process.started_at - missed;
+        }
+    }
+
     /// Sets whether the nodes' requests for the time wait. Returns whether that has just ended.
     pub fn set_time_withheld(&mut self, is_withheld: bool) -> bool {
         let was_withheld = std::mem::replace(&mut self.is_time_withheld, is_withheld);

@@ -543,7 +543,13 @@ impl Node {
             ..HeartbeatStatus::default()
         };
         if let Some(held) = self.held.as_ref().filter(|_| self.failure.is_none()) {
-            let report = held.replica.report(held.time(now)?);
+            let estimate = held.time(now)?;
+            let mut report = held.replica.report(estimate);
+            // If leases have expired while the driver was frozen, the hybrid clock stays at their
+            // expiration. That must not look like a fast clock (`freeze-outlasts-leases.toml`).
+            if report.sent.time() > estimate + held.welcome.max_skew {
+                report.sent = HybridTimestamp::from_time(estimate);
+            }
             // A clock that has stood still must not look like a wrong one.
             let seen = report
                 .last_driver_time

@@ -266,11 +266,10 @@ impl<'a> Incident<'a> {
         // Two drivers are active by then, so either name can stand for the successor.
         let target = self.one_of(&[ACTIVE, STANDBY]);
         self.add(FreezeDriver, at, length).target = Some(target.to_owned());
-        if self.generator.is_one_in(2) {
-            let restart_at = at + self.time(0..=300);
-            let down = self.time(1..=20);
-            self.add(RestartNode, restart_at, down).node = self.nodes.first().cloned();
-        }
+        // The partitions of this node need new leases.
+        let restart_at = at + self.time(0..=300);
+        let down = self.time(1..=20);
+        self.add(RestartNode, restart_at, down).node = self.nodes.first().cloned();
     }
 
     /// A node stays connected, but its service is down for longer than the handover of its leases

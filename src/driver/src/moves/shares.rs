@@ -113,6 +113,7 @@ impl ShareBalancer {
     /// Plans again at the next call, because replicas or draining nodes have changed.
     pub(crate) fn recheck(&mut self) {
         self.settled = None;
+        self.kept.clear();
         if let Some(search) = &mut self.search {
             search.is_outdated = true;
         }

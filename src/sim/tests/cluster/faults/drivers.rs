@@ -3,7 +3,7 @@
 use leasehold_driver::messages::DriverEvent;
 use leasehold_sim::cluster::event::ClusterEvent;
 
-use crate::recorded_run::{RecordedRun, run_with_operation, run_with_operations};
+use crate::recorded_run::{RecordedRun, run_scenario, run_with_operation, run_with_operations};
 
 fn crash_count(run: &RecordedRun) -> usize {
     run.count(|event| matches!(event, ClusterEvent::DriverDown(_)))
@@ -84,4 +84,24 @@ fn driver_that_stores_heartbeats_but_no_batches_is_replaced() {
     let active = run.active_after(2, 30.0).unwrap();
     assert!((40.0..48.0).contains(&active), "{active}");
     run.assert_recovered(10.0 + 6.0);
+}
+
+/// The driver does not learn that the first process has ended, and its own clock has missed most of
+/// the life of the second one.
+#[test]
+fn node_that_has_restarted_during_a_freeze_of_the_driver_is_not_dismissed() {
+    let run = run_scenario(
+        "duration = '2m'
+         cluster = { tables = 1, partitions = 3, drivers = 1 }
+         operation = [
+             { at = '20s', do = 'freeze-driver', for = '60s' },
+             { at = '20500ms', do = 'partition', from = 'node1', to = 'drivers', for = '59s' },
+             { at = '21s', do = 'restart-node', node = 'node1', down = '1s' },
+         ]",
+    );
+    let is_refusal = |event: &ClusterEvent| match event {
+        ClusterEvent::Disconnected(_, reason) => reason.to_string().contains("another process"),
+        _ => false,
+    };
+    assert_eq!(run.count(is_refusal), 0);
 }
