@@ -168,7 +168,7 @@ fn seeds_for(bug: Bug) -> impl Iterator<Item = u64> {
         Bug::CommandRepeated => 127,
         Bug::DenialTrusted => 44,
         Bug::SingleDriverTrustsClock => 369,
-        Bug::ReplacedDriverKeepsSending => 57,
+        Bug::ReplacedDriverKeepsSending => 241,
         _ => 0,
     };
     (0..DEFAULT_SEEDS).map(move |offset| (first + offset) % DEFAULT_SEEDS)
